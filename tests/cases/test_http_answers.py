@@ -124,12 +124,12 @@ async def test_a_packed_page_is_unpacked(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("encoding", "packed", "body", "is_complete"),
     [
-        ("gzip", gzip.compress(b"abc"), b"abc", True),
-        ("X-GZIP", gzip.compress(b"ab") + gzip.compress(b"c"), b"abc", True),
+        ("gzip", gzip.compress(b"abc", mtime=0), b"abc", True),
+        ("X-GZIP", gzip.compress(b"ab", mtime=0) + gzip.compress(b"c", mtime=0), b"abc", True),
         ("deflate", zlib.compress(b"abc")[2:-4], b"abc", True),  # without the header of zlib
         ("gzip", b"abc", b"abc", True),  # not packed, though the header says so
-        ("gzip", gzip.compress(b"abc")[:-6], b"abc", False),
-        ("gzip", gzip.compress(b"a" * 1_000_000), b"a" * 1000, False),
+        ("gzip", gzip.compress(b"abc", mtime=0)[:-6], b"abc", False),
+        ("gzip", gzip.compress(b"a" * 1_000_000, mtime=0), b"a" * 1000, False),
         ("br", b"abc", b"abc", True),
     ],
 )
