@@ -18,6 +18,12 @@ def pytest_configure(config: pytest.Config) -> None:
     os.environ.setdefault("ESB_CORPORA", str(CORPORA))
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Marks the tests that get a RabbitMQ from a fixture. A test that starts its own carries the mark itself."""
+    if {"broker", "guarded", "strict"}.intersection(getattr(item, "fixturenames", ())):
+        item.add_marker(pytest.mark.rabbitmq)
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Corpus tests need the corpora; soak tests need somebody with an evening."""
     chosen = config.getoption("-m") or ""

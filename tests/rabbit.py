@@ -66,6 +66,7 @@ class Rabbit:
         return {
             **os.environ,
             "HOME": str(self.folder / "home"),
+            "PATH": f"{HOME / 'bin'}{os.pathsep}{os.environ['PATH']}",  # a server may bring its own Erlang
             "ERL_EPMD_PORT": str(self.epmd),
             "ERL_EPMD_ADDRESS": "127.0.0.1",
             "RABBITMQ_NODENAME": self.node,

@@ -11,6 +11,7 @@ from rabbit import cluster
 
 
 @pytest.mark.timeout(600)
+@pytest.mark.rabbitmq
 async def test_a_leader_stands_still_and_one_and_two_of_three_brokers_die_faults_31(tmp_path: Path) -> None:
     with cluster(tmp_path / "brokers") as brokers:
         hosts = ",".join(f"127.0.0.1:{node.port}" for node in brokers)

@@ -280,6 +280,7 @@ async def test_a_large_delivery_goes_to_no_broker_r24(broker: Rabbit, tmp_path: 
         assert len(one.targets["erp"].bodies[0]) > 1_500_000
 
 
+@pytest.mark.rabbitmq
 async def test_sources_are_accepted_while_the_broker_is_away_faults_15(tmp_path: Path) -> None:
     with rabbit(tmp_path) as own:
         own.stop()

@@ -99,6 +99,7 @@ async def test_a_queue_is_declared_and_bound_only_where_that_is_asked_for(
         await until(lambda: doubles["erp"].bodies == [b"bound"])
 
 
+@pytest.mark.rabbitmq
 async def test_a_broker_that_dies_between_loses_nothing(queue: str, tmp_path: Path) -> None:
     with rabbit(tmp_path) as own:
         text = source(own, queue) + target(own, queue)
