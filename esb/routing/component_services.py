@@ -17,6 +17,7 @@ from esb.clock import Clock
 from esb.config.contracts import Contract, ContractFolder
 from esb.config.contracts.field_table import RULE_VARIABLES
 from esb.config.model import ComponentSpec, Config, Listener, SourceSpec
+from esb.config.pseudonyms import build_mask
 from esb.config.sections.expressions import bus_time_zone
 from esb.config.sections.lookups import expression_functions
 from esb.config.tables.decision import Decision, Rule, RuleIndex
@@ -29,9 +30,10 @@ from esb.plugin.interfaces import Auth, Codec, Context, Events
 from esb.plugin.option_types import decode_option
 from esb.plugin.registry import Registry
 from esb.plugin.watchdog import allow_waiting
-from esb.redaction import Secrets
+from esb.redaction import Mask, Secrets
 from esb.routing.mapping import CompiledMap as CompiledMapping
 from esb.routing.mapping import compile_mapping
+from esb.routing.masked_text import fill_masked
 from esb.store import claim_check
 
 log = logging.getLogger("esb.health")
@@ -70,7 +72,12 @@ class ScopedText:
 
     def fill(self, given: Message | Mapping[str, Any], /, quote: Any = None) -> Any:
         scope = self._services.scope(given) if isinstance(given, Message) else given
-        return self._program.fill(scope, quote)
+        if quote != "log":
+            return self._program.fill(scope, quote)
+        mask = self._services.mask
+        if mask is None or not isinstance(given, Message):
+            return self._program.fill(scope)
+        return fill_masked(self._program, scope, given, mask)
 
 
 class ScopedMapping:
@@ -153,6 +160,11 @@ class BusServices:
             same = {name for name, spec in config.auth.items() if spec == self.config.auth.get(name)}
             services.auths = {name: auth for name, auth in self.auths.items() if name in same}
         return services
+
+    @cached_property
+    def mask(self) -> Mask | None:
+        """Hides the configuration's hidden fields; None when it has none."""
+        return build_mask(self.config, secrets=self.secrets) if self.config.hidden_fields else None
 
     def open_auths(self) -> None:
         """Opens the configured logins that are not open yet."""

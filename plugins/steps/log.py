@@ -35,7 +35,7 @@ class Log:
 
     def apply(self, message: Message) -> Sequence[Message]:
         if log.isEnabledFor(self._level):
-            log.log(self._level, one_line(str(self._text.fill(message)), MAX_LINE_CHARACTERS))
+            log.log(self._level, one_line(str(self._text.fill(message, "log")), MAX_LINE_CHARACTERS))
         return (message,)
 
 
