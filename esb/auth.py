@@ -10,7 +10,6 @@ import re
 import secrets as randomness
 from base64 import b64encode
 from collections.abc import Mapping
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final, Protocol
 from urllib.parse import quote
@@ -19,6 +18,7 @@ import msgspec
 from msgspec import Struct
 
 from esb.clock import Clock, SystemClock
+from esb.config.key_files import ApiKey, parse_expiry, read_key_lines
 from esb.config.model import AuthSpec
 from esb.errors import Busy, ConfigError, DeliveryError, Problem, SecretMissing, Unauthorized, Unavailable
 from esb.plugin.interfaces import Auth, PostForm
@@ -173,15 +173,6 @@ class OAuth2Login(_OutboundLogin):
 # --- inbound ----------------------------------------------------------------------------------------------------------
 
 
-class ApiKey(Struct, frozen=True):
-    """One line of a key file: `id, sha256, name, expiry`. `expires` is in seconds since the epoch, None for never."""
-
-    id: str
-    sha256: str
-    name: str
-    expires: float | None
-
-
 class ApiKeyFile(_Login):
     """A file of API keys, read again when it changes. Callers send `Authorization: Bearer ID.SECRET` or `X-API-Key:
     ID.SECRET`. The file holds only the SHA-256 of the secret."""
@@ -229,33 +220,10 @@ def _sent_key(headers: Mapping[str, str]) -> str:
 
 def parse_keys(text: str, file: str = "") -> list[ApiKey]:
     """The keys in a file's text. An invalid line is skipped and logged with its number."""
-    keys = []
-    for number, line in enumerate(text.splitlines(), 1):
-        if not line.strip() or line.lstrip().startswith("#"):
-            continue
-        try:
-            keys.append(_parse_key(line))
-        except ValueError as error:
-            log.error("%s:%d is not a valid key line and is ignored: %s", file, number, error)
+    keys, problems = read_key_lines(text, file)
+    for problem in problems:
+        log.error("%s", problem)
     return keys
-
-
-def _parse_key(line: str) -> ApiKey:
-    parts = [part.strip() for part in line.split(",")]
-    if not 3 <= len(parts) <= 4:
-        raise ValueError("a key line is `id, sha256, name, expiry`")
-    if not re.fullmatch(r"[0-9a-f]{64}", parts[1].lower()):
-        raise ValueError("the second field is not a SHA-256")
-    expiry = parts[3] if len(parts) == 4 else ""
-    return ApiKey(parts[0], parts[1].lower(), parts[2], parse_expiry(expiry) if expiry not in ("", "never") else None)
-
-
-def parse_expiry(text: str) -> float:
-    """Seconds since the epoch for a date or a date and time, in UTC without an offset. A date means the end of that
-    day. Raises ValueError."""
-    parsed = datetime.fromisoformat(text)
-    parsed = parsed if parsed.tzinfo is not None else parsed.replace(tzinfo=UTC)
-    return parsed.timestamp() + (86_400 if len(text) == 10 else 0)
 
 
 def new_key(name: str, expires: str = "") -> tuple[str, str]:

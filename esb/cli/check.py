@@ -15,6 +15,7 @@ from esb.cli.config_files import load_config_plugins
 from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError
 from esb.clock import SystemClock
+from esb.config.key_files import check_key_files
 from esb.config.loader import load_with_problems
 from esb.config.locations import find_config
 from esb.config.model import Config
@@ -84,7 +85,7 @@ def _select_errors(problems: list[Problem]) -> list[Problem]:
 
 async def open_components(config: Config, registry: Registry, today: date | None = None) -> list[Problem]:
     """Opens contracts, stylesheets and maps to find the problems that only show then. Nothing is started. With `today`
-    it also reviews the contracts themselves, whose problems never stop a bus."""
+    it also reviews contracts and key files, whose problems never stop a bus."""
     from esb.config.contracts.review import check_contracts
     from esb.config.lint.trial_open import try_open_steps
     from esb.config.sections.expressions import build_environment
@@ -95,6 +96,7 @@ async def open_components(config: Config, registry: Registry, today: date | None
         problems = await try_open_steps(config, services.open)
         if today is not None:
             problems += check_contracts(services.contracts, lambda name: services.codec(name, {}), today)
+            problems += check_key_files(config)
         return list(dict.fromkeys(problems))
 
 

@@ -6,11 +6,12 @@ from pathlib import Path
 
 import click
 
-from esb.auth import new_key, parse_expiry
+from esb.auth import new_key
 from esb.cli.config_files import load_config
 from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError, print_response, print_table
 from esb.clock import SystemClock
+from esb.config.key_files import parse_expiry
 from esb.errors import ConfigError, EsbError
 from esb.redaction import Secrets
 
@@ -37,12 +38,13 @@ def new(auth: str, name: str, expires: str, file: Path | None, as_json: bool) ->
     except ConfigError as error:
         raise CommandError(str(error), 2) from error
     except ValueError as error:
-        raise CommandError(f"{expires!r} is not a date; write for example 2027-01-01", 2) from error
+        raise CommandError(str(error), 2) from error
     if expires and parse_expiry(expires) <= SystemClock().now():
         raise CommandError(f"{expires} is in the past: the key would be invalid", 2)
     path = config.folder / spec.value.removeprefix("file:")
-    with path.open("a") as keys:
-        keys.write(line + "\n")
+    lacks_line_end = path.exists() and path.read_bytes()[-1:] not in (b"", b"\n")
+    with path.open("a", encoding="utf-8") as keys:
+        keys.write(f"\n{line}\n" if lacks_line_end else f"{line}\n")
     path.chmod(0o600)
     print_response({"key": text, "name": name, "file": path}, as_json, lambda result: click.echo(result["key"]))
     click.echo(f"added to {path}; the key itself is not stored: give it to {name} now", err=True)

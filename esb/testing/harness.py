@@ -75,7 +75,7 @@ class Script:
     def next_answer(self) -> Answer:
         """Gives the next answer; "ok" when the script is used up."""
         while self._answers:
-            word, _, lasts = str(self._answers[0]).partition(" for ")
+            word, _, lasts = str(self._answers[0]).lower().partition(" for ")
             if not isinstance(self._answers[0], str) or not lasts:
                 return self._answers.pop(0)
             now = self._clock.now()
@@ -168,7 +168,7 @@ class Double:
 
 def delivery_error(answer: str) -> DeliveryError | None:
     """The error that a scripted answer stands for; None when it accepts the delivery."""
-    word, _, rest = answer.partition(" ")
+    word, _, rest = answer.lower().partition(" ")
     if word == "timeout":
         return MaybeSent("no answer in time")
     if word == "garbage":
@@ -178,7 +178,7 @@ def delivery_error(answer: str) -> DeliveryError | None:
     if word == "down":
         return Unavailable("connection refused", code="D411")
     status = int(word)
-    after = next((float(item.split("=")[1]) for item in rest.split() if item.lower().startswith("retry-after=")), None)
+    after = next((float(item.split("=")[1]) for item in rest.split() if item.startswith("retry-after=")), None)
     if status in (429, 503):
         return Throttled(f"status {status}", after=after)
     if status == 401:

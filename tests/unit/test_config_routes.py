@@ -151,7 +151,7 @@ def test_a_route_has_one_source_or_several_and_may_be_handed_messages() -> None:
 
 
 SOURCES = {
-    'from = "in"': '8:8 E112 route "a": from must be { ... }; write from = { http = "POST /orders" }',
+    'from = "in"': '8:8 E112 route "a": from must be { ... }; write from = { file = "in" }',
     'from = { route = "b" }': '8:18 E112 route "a": route must be true; write from = { route = true }',
     'from = { route = true, every = "5s" }': '8:24 E110 route "a": unknown key "every"; beside route = true only reply',
     'from = { fiel = "in" }': '8:10 E203 route "a": no source named "fiel"; did you mean "file"?',

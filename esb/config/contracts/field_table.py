@@ -189,6 +189,9 @@ class FieldTableParser:
         if not isinstance(fields, Mapping):
             self._diagnostics.add(("field",), "E112", "field must be a section", "write [field]", key=True)
             return None
+        if not (fields or head.rule or "others" in self._content):
+            message = "the contract is empty, so every message would keep it"
+            self._diagnostics.add((), "E233", message, "write its fields under [field]")
         for place, path, spec in self._flatten(fields, ("field",), ()):
             _insert(root, path, self._build_field(spec, place, path))
         rules = [] if self._environment is None else self._compile_rules(head.rule, self._environment)

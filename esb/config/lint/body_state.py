@@ -19,6 +19,9 @@ from esb.config.toml.diagnostics import Diagnostics
 from esb.expressions.operator_types import describe_type
 from esb.plugin.option_types import Expression, Template
 
+_BYTES_EXPRESSIONS = ("bytes(", "base64.decode(", 'b"', "b'")
+"""Beginnings of expressions whose value is bytes."""
+
 
 class BodyState(Struct, frozen=True):
     """What is certain about the body.
@@ -323,6 +326,8 @@ def _state_after(step: StepSpec, body: BodyState) -> BodyState:
             return replace(body, changed=True)
         case "saga":
             return body if options.into is None else replace(body, changed=True)
+        case "set" if str(options.fields.get("body", "")).lstrip().startswith(_BYTES_EXPRESSIONS):
+            return BodyState("unknown")  # bytes are sent as they are
         case "set" | "remove":
             paths = getattr(options, step.component.main)
             return replace(body, changed=True) if any(str(path).startswith("body") for path in paths) else body

@@ -14,6 +14,8 @@ from esb.config.toml.diagnostics import Diagnostics, message_prefix
 _URL: Final = re.compile(r"(?:([A-Z]+) )?https?://([^/:{}]+|\[[^\]]+\]):(\d+)(/[^?#]*)")
 _FOLDER_MARK: Final = "{here}"
 """In a claim: the folder where relative paths start."""
+_IN_FOLDER: Final = " in folder "
+"""In a claim: stands between the pattern of a name and that of its folder."""
 _LOOPBACK_HOSTS: Final = frozenset({"localhost", "127.0.0.1", "[::1]"})
 _ALL_INTERFACES: Final = frozenset({"", "0.0.0.0", "[::]"})
 
@@ -38,7 +40,7 @@ class ExclusiveClaims:
             if first != spec.place:
                 message = f"{message_prefix(spec.place)}{claim} is already used by {_section_name(first)}"
                 self._diagnostics.add((*spec.place, component.name), "E182", message, "change one of them")
-            elif "*" in claim or "?" in claim:
+            elif "*" in claim or "?" in claim or _IN_FOLDER in claim:
                 self._check_overlap(claim, spec)
 
     def _folder(self, spec: ComponentSpec) -> str:
@@ -53,7 +55,7 @@ class ExclusiveClaims:
         end = claim.replace("?", "*").rpartition("*")[2]
         for other in [other for its, other in known if its.endswith(end) or end.endswith(its)]:
             first = self._first[*kind, other]
-            if first != spec.place and patterns_overlap(claim, other):
+            if first != spec.place and _claims_overlap(claim, other):
                 message = f"{message_prefix(spec.place)}{claim} overlaps with {other} of {_section_name(first)}"
                 hint = "a file that matches both is read by only one of them: write patterns that do not overlap"
                 self._diagnostics.warn((*spec.place, kind[1]), "W325", message, hint)
@@ -109,6 +111,11 @@ def check_ports(config: Config, diagnostics: Diagnostics) -> None:
 
 def _section_name(place: Place) -> str:
     return " ".join(str(part) for part in place[:2])
+
+
+def _claims_overlap(one: str, other: str) -> bool:
+    """Compares names and folders apart, so that no `*` reaches over both."""
+    return all(map(patterns_overlap, one.partition(_IN_FOLDER), other.partition(_IN_FOLDER)))
 
 
 def patterns_overlap(one: str, other: str) -> bool:

@@ -122,6 +122,7 @@ class Linter:
             self._check_component(source)
             self._check_varies("once", source.once, source.place)
             self._check_login(source, inbound=True)
+            self._check_cron(source)
         if all(source.once is not route.once for source in route.sources):
             self._check_varies("once", route.once, route.place)
         self._check_steps(route.do)
@@ -143,6 +144,12 @@ class Linter:
                 self._config, route, self._diagnostics, self._expressions, self._fields, self._header_once_places
             ).check()
         ReplyRules(self._config, route, self._diagnostics).check()
+
+    def _check_cron(self, source: SourceSpec) -> None:
+        """Warns of six fields: one `*` too many turns a daily timer into an hourly one."""
+        if source.component.name == "timer" and len((source.options.cron or "").split()) == 6:
+            message = f"{message_prefix(source.place)}cron has six fields, so the first is the second, not the minute"
+            self._diagnostics.warn((*source.place, "cron"), "W368", message, "write minute hour day month weekday")
 
     def _check_varies(self, key: str, text: str | None, place: Place) -> None:
         """Reports a key that is the same for every message: all messages would count as one."""

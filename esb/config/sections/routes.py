@@ -96,6 +96,17 @@ def _read_keys(context: ParseContext, value: Any, place: Place) -> Mapping[str, 
     return {name: Template(text) for name, text in value.items()}
 
 
+def _suggest_source(value: Any) -> str:
+    """The options of the source that a plain text probably means."""
+    text = value if isinstance(value, str) and value else "POST /orders"
+    if "http://" in text or "https://" in text:
+        return f'poll = "GET {text.removeprefix("GET ")}", every = "5m"'
+    if text.partition(" /")[0] in ("GET", "POST", "PUT", "PATCH", "DELETE"):
+        return f'http = "{text}"'
+    folder, _, name = text.rpartition("/")
+    return f'file = "{folder or "."}", match = "{name}"' if "*" in name else f'file = "{text}"'
+
+
 def _read_sources(
     context: ParseContext, route: Mapping[str, Any], place: Place
 ) -> tuple[tuple[SourceSpec, ...], bool, Template | None]:
@@ -107,7 +118,7 @@ def _read_sources(
     for index, item in enumerate(items):
         here: Place = (*place, "from", index) if isinstance(value, list) else (*place, "from")
         if not isinstance(item, Mapping):
-            context.report_invalid(here, "from must be { ... }", 'write from = { http = "POST /orders" }')
+            context.report_invalid(here, "from must be { ... }", f"write from = {{ {_suggest_source(item)} }}")
         elif "route" in item:
             from_route = True
             _check_route_source(context, item, here)

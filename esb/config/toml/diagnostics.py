@@ -29,6 +29,8 @@ def suggest_name(name: str, known: Iterable[str]) -> str:
     match = closest_name(name, names)
     if match:
         return f'did you mean "{match}"?'
+    if len(names) > 12:
+        names.sort(key=lambda known: name.lower() not in known.lower())
     return f"there is {', '.join(names[:12])}{', ...' if len(names) > 12 else ''}" if names else "there is none"
 
 
