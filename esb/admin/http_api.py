@@ -1,4 +1,4 @@
-"""The admin API over HTTP: on a Unix socket with mode 0600, or on TCP with a key. Requests that a browser could be
+"""The admin API over HTTP: on a Unix socket with mode 0600, and on TCP with a key. Requests that a browser could be
 tricked into are refused."""
 
 from __future__ import annotations
@@ -7,8 +7,8 @@ import hmac
 import json
 import logging
 import os
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from importlib.metadata import version
 from pathlib import Path
 from typing import Any
@@ -16,6 +16,7 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
+from esb.admin.addresses import Address, admin_addresses, format_address, short_socket_path
 from esb.admin.cluster_query import SCOPE_HEADER, ClusterQuery
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import ENDPOINTS, Endpoint, openapi_document
@@ -24,7 +25,6 @@ from esb.admin.problem_responses import error_response, problem
 from esb.admin.request_parsing import KINDS, BadRequest
 from esb.admin.status_page import render_status_page
 from esb.admin.store_access import writable_access
-from esb.config.model import Config
 from esb.errors import EsbError, StoreError, Unauthorized, describe
 from esb.runtime.bus import Bus
 
@@ -167,40 +167,53 @@ def json_response(status: int, response: Any) -> web.Response:
 def serve_api(bus: Bus, metrics: Metrics) -> AbstractAsyncContextManager[str]:
     """Serves the admin API of a bus and gives its address."""
     key = None if bus.config.bus.admin_key is None else bus.services.secret(bus.config.bus.admin_key)
+    addresses = admin_addresses(bus.config)
+    is_worker = bus.cluster.workers.own_folder is not None  # the socket of the whole bus is its supervisor's
     return serve_application(
-        bus.config, key, lambda hosts: AdminApi(bus, metrics, key=key, hosts=hosts).build_application()
+        addresses[-1:] if is_worker else addresses,
+        key,
+        lambda key, hosts: AdminApi(bus, metrics, key=key, hosts=hosts).build_application(),
     )
 
 
 @asynccontextmanager
 async def serve_application(
-    config: Config, key: str | None, application: Callable[[frozenset[str]], web.Application]
+    addresses: Sequence[Address], key: str | None, application: Callable[[str | None, frozenset[str]], web.Application]
 ) -> AsyncIterator[str]:
-    """Serves an application at the admin address of a configuration. The socket of a killed process is replaced."""
-    address = config.bus.admin or f"unix:{config.data_folder / 'admin.sock'}"
-    path = address.removeprefix("unix:") if address.startswith("unix:") else None
-    if path is None and key is None:
-        raise StoreError(f"the admin API on {address} needs a key: [bus] admin_key")
-    hosts = (
-        frozenset() if path is not None else frozenset({"127.0.0.1", "localhost", "[::1]", address.rpartition(":")[0]})
-    )
-    runner = web.AppRunner(application(hosts), access_log=None, shutdown_timeout=1.0)
+    """Serves an application at each address, and gives the addresses as text. The key is for the last address, which
+    is the configured one. A socket beside it is protected by its file mode."""
+    async with AsyncExitStack() as stack:
+        for address in reversed(addresses):  # commands use the first one: when it responds, all are open
+            if isinstance(address, Path):
+                own_key = key if address == addresses[-1] else None
+                runner = await stack.enter_async_context(_open_runner(application(own_key, frozenset())))
+                await _listen_on_socket(runner, address)
+                continue
+            if key is None:
+                raise StoreError(f"the admin API on {address} needs a key: [bus] admin_key")
+            host, _, port = address.rpartition(":")
+            hosts = frozenset({"127.0.0.1", "localhost", "[::1]", host})
+            runner = await stack.enter_async_context(_open_runner(application(key, hosts)))
+            await web.TCPSite(runner, host.strip("[]"), int(port)).start()
+        yield " and ".join(map(format_address, reversed(addresses)))
+
+
+@asynccontextmanager
+async def _open_runner(application: web.Application) -> AsyncIterator[web.AppRunner]:
+    runner = web.AppRunner(application, access_log=None, shutdown_timeout=1.0)
     await runner.setup()
     try:
-        await _listen(runner, address, config.folder / path if path is not None else None)
-        yield address
+        yield runner
     finally:
         await runner.cleanup()
 
 
-async def _listen(runner: web.AppRunner, address: str, path: Path | None) -> None:
-    if path is None:
-        host, _, port = address.rpartition(":")
-        await web.TCPSite(runner, host, int(port)).start()
-        return
+async def _listen_on_socket(runner: web.AppRunner, path: Path) -> None:
+    """The socket of a killed process is replaced."""
     path.unlink(missing_ok=True)
     before = os.umask(0o177)
     try:
-        await web.UnixSite(runner, str(path)).start()
+        with short_socket_path(path) as name:
+            await web.UnixSite(runner, name).start()
     finally:
         os.umask(before)

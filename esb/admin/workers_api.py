@@ -16,6 +16,7 @@ import msgspec
 from aiohttp import web
 from msgspec import Struct
 
+from esb.admin.addresses import admin_addresses
 from esb.admin.backup import back_up_workers
 from esb.admin.cluster_query import SCOPE_HEADER
 from esb.admin.endpoints import ENDPOINTS, Endpoint
@@ -235,5 +236,7 @@ def serve_workers_api(config: Config, client: WorkersClient) -> AbstractAsyncCon
     client.has_other_nodes = config.bus.broker != "embedded"
     key = None if config.bus.admin_key is None else Secrets(config.secrets, config.folder).read(config.bus.admin_key)
     return serve_application(
-        config, key, lambda hosts: WorkersApi(config, client, key=key, hosts=hosts).build_application()
+        admin_addresses(config),
+        key,
+        lambda key, hosts: WorkersApi(config, client, key=key, hosts=hosts).build_application(),
     )

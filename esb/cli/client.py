@@ -8,19 +8,28 @@ import json
 import os
 import time
 from collections.abc import Mapping
+from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import Any
 
 import click
 
+from esb.admin.addresses import Address, admin_addresses, format_address, short_socket_path
 from esb.cli.config_files import load_config, load_last_good
 from esb.cli.output import CommandError, printable
 from esb.config.model import Config
 from esb.errors import EsbError, SecretMissing, StoreError
+from esb.redaction import Secrets
+from esb.store.sqlite.locations import find_stores
+from esb.store.sqlite.open_checks import find_lock_holder
 
 
 class NotConnected(ConnectionError):
     """The connection was refused, so that the request was not sent."""
+
+
+class NoResponse(NotConnected):
+    """The bus cannot be reached, but it is not known to be stopped."""
 
 
 class ApiError(EsbError):
@@ -35,6 +44,10 @@ REQUEST_TIMEOUT_S = {"/backup": None}
 """The time for a response where it is not five minutes; None means no limit."""
 WAIT_NOTICE_S = 1.0
 """Seconds of waiting for a bus after which a notice is printed."""
+NO_RESPONSE_WAIT_S = 5.0
+"""How long to wait for a bus that has its store open but not its admin API: it starts or stops."""
+STATE_PATHS = ("/status", "/waiting", "/nodes")
+"""Requests whose response from the store says that the bus is stopped."""
 USAGE_CODES = ("C400", "C420")
 """Error codes for requests that are invalid, such as an unknown name."""
 
@@ -63,6 +76,8 @@ def call_api(
         for line in describe_absent(response) if isinstance(response, dict) else ():
             click.echo(f"! {line}", err=True)
         return response
+    except NoResponse as error:
+        raise CommandError(str(error), 3) from error
     except (ConnectionError, FileNotFoundError) as error:
         raise CommandError(f"the bus cannot be reached ({error}); is it running? esb run", 3) from error
     except StoreError as error:
@@ -130,7 +145,11 @@ async def _call(
             await asyncio.sleep(0.1)
     try:
         return await call_http(config, method, path, request)
-    except (ConnectionError, FileNotFoundError):
+    except NoResponse as error:
+        if not local or method == "POST" or path in STATE_PATHS or not os.access(config.data_folder, os.X_OK):
+            raise
+        click.echo(f"! {error}. This is read from its store, as for a stopped bus", err=True)
+    except NotConnected:
         if not local:
             raise
     from esb.cli.offline_store import call_stores
@@ -139,31 +158,72 @@ async def _call(
 
 
 async def call_http(config: Config, method: str, path: str, request: Mapping[str, Any]) -> Any:
+    """The response of the running bus. Raises NotConnected when it is stopped, NoResponse when it may run, and
+    ConnectionError when the connection breaks."""
+    deadline = time.monotonic() + NO_RESPONSE_WAIT_S
+    while True:
+        try:
+            return await _call_any_address(config, method, path, request)
+        except (NotConnected, SecretMissing) as error:
+            holders = _find_store_holders(config, error)
+            if not holders:
+                raise
+            if not any(holders):
+                raise NotConnected(str(error) if isinstance(error, NotConnected) else "it is stopped") from error
+            if time.monotonic() >= deadline:
+                raise NoResponse(
+                    f"the bus runs as process {', '.join(filter(None, holders))} but cannot be reached ({error}); "
+                    "its log shows whether it is starting or stopping"
+                ) from error
+        await asyncio.sleep(0.1)
+
+
+def _find_store_holders(config: Config, cause: Exception) -> list[str]:
+    """For each store the process that has it open, or "". Raises NoResponse when this user cannot know."""
+    try:
+        return [find_lock_holder(folder) for folder in find_stores(config.data_folder).values()]
+    except PermissionError as error:
+        raise NoResponse(
+            f"the bus cannot be reached ({cause}), and {_current_user()} may not read {config.data_folder}; "
+            "run the command as the user of the bus"
+        ) from error
+
+
+async def _call_any_address(config: Config, method: str, path: str, request: Mapping[str, Any]) -> Any:
+    """The socket in the data folder comes first: beside `[bus] admin` it needs no key, and it stays when that is
+    edited."""
+    *sockets, configured = admin_addresses(config)
+    for socket in sockets:
+        with suppress(NotConnected):
+            return await _request(socket, None, method, path, request)
+    name = config.bus.admin_key
+    key = None if name is None else Secrets(config.secrets, config.folder).read(name)
+    return await _request(configured, key, method, path, request)
+
+
+async def _request(address: Address, key: str | None, method: str, path: str, request: Mapping[str, Any]) -> Any:
     import aiohttp
 
-    address = config.bus.admin or f"unix:{config.data_folder / 'admin.sock'}"
-    unix = address.startswith("unix:")
-    socket = config.folder / address.removeprefix("unix:")
-    connector: Any = aiohttp.UnixConnector(path=str(socket)) if unix else aiohttp.TCPConnector()
-    base = "http://esb" if unix else f"http://{address}"
     filled_path, fields = _fill_path(path, request)
+    url = f"http://{'esb' if isinstance(address, Path) else address}{filled_path}"
     content: dict[str, Any] = {"json": fields} if method == "POST" else {"params": _query_pairs(fields)}
-    headers = {}
+    headers = {} if key is None else {"Authorization": f"Bearer {key}"}
     timeout = aiohttp.ClientTimeout(total=REQUEST_TIMEOUT_S.get(path, 300))
-    if not unix and config.bus.admin_key is not None:
-        from esb.redaction import Secrets
-
-        headers["Authorization"] = f"Bearer {Secrets(config.secrets, config.folder).read(config.bus.admin_key)}"
     try:
-        async with (
-            aiohttp.ClientSession(connector=connector, headers=headers, timeout=timeout) as session,
-            session.request(method, base + filled_path, **content) as response,
-        ):
-            return _parse_response(response.status, await response.read())
-    except aiohttp.ClientConnectorError as error:
-        raise NotConnected(f"{address}: {error.os_error.strerror or error.os_error}") from error
+        with short_socket_path(address) if isinstance(address, Path) else nullcontext("") as socket:
+            connector = aiohttp.UnixConnector(path=socket) if socket else aiohttp.TCPConnector()
+            async with (
+                aiohttp.ClientSession(connector=connector, headers=headers, timeout=timeout) as session,
+                session.request(method, url, **content) as response,
+            ):
+                return _parse_response(response.status, await response.read())
+    except (aiohttp.ClientConnectorError, FileNotFoundError, PermissionError) as error:
+        raise NotConnected(f"{format_address(address)}: {error.strerror or error}") from error
+    except TimeoutError as error:
+        raise ConnectionError("no response in time") from error
     except aiohttp.ClientError as error:
-        raise ConnectionError(str(error)) from error
+        # A change may have been made, so that only a query can be repeated.
+        raise (NotConnected if method == "GET" else ConnectionError)(str(error)) from error
 
 
 def _parse_response(status: int, body: bytes) -> Any:

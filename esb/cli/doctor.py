@@ -165,14 +165,16 @@ async def _check_broker_hosts(server: Server) -> list[dict[str, str]]:
 
 
 def _check_bus(config: Config) -> list[dict[str, str]]:
-    from esb.cli.client import call_http
+    from esb.cli.client import NoResponse, call_http
 
     try:
         ready = asyncio.run(call_http(config, "GET", "/ready", {}))
         nodes = asyncio.run(call_http(config, "GET", "/nodes", {}))["nodes"]
     except SecretMissing as error:
         return [_finding("admin key", False, f"{error.code} {error}: without it the bus accepts no requests")]
-    except (OSError, EsbError):
+    except (NoResponse, EsbError) as error:
+        return [_finding("bus", False, str(error))]
+    except OSError:
         stopped = [_finding(f"route.{name}", False, f"stopped: {why}") for name, why in config.stopped_routes.items()]
         return [_finding("bus", False, "not running: esb run", warn=True), *stopped, *_check_ports(config)]
     findings = [_finding(component_name(item["component"]), False, item["reason"]) for item in ready["problems"]]

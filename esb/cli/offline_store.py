@@ -35,7 +35,9 @@ async def call_stores(config: Config, method: str, path: str, request: Mapping[s
     for data in folders.values():
         try:
             responses.append(
-                await _call_store(replace(config, bus=replace(config.bus, data=str(data))), method, path, request)
+                await _call_store(
+                    replace(config, bus=replace(config.bus, data=str(data.absolute()))), method, path, request
+                )
             )
         except NotFound as error:
             not_found = error

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -151,7 +152,7 @@ def _next_command(name: str, moves: Mapping[str, str], running: PlanBasis, confi
     """The command that applies this plan: `esb apply` for a running bus, else a start. When the running bus reads
     another file, the command that replaces it."""
     if running.running and running.file.resolve() != config.file.resolve():
-        return f"mv {config.file} {running.file.name}"
+        return f"mv {config.file} {os.path.relpath(running.file)}"
     words = [f"esb apply {name[:12]}", *(f"--move {old}={new}" for old, new in moves.items())]
     return " ".join(words) if can_apply else "esb run"
 

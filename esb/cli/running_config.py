@@ -11,7 +11,7 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.cli.client import call_http
+from esb.cli.client import NoResponse, call_http
 from esb.cli.config_files import load_config_plugins, load_last_good
 from esb.cli.output import CommandError
 from esb.config.locations import plugins_folder, restore_config
@@ -69,6 +69,8 @@ def _query_running(config: Config) -> tuple[str | None, Path]:
     try:
         found = asyncio.run(call_http(config, "GET", "/status", {}))
         return found["hash"], Path(found["table"])
+    except NoResponse as error:
+        raise CommandError(str(error), 3) from error
     except OSError:
         return None, config.file
     except EsbError as error:

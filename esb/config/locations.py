@@ -6,7 +6,7 @@ from __future__ import annotations
 import hashlib
 import re
 import shutil
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -14,7 +14,7 @@ import msgspec
 from msgspec import Struct
 
 from esb.config.model import BusSettings, Config
-from esb.config.sections.config_files import COMPANION_FOLDERS, companion_files, files_matching
+from esb.config.sections.config_files import COMPANION_FOLDERS, companion_files, files_matching, relative_name
 from esb.config.sections.environments import ENVIRONMENT_FILE, current_environment, overlay_path
 from esb.config.toml import syntax
 from esb.errors import ConfigError, Problem
@@ -83,7 +83,11 @@ def data_folder(file: Path) -> Path:
 
 def hash_files(file: Path) -> str:
     """The SHA-256 (hex) of the configuration's files on disk, local plugins and companion files included. The files
-    need not be valid."""
+    need not be valid. The hash does not depend on how the path of their folder is written."""
+    return _hash_files(file, lambda path: relative_name(path, file.parent))
+
+
+def _hash_files(file: Path, name_of: Callable[[Path], str]) -> str:
     digest = hashlib.sha256()
     plugins = plugins_folder(file)
     local = [] if plugins is None else sorted(plugins.glob("*.py"))
@@ -94,7 +98,7 @@ def hash_files(file: Path) -> str:
             content = path.read_bytes()
         except OSError:
             content = b"?"
-        digest.update(f"{path}\0{len(content)}\0".encode() + content)
+        digest.update(f"{name_of(path)}\0{len(content)}\0".encode() + content)
     return digest.hexdigest()
 
 
@@ -148,7 +152,8 @@ def rejection_reason(file: Path) -> str:
     """Why the files on disk must not be loaded; "" when they are accepted or have changed since."""
     place = data_folder(file) / _REJECTED_FILE
     files, _, reason = place.read_text().partition("\n") if place.is_file() else ("", "", "")
-    return reason if files and files == hash_files(file) else ""
+    # Earlier versions hashed absolute paths.
+    return reason if files and files in (hash_files(file), _hash_files(file.absolute(), str)) else ""
 
 
 class ConfigSnapshot(Struct, frozen=True):

@@ -195,7 +195,7 @@ class BusServices:
         auth = getattr(spec, "auth", None)
         return Context(
             name=name,
-            folder=spec.folder or self.config.folder,
+            folder=(spec.folder or self.config.folder).absolute(),
             services=self,
             clock=self.clock,
             every=_seconds(getattr(spec, "every", None)),

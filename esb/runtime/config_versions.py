@@ -10,6 +10,8 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from esb.cluster.workers.retired_stores import RETIRED_FOLDER
 from esb.config.loader import load
 from esb.config.locations import (
@@ -24,6 +26,7 @@ from esb.config.locations import (
     save_last_good,
 )
 from esb.config.model import Config
+from esb.config.tools.hot_reload_rules import find_restart_problems
 from esb.errors import ConfigError, EsbError, StoreError, describe
 from esb.plugin.registry import Registry, is_unchanged, load_plugins
 from esb.runtime import canary_control as canary
@@ -42,7 +45,7 @@ from esb.store.sqlite.open_checks import DATABASE_NAME
 log = logging.getLogger("esb.config")
 
 ROLLED_BACK = "the configuration on disk is not the running one: it was rolled back; change the file, then esb plan"
-
+ADMIN_STAYS = "the admin API keeps its address and key until the next start"
 
 FILE_PROMOTED = "the configuration on disk is not the running one: {0} was promoted; mv {0} {1}"
 VERSION_PROMOTED = (
@@ -192,11 +195,25 @@ async def roll_back(bus: Bus, name: str, act: OperatorAction, *, dry: bool = Fal
     # Its messages may be planned from files of their own at the same time.
     folder = bus.config.data_folder / "tables" / f"{wanted}-again"
     config, registry = await load_config(bus, await asyncio.to_thread(restore_config, definition, folder))
+    earlier, config = config.bus, _for_rollback(bus.config, config)
     plan = actual_plan(bus.config, config)
-    await _apply(bus, config, registry, plan, act, notice=await _compare_with_disk(bus, config), dry=dry)
+    notice = await _compare_with_disk(bus, config)
+    await _apply(bus, config, registry, plan, act, notice=notice, dry=dry)
+    if config.bus != earlier and not dry:
+        set_files_notice(bus, "; ".join(filter(None, (ADMIN_STAYS, notice))))
     if config.bus.canary is not None and not dry:
         await canary.discard(bus, plan.before, act)
     return plan
+
+
+def _for_rollback(running: Config, earlier: Config) -> Config:
+    """The earlier configuration with the admin address that is open now. Raises ConfigError when other settings need a
+    restart."""
+    config = replace(earlier, bus=replace(earlier.bus, admin=running.bus.admin, admin_key=running.bus.admin_key))
+    if problems := find_restart_problems(running, config, {}):
+        hint = f"put its earlier value back into the file, restart the bus, then esb rollback {earlier.hash[:12]}"
+        raise ConfigError([replace(problem, hint=hint) for problem in problems])
+    return config
 
 
 async def _compare_with_disk(bus: Bus, config: Config) -> str:

@@ -240,4 +240,6 @@ def companion_files(folder: Path) -> Iterator[Path]:
 
 def relative_name(path: Path, folder: Path) -> str:
     """The name under which a file's text is stored."""
+    if path.is_absolute() and not path.is_relative_to(folder):
+        folder = folder.resolve()
     return str(path.relative_to(folder)) if path.is_relative_to(folder) else str(path)

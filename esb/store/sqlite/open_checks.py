@@ -9,6 +9,7 @@ import logging
 import os
 import re
 import sqlite3
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -41,9 +42,9 @@ def lock_folder(folder: Path) -> Iterator[None]:
     except OSError as error:
         raise StoreError(f"{folder} cannot be used for the store: {error.strerror}") from error
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        _lock_exclusively(descriptor)
     except OSError as error:
-        holder = os.pread(descriptor, 32, 0).decode(errors="replace").strip() or "of unknown number"
+        holder = _read_holder(descriptor)
         os.close(descriptor)
         raise StoreLocked(f"the store in {folder} is open in process {holder}") from error
     try:
@@ -52,6 +53,32 @@ def lock_folder(folder: Path) -> Iterator[None]:
         yield
     finally:
         os.close(descriptor)
+
+
+def _lock_exclusively(descriptor: int) -> None:
+    """Raises OSError at once when a process has the store open. The brief shared lock of `find_lock_holder` is waited
+    for, up to five seconds."""
+    for _ in range(500):
+        with contextlib.suppress(BlockingIOError):
+            return fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        fcntl.flock(descriptor, fcntl.LOCK_UN)
+        time.sleep(0.01)
+    raise BlockingIOError
+
+
+def _read_holder(descriptor: int) -> str:
+    return os.pread(descriptor, 32, 0).decode(errors="replace").strip() or "of unknown number"
+
+
+def find_lock_holder(folder: Path) -> str:
+    """The id of the process that has the store open; "" when no process has."""
+    with contextlib.suppress(FileNotFoundError), (folder / "lock").open("rb") as file:
+        try:
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return _read_holder(file.fileno())
+    return ""
 
 
 def check_local_disk(folder: Path) -> None:
