@@ -29,11 +29,13 @@ from esb.errors import (
 from esb.expressions import Optional
 from esb.message.chunk_reader import file_of
 from esb.message.csv_reader import CsvDialect, CsvReader, CsvRecord
+from esb.message.element_text import element_text
 from esb.message.encoding import as_declared
 from esb.message.message import BadPart, Copy, Decoded, Delivery, Headers, Message, Part, Told
 from esb.message.scalar_format import spell_moment, spell_number
 from esb.message.tree import levels_of, rows_of, spell_tree
 from esb.message.tree_path import TreePath
+from esb.message.xml_doctype import split_doctype
 from esb.plugin.hookspecs import blocking, hook
 from esb.plugin.interfaces import (
     Accept,
@@ -160,6 +162,7 @@ __all__ = [
     "blocking",
     "cell_number",
     "cell_value",
+    "element_text",
     "file_of",
     "hook",
     "instead",
@@ -171,4 +174,5 @@ __all__ = [
     "spell_moment",
     "spell_number",
     "spell_tree",
+    "split_doctype",
 ]
