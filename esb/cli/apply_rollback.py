@@ -10,8 +10,10 @@ import click
 
 from esb.admin.dead_letter_commands import release_command
 from esb.cli.client import call_api
-from esb.cli.options import config_option, json_option
+from esb.cli.local_time import with_local_times
+from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import CommandError, print_next, print_outdated, print_response, print_table
+from esb.cli.terminal import print_line
 
 
 @click.command(epilog='Example: esb apply 3f9c1a7e --why "new partner"')
@@ -62,7 +64,7 @@ def approve(plan: str, moves: tuple[str, ...], why: str | None, file: Path | Non
         raise CommandError("the key is missing: set ESB_KEY", 2)
     request = {"plan": plan, "moved": _parse_moves(moves), "key": key, "reason": why}
     response = call_api(file, "POST", "/approve", request, local=False)
-    print_response(response, as_json, lambda result: click.echo(f"signed by {', '.join(result['signed'])}"))
+    print_response(response, as_json, lambda result: print_line(f"signed by {', '.join(result['signed'])}"))
     print_next(response)
 
 
@@ -80,28 +82,28 @@ def rollback(table: str, why: str | None, file: Path | None, as_json: bool) -> N
 def _print_change(response: Any, as_json: bool) -> None:
     print_response(response, as_json, _print_config)
     if response["disk"]:
-        click.echo(f"! {response['disk']}", err=True)
+        print_line(f"! {response['disk']}", err=True)
     for item in response["back"]:
         result = f"{item['homeless']} deliveries are parked for {item['target']}, which exists again"
-        click.echo(f"! {result}: {release_command([item])}", err=True)
+        print_line(f"! {result}: {release_command([item])}", err=True)
     print_next({"next": release_command(response["back"])})
 
 
 def _print_config(response: Any) -> None:
-    click.echo(f"configuration {response['table'][:12]} is running; the one before: {response['before'][:12]}")
+    print_line(f"configuration {response['table'][:12]} is running; the one before: {response['before'][:12]}")
     print_outdated(response["waiting"])
 
 
 @click.command(epilog="Example: esb history")
 @click.option("--limit", type=click.IntRange(1, 10_000), default=20, help="The maximum number; the newest come first.")
 @config_option
-@json_option
+@table_options
 def history(limit: int, file: Path | None, as_json: bool) -> None:
     """List the configurations that have run: since when, who applied them and why, and the hash of the plan."""
     response = call_api(file, "GET", "/history", {"limit": limit})
     rows = [
         [item["at"], item["what"], item["table"][:12], item["actor"], item["why"], item["plan"][:12]]
-        for item in response["changes"]
+        for item in with_local_times(response)["changes"]
     ]
     print_response(
         response, as_json, lambda result: print_table(rows, ["since", "by", "configuration", "who", "why", "plan"])

@@ -9,8 +9,9 @@ import click
 
 from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option
-from esb.cli.output import print_next, print_response, printable
+from esb.cli.output import print_next, print_response
 from esb.cli.plan import print_impact
+from esb.cli.terminal import print_line
 
 
 @click.group(epilog="Example: esb canary status")
@@ -30,33 +31,33 @@ def status(file: Path | None, as_json: bool) -> None:
 
 def _print_trial(response: Any) -> None:
     if response["state"] == "none":
-        click.echo("no configuration is on trial")
+        print_line("no configuration is on trial")
         return
     name = f"configuration {response['table'][:12]} ({response['file']})"
     if response["state"] == "tried":
-        click.echo(f"{name} is on trial with {response['share']} of the messages since {response['since']}")
+        print_line(f"{name} is on trial with {response['share']} of the messages since {response['since']}")
         if not response["signed"]:
-            click.echo("its plan is not signed yet: it sends nothing, its results are only compared")
+            print_line("its plan is not signed yet: it sends nothing, its results are only compared")
     else:
-        click.echo(f"{name} was undone: {printable(response['why'])}")
+        print_line(f"{name} was undone: {response['why']}")
     if len(response["tables"]) > 1:
-        click.echo(
+        print_line(
             f"! the nodes try different configurations: {', '.join(item[:12] for item in response['tables'])}",
             err=True,
         )
     if response["impact"]["looked"]:
         print_impact(response["impact"])
     if response["missed"]:
-        click.echo(
+        print_line(
             f"{response['missed']} messages were not compared: there were too many at once, or they are too large"
         )
     for item in response["sent"]:
-        click.echo(
+        print_line(
             f"{item['messages']} messages of route {item['route']} were sent to {item['target']} by "
             "the new configuration"
         )
     if response["proven"]:
-        click.echo("the trial is complete, and no limit was exceeded")
+        print_line("the trial is complete, and no limit was exceeded")
 
 
 def _decision_command(word: str, example: str, about: str) -> click.Command:
@@ -68,10 +69,10 @@ def _decision_command(word: str, example: str, about: str) -> click.Command:
     def decide(file: Path | None, as_json: bool, why: str | None) -> None:
         response = call_api(file, "POST", f"/canary/{word}", {"reason": why}, local=False)
         print_response(
-            response, as_json, lambda result: click.echo(f"configuration {result['table'][:12]}: {result['state']}")
+            response, as_json, lambda result: print_line(f"configuration {result['table'][:12]}: {result['state']}")
         )
         if response["disk"]:
-            click.echo(f"! {response['disk']}", err=True)
+            print_line(f"! {response['disk']}", err=True)
         print_next(response)
 
     return click.command(word, help=about, epilog=f"Example: {example}")(decide)

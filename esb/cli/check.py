@@ -8,12 +8,12 @@ from datetime import date, datetime
 from pathlib import Path
 
 import click
-import msgspec
 from msgspec.structs import replace
 
 from esb.cli.config_files import load_config_plugins
 from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError
+from esb.cli.terminal import print_document, print_json, print_line, print_text
 from esb.clock import SystemClock
 from esb.config.key_files import check_key_files
 from esb.config.loader import load_with_problems
@@ -53,16 +53,16 @@ def check(named: Path | None, file: Path | None, as_json: bool, code: str | None
         config, problems, waived = None, list(error.problems), []
     if as_json:
         shown = [*problems, *(replace(problem, severity="waived") for problem in waived)]
-        click.echo(msgspec.json.encode(problems_as_dicts(shown)).decode())
+        print_json(problems_as_dicts(shown))
     else:
         for problem in problems:
-            click.echo(f"{problem}{' (warning)' if problem.severity != 'error' else ''}")
+            print_text(f"{problem}{' (warning)' if problem.severity != 'error' else ''}")
     if not as_json and waived:
-        click.echo(f"{len(waived)} waived", err=True)
+        print_line(f"{len(waived)} waived", err=True)
     if _select_errors(problems):
         raise SystemExit(2)
     if not as_json and config is not None:
-        click.echo(f"{path}: {len(config.routes)} routes, {len(config.targets)} targets, no errors", err=True)
+        print_line(f"{path}: {len(config.routes)} routes, {len(config.targets)} targets, no errors", err=True)
 
 
 def check_config(file: Path, registry: Registry) -> tuple[Config | None, list[Problem], list[Problem]]:
@@ -111,7 +111,7 @@ def _print_schema(file: Path | None) -> None:
         if file is not None:
             raise CommandError(str(error), 2) from error
         registry = load_plugins()
-    click.echo(format_schema(registry), nl=False)
+    print_document(format_schema(registry).removesuffix("\n"))
 
 
 def _print_explanation(code: str) -> None:
@@ -120,4 +120,4 @@ def _print_explanation(code: str) -> None:
     text = read_error_page(code.upper())
     if text is None:
         raise CommandError(f"unknown code {code}", 2)
-    click.echo(text)
+    print_text(text)

@@ -12,12 +12,13 @@ from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import Any
 
-import click
-
 from esb.admin.addresses import Address, admin_addresses, format_address, short_socket_path
 from esb.cli.config_files import load_config, load_last_good
-from esb.cli.output import CommandError, printable
+from esb.cli.local_time import use_zone, with_local_times
+from esb.cli.output import CommandError
+from esb.cli.terminal import print_line, print_text, printable
 from esb.config.model import Config
+from esb.config.sections.expressions import bus_time_zone
 from esb.errors import EsbError, SecretMissing, StoreError
 from esb.redaction import Secrets
 from esb.store.sqlite.locations import find_stores
@@ -66,6 +67,7 @@ def call_api(
 
     Ends with 3 when the bus cannot be reached, 1 when it refuses, 2 when the request is invalid."""
     config, printed = _load_reachable_config(file)
+    use_zone(bus_time_zone(config))
     request = {**dict(fields or {})}
     if method == "POST" or request.get("unmask"):
         request.setdefault("actor", _current_user())
@@ -73,8 +75,8 @@ def call_api(
         request["key"] = os.environ.get("ESB_KEY")
     try:
         response = asyncio.run(_call(config, method, path, request, local, start_timeout))
-        for line in describe_absent(response) if isinstance(response, dict) else ():
-            click.echo(f"! {line}", err=True)
+        for line in describe_absent(with_local_times(response)) if isinstance(response, dict) else ():
+            print_line(f"! {line}", err=True)
         return response
     except NoResponse as error:
         raise CommandError(str(error), 3) from error
@@ -118,8 +120,8 @@ def _load_reachable_config(file: Path | None) -> tuple[Config, list[str]]:
         last_good = load_last_good(file)
         if last_good is None:
             raise
-        click.echo(error.message, err=True)
-        click.echo("the configuration on disk is invalid: the last valid one is used for this request", err=True)
+        print_text(error.message, err=True)
+        print_line("the configuration on disk is invalid: the last valid one is used for this request", err=True)
         return last_good[0], error.message.splitlines()
 
 
@@ -141,14 +143,14 @@ async def _call(
         except NotConnected:
             if not notified and time.monotonic() > start + WAIT_NOTICE_S:
                 notified = True
-                click.echo(f"the bus is not running yet: waiting up to {start_timeout:.0f} s for its start", err=True)
+                print_line(f"the bus is not running yet: waiting up to {start_timeout:.0f} s for its start", err=True)
             await asyncio.sleep(0.1)
     try:
         return await call_http(config, method, path, request)
     except NoResponse as error:
         if not local or method == "POST" or path in STATE_PATHS or not os.access(config.data_folder, os.X_OK):
             raise
-        click.echo(f"! {error}. This is read from its store, as for a stopped bus", err=True)
+        print_line(f"! {error}. This is read from its store, as for a stopped bus", err=True)
     except NotConnected:
         if not local:
             raise

@@ -21,9 +21,9 @@ GROUPS: Final = {
         ("plan", "approve", "apply", "canary", "history", "rollback"),
     ),
     "Control": (
-        "Each action is written to the journal of actions, with its reason and the person. `now`, `release`, `replay`, "
-        "`discard` and `edit` also work on a stopped bus. The other commands need a running bus.",
-        ("run", "send", "now", "reclaim", "pause", "resume", "drain", "probe"),
+        "Each action is written to the journal of actions, with its reason and the person. `actions`, `now`, "
+        "`release`, `replay`, `discard` and `edit` also work on a stopped bus. The others need a running bus.",
+        ("run", "send", "now", "reclaim", "pause", "resume", "drain", "actions", "probe"),
     ),
     "Backup": (
         "The backup contains the store. Back up the configuration, its folders and its secrets as files.",
@@ -51,6 +51,8 @@ COMMAND_HINTS: Final = {
     "retry": "esb waiting now TARGET for waiting deliveries, esb dead release ID for dead ones",
     "release": "esb dead release ID, or parked or quarantine instead of dead",
     "replay": "esb dead replay for failed deliveries, esb messages replay for delivered ones",
+    "journal": "esb actions",
+    "audit": "esb actions",
     "log": "esb run prints the log: journalctl -u esb; esb tail shows new messages",
     "logs": "esb run prints the log: journalctl -u esb; esb tail shows new messages",
 }

@@ -8,14 +8,15 @@ from typing import Any
 import click
 
 from esb.cli.client import call_api
-from esb.cli.options import config_option, json_option
-from esb.cli.output import print_next, print_response, print_table, printable
+from esb.cli.options import config_option, table_options
+from esb.cli.output import print_next, print_response, print_table
+from esb.cli.terminal import print_line, printable
 
 
 @click.command(epilog="Example: esb compare; esb compare erp --anew")
 @click.argument("target", required=False)
 @config_option
-@json_option
+@table_options
 @click.option("--anew", is_flag=True, help="Reset the counters of this target, for example after a correction.")
 def compare(target: str | None, file: Path | None, as_json: bool, anew: bool) -> None:
     """Show the differences between the responses of an old and a new target, the most frequent first.
@@ -27,7 +28,7 @@ def compare(target: str | None, file: Path | None, as_json: bool, anew: bool) ->
             raise click.UsageError("the target is missing: write esb compare TARGET --anew")
         response = call_api(file, "POST", "/compared/forget", {"target": target})
         print_response(
-            response, as_json, lambda result: click.echo(f"the counters of {result['forgotten']} were reset")
+            response, as_json, lambda result: print_line(f"the counters of {result['forgotten']} were reset")
         )
     else:
         response = call_api(file, "GET", "/compared", {"target": target} if target else {})
@@ -37,11 +38,11 @@ def compare(target: str | None, file: Path | None, as_json: bool, anew: bool) ->
 
 def _print_comparisons(response: Any) -> None:
     if not response["targets"]:
-        click.echo("nothing is compared: no any_of target has compare = true")
+        print_line("nothing is compared: no any_of target has compare = true")
     for item in response["targets"]:
         since = f" since {item['first']}" if item["first"] else ""
         missed = f", {item['missed']} were not compared" if item["missed"] else ""
-        click.echo(f"{item['name']}: {item['alike']} equal responses, {item['differ']} different ones{missed}{since}")
+        print_line(f"{item['name']}: {item['alike']} equal responses, {item['differ']} different ones{missed}{since}")
         rows = [[row["n"], row["name"], printable(row["example"]), row["message"]] for row in item["differences"]]
         if rows:
             print_table(rows, ["responses", "difference in", "last difference", "message"])

@@ -8,8 +8,9 @@ from xml.etree.ElementTree import ParseError
 
 import click
 
-from esb.cli.options import config_option, json_option
+from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, print_response, print_table
+from esb.cli.terminal import print_line
 from esb.config.contracts import ContractFolder, openapi
 from esb.config.contracts.review import find_incompatibilities
 from esb.config.contracts.versions import sort_versions
@@ -33,7 +34,7 @@ def _open_contracts(file: Path | None) -> ContractFolder:
 
 @contracts.command("list", epilog="Example: esb contracts list --json")
 @config_option
-@json_option
+@table_options
 def list_contracts(file: Path | None, as_json: bool) -> None:
     """List all contracts, the oldest version first."""
     stored = _open_contracts(file)
@@ -63,7 +64,7 @@ def list_contracts(file: Path | None, as_json: bool) -> None:
     "--hold", type=click.Choice(["backward", "forward", "full"]), help="Exit with 1 when this compatibility is broken."
 )
 @config_option
-@json_option
+@table_options
 def diff_contracts(old: str, new: str, hold: str | None, file: Path | None, as_json: bool) -> None:
     """Show the incompatible changes between two contracts, field by field.
 
@@ -86,6 +87,6 @@ def diff_contracts(old: str, new: str, hold: str | None, file: Path | None, as_j
         lambda result: print_table([[r["breaks"], r["field"], r["what"]] for r in result], ["breaks", "field", "what"]),
     )
     if not rows and not as_json:
-        click.echo("both accept the same messages", err=True)
+        print_line("both accept the same messages", err=True)
     if any(item.is_certain and hold in (way, "full") for way, item in changes):
         raise SystemExit(1)

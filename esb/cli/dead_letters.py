@@ -13,11 +13,12 @@ from esb.admin.dead_letter_commands import next_list_command
 from esb.cli.client import call_api
 from esb.cli.export_edit import body_text, edit_command, export_command
 from esb.cli.messages import format_failure
-from esb.cli.options import config_option, json_option, unmask_option
-from esb.cli.output import CommandError, print_next, print_response, print_table, printable
+from esb.cli.options import config_option, json_option, table_options, unmask_option
+from esb.cli.output import CommandError, print_next, print_response, print_table
 from esb.cli.replay import ReplayOptions, replay_options, run_replay
 from esb.cli.selection import change_fields, read_dead_letters, require_selection, selection_fields, selection_options
 from esb.cli.status import STATE_OF_KIND
+from esb.cli.terminal import print_line, print_text, printable
 
 
 def dead_letter_group(kind: str, about: str) -> click.Group:
@@ -42,7 +43,7 @@ def list_command(kind: str) -> click.Command:
     @click.command("list", epilog=f"Example: esb {kind} list --fail-if-any")
     @selection_options
     @config_option
-    @json_option
+    @table_options
     @click.option("--limit", type=int, default=50, help="The maximum number.")
     @click.option("--fail-if-any", is_flag=True, help="Exit with 1 when the list is not empty.")
     @click.pass_context
@@ -57,7 +58,7 @@ def list_command(kind: str) -> click.Command:
         single = selection["names"] or selection["group"] or selection["everything"]
         print_response(response, as_json, _print_rows if single and found else _print_groups)
         if single and (more := sum(item["count"] for item in response["groups"])) > len(found):
-            click.echo(f"{len(found)} of {more}: --limit {more} lists all", err=True)
+            print_line(f"{len(found)} of {more}: --limit {more} lists all", err=True)
         ids = [item["id"] for item in found]
         print_next({"next": next_list_command(kind, {"ids": ids} if single else request, ids)})
         if fail_if_any and found:
@@ -154,7 +155,7 @@ def waive_command(kind: str) -> click.Command:
         print_response(
             response,
             as_json,
-            lambda result: click.echo(f"{result['waived']} waived, {result['left']} did not break {rule}"),
+            lambda result: print_line(f"{result['waived']} waived, {result['left']} did not break {rule}"),
         )
         if not response["waived"]:
             raise CommandError(
@@ -208,7 +209,7 @@ def _replay_command(kind: str, request: Mapping[str, Any]) -> str:
 
 def _run_action(file: Path | None, as_json: bool, path: str, request: dict[str, Any], word: str) -> None:
     response = call_api(file, "POST", path, request)
-    print_response(response, as_json, lambda result: click.echo(f"{result[word]} {word}"))
+    print_response(response, as_json, lambda result: print_line(f"{result[word]} {word}"))
     if not response[word] and (request.get("ids") or request.get("group")):
         raise CommandError(_describe_none(request["kind"], request.get("ids")), 1)
     print_next(response)
@@ -227,7 +228,7 @@ def _quote_group(item: Any) -> str:
 
 def _print_groups(response: Any) -> None:
     if not response["groups"]:
-        click.echo("nothing", err=True)
+        print_line("nothing", err=True)
         return
     groups = response["groups"]
     rows = [
@@ -253,33 +254,33 @@ def _print_rows(response: Any) -> None:
 def _print_dead_letters(response: Any) -> None:
     for number, item in enumerate(response["letters"]):
         if number:
-            click.echo()
+            print_line()
         _print_dead_letter(item)
 
 
 def _print_dead_letter(item: Any) -> None:
     """All details of one item."""
-    click.echo(f"{item['id']}  {item['route']}  {item['state']}  {printable(item['reason'])}")
+    print_line(f"{item['id']}  {item['route']}  {item['state']}  {item['reason']}")
     table, group = item["table"][:12], printable(_quote_group(item))
-    click.echo(f"accepted {item['accepted']}, {item['size']} bytes, configuration {table}, group {group}")
+    print_line(f"accepted {item['accepted']}, {item['size']} bytes, configuration {table}, group {group}")
     place = f" at {item['place']}" if item["place"] else ""
     code = f", {item['code']}" if item["code"] else ""
-    click.echo(f"failed in step: {item['step'] or 'none'}, class: {item['class'] or 'none'}{code}{place}")
+    print_line(f"failed in step: {item['step'] or 'none'}, class: {item['class'] or 'none'}{code}{place}")
     if item["note"]:
-        click.echo(f"note: {printable(item['note'])}")
+        print_line(f"note: {item['note']}")
     for error in item["errors"]:
         rule = f" (rule {printable(error['rule'])})" if error["rule"] not in ("", error.get("place")) else ""
-        click.echo(f"  {error.get('place', '')} {error['code']} {printable(error['message'])}{rule}".rstrip())
-    click.echo(f"attempts: {max(item['attempts'], len(item['history']))}")
+        print_line(f"  {error.get('place', '')} {error['code']} {error['message']}{rule}".rstrip())
+    print_line(f"attempts: {max(item['attempts'], len(item['history']))}")
     for attempt in item["history"]:
         result = printable(" ".join(str(value) for value in attempt["said"].values()))
-        click.echo(
+        print_line(
             f"  {attempt['n']}. {attempt['at']} {format_failure(attempt, item['target'])} {attempt['ms']} ms {result}"
         )
     for name, title in (("original", "original"), ("failing", "at the failing step"), ("edited", "edited")):
         if name != "edited" or item[name] is not None:
-            click.echo(f"{title}{_describe_body(item[name])}:")
-            click.echo(body_text(item[name]))
+            print_line(f"{title}{_describe_body(item[name])}:")
+            print_text(body_text(item[name]))
 
 
 def _describe_body(body: Any) -> str:

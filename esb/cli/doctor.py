@@ -15,7 +15,7 @@ from typing import Any
 import click
 
 from esb.cli.config_files import load_config, load_last_good
-from esb.cli.options import config_option, json_option
+from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, component_name, print_response, print_table
 from esb.clock import SystemClock
 from esb.cluster.rabbitmq.connect import Server, check_host
@@ -36,7 +36,7 @@ WAL_BUG_FIXED = (3, 51, 3)
 
 @click.command(epilog="Example: esb doctor --json")
 @config_option
-@json_option
+@table_options
 def doctor(file: Path | None, as_json: bool) -> None:
     """Check the machine, the configuration, the stores and the broker, and for a running bus also the other nodes and
     the targets. Each finding says what to do. Without a configuration only the machine is checked.

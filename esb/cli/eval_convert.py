@@ -20,6 +20,7 @@ from msgspec import structs
 from esb.cli.config_files import load_config
 from esb.cli.options import config_option, headers_option, parse_headers
 from esb.cli.output import CommandError
+from esb.cli.terminal import print_document, print_json, print_text
 from esb.clock import SystemClock
 from esb.config.model import BusSettings, Config, Defaults
 from esb.errors import EncodeError, EsbError
@@ -114,9 +115,11 @@ def evaluate(
         program = services.environment.compile(expression)
         scope = services.scope(_build_message(services, data, form, options, headers))
         if trace:
-            click.echo(to_json(msgspec.to_builtins(program.trace(scope), builtin_types=_NATIVE_TYPES, enc_hook=str)))
+            print_document(
+                to_json(msgspec.to_builtins(program.trace(scope), builtin_types=_NATIVE_TYPES, enc_hook=str))
+            )
             return
-        click.echo(to_json(program.evaluate(scope)))
+        print_document(to_json(program.evaluate(scope)))
     except ExpressionProblems as problems:
         raise CommandError(
             "\n".join(_format_finding(expression, finding) for finding in problems.findings), 2
@@ -252,8 +255,9 @@ def convert(
     except EsbError as error:
         raise CommandError(f"{error.code} {error}", 1) from error
     if as_json:
-        click.echo(
-            msgspec.json.encode({"format": target, "text": converted.decode("utf-8", "backslashreplace")}).decode()
-        )
+        print_json({"format": target, "text": converted.decode("utf-8", "backslashreplace")})
         return
-    sys.stdout.buffer.write(converted)
+    if sys.stdout.isatty():
+        print_text(converted.decode("utf-8", "backslashreplace").removesuffix("\n"))
+    else:
+        sys.stdout.buffer.write(converted)

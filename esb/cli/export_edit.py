@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import os
 import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -13,8 +14,10 @@ import msgspec
 
 from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option, unmask_option
-from esb.cli.output import CommandError, print_next, print_response, printable
+from esb.cli.output import CommandError, print_next, print_response
 from esb.cli.selection import is_single_id, read_dead_letters, require_selection, selection_options
+from esb.cli.status import STATE_OF_KIND
+from esb.cli.terminal import escape_document, print_line, print_text, printable
 
 _FORMS = ("original", "failing", "release")
 _BINARY: Final = re.compile(rb"[\x00-\x08\x0e-\x1f]")
@@ -61,7 +64,7 @@ def export_command(kind: str) -> click.Command:
             else _write_files(found, output, form, folder=not is_single_id(selection))
         )
         if not count + gone:
-            raise CommandError(f"no selected item is {kind}", 1)
+            raise CommandError(f"no selected item is {STATE_OF_KIND[kind]}", 1)
         if gone:
             raise CommandError(
                 f"{gone} of {count + gone} items have no {form} bytes: they are pruned, or the bus must "
@@ -69,7 +72,7 @@ def export_command(kind: str) -> click.Command:
                 1,
             )
         if output != "-":
-            click.echo(f"{count} exported to {output}", err=True)
+            print_line(f"{count} exported to {output}", err=True)
 
     return exported
 
@@ -78,7 +81,7 @@ def _write_lines(found: Iterator[Mapping[str, Any]], output: str) -> tuple[int, 
     count = 0
     with click.open_file(output, "wb") as stream:
         for item in found:
-            stream.write(msgspec.json.encode(item, enc_hook=str) + b"\n")
+            stream.write(escape_document(msgspec.json.encode(item, enc_hook=str).decode()).encode() + b"\n")
             count += 1
     return count, 0
 
@@ -97,6 +100,9 @@ def _write_files(found: Iterator[Mapping[str, Any]], output: str, form: str, *, 
         if body.get("masked"):
             raise CommandError(f'{item["id"]} has hidden values; to export them too: --unmask --why "..."', 1)
         count += 1
+        if output == "-" and os.isatty(1):
+            print_text(body_text(body))
+            continue
         with click.open_file(str(path / item["id"]) if folder or path.is_dir() else output, "wb") as stream:
             stream.write(body_bytes(body))
     return count, missing
@@ -183,6 +189,6 @@ def _edit_all(
 
 
 def _print_edited(response: Mapping[str, Any]) -> None:
-    click.echo(f"{response['edited']} edited")
+    print_line(f"{response['edited']} edited")
     if "unchanged" in response:
-        click.echo(f"{response['unchanged']} not changed, {response['absent']} without a file", err=True)
+        print_line(f"{response['unchanged']} not changed, {response['absent']} without a file", err=True)

@@ -10,6 +10,7 @@ import click
 
 from esb.cli.options import config_option
 from esb.cli.output import CommandError
+from esb.cli.terminal import print_line
 from esb.config.locations import find_config
 from esb.config.sections.config_files import ConfigFiles
 from esb.config.toml.diagnostics import Diagnostics, SourceMap
@@ -29,7 +30,7 @@ def fmt(file: Path | None, only: bool) -> None:
     except ConfigError as error:
         raise CommandError(str(error), 2) from error
     for path, text in changed.items():
-        click.echo(str(path))
+        print_line(str(path))
         if not only:
             write_whole(path.resolve(), text)
     if only and changed:

@@ -9,6 +9,7 @@ import click
 
 from esb.cli.options import json_option
 from esb.cli.output import CommandError, print_paths, print_response
+from esb.cli.terminal import print_line
 from esb.config import starter
 
 
@@ -21,7 +22,7 @@ def init(folder: Path, as_json: bool) -> None:
     if folder.exists() and any(folder.iterdir()):
         raise CommandError(f"{folder} is not empty", 2)
     print_response({"files": list(starter.write_project(folder, _free_port()))}, as_json, print_paths)
-    click.echo(f"next: cd {folder}; esb check; esb test; esb run &", err=True)
+    print_line(f"next: cd {folder}; esb check; esb test; esb run &", err=True)
 
 
 def _free_port() -> int:

@@ -9,8 +9,9 @@ from pathlib import Path
 
 import click
 
-from esb.cli.options import config_option, json_option
+from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, print_response, print_table
+from esb.cli.terminal import print_line, print_text
 from esb.config.locations import find_config, library_folders, plugins_folder
 from esb.config.sections.shared_library import SharedFile, SharedLibrary
 from esb.errors import ConfigError
@@ -49,7 +50,7 @@ def _read_items(file: Path | None, names: Sequence[str]) -> tuple[SharedLibrary,
 @library.command("list", epilog="Example: esb library list; esb library list 'contracts/*'")
 @_NAMES
 @config_option
-@json_option
+@table_options
 def list_items(names: Sequence[str], file: Path | None, as_json: bool) -> None:
     """List the content of the shared folders with its version, and whether the copy of this configuration is equal."""
     _, items = _read_items(file, names)
@@ -71,7 +72,7 @@ def diff_items(names: Sequence[str], file: Path | None) -> None:
             lines = difflib.unified_diff(
                 before.splitlines(), after.splitlines(), str(item.copy), str(item.shared), lineterm=""
             )
-            click.echo("\n".join(lines))
+            print_text("\n".join(lines))
 
 
 @library.command("update", epilog="Example: esb library update; esb library update partner.toml 'contracts/*'")
@@ -85,11 +86,11 @@ def update(names: Sequence[str], file: Path | None) -> None:
     outdated = [item for item in items if item.state == "changed there" or (names and item.state == "not taken")]
     shared.copy_files(outdated)
     for item in outdated:
-        click.echo(f"{item.copy} {item.version}".rstrip())
+        print_line(f"{item.copy} {item.version}".rstrip())
     changed_here = [item for item in items if item.state.startswith("changed here")]
     for item in changed_here:
-        click.echo(f"{item.copy} has changes of its own and is not replaced; esb library diff {item.name}", err=True)
+        print_line(f"{item.copy} has changes of its own and is not replaced; esb library diff {item.name}", err=True)
     if outdated:
-        click.echo("next: esb check", err=True)
+        print_line("next: esb check", err=True)
     if names and changed_here:
         raise SystemExit(1)

@@ -3,6 +3,7 @@ the data of a sender cannot break a line."""
 
 from __future__ import annotations
 
+import json
 import logging
 import os
 import sys
@@ -13,7 +14,7 @@ from typing import Any
 
 import msgspec
 
-from esb.cli.output import printable
+from esb.cli.terminal import escape_document, printable
 from esb.runtime.canary_trial import is_live_record
 
 
@@ -66,7 +67,14 @@ class JsonFormatter(logging.Formatter):
         }
         if record.exc_info:
             fields["error.stack_trace"] = self.formatException(record.exc_info)
+        return escape_document(_encode(fields))
+
+
+def _encode(fields: Mapping[str, Any]) -> str:
+    try:
         return msgspec.json.encode(fields).decode()
+    except UnicodeEncodeError:  # a file name that is not UTF-8
+        return json.dumps(fields)
 
 
 class LossyHandler(logging.StreamHandler):  # type: ignore[type-arg]

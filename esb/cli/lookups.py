@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from esb.cli.config_files import load_config
-from esb.cli.options import config_option, json_option
+from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, print_response, print_table
 from esb.config.sections.lookups import read_queries
 from esb.config.toml.diagnostics import suggest_name
@@ -20,7 +20,7 @@ from esb.runtime.lookup_refresh import fetch
 @click.command(epilog="Example: esb lookups; esb lookups products")
 @click.argument("names", nargs=-1)
 @config_option
-@json_option
+@table_options
 def lookups(names: Sequence[str], file: Path | None, as_json: bool) -> None:
     """Read lookups from databases now, into their files beside the configuration.
 

@@ -12,7 +12,8 @@ from aiohttp import web
 
 from esb.cli.config_files import load_config
 from esb.cli.options import config_option
-from esb.cli.output import CommandError, printable
+from esb.cli.output import CommandError
+from esb.cli.terminal import print_line
 from esb.config.model import TargetSpec
 from esb.config.sections.tests import TARGET_ANSWER, TARGET_ANSWER_HINT
 
@@ -69,7 +70,7 @@ async def _serve(port: int, script: tuple[str, ...], reply: str, count: int | No
         nonlocal served
         body = (await request.read()).decode(errors="replace").rstrip()
         scripted = str(answers.next_answer())
-        click.echo(f"{scripted:<20} {request.method} {printable(request.path_qs)}  {printable(body)}")
+        print_line(f"{scripted:<20} {request.method} {request.path_qs}  {body}")
         served += 1
         if served == count:
             over.set()
@@ -83,7 +84,7 @@ async def _serve(port: int, script: tuple[str, ...], reply: str, count: int | No
         site = web.TCPSite(runner, "127.0.0.1", port)
         await site.start()
         host, bound = runner.addresses[0][:2]
-        click.echo(f"listening on http://{host}:{bound}", err=True)
+        print_line(f"listening on http://{host}:{bound}", err=True)
         await over.wait()
     except OSError as error:
         raise CommandError(f"cannot listen on port {port}: {error.strerror}", 2) from error

@@ -14,8 +14,9 @@ import msgspec
 from esb.cli.config_files import load_config
 from esb.cli.fmt import write_whole
 from esb.cli.openapi_route import contract_path, format_route, read_operation, route_name
-from esb.cli.options import config_option, json_option
+from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, print_response, print_table
+from esb.cli.terminal import print_line
 from esb.config.loader import load
 from esb.config.model import Config, TemplateParameter, TemplateSpec
 from esb.config.sections.templates import fill_placeholders
@@ -50,7 +51,7 @@ _TEMPLATE_PACKAGE = "esb_templates"
     "without it the route calls the operation.",
 )
 @config_option
-@json_option
+@table_options
 def new(
     template: str | None, target: str | None, name: str | None, given: Sequence[str], openapi: Path | None,
     operation: str | None, file: Path | None, as_json: bool,
@@ -86,9 +87,9 @@ def _print_route(config: Config, route: str, as_json: bool) -> None:
     print_response(
         {"file": str(config.file), "route": route},
         as_json,
-        lambda result: click.echo(f"{result['file']}: route {route}"),
+        lambda result: print_line(f"{result['file']}: route {route}"),
     )
-    click.echo("next: esb test", err=True)
+    print_line("next: esb test", err=True)
 
 
 def _append_operation(

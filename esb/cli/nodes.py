@@ -7,13 +7,15 @@ from pathlib import Path
 import click
 
 from esb.cli.client import call_api
-from esb.cli.options import config_option, json_option
+from esb.cli.local_time import with_local_times
+from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import print_next, print_response, print_table
+from esb.cli.terminal import print_line
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb nodes")
 @config_option
-@json_option
+@table_options
 @click.pass_context
 def nodes(context: click.Context, file: Path | None, as_json: bool) -> None:
     """List the nodes of the group, as this node knows them: whether each is up, silent (it died or hangs) or stopped,
@@ -24,7 +26,7 @@ def nodes(context: click.Context, file: Path | None, as_json: bool) -> None:
     response = call_api(file, "GET", "/nodes", local=False)
     rows = [
         [item["name"], item["why"] or item["state"], item["heard"], item["table"][:12], item["id"]]
-        for item in response["nodes"]
+        for item in with_local_times(response)["nodes"]
     ]
     print_response(
         response, as_json, lambda result: print_table(rows, ["node", "state", "last seen", "configuration", "id"])
@@ -47,5 +49,5 @@ def forget(
     """Remove a node from the group that will never come back. Deliveries that are only in its store are lost."""
     request = {"name": name, "reason": reason, "unheard": unheard or None}
     response = call_api(file or context.obj, "POST", "/nodes/forget", request, local=False)
-    print_response(response, as_json, lambda result: click.echo(f"removed {result['forgotten']}"))
+    print_response(response, as_json, lambda result: print_line(f"removed {result['forgotten']}"))
     print_next(response)

@@ -9,7 +9,8 @@ import click
 
 from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option
-from esb.cli.output import CommandError, print_next, print_response, printable
+from esb.cli.output import CommandError, print_next, print_response
+from esb.cli.terminal import print_line, printable
 
 
 @click.command(epilog="Example: esb now erp")
@@ -25,9 +26,9 @@ def now(target: str, file: Path | None, as_json: bool) -> None:
 
 def print_due(response: Any) -> None:
     """Prints how many deliveries are due, and what stops them when the target is halted."""
-    click.echo(f"{response['now']} deliveries are sent now")
+    print_line(f"{response['now']} deliveries are sent now")
     if response["halt"] is not None:
-        click.echo(f"! nothing is sent: {printable(response['halt']['why'])}; {response['halt']['do']}")
+        print_line(f"! nothing is sent: {response['halt']['why']}; {response['halt']['do']}")
 
 
 @click.command(epilog="Example: esb reclaim erp")
@@ -38,7 +39,7 @@ def reclaim(target: str, file: Path | None, as_json: bool) -> None:
     """Send all deliveries again that the broker had for a target, with the same IDs. Use it when the broker has lost
     them. A target that recognizes duplicates ignores repeated deliveries; another one may process them twice."""
     response = call_api(file, "POST", "/reclaim", {"target": target}, local=False)
-    print_response(response, as_json, lambda result: click.echo(f"{result['reclaimed']} deliveries are due again"))
+    print_response(response, as_json, lambda result: print_line(f"{result['reclaimed']} deliveries are due again"))
     print_next(response)
 
 
@@ -63,7 +64,7 @@ def pause(scope: str, name: str, reason: str, until: str | None, file: Path | No
     """Pause the deliveries of a target, or the sources of a route. The pause stays after a restart."""
     request = {"scope": scope, "name": name, "reason": reason, "until": until}
     response = call_api(file, "POST", "/pause", request, local=False)
-    print_response(response, as_json, lambda result: click.echo(f"paused {result['paused']}"))
+    print_response(response, as_json, lambda result: print_line(f"paused {result['paused']}"))
     print_next(response)
 
 
@@ -76,7 +77,7 @@ def resume(scope: str, name: str, file: Path | None, as_json: bool) -> None:
     """Resume a target or a route. Also: `esb resume clock` after a jump of the clock, `esb resume bus` after a
     restore."""
     response = call_api(file, "POST", "/resume", {"scope": scope, "name": name}, local=False)
-    print_response(response, as_json, lambda result: click.echo(f"resumed {result['resumed']}"))
+    print_response(response, as_json, lambda result: print_line(f"resumed {result['resumed']}"))
     print_next(response)
 
 
@@ -90,7 +91,7 @@ def drain(file: Path | None, as_json: bool) -> None:
     print_response(
         response,
         as_json,
-        lambda result: click.echo("drained" if result["drained"] else "not all deliveries were finished in time"),
+        lambda result: print_line("drained" if result["drained"] else "not all deliveries were finished in time"),
     )
     if not response["drained"]:
         raise CommandError("not drained", 1)
@@ -104,7 +105,7 @@ def probe(target: str, file: Path | None, as_json: bool) -> None:
     """Connect to a target and log in, without sending anything. Exits with 1 when the target cannot be reached."""
     response = call_api(file, "POST", "/probe", {"target": target}, local=False)
     print_response(
-        response, as_json, lambda result: click.echo(f"{result['target']}: {printable(str(result['said']))}")
+        response, as_json, lambda result: print_line(f"{result['target']}: {printable(str(result['said']))}")
     )
     if response["ok"] is False:
         raise CommandError(f"{target} cannot be reached", 1)

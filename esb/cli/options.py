@@ -1,4 +1,4 @@
-"""Options that several commands share: `-f --env --json --unmask --header`."""
+"""Options that several commands share: `-f --env --json --headers --unmask --header`."""
 
 from __future__ import annotations
 
@@ -41,6 +41,24 @@ def _set_environment(context: click.Context, _: click.Parameter, name: str | Non
 def json_option(command: F) -> F:
     """Adds `--json` to a command."""
     return click.option("--json", "as_json", is_flag=True, help="Print JSON.")(command)
+
+
+def table_options(command: F) -> F:
+    """Adds `--json` and `--headers` to a command that prints a table."""
+    headers = click.option(
+        "--headers",
+        is_flag=True,
+        envvar="ESB_HEADERS",
+        expose_value=False,
+        callback=_store_headers,
+        help="Align and name the columns in a pipe too (or set ESB_HEADERS=1).",
+    )
+    return json_option(headers(command))
+
+
+def _store_headers(context: click.Context, _: click.Parameter, wanted: bool) -> None:
+    if wanted:
+        context.meta["esb.headers"] = True
 
 
 def unmask_option(command: F) -> F:

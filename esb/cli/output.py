@@ -7,7 +7,10 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 import click
-import msgspec
+
+from esb.cli.local_time import with_local_times
+from esb.cli.terminal import print_json, print_line, print_text
+from esb.cli.terminal import printable as printable
 
 
 class CommandError(click.ClickException):
@@ -22,36 +25,42 @@ class CommandError(click.ClickException):
         self.code = code
 
     def show(self, file: Any = None) -> None:
-        click.echo(self.message, err=True)
+        print_text(self.message, err=True)
 
 
 def print_response(response: Any, as_json: bool, text: Callable[[Any], None]) -> None:
     """Prints a response as JSON, or as text by the given function."""
     if as_json:
-        click.echo(msgspec.json.encode(response, enc_hook=str).decode())
+        print_json(response)
     else:
-        text(response)
+        text(with_local_times(response))
 
 
 def print_paths(response: Any) -> None:
     """Prints the files that were written, one in a line."""
     for path in response["files"]:
-        click.echo(path)
+        print_line(path)
+
+
+def is_for_person() -> bool:
+    """Whether the output goes to a terminal, or `--headers` asks for the same layout."""
+    context = click.get_current_context(silent=True)
+    return os.isatty(1) or (context is not None and bool(context.meta.get("esb.headers")))
 
 
 def print_table(rows: list[list[Any]], headers: list[str], *, with_headers: bool = True) -> None:
     """Prints aligned columns on a terminal; columns that do not fit are printed below their row. A pipe gets
-    tab-separated columns without headers."""
+    tab-separated columns without headers, unless `--headers` is set."""
     cells = [["" if cell is None else printable(str(cell)) for cell in row] for row in rows]
-    if not os.isatty(1):
+    if not is_for_person():
         for row in cells:
-            click.echo("\t".join(row))
+            print_text("\t".join(row))
         return
     widths = [max(len(line[at]) for line in [headers, *cells]) for at in range(len(headers))]
-    width = os.get_terminal_size(1).columns
+    width = os.get_terminal_size(1).columns if os.isatty(1) else 0
     fitting = _count_fitting(widths, width)
     for line in [headers, *cells] if with_headers else cells:
-        click.echo(
+        print_line(
             "  ".join(cell.ljust(width) for cell, width in zip(line[:fitting], widths[:fitting], strict=True)).rstrip()
         )
         if line is not headers:
@@ -69,7 +78,7 @@ def _print_overflow(parts: list[str], width: int) -> None:
         else:
             lines.append(f"    {part}")
     for line in lines:
-        click.echo(line)
+        print_line(line)
 
 
 def _count_fitting(widths: list[int], width: int) -> int:
@@ -78,17 +87,10 @@ def _count_fitting(widths: list[int], width: int) -> int:
     return max(1, sum(end <= width for end in ends)) if width else len(widths)
 
 
-def printable(text: str) -> str:
-    """The text with control characters escaped, so that the data of a sender cannot control the terminal."""
-    if text.isprintable():
-        return text
-    return "".join(letter if letter.isprintable() else repr(letter)[1:-1] for letter in text)
-
-
 def print_next(response: Mapping[str, Any]) -> None:
     """Prints the next command to type. It goes to standard error, so that a pipe stays clean."""
     if response.get("next"):
-        click.echo(f"next: {response['next']}", err=True)
+        print_line(f"next: {response['next']}", err=True)
 
 
 def print_outdated(waiting: Sequence[Mapping[str, Any]], when: str = "") -> None:
@@ -96,13 +98,13 @@ def print_outdated(waiting: Sequence[Mapping[str, Any]], when: str = "") -> None
     again."""
     for item in waiting:
         text = f"{item['waiting']} deliveries wait for {item['target']} and are sent as they were planned before"
-        click.echo(f"{text}; to plan them again{when}: esb waiting replay {item['target']} --through now")
+        print_line(f"{text}; to plan them again{when}: esb waiting replay {item['target']} --through now")
 
 
 def print_other_nodes(others: Sequence[str], command: str) -> None:
     """Prints a note when the group has other nodes: each machine reads only its own stores."""
     if others:
-        click.echo(
+        print_line(
             f"! only the messages of this node were checked; for those of {', '.join(others)} run {command} there"
         )
 
@@ -118,18 +120,18 @@ _DUPLICATE_NOTES: Mapping[str, str] = {
 
 def print_explanation(response: Any) -> None:
     if "id" in response:
-        click.echo(f"{response['id']}  {response['route']}  accepted {response['accepted']}, by {response['by']}")
+        print_line(f"{response['id']}  {response['route']}  accepted {response['accepted']}, by {response['by']}")
     if response.get("edited"):
-        click.echo("! the body was edited: this explains the edited message")
+        print_line("! the body was edited: this explains the edited message")
     if response["bare"]:
-        click.echo("! the body is deleted: this is the stored decision")
+        print_line("! the body is deleted: this is the stored decision")
     for line in response["lines"]:
         _print_line(line)
     for target, policy in response["retries"]:
-        click.echo(f"    when {target} is down: {policy}")
+        print_line(f"    when {target} is down: {policy}")
     if response["key"] is not None:
-        click.echo(f"    once: {printable(response['key'])}{_DUPLICATE_NOTES[response['duplicate']]}")
-    click.echo(f"=> {_format_outcome(response)}")
+        print_line(f"    once: {response['key']}{_DUPLICATE_NOTES[response['duplicate']]}")
+    print_line(f"=> {_format_outcome(response)}")
 
 
 def _format_outcome(response: Any) -> str:
@@ -150,13 +152,7 @@ def _print_line(line: Any) -> None:
     sides = "  ".join(f"{text} = {value}" for text, value in line["sides"])
     more = f"{'  decided' if line['decided'] else ''}{f'  ({sides})' if sides else ''}"
     text = f"{line['kind']:<9}{printable(line['name'])}: {printable(line['text'] + more)}"
-    click.echo(_colourize(f"{indent}{mark} {text}", colour))
-
-
-def _colourize(text: str, colour: str | None) -> str:
-    """Adds a colour on terminals that support it, unless NO_COLOR is set (no-color.org)."""
-    plain = os.environ.get("NO_COLOR") or os.environ.get("TERM", "dumb") == "dumb" or not os.isatty(1)
-    return text if colour is None or plain else click.style(text, fg=colour)
+    print_line(f"{indent}{mark} {text}", colour=colour)
 
 
 def component_name(component: str) -> str:

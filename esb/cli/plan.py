@@ -16,7 +16,7 @@ from msgspec import Struct, to_builtins
 
 from esb.cli.config_files import load_config
 from esb.cli.offline_store import read_other_nodes
-from esb.cli.options import config_option, json_option
+from esb.cli.options import config_option, table_options
 from esb.cli.output import (
     CommandError,
     print_next,
@@ -24,9 +24,9 @@ from esb.cli.output import (
     print_outdated,
     print_response,
     print_table,
-    printable,
 )
 from esb.cli.running_config import PlanBasis, open_running_config
+from esb.cli.terminal import print_line, printable
 from esb.config.locations import read_companion_files
 from esb.config.model import Config
 from esb.config.sections.topics import local_subscriptions
@@ -79,7 +79,7 @@ class OrphanedDeliveries(Struct, frozen=True):
     help="Send deliveries that wait for the removed target OLD to NEW.",
 )
 @config_option
-@json_option
+@table_options
 def plan(last: int, moves: tuple[str, ...], file: Path | None, as_json: bool) -> None:
     """Show what the configuration on disk would change: every difference to the running one, whether a restart is
     needed, and the effect on the last messages. Nothing is stored or sent."""
@@ -221,10 +221,10 @@ def _impact_json(impact: Impact) -> dict[str, Any]:
 
 def _print_plan(response: Any) -> None:
     if response["hash"] is None:
-        click.echo("nothing changes: this configuration is running", err=True)
+        print_line("nothing changes: this configuration is running", err=True)
         return
     if not response["changes"]:
-        click.echo("only the text of the configuration changes, not its effect", err=True)
+        print_line("only the text of the configuration changes, not its effect", err=True)
     print_table(
         [
             [EFFECT_WORDS.get(item["how"], item["how"]), item["kind"], item["name"], item["said"]]
@@ -233,25 +233,25 @@ def _print_plan(response: Any) -> None:
         ["how", "what", "name", "change"],
     )
     if response["refused"]:
-        click.echo("! restart needed: esb cannot make this change while it runs")
+        print_line("! restart needed: esb cannot make this change while it runs")
     for item in response["waiting"]:
         destination = (
             f"they are sent to {item['to']}"
             if item["to"]
             else (f"they are parked; --move {item['target']}=NAME sends them to another target")
         )
-        click.echo(f"{item['waiting']} deliveries wait for {item['target']}, which is removed: {destination}")
+        print_line(f"{item['waiting']} deliveries wait for {item['target']}, which is removed: {destination}")
         if item["has"]:
-            click.echo(f"{item['has']} of them are not sent (superseded): {item['to']} has these messages already")
+            print_line(f"{item['has']} of them are not sent (superseded): {item['to']} has these messages already")
     for item in response["begins"]:
         about = f"subscription {item['subscription']} is new"
-        click.echo(f"{about}: it begins with the {item['events']} stored events of {item['topic']}")
+        print_line(f"{about}: it begins with the {item['events']} stored events of {item['topic']}")
     for item in response["events"]:
         name = item["subscription"]
         text = f"! subscription {name} is removed and has {item['events']} unread events"
-        click.echo(f'{text}; if it was renamed, name = "{name}" keeps its position')
+        print_line(f'{text}; if it was renamed, name = "{name}" keeps its position')
     if not response["exact"]:
-        click.echo("! plugins have changed since esb was started: the effect of their code is not shown")
+        print_line("! plugins have changed since esb was started: the effect of their code is not shown")
     print_impact(response["impact"])
     print_outdated(response["as_planned"], when=" after esb apply")
     print_other_nodes(response["others"], "esb plan")
@@ -261,9 +261,9 @@ def print_impact(impact: Any) -> None:
     """Prints "37 of 5000 go elsewhere, 12 change body, 3 now fail", then each group with examples."""
     changes = [f"{n} {IMPACT_WORDS[kind]}" for kind, n in impact["counts"].items() if n]
     if not impact["looked"]:
-        click.echo("no stored message to test the change with")
+        print_line("no stored message to test the change with")
         return
-    click.echo(f"of the last {impact['looked']} messages {', '.join(changes) or 'none would change'}")
+    print_line(f"of the last {impact['looked']} messages {', '.join(changes) or 'none would change'}")
     for name, why in (
         ("bare", "were not tested: their bodies are deleted"),
         ("untried", "were not tested: one of the two configurations does not run their route here"),
@@ -271,13 +271,13 @@ def print_impact(impact: Any) -> None:
         ("unknown", "were not tested: the change sends requests to another system, whose replies are not known"),
     ):
         if impact[name]:
-            click.echo(f"{impact[name]} {why}")
+            print_line(f"{impact[name]} {why}")
     groups = sorted(impact["groups"], key=lambda group: -group["count"])
     for group in groups[:MAX_SHOWN]:
         about = f"route {group['route']} ({group['owner']}): {printable(group['what'])}"
-        click.echo(f"{group['count']} {IMPACT_WORDS[group['kind']]}, {about}")
+        print_line(f"{group['count']} {IMPACT_WORDS[group['kind']]}, {about}")
         for line in group["details"]:
-            click.echo(f"    {printable(line)}")
-        click.echo(f"    for example {' '.join(group['examples'])}")
+            print_line(f"    {line}")
+        print_line(f"    for example {' '.join(group['examples'])}")
     if len(groups) > MAX_SHOWN:
-        click.echo(f"and {len(groups) - MAX_SHOWN} more groups; --json shows all")
+        print_line(f"and {len(groups) - MAX_SHOWN} more groups; --json shows all")

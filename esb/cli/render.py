@@ -11,6 +11,8 @@ import msgspec
 
 from esb.cli.config_files import load_config
 from esb.cli.options import config_option, json_option
+from esb.cli.output import print_response
+from esb.cli.terminal import print_document, print_json, print_text
 from esb.config.toml.writer import format_key, format_value
 from esb.config.tools.effective_values import Node, Value, effective_config, flatten
 from esb.config.tools.graph import build_graph, format_dot
@@ -31,10 +33,10 @@ def render(file: Path | None, as_json: bool) -> None:
     config_values = effective_config(config, registry)
     if as_json:
         rows = [{"key": key, **msgspec.structs.asdict(value)} for key, value in flatten(config_values)]
-        click.echo(msgspec.json.encode(rows, enc_hook=str).decode())
+        print_json(rows)
         return
     for line in format_config(config_values):
-        click.echo(line)
+        print_document(line)
 
 
 def format_config(found: dict[str, Node]) -> Iterator[str]:
@@ -91,4 +93,4 @@ def show_graph(file: Path | None, as_dot: bool, as_json: bool) -> None:
     if as_dot and as_json:
         raise click.UsageError("use either --dot or --json")
     found = build_graph(load_config(file)[0])
-    click.echo(msgspec.json.encode(found).decode() if as_json else format_dot(found), nl=as_json)
+    print_response(found, as_json, lambda graph: print_text(format_dot(graph).removesuffix("\n")))

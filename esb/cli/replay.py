@@ -20,7 +20,8 @@ from msgspec.structs import replace
 from esb.cli.client import call_api
 from esb.cli.config_files import load_config
 from esb.cli.options import config_option, json_option
-from esb.cli.output import CommandError, print_next, print_other_nodes, print_response, printable
+from esb.cli.output import CommandError, print_next, print_other_nodes, print_response
+from esb.cli.terminal import print_line, printable
 from esb.config.model import Config, TargetSpec
 from esb.plugin.option_types import Duration, Rate
 from esb.plugin.registry import Registry
@@ -386,11 +387,11 @@ def _read_states(file: Path | None, names: Sequence[str]) -> list[dict[str, Any]
 
 def _print_trials(response: Any) -> None:
     for item in response["deliveries"][:MAX_SHOWN]:
-        click.echo(f"{item['id']}  {item['failure'] and 'failed: ' + printable(item['failure'])}".rstrip())
+        print_line(f"{item['id']}  {item['failure'] and 'failed: ' + printable(item['failure'])}".rstrip())
         for line in item["details"] or ["same content as before"]:
-            click.echo(f"    {printable(line)}")
+            print_line(f"    {line}")
     if len(response["deliveries"]) > MAX_SHOWN:
-        click.echo(f"... and {len(response['deliveries']) - MAX_SHOWN} more; --json shows all")
+        print_line(f"... and {len(response['deliveries']) - MAX_SHOWN} more; --json shows all")
     _print_counts(response)
 
 
@@ -398,22 +399,22 @@ def _print_counts(response: Any) -> None:
     may_fail_again = any(item["verdict"] == "same" and item["failure"] for item in response["deliveries"])
     for verdict, n in response["counts"].items():
         warning = ", and may fail again" if verdict == "same" and may_fail_again else ""
-        click.echo(f"{n} {VERDICT_WORDS[verdict]}{warning}")
+        print_line(f"{n} {VERDICT_WORDS[verdict]}{warning}")
     print_other_nodes(response["others"], "the same command")
 
 
 def _print_outcome(response: Any) -> None:
     _print_counts(response)
     if "replanned" in response:
-        click.echo(f"{response['replanned']} planned again")
+        print_line(f"{response['replanned']} planned again")
         if response["had"]:
-            click.echo(f"{response['had']} not changed: they are being sent, or were sent in the meantime")
+            print_line(f"{response['had']} not changed: they are being sent, or were sent in the meantime")
         return
-    click.echo(f"{response['replayed']} replayed")
+    print_line(f"{response['replayed']} replayed")
     if response["had"]:
-        click.echo(f"{response['had']} not sent: the target already has them, or they were released or discarded")
+        print_line(f"{response['had']} not sent: the target already has them, or they were released or discarded")
     for item in response["failed"]:
-        click.echo(f"! {item['id']} failed again: {printable(item['reason'])}")
+        print_line(f"! {item['id']} failed again: {item['reason']}")
     for item in response["open"]:
         why = f"{item['target']} is slow or has a long backlog; use a longer --wait"
-        click.echo(f"{item['id']} has no outcome yet: {why}")
+        print_line(f"{item['id']} has no outcome yet: {why}")

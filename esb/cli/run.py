@@ -25,6 +25,7 @@ from esb.cli.logging_setup import configure_logging
 from esb.cli.options import config_option
 from esb.cli.output import CommandError
 from esb.cli.supervisor import Supervisor, worker_config
+from esb.cli.terminal import print_line, print_text
 from esb.cluster.workers.backup import refuse_unfinished_restore
 from esb.cluster.workers.worker_group import WorkerGroup
 from esb.config.locations import find_config, rejection_reason, save_last_good
@@ -173,22 +174,22 @@ def _select_config(file: Path | None, use_last_good: bool) -> tuple[Config, Regi
     """The configuration on disk, or the last good one: after a rollback, or when the one on disk is invalid and
     `--last-good` is set. The third value says why the one on disk is not used."""
     if file is not None and (reason := rejection_reason(file)) and (last_good := load_last_good(file)) is not None:
-        click.echo(f"THE CONFIGURATION ON DISK IS NOT USED: {reason}", err=True)
+        print_line(f"THE CONFIGURATION ON DISK IS NOT USED: {reason}", err=True)
         return *last_good, reason
     try:
         config, registry = load_config(file)
         if use_last_good or config.bus.start == "last-good":
             _check_opens(config, registry)
         if file is not None and (last_good := _load_last_signed(file, config)) is not None:
-            click.echo(f"THE CONFIGURATION ON DISK IS NOT USED: {UNSIGNED_REASON}", err=True)
+            print_line(f"THE CONFIGURATION ON DISK IS NOT USED: {UNSIGNED_REASON}", err=True)
             return *last_good, UNSIGNED_REASON
         return config, registry, ""
     except CommandError as error:
         last_good = _load_wanted_last_good(file, use_last_good)
         if last_good is None:
             raise
-        click.echo(error.message, err=True)
-        click.echo("THE CONFIGURATION ON DISK IS INVALID: running the last valid one", err=True)
+        print_text(error.message, err=True)
+        print_line("THE CONFIGURATION ON DISK IS INVALID: running the last valid one", err=True)
         return *last_good, "the configuration on disk is invalid: the last valid one is running"
 
 

@@ -15,7 +15,7 @@ import msgspec
 from msgspec import Struct
 
 from esb.cli.config_files import load_config
-from esb.cli.options import config_option, json_option
+from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, print_response, print_table
 from esb.clock import SystemClock
 from esb.errors import EsbError, describe
@@ -100,7 +100,7 @@ def _save_schema(folder: Path, version: SchemaVersion) -> str:
 @click.option("--subject", "subjects", multiple=True, help="Only these subjects.")
 @click.option("--auth", "login", help="The [auth.NAME] of the configuration for the login: basic, bearer or header.")
 @config_option
-@json_option
+@table_options
 def schemas(
     url: str, into: Path, subjects: tuple[str, ...], login: str | None, file: Path | None, as_json: bool
 ) -> None:

@@ -8,8 +8,9 @@ import click
 
 from esb.auth import new_key
 from esb.cli.config_files import load_config
-from esb.cli.options import config_option, json_option
+from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import CommandError, print_response, print_table
+from esb.cli.terminal import print_line
 from esb.clock import SystemClock
 from esb.config.key_files import parse_expiry
 from esb.errors import ConfigError, EsbError
@@ -46,13 +47,13 @@ def new(auth: str, name: str, expires: str, file: Path | None, as_json: bool) ->
     with path.open("a", encoding="utf-8") as keys:
         keys.write(f"\n{line}\n" if lacks_line_end else f"{line}\n")
     path.chmod(0o600)
-    print_response({"key": text, "name": name, "file": path}, as_json, lambda result: click.echo(result["key"]))
-    click.echo(f"added to {path}; the key itself is not stored: give it to {name} now", err=True)
+    print_response({"key": text, "name": name, "file": path}, as_json, lambda result: print_line(result["key"]))
+    print_line(f"added to {path}; the key itself is not stored: give it to {name} now", err=True)
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb secrets check")
 @config_option
-@json_option
+@table_options
 @click.pass_context
 def secrets(context: click.Context, file: Path | None, as_json: bool) -> None:
     """List the secrets of the configuration: where each comes from and whether it can be read. Values are never
@@ -64,7 +65,7 @@ def secrets(context: click.Context, file: Path | None, as_json: bool) -> None:
 
 @secrets.command("list", epilog="Example: esb secrets list --json")
 @config_option
-@json_option
+@table_options
 @click.pass_context
 def list_secrets(context: click.Context, file: Path | None, as_json: bool) -> None:
     """List every secret, where it comes from and whether it can be read."""
@@ -73,7 +74,7 @@ def list_secrets(context: click.Context, file: Path | None, as_json: bool) -> No
 
 @secrets.command("check", epilog="Example: esb secrets check")
 @config_option
-@json_option
+@table_options
 @click.pass_context
 def check_secrets(context: click.Context, file: Path | None, as_json: bool) -> None:
     """Check every secret, as in `list`. Exits with 1 when one cannot be read, is empty, or has a space at an end."""

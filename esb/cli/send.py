@@ -13,7 +13,8 @@ from esb.cli.client import call_api
 from esb.cli.config_files import load_config
 from esb.cli.export_edit import body_text
 from esb.cli.options import config_option, headers_option, json_option, parse_headers
-from esb.cli.output import CommandError, print_next, print_response, printable
+from esb.cli.output import CommandError, print_next, print_response
+from esb.cli.terminal import print_line, print_text, printable
 from esb.config.model import TestSpec
 
 START_TIMEOUT_S = 15.0
@@ -46,9 +47,9 @@ def send(route: str, body: Any, headers: tuple[str, ...], dry: bool, file: Path 
 
 
 def _print_accepted(response: Any) -> None:
-    click.echo(f"{response['id']}{' (duplicate)' if response['duplicate'] else ''}")
+    print_line(f"{response['id']}{' (duplicate)' if response['duplicate'] else ''}")
     if response["reply"] is not None:
-        click.echo(f"response {response['reply']['status']}: {(response['reply']['body'] or {}).get('text', '')}")
+        print_line(f"response {response['reply']['status']}: {(response['reply']['body'] or {}).get('text', '')}")
 
 
 def _dry_run(file: Path | None, route: str, body: Any, headers: dict[str, str]) -> dict[str, Any]:
@@ -80,12 +81,12 @@ def _dry_run(file: Path | None, route: str, body: Any, headers: dict[str, str]) 
 
 def _print_dry_run(response: Any) -> None:
     for item in response["deliveries"]:
-        click.echo(" ".join([f"-> {item['target']}", *(printable(text) for text in item["values"].values())]))
-        click.echo(body_text(item["body"]))
+        print_line(" ".join([f"-> {item['target']}", *(printable(text) for text in item["values"].values())]))
+        print_text(body_text(item["body"]))
     text = response["said"] if response["state"] == "refused" else response["reason"]
-    click.echo(" ".join(filter(None, ("=>", response["state"], printable(text)))))
+    print_line(" ".join(filter(None, ("=>", response["state"], printable(text)))))
     parts = [item for item in response["held"] if item["part"] is not None]
     if parts:
         states = Counter(STATE_NAMES.get(item["state"], item["state"]) for item in parts)
         counts = ", ".join(f"{count} {'part' if count == 1 else 'parts'} {state}" for state, count in states.items())
-        click.echo(f"=> {counts}, the first for: {printable(parts[0]['reason'])}")
+        print_line(f"=> {counts}, the first for: {parts[0]['reason']}")

@@ -8,8 +8,9 @@ from typing import Any
 import click
 
 from esb.cli.client import call_api
-from esb.cli.options import config_option, json_option
-from esb.cli.output import CommandError, component_name, print_next, print_response, print_table, printable
+from esb.cli.options import config_option, table_options
+from esb.cli.output import CommandError, component_name, print_next, print_response, print_table
+from esb.cli.terminal import print_line, print_text
 
 STATE_OF_KIND = {"dead": "dead", "parked": "parked", "quarantine": "quarantined"}
 """The state of an item for each kind of dead letters."""
@@ -17,7 +18,7 @@ STATE_OF_KIND = {"dead": "dead", "parked": "parked", "quarantine": "quarantined"
 
 @click.command(epilog="Example: esb status --json")
 @config_option
-@json_option
+@table_options
 @click.option("--html", is_flag=True, help="Print the status page as one HTML file.")
 @click.option("--running", is_flag=True, help="Exit with 3 when the bus is not running, for a health check.")
 def status(file: Path | None, as_json: bool, html: bool, running: bool) -> None:
@@ -29,16 +30,16 @@ def status(file: Path | None, as_json: bool, html: bool, running: bool) -> None:
         dead_letters = {
             kind: call_api(file, "GET", "/held/{kind}", {"kind": kind}) for kind in ("dead", "parked", "quarantine")
         }
-        click.echo(render_status_page(response, call_api(file, "GET", "/account"), dead_letters, inline=True))
+        print_text(render_status_page(response, call_api(file, "GET", "/account"), dead_letters, inline=True))
         return
     print_response(response, as_json, _print_status)
     if not response["running"]:
-        click.echo("the bus is stopped; these figures are from its store", err=True)
+        print_line("the bus is stopped; these figures are from its store", err=True)
 
 
 def _print_status(response: Any) -> None:
     state = "running" if response["running"] else "stopped"
-    click.echo(f"{response['bus']}: {state}, {Path(response['table']).name} {response['hash'][:12]}")
+    print_line(f"{response['bus']}: {state}, {Path(response['table']).name} {response['hash'][:12]}")
     _print_problems(response)
     routes = [
         [
@@ -51,7 +52,7 @@ def _print_status(response: Any) -> None:
         for item in response["routes"]
     ]
     print_table(routes, ["route", "accepted", "open", "states", "paused"])
-    click.echo()
+    print_line()
     targets = [
         [
             item["name"],
@@ -67,18 +68,18 @@ def _print_status(response: Any) -> None:
     print_table(targets, ["target", "delivered", "waiting", "parked", "dead", "oldest", "paused"])
     for item in response["targets"]:
         if item["in_broker"]:
-            click.echo(f"{item['in_broker']} deliveries to {item['name']} are in the broker")
+            print_line(f"{item['in_broker']} deliveries to {item['name']} are in the broker")
     print_open_groups(response)
     for item in response.get("subscriptions", ()):
         if item["lag"]:
             oldest = f", the oldest from {item['oldest']}" if item["oldest"] else ""
-            click.echo(f"{item['name']} has {item['lag']} unread events{oldest}")
+            print_line(f"{item['name']} has {item['lag']} unread events{oldest}")
     _print_comparisons(response)
     for item in response["routes"]:
         if item["polled_by"]:
-            click.echo(f"the sources of {item['name']} are polled by {', '.join(item['polled_by'])}")
+            print_line(f"the sources of {item['name']} are polled by {', '.join(item['polled_by'])}")
     for item in response["probes"]:
-        click.echo(f"probe {item['name']} {'passed' if item['ok'] else 'FAILED'} at {item['last']}")
+        print_line(f"probe {item['name']} {'passed' if item['ok'] else 'FAILED'} at {item['last']}")
     print_next({"next": _next_command(response)})
 
 
@@ -87,7 +88,7 @@ def _print_comparisons(response: Any) -> None:
     for item in response["compared"]:
         if item["differ"]:
             count = sum(item[key] for key in ("alike", "differ"))
-            click.echo(
+            print_line(
                 f"{item['differ']} of {count} responses differ between the targets of {item['name']}: "
                 f"esb compare {item['name']}"
             )
@@ -97,7 +98,7 @@ def print_open_groups(response: Any) -> None:
     """Prints the messages that wait for other messages."""
     for item in response["rounds"]:
         groups = "1 group" if item["open"] == 1 else f"{item['open']} groups"
-        click.echo(
+        print_line(
             f"{item['step']} of {item['route']} has {groups} open since {item['oldest']}, messages in it: "
             f"{item['held']}"
         )
@@ -110,15 +111,15 @@ def _print_problems(response: Any) -> None:
         if item["component"] not in paused:
             where = f" at {item['at']}" if item.get("at") else ""
             name = component_name(item["component"])
-            click.echo(f"! {name} is {item['state']}{where}: {printable(item['reason'])}")
+            print_line(f"! {name} is {item['state']}{where}: {item['reason']}")
     for name, halt in paused.items():
-        click.echo(f"! {name} is {printable(halt['why'])}; {_format_halt_times(halt)}{halt['do']}")
+        print_line(f"! {name} is {halt['why']}; {_format_halt_times(halt)}{halt['do']}")
     _print_config_mismatch(response["nodes"])
     _print_failures(response)
     if response["running"] and not response["accepting"]:
-        click.echo("! the bus was drained and accepts no messages; restart it")
+        print_line("! the bus was drained and accepts no messages; restart it")
     if response["log_lines_lost"]:
-        click.echo(
+        print_line(
             f"! {response['log_lines_lost']} log lines were lost: the program that reads the log has ended, or "
             f"its disk is full"
         )
@@ -141,16 +142,16 @@ def _print_failures(response: Any) -> None:
     for item in response["targets"]:
         if item["failing"]:
             retrying = f"; deliveries that wait for a retry: {item['retrying']}" if item["retrying"] else ""
-            click.echo(f"! target.{item['name']} fails: {printable(item['failing'])}{retrying}")
+            print_line(f"! target.{item['name']} fails: {item['failing']}{retrying}")
         if item["dead"]:
-            click.echo(f"! target.{item['name']} has dead letters: {item['dead']}")
+            print_line(f"! target.{item['name']} has dead letters: {item['dead']}")
         if item["parked"]:
-            click.echo(f"! target.{item['name']} has parked deliveries: {item['parked']}")
+            print_line(f"! target.{item['name']} has parked deliveries: {item['parked']}")
     for item in response["held"]:
         for kind, state in STATE_OF_KIND.items():
             if item.get(kind):
                 state_name = "parked (unmatched)" if kind == "parked" else state
-                click.echo(f"! route.{item['name']} has {state_name} messages: {item[kind]}")
+                print_line(f"! route.{item['name']} has {state_name} messages: {item[kind]}")
 
 
 def _next_command(response: Any) -> str:
@@ -172,7 +173,7 @@ def _print_config_mismatch(nodes: Any) -> None:
             nodes_of_config.setdefault(item["table"][:12], []).append(item["name"])
     if len(nodes_of_config) > 1:
         text = "; ".join(f"{hash} on {', '.join(sorted(names))}" for hash, names in sorted(nodes_of_config.items()))
-        click.echo(f"! the nodes run different configurations: {text}")
+        print_line(f"! the nodes run different configurations: {text}")
 
 
 def _pause_reason(item: Any) -> str:
@@ -182,7 +183,7 @@ def _pause_reason(item: Any) -> str:
 
 @click.command(epilog="Example: esb account --json")
 @config_option
-@json_option
+@table_options
 def account(file: Path | None, as_json: bool) -> None:
     """Check the accounting: every accepted message has an outcome or waits. Exits with 1 when the figures do not
     balance."""
@@ -202,5 +203,5 @@ def _print_accounting(response: Any) -> None:
     ]  # fmt: skip
     print_table(rows, ["counter", "of", "accepted", "finished", "open", "entries"])
     for difference in response["differences"]:
-        click.echo(f"! {difference}")
-    click.echo("balanced" if response["balanced"] else "NOT balanced", err=True)
+        print_line(f"! {difference}")
+    print_line("balanced" if response["balanced"] else "NOT balanced", err=True)

@@ -16,7 +16,8 @@ from msgspec import to_builtins
 from esb.cli.client import call_api
 from esb.cli.config_files import load_config
 from esb.cli.options import config_option, json_option
-from esb.cli.output import CommandError, print_explanation, print_response, printable
+from esb.cli.output import CommandError, print_explanation, print_response
+from esb.cli.terminal import print_line
 from esb.config.model import Config, TestSpec
 from esb.errors import Closing, ConfigError
 from esb.plugin.registry import Registry
@@ -111,17 +112,17 @@ def _write_fault_tests(config: Config, registry: Registry, route: str, body: byt
     text, count = run_in_memory(generate_fault_tests(config, registry, route, body))
     path.parent.mkdir(exist_ok=True)
     path.write_text(text)
-    click.echo(f"{path}: {count} tests. They expect the present behaviour: check them before you keep them")
+    print_line(f"{path}: {count} tests. They expect the present behaviour: check them before you keep them")
 
 
 def _print_results(response: Any) -> None:
     for result in response["tests"]:
         _print_result(result)
         if result["explained"] is not None:
-            click.echo("       reason for this route:")
+            print_line("       reason for this route:")
             print_explanation(result["explained"])
     failed = sum(bool(result["failures"]) for result in response["tests"])
-    click.echo(f"{len(response['tests']) - failed} passed, {failed} failed")
+    print_line(f"{len(response['tests']) - failed} passed, {failed} failed")
     if "coverage" in response:
         _print_coverage(response["coverage"])
 
@@ -129,10 +130,10 @@ def _print_results(response: Any) -> None:
 def _print_result(result: Any, skipped: str = "") -> None:
     """Prints a line for a test, and its failures below."""
     state = "FAILED" if result["failures"] else "-" if skipped else "ok"
-    click.echo(f"{state:<7}{result['name']}{f': {skipped}' if skipped else ''}")
+    print_line(f"{state:<7}{result['name']}{f': {skipped}' if skipped else ''}")
     for failure in result["failures"]:
         for line in failure.splitlines():
-            click.echo(f"       {printable(line)}")
+            print_line(f"       {line}")
 
 
 def _print_coverage(coverage: Any) -> None:
@@ -140,9 +141,9 @@ def _print_coverage(coverage: Any) -> None:
     places: dict[tuple[str, str], list[str]] = {}
     for item in coverage["missing"]:
         places.setdefault((item["kind"], item["place"]), []).append(item["name"])
-    click.echo(f"coverage {coverage['percent']} %{'; not tested:' if places else ''}")
+    print_line(f"coverage {coverage['percent']} %{'; not tested:' if places else ''}")
     for (kind, place), names in places.items():
-        click.echo(f"  {kind:<6}{place}: {', '.join(names)}")
+        print_line(f"  {kind:<6}{place}: {', '.join(names)}")
 
 
 _encode_json = msgspec.json.Encoder(decimal_format="number").encode
@@ -187,6 +188,6 @@ def _print_live_results(results: list[dict[str, Any]]) -> None:
     for result in results:
         _print_result(result, result["skipped"])
     failed, skipped = (sum(bool(result[key]) for result in results) for key in ("failures", "skipped"))
-    click.echo(
+    print_line(
         f"{len(results) - failed - skipped} passed, {failed} failed, {skipped} skipped: they run only without a bus"
     )

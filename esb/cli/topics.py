@@ -8,13 +8,14 @@ from typing import Any
 import click
 
 from esb.cli.client import call_api
-from esb.cli.options import config_option, json_option
+from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import print_next, print_response, print_table
+from esb.cli.terminal import print_line
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb topics")
 @config_option
-@json_option
+@table_options
 @click.pass_context
 def topics(context: click.Context, file: Path | None, as_json: bool) -> None:
     """List topics with their stored events, and subscriptions with their unread events."""
@@ -29,7 +30,7 @@ def topics(context: click.Context, file: Path | None, as_json: bool) -> None:
 def _print_topics(response: Any) -> None:
     topics = [[item["name"], item["events"], item["oldest"], item["about"]] for item in response["topics"]]
     print_table(topics, ["topic", "events", "oldest", "about"])
-    click.echo()
+    print_line()
     subscriptions = [
         [item["name"], item["topic"], item["route"], item["lag"], item["oldest"]] for item in response["subscriptions"]
     ]
@@ -50,5 +51,5 @@ def replay_subscription(
     again; a route with `once` recognizes duplicates."""
     request = {"name": name, "since": since, "reason": reason}
     response = call_api(file or context.obj, "POST", "/topics/replay", request)
-    print_response(response, as_json, lambda said: click.echo(f"{said['replayed']} gets {said['events']} events again"))
+    print_response(response, as_json, lambda said: print_line(f"{said['replayed']} gets {said['events']} events again"))
     print_next(response)

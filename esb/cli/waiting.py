@@ -9,15 +9,16 @@ import click
 
 from esb.cli.client import call_api
 from esb.cli.operate import print_due
-from esb.cli.options import config_option, json_option
+from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import CommandError, print_next, print_response, print_table
 from esb.cli.replay import replan_waiting
 from esb.cli.status import print_open_groups
+from esb.cli.terminal import print_line
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb waiting --target erp")
 @config_option
-@json_option
+@table_options
 @click.option("--target", help="Only this target.")
 @click.option("--limit", type=int, default=50, help="The maximum number.")
 @click.option("--fail-if-any", is_flag=True, help="Exit with 1 when anything waits.")
@@ -39,7 +40,7 @@ def waiting(
 
 def _print_waiting(response: Any) -> None:
     if not (response["groups"] or response["messages"] or response["deliveries"]):
-        click.echo("nothing waits")
+        print_line("nothing waits")
         print_open_groups(response)
         return
     print_table(
@@ -49,7 +50,7 @@ def _print_waiting(response: Any) -> None:
         ],
         ["waiting", "target", "next try", "since", "why", "what to do"],
     )
-    click.echo()
+    print_line()
     rows = [
         [item["id"], item.get("attempts", 0), *(item["waits"][name] for name in ("since", "until", "why", "do"))]
         for item in [*response["messages"], *response["deliveries"]]

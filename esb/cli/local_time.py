@@ -1,0 +1,56 @@
+"""Times for people: in `[bus] time_zone`, and as ages. The API and `--json` keep UTC."""
+
+from __future__ import annotations
+
+import re
+import time
+from datetime import UTC, datetime, tzinfo
+from typing import Any, Final
+
+import click
+
+_API_TIME: Final = re.compile(r"[12]\d{3}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}\+00:00")
+_TIME_FIELDS: Final = frozenset(
+    ("accepted", "at", "closed", "due", "ended", "first", "heard", "last", "next", "oldest", "since", "until")
+) | {"started", "next_run", "last_hour"}
+_SENDER_FIELDS: Final = frozenset(("keys", "headers", "source", "trace", "decision", "values", "said"))
+"""Parts of a response with the data of senders and targets, which is shown as it is."""
+
+
+def use_zone(zone: tzinfo) -> None:
+    """Sets the zone in which the current command prints times."""
+    if context := click.get_current_context(silent=True):
+        context.meta["esb.zone"] = zone
+
+
+def with_local_times(response: Any) -> Any:
+    """The response with its times in the zone of the current command."""
+    context = click.get_current_context(silent=True)
+    return _convert(response, "", UTC if context is None else context.meta.get("esb.zone", UTC))
+
+
+def _convert(value: Any, field: str, zone: tzinfo) -> Any:
+    if field in _SENDER_FIELDS:
+        return value
+    if isinstance(value, dict):
+        return {name: _convert(item, name, zone) for name, item in value.items()}
+    if isinstance(value, list):
+        return [_convert(item, field, zone) for item in value]
+    if field in _TIME_FIELDS and isinstance(value, str) and _API_TIME.fullmatch(value):
+        return datetime.fromisoformat(value).astimezone(zone).isoformat(timespec="milliseconds")
+    return value
+
+
+def format_age(moment: str) -> str:
+    """How far a time of a response is from now: `2h 5m ago`, `in 40s`."""
+    seconds = int(time.time() - datetime.fromisoformat(moment).timestamp())
+    return f"{_format_span(seconds)} ago" if seconds >= 0 else f"in {_format_span(-seconds)}"
+
+
+def _format_span(seconds: int) -> str:
+    minutes, hours, days = seconds // 60, seconds // 3600, seconds // 86_400
+    if days:
+        return f"{days}d {hours % 24}h"
+    if hours:
+        return f"{hours}h {minutes % 60}m"
+    return f"{minutes}m {seconds % 60}s" if minutes else f"{seconds}s"

@@ -1,0 +1,50 @@
+"""The only place where commands write text. Control characters and direction marks are escaped, so that the data of a
+sender can neither control the terminal nor imitate a line of esb."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from typing import Any, Final
+
+import click
+import msgspec
+
+_UNSAFE_IN_DOCUMENTS: Final = re.compile(r"[\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]")
+"""Control characters, direction marks and line separators that JSON and TOML allow in a string."""
+
+
+def printable(text: str) -> str:
+    """The text on one line, with all invisible characters escaped."""
+    if text.isprintable():
+        return text
+    return "".join(letter if letter.isprintable() else repr(letter)[1:-1] for letter in text)
+
+
+def escape_document(text: str) -> str:
+    """JSON or TOML with the same values, and without characters that act in a terminal."""
+    return _UNSAFE_IN_DOCUMENTS.sub(lambda found: json.dumps(found[0])[1:-1], text)
+
+
+def print_line(text: object = "", *, err: bool = False, colour: str | None = None) -> None:
+    """Prints exactly one line. It has a colour on terminals that support it, unless NO_COLOR is set (no-color.org)."""
+    line = printable(str(text))
+    if colour and os.isatty(1) and not os.environ.get("NO_COLOR") and os.environ.get("TERM", "dumb") != "dumb":
+        line = click.style(line, fg=colour)
+    click.echo(line, err=err)
+
+
+def print_text(text: str, *, err: bool = False) -> None:
+    """Prints a text that keeps its line breaks and tabs."""
+    click.echo(re.sub(r"[^\n\t]+", lambda found: printable(found[0]), text.replace("\r\n", "\n")), err=err)
+
+
+def print_document(text: str) -> None:
+    """Prints JSON or TOML for a program to read."""
+    click.echo(escape_document(text))
+
+
+def print_json(value: Any) -> None:
+    """Prints a value as one line of JSON."""
+    print_document(msgspec.json.encode(value, enc_hook=str).decode())
