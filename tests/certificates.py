@@ -37,7 +37,7 @@ class Authority:
         """A certificate for `host`, valid from `begin` to `end` in seconds from now."""
         pair = Pair(self.folder / f"{name}.pem", self.folder / f"{name}.key")
         request, config = self.folder / f"{name}.csr", self.folder / f"{name}.cnf"
-        kind = "IP" if host[0].isdigit() else "DNS"
+        kind = "IP" if host[0].isdigit() or ":" in host else "DNS"
         config.write_text(
             f"[ca]\ndefault_ca=d\n[d]\ndatabase={self.folder}/{name}.db\nserial={self.folder}/{name}.serial\n"
             f"new_certs_dir={self.folder}\ndefault_md=sha256\npolicy=p\nx509_extensions=x\nunique_subject=no\n"

@@ -183,7 +183,13 @@ def delivery_error(answer: str) -> DeliveryError | None:
         return Throttled(f"status {status}", after=after)
     if status == 401:
         return Unauthorized("status 401")
-    return Rejected(f"status {status}") if status < 500 else Unavailable(f"status {status}")
+    if status == 504:
+        return MaybeSent("status 504")
+    return (
+        Rejected(f"status {status}")
+        if status < 500 and status not in (407, 408, 425)
+        else Unavailable(f"status {status}")
+    )
 
 
 class HarnessSettings(Struct, frozen=True):

@@ -93,7 +93,7 @@ async def test_a_post_comes_out_with_its_delivery_id_in_the_header(tmp_path: Pat
         assert (seen.headers["x-channel"], seen.headers["content-type"]) == ("edi", "text/xml")
 
 
-async def test_an_idempotency_key_is_answered_as_the_first_time_and_409_with_another_body(
+async def test_an_idempotency_key_is_answered_as_the_first_time_and_422_with_another_body(
     tmp_path: Path, registry: Registry
 ) -> None:
     async with opened(tmp_path, registry) as house:
@@ -101,7 +101,7 @@ async def test_an_idempotency_key_is_answered_as_the_first_time_and_409_with_ano
         status, again = await house.post("/orders/1", b"1", Idempotency_Key="k")
         assert (status, again) == (202, {"id": first["id"], "duplicate": True})
         status, other = await house.post("/orders/1", b"2", Idempotency_Key="k")
-        assert (status, other["code"]) == (409, "M270")
+        assert (status, other["code"]) == (422, "M270")
         await eventually(lambda: house.there.seen)
         assert len(house.there.seen) == 1
 
@@ -118,7 +118,7 @@ to = ["erp"]
         status, again = await house.post("/once/1", b'{"id": 1}', Idempotency_Key="k")
         assert (status, again) == (202, {"id": first["id"], "duplicate": True})
         status, other = await house.post("/once/1", b'{"id": 2}', Idempotency_Key="k")
-        assert (status, other["code"]) == (409, "M270")
+        assert (status, other["code"]) == (422, "M270")
         status, known = await house.post("/once/1", b'{"id": 1}', Idempotency_Key="other")
         assert (status, known["duplicate"]) == (202, True)
         await eventually(lambda: house.there.seen)

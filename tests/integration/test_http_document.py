@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import socket
 import sys
 from collections.abc import AsyncIterator
@@ -146,13 +147,26 @@ async def test_a_key_opens_its_routes_with_their_contracts(tmp_path: Path, regis
         assert document["components"]["schemas"][line]["properties"] == LINE["properties"]
 
 
+UNIQUE_KEYS = """
+import itertools, schemathesis
+numbers = itertools.count()
+@schemathesis.hook
+def before_call(context, case, kwargs):
+    if case.headers and "Idempotency-Key" in case.headers:
+        case.headers["Idempotency-Key"] = f"{next(numbers)}-{case.headers['Idempotency-Key']}"[:255]
+"""
+"""A schema cannot say that a key is used for one body only."""
+
+
 async def test_what_the_document_allows_is_taken_and_answered_as_it_says(tmp_path: Path, registry: Registry) -> None:
+    (tmp_path / "unique_keys.py").write_text(UNIQUE_KEYS)
     async with opened(tmp_path, registry) as door:
         asking = await asyncio.create_subprocess_exec(
             str(Path(sys.executable).parent / "schemathesis"), "run", f"{door.url}/openapi.json",
             "-H", f"Authorization: Bearer {door.key}", "--checks", "not_a_server_error,status_code_conformance,"
             "content_type_conformance,response_schema_conformance,positive_data_acceptance", "--max-examples", "15",
             "--phases", "fuzzing", "--mode", "positive", "--seed", "1", "--no-color",
+            env={**os.environ, "SCHEMATHESIS_HOOKS": "unique_keys"},
             cwd=tmp_path, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.STDOUT,
         )  # fmt: skip
         said, _ = await asyncio.wait_for(asking.communicate(), 200)

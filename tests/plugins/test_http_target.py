@@ -217,7 +217,7 @@ async def test_a_name_with_a_dead_address_first_is_reached_by_the_next() -> None
         (500, Unavailable),
         (502, Unavailable),
         (503, Throttled),
-        (504, Unavailable),
+        (504, MaybeSent),
     ],
 )
 async def test_each_status_has_its_class(status: int, kind: type[DeliveryError]) -> None:
@@ -431,7 +431,7 @@ async def test_an_answer_that_stops_in_the_middle_counts_by_its_status() -> None
         b"HTTP/1.1 999999 x\r\n\r\n",
         b"HTTP/1.1 200 OK\r\nX: " + b"y" * 100_000 + b"\r\n\r\n",
         b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: x\r\nConnection: upgrade\r\n\r\n",
-        b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n",
+        b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\nContent-Length: 6\r\n\r\n",
     ],
     ids=["ssh", "status", "headers", "upgrade", "framing"],
 )

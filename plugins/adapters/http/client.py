@@ -21,7 +21,8 @@ from urllib.parse import urlencode
 
 from esb_plugins.adapters.http.address import Origin, connect_socket, parse_origin, split_url
 from esb_plugins.adapters.http.connection import ClientConnection, Response
-from esb_plugins.adapters.http.tunnel import open_tunnel
+from esb_plugins.adapters.http.header_syntax import CONTROL_CHARACTER
+from esb_plugins.adapters.http.tunnel import ConnectReply, open_tunnel
 from esb_plugins.adapters.http.unpacking import unpack
 from msgspec import Struct
 
@@ -32,14 +33,13 @@ IDLE_TIMEOUT_S: Final = 4.0
 five seconds, and a request on a closing connection has an unknown outcome."""
 
 _FIXED_HEADERS: Final = "User-Agent: esb\r\nAccept-Encoding: identity"
-_NOT_HEADER: Final = re.compile(r"[\r\n\0]")
 _KEEP_ALIVE_TIMEOUT: Final = re.compile(r"timeout=(\d+)")
 
 
 class ClientSettings(Struct, frozen=True):
     """Connection settings. `ca` replaces the system's certificate authorities; `cert` and `key` are the client
-    certificate; `proxy` is `http://host:port`, and `proxy_login` returns its `user:password`. Verification cannot be
-    disabled."""
+    certificate; `proxy` is `scheme://host:port`, and `proxy_login` returns its `user:password`. Verification cannot
+    be disabled."""
 
     ca: str | None = None
     cert: str | None = None
@@ -112,8 +112,9 @@ class Client:
             headers = {**headers, **self._proxy_login()}
         lines = [f"{method} {path} HTTP/1.1", f"Host: {origin.authority}", _FIXED_HEADERS]
         for name, value in headers.items():
-            if _NOT_HEADER.search(value) or _NOT_HEADER.search(name):
-                raise Rejected(f'the header "{name}" holds a line break or NUL', code="D442")
+            if found := CONTROL_CHARACTER.search(name + value):
+                reason = f"holds a line break or another control character: {found[0]!r}"
+                raise Rejected(f'the header "{name}" {reason}', code="D442")
             lines.append(f"{name}: {value}")
         if length is not None and (length or method not in ("GET", "DELETE", "HEAD")):
             lines.append(f"Content-Length: {length}")
@@ -165,59 +166,68 @@ class Client:
     async def _connect(self, origin: Origin, seconds: float) -> ClientConnection:
         """Opens a connection, with TLS and proxy. Raises Unavailable, because nothing of the request was sent yet."""
         seconds = min(seconds, self._settings.connect)
+        connection = ClientConnection(origin.authority)
+        proxy = None if self._settings.proxy is None else parse_origin(self._settings.proxy)
+        peer, name = (origin, origin.authority) if proxy is None else (proxy, f"the proxy {proxy.authority}")
         try:
             async with asyncio.timeout(seconds):
-                if self._settings.proxy is not None:
-                    return await self._through_proxy(origin, self._settings.proxy)
-                return await self._direct(origin)
-        except ssl.SSLCertVerificationError as error:
-            reason = f"the certificate of {origin.authority} is not trusted: {error.verify_message}"
-            raise Unavailable(reason, code="D413") from error
-        except ssl.SSLError as error:
-            raise Unavailable(f"no TLS with {origin.authority}: {error.reason or error}", code="D413") from error
-        except socket.gaierror as error:
-            raise Unavailable(f'the name "{origin.host}" is not found: {error.strerror}', code="D412") from error
-        except TimeoutError as error:
-            raise Unavailable(f"{origin.authority} did not take a connection in {seconds:g}s", code="D414") from error
+                if proxy is None or origin.scheme == "http":
+                    await self._open(peer, connection)
+                    return connection
+                login = "".join(f"{key}: {value}\r\n" for key, value in self._proxy_login().items())
+                reader, context = ConnectReply(), self._tls_context()
+                await self._open(proxy, reader)
+                name = origin.authority
+                await open_tunnel(reader, proxy, origin, login, connection, context)
+                return connection
         except OSError as error:
-            reason = os.strerror(error.errno).lower() if error.errno else str(error)
-            raise Unavailable(f"{origin.authority} cannot be reached: {reason}", code="D411") from error
+            raise _connection_error(error, name, peer.host, seconds) from error
 
-    async def _direct(self, origin: Origin) -> ClientConnection:
-        loop = asyncio.get_running_loop()
-        context = self._tls_context() if origin.scheme == "https" else None
-        _, connection = await loop.create_connection(
-            lambda: ClientConnection(origin.authority),
-            sock=await connect_socket(origin.host, origin.port),
+    async def _open(self, peer: Origin, protocol: asyncio.Protocol) -> None:
+        """Connects to the proxy if there is one, else to the server."""
+        context = self._tls_context(for_proxy=self._settings.proxy is not None) if peer.scheme == "https" else None
+        await asyncio.get_running_loop().create_connection(
+            lambda: protocol,
+            sock=await connect_socket(peer.host, peer.port),
             ssl=context,
-            server_hostname=None if context is None else origin.host,
+            server_hostname=None if context is None else peer.host,
         )
-        return connection
-
-    async def _through_proxy(self, origin: Origin, proxy: str) -> ClientConnection:
-        proxy_origin = parse_origin(proxy)
-        connection = ClientConnection(origin.authority)
-        if origin.scheme == "http":
-            sock = await connect_socket(proxy_origin.host, proxy_origin.port)
-            await asyncio.get_running_loop().create_connection(lambda: connection, sock=sock)
-        else:
-            login = "".join(f"{name}: {value}\r\n" for name, value in self._proxy_login().items())
-            await open_tunnel(
-                (proxy_origin.host, proxy_origin.port), origin.host, origin.port, login, connection, self._tls_context()
-            )
-        return connection
 
     def _proxy_login(self) -> dict[str, str]:
         if self._settings.proxy_login is None:
             return {}
         return {"Proxy-Authorization": f"Basic {b64encode(self._settings.proxy_login().encode()).decode()}"}
 
-    def _tls_context(self) -> ssl.SSLContext:
+    def _tls_context(self, *, for_proxy: bool = False) -> ssl.SSLContext:
         files = (self._settings.ca, self._settings.cert, self._settings.key)
         try:
-            return tls_context(*files, *(None if path is None else Path(path).stat().st_mtime_ns for path in files))
+            modified = [None if path is None else Path(path).stat().st_mtime_ns for path in files]
+            return _proxy_tls_context(files[0], modified[0]) if for_proxy else tls_context(*files, *modified)
         except OSError as error:
             raise Unavailable(f"the files of ca, cert and key cannot be used: {error}", code="D413") from error
+
+
+def _connection_error(error: OSError, name: str, host: str, seconds: float) -> Unavailable:
+    match error:
+        case ssl.SSLCertVerificationError():
+            return Unavailable(f"the certificate of {name} is not trusted: {error.verify_message}", code="D413")
+        case ssl.SSLError():
+            return Unavailable(f"no TLS with {name}: {error.reason or error}", code="D413")
+        case socket.gaierror():
+            return Unavailable(f'the name "{host}" is not found: {error.strerror}', code="D412")
+        case TimeoutError():
+            return Unavailable(f"{name} did not take a connection in {seconds:g}s", code="D414")
+    reason = os.strerror(error.errno).lower() if error.errno else str(error)
+    return Unavailable(f"{name} cannot be reached: {reason}", code="D411")
+
+
+@lru_cache(64)
+def _proxy_tls_context(ca: str | None, modified: int | None) -> ssl.SSLContext:
+    """Returns a context that trusts the system's authorities and `ca`. A proxy gets no client certificate."""
+    context = ssl.create_default_context()
+    if ca is not None:
+        context.load_verify_locations(ca)
+    return context
 
 
 @lru_cache(64)

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator
 from typing import Final, cast
 
 import httptools
+from esb_plugins.adapters.http.header_syntax import normalize_response
 from msgspec import Struct
 
 from esb import DeliveryError, MaybeSent, Unavailable
@@ -51,7 +52,8 @@ class ClientConnection(asyncio.Protocol):
         self._body: list[bytes] = []
         self._size = 0
         self._head_size = 0
-        self._bytes_before_status = 0
+        self._received = b""
+        self._is_irregular = False
         self._max_body_bytes = limit
         self._is_bodyless = bodyless
 
@@ -144,17 +146,32 @@ class ClientConnection(asyncio.Protocol):
         if future is None or future.done():
             self.abort()  # no request is pending, and the next one must not get this response
             return
+        if not self._status:
+            self._received += data
         try:
-            self._parser.feed_data(data)
+            self._parse(data)
         except (httptools.HttpParserError, httptools.HttpParserUpgrade):
             self._fail(f"{self.name} answered something that is not HTTP/1.1, or headers over 64 kB", "D452")
             self.abort()
             return
-        if not self._status:
-            self._bytes_before_status += len(data)
-            if self._bytes_before_status > MAX_HEAD_BYTES:
-                self._fail(f"{self.name} answered with headers over 64 kB", "D452")
-                self.abort()
+        if not self._status and len(self._received) > MAX_HEAD_BYTES:
+            self._fail(f"{self.name} answered with headers over 64 kB", "D452")
+            self.abort()
+
+    def _parse(self, data: bytes) -> None:
+        """Feeds the parser. A head that it refuses is parsed again in normal form, as soon as it is complete."""
+        if self._status or not self._is_irregular:
+            try:
+                self._parser.feed_data(data)
+                return
+            except httptools.HttpParserError:
+                if self._status:
+                    raise
+                self._is_irregular = True
+        if (normal := normalize_response(self._received)) is not None:
+            self._headers, self._head_size = {}, 0
+            self._parser = httptools.HttpResponseParser(self)
+            self._parser.feed_data(normal)
 
     def eof_received(self) -> None:
         self._on_peer_close()
@@ -241,5 +258,5 @@ class ClientConnection(asyncio.Protocol):
         if future is None or future.done():
             return
         future.set_result(Response(self._status, self._headers, b"".join(self._body)))
-        if not reusable:
+        if not reusable or self._is_irregular or self._status == 408:
             self.close()

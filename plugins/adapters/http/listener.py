@@ -6,6 +6,7 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
+from itertools import chain
 from pathlib import Path
 from typing import Any, Final, Protocol
 
@@ -14,7 +15,7 @@ from aiohttp import HttpVersion10, HttpVersion11, web
 from esb_plugins.adapters.http.openapi_document import OPENAPI_PATH, RouteDescription, build_document
 from esb_plugins.adapters.http.problems import RequestRefused, build_response, error_response
 from esb_plugins.adapters.http.request import lowercase_headers
-from esb_plugins.adapters.http.router import Pattern, Router
+from esb_plugins.adapters.http.router import Pattern, Router, Shape
 from esb_plugins.adapters.http.server import ConnectionLimits, Server
 from esb_plugins.adapters.http.tls import ServerTls
 
@@ -30,7 +31,7 @@ Handler = Callable[[web.BaseRequest, dict[str, str]], Awaitable[web.Response]]
 StatusHandler = Callable[[web.BaseRequest, str], Awaitable[web.Response | None]]
 """Returns the status of a message of its route if the caller has sent it, or else None."""
 
-_MESSAGES_PATH: Final = "/messages/"
+MESSAGES_PATH: Final = "/messages/"
 """The path under which a sender reads the status of a message that was answered with 202, unless a route has it."""
 
 
@@ -82,7 +83,7 @@ class Listener:
         self._clock = clock
         self._router: Router[Handler] = Router()
         self.status_handlers: dict[str, StatusHandler] = {}
-        self._descriptions: dict[Pattern, RouteDescription] = {}
+        self._descriptions: dict[Shape, list[RouteDescription]] = {}
         self._lock = asyncio.Lock()
         self._socket_server: asyncio.Server | None = None
         limits = ConnectionLimits(
@@ -101,14 +102,15 @@ class Listener:
     def describe(self, description: RouteDescription) -> None:
         """Adds the route to the OpenAPI document, and removes those that had its path."""
         self._remove_description(description.pattern)
-        self._descriptions[description.pattern] = description
+        self._descriptions.setdefault(description.pattern.shape, []).append(description)
 
     def _remove_description(self, pattern: Pattern) -> None:
-        self._descriptions = {known: one for known, one in self._descriptions.items() if not known.clashes(pattern)}
+        if others := [one for one in self._descriptions.pop(pattern.shape, ()) if not one.pattern.clashes(pattern)]:
+            self._descriptions[pattern.shape] = others
 
     def mark_stopped(self, pattern: Pattern, handler: Handler) -> None:
         """Stops a route but keeps its path, so that senders get a 503 with Retry-After."""
-        self._router.remove(handler)
+        self._router.remove(handler, pattern)
         self._router.add(pattern, _respond_stopped)
 
     def remove(self, pattern: Pattern) -> None:
@@ -174,8 +176,8 @@ class Listener:
             return await handler(request, parameters)
         if match:
             return RequestRefused("A311", headers={"Allow": ", ".join(sorted(match))}).response()
-        if request.method == "GET" and path.startswith(_MESSAGES_PATH):
-            return await self._message_status(request, path.removeprefix(_MESSAGES_PATH))
+        if request.method == "GET" and path.startswith(MESSAGES_PATH):
+            return await self._message_status(request, path.removeprefix(MESSAGES_PATH))
         if request.method == "GET" and path == OPENAPI_PATH and self.settings.openapi:
             return self._document(request)
         return RequestRefused("A310").response()
@@ -183,7 +185,7 @@ class Listener:
     def _document(self, request: web.BaseRequest) -> web.Response:
         """Returns the OpenAPI document for the caller. Without credentials it contains only the public routes."""
         headers, visible = lowercase_headers(request), []
-        for description in self._descriptions.values():
+        for description in chain.from_iterable(self._descriptions.values()):
             with suppress(EsbError):
                 if description.is_visible_to(headers):
                     visible.append(description)

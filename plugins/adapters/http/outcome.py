@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from datetime import UTC
 from email.utils import parsedate_to_datetime
 from typing import Any, Final, Literal
 
@@ -29,6 +30,9 @@ from esb import (
 
 OutcomeClass = Literal["delivered", "transient", "throttled", "auth", "permanent", "unknown"]
 MAX_EVIDENCE_BYTES: Final = 4096
+_TEMPORARY_STATUSES: Final = (407, 408, 425)
+"""Statuses below 500 that say nothing about the message: the request may be repeated."""
+_SECONDS: Final = re.compile(r"[0-9]+(?:\.[0-9]+)?")
 _READS_FIELDS: Final = re.compile(
     r"\breply\s*(?:\[|\.\s*\??\s*(?:(?:all|exists|exists_one|filter|map)\b|\w+\b(?!\s*\()))"
 )
@@ -52,16 +56,19 @@ def classify(status: int, auth_status: tuple[int, ...] = (401,)) -> OutcomeClass
         return "throttled"
     if status in auth_status or status == 401:
         return "auth"
-    return "transient" if status >= 500 else "permanent"
+    if status == 504:
+        return "unknown"  # the server behind the gateway may have done the work
+    return "transient" if status >= 500 or status in _TEMPORARY_STATUSES else "permanent"
 
 
 def retry_after(text: str, now: float) -> float | None:
     """Returns the seconds of a Retry-After header, which contains seconds or a date, or None if it is invalid."""
     text = text.strip()
-    if text.isascii() and text.isdigit():
+    if _SECONDS.fullmatch(text):
         return float(text[:9])
     try:
-        return max(0.0, parsedate_to_datetime(text).timestamp() - now)
+        moment = parsedate_to_datetime(text)
+        return max(0.0, moment.replace(tzinfo=moment.tzinfo or UTC).timestamp() - now)
     except (ValueError, TypeError, OverflowError):
         return None
 
@@ -87,6 +94,8 @@ def delivery_error(response: Response, outcome: OutcomeClass, now: float) -> Del
             return Rejected(reason, evidence=evidence)
         case "unknown":
             return MaybeSent(reason, evidence=evidence)
+        case "transient" if response.status == 407:
+            return Unavailable(f"the proxy {reason}: check proxy_login", evidence=evidence, code="D415")
         case "transient":
             return Unavailable(reason, evidence=evidence)
 
@@ -121,11 +130,16 @@ class OutcomeClassifier:
         self._codecs = codecs
         self._clock = clock
 
-    def check_response(self, response: Response, auth: Auth | None) -> Receipt:
-        """Returns a receipt when the response means "delivered". Raises the DeliveryError of any other outcome."""
+    def check_response(self, response: Response, auth: Auth | None, *, repeats_key: bool = False) -> Receipt:
+        """Returns a receipt when the response means "delivered". Raises the DeliveryError of any other outcome.
+
+        `repeats_key`: the target may be working on an earlier request with this Idempotency-Key, and says so with 409.
+        """
         outcome = self._classes.get(str(response.status)) if self._classes else None
         if outcome is None:
             outcome = classify(response.status, self._auth_status)
+            if response.status == 409 and outcome == "permanent":
+                outcome = "unknown" if repeats_key else "throttled" if "retry-after" in response.headers else outcome
             if self._ok is not None:
                 outcome = self._classify_by_expression(response, self._ok, outcome)
         if outcome == "delivered":

@@ -28,8 +28,11 @@ TITLES: Final[Mapping[str, tuple[int, str]]] = {
     "A319": (500, "an error of the bus, not of the request"),
     "A320": (503, "too many connections"),
     "A321": (417, "this expectation cannot be met"),
+    "A322": (501, "this Transfer-Encoding is not supported"),
 }
 """Status and title of each code with which a listener refuses a request."""
+_CHALLENGES: Final = {"A312": "Bearer", "A318": "Signature"}
+"""Each 401 names a way to authenticate (RFC 9110, 15.5.2)."""
 
 
 def build_problem(
@@ -62,6 +65,8 @@ class RequestRefused(Exception):
         self.code = code
         self.detail = detail
         self.headers = dict(headers or {})
+        if code in _CHALLENGES:
+            self.headers["WWW-Authenticate"] = _CHALLENGES[code]
 
     def response(self) -> web.Response:
         status, title = TITLES[self.code]
@@ -84,13 +89,16 @@ def build_response(status: int, body: bytes, media: str, headers: Mapping[str, s
     return web.Response(status=status, body=body, headers={"Content-Type": media, "Server": "esb", **(headers or {})})
 
 
-def error_response(error: Exception) -> web.Response:
-    """Returns the response for an error that `accept` raised. A 5xx tells the sender to send the message again."""
+def error_response(error: Exception, *, has_key: bool = False) -> web.Response:
+    """Returns the response for an error that `accept` raised. A 5xx tells the sender to send the message again.
+
+    `has_key`: the request has an Idempotency-Key. Its sender would take a 409 for "in progress", and repeat it.
+    """
     match error:
         case BodyBroken():
             return error.refused.response()
         case Conflict():
-            status, title, code = 409, "this key was used before with another payload", error.code
+            status, title, code = 422 if has_key else 409, "this key was used before with another payload", error.code
         case Invalid():
             status, title, code = error.status, "the message is refused", error.code
         case MessageError():

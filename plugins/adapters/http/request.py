@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import codecs
-import re
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Any
 from urllib.parse import parse_qsl
 
 from aiohttp import web
+from esb_plugins.adapters.http.header_syntax import CONTROL_CHARACTER
 from esb_plugins.adapters.http.problems import RequestRefused
 
 from esb import Reply
-
-_NOT_HEADER: Final = re.compile(r"[\r\n\0]")
 
 
 def lowercase_headers(request: web.BaseRequest) -> dict[str, str]:
@@ -82,7 +80,13 @@ def check_charset(media: str, wanted: str | None) -> None:
             raise RequestRefused("A315", f"this route reads {wanted}")
 
 
+def check_transfer_coding(headers: Mapping[str, str]) -> None:
+    """Raises RequestRefused for another coding than `chunked`, which the server would leave in the body."""
+    if headers.get("transfer-encoding", "chunked").strip().lower() != "chunked":
+        raise RequestRefused("A322", "only chunked is read; send a packed body with Content-Encoding")
+
+
 def is_writable(reply: Reply) -> bool:
-    """Whether a reply is valid for HTTP: it has a final status, and no line break or NUL in a header."""
+    """Whether a reply is valid for HTTP: it has a final status, and no control character in a header."""
     headers = "".join((reply.media_type, *reply.headers, *reply.headers.values()))
-    return 200 <= reply.status <= 599 and not _NOT_HEADER.search(headers)
+    return 200 <= reply.status <= 599 and not CONTROL_CHARACTER.search(headers)

@@ -11,11 +11,12 @@ import msgspec
 from aiohttp import web
 from esb_plugins.adapters.http.body import BodyLimits, check_beginning, collect, read_body, read_whole_body
 from esb_plugins.adapters.http.form import check_no_form, form_type, read_fields, read_file
-from esb_plugins.adapters.http.listener import Listener
+from esb_plugins.adapters.http.listener import MESSAGES_PATH, Listener
 from esb_plugins.adapters.http.options import MULTIPART, HttpSource, Verify
 from esb_plugins.adapters.http.problems import RequestRefused, build_response, error_response
 from esb_plugins.adapters.http.request import (
     check_charset,
+    check_transfer_coding,
     idempotency_key,
     is_writable,
     lowercase_headers,
@@ -110,7 +111,7 @@ class RouteHandler:
         except RequestRefused as refused:
             response = refused.response()
         except Exception as error:
-            response = error_response(error)
+            response = error_response(error, has_key="Idempotency-Key" in request.headers)
             if response.status == 500:
                 log.exception("accepting a request failed")
         if self._accept is None or not request.content.is_eof():
@@ -148,7 +149,8 @@ class RouteHandler:
                 return build_response(reply.status, reply.body, reply.media_type, reply.headers)
             log.error("the reply of %s cannot be written over HTTP", accepted.id)
         fields = {"id": accepted.id, "duplicate": accepted.duplicate}
-        return build_response(self._success_status, _json(fields), "application/json")
+        headers = {"Location": MESSAGES_PATH + accepted.id} if self._success_status == 202 else None
+        return build_response(self._success_status, _json(fields), "application/json", headers)
 
     async def _incoming(self, request: web.BaseRequest, parameters: dict[str, str]) -> Incoming:
         """Converts a request to a message. All checks of the headers are done before the body is requested."""
@@ -157,6 +159,7 @@ class RouteHandler:
         key = idempotency_key(request, headers)
         media = headers.get("content-type", "")
         check_charset(media, self._options.charset or self._context.encoding)
+        check_transfer_coding(headers)
         about = {
             "path": parameters,
             "query": parse_query(request.rel_url.raw_query_string),
@@ -214,7 +217,7 @@ class RouteHandler:
         try:
             return auth.caller(headers)
         except Unauthorized as error:
-            raise RequestRefused("A312", str(error), headers={"WWW-Authenticate": "Bearer"}) from error
+            raise RequestRefused("A312", str(error)) from error
 
     def _send_continue(self, request: web.BaseRequest, headers: Mapping[str, str]) -> None:
         """Answers `Expect: 100-continue`, unless the body would be refused."""

@@ -11,6 +11,7 @@ from msgspec import Struct
 from esb import OptionError
 
 T = TypeVar("T")
+Shape = tuple[str | None, ...]
 METHODS: Final = ("GET", "HEAD", "POST", "PUT", "PATCH", "DELETE")
 _METHODS_AND_PATH: Final = re.compile(r"([A-Z]+(?:\s*,\s*[A-Z]+)*)\s+(/\S*)")
 _PARAMETER: Final = re.compile(r"\{([a-zA-Z_][a-zA-Z0-9_]*)\}")
@@ -23,7 +24,7 @@ class Pattern(Struct, frozen=True):
     segments: tuple[str | tuple[str], ...]
 
     @property
-    def shape(self) -> tuple[str | None, ...]:
+    def shape(self) -> Shape:
         """The segments with None for parameters, whose names do not distinguish patterns."""
         return tuple(part if isinstance(part, str) else None for part in self.segments)
 
@@ -78,55 +79,47 @@ def decode_segment(part: str) -> str:
 
 
 class Router(Generic[T]):
-    """Maps patterns to handlers. A path without parameters costs one dict lookup."""
+    """Maps patterns to handlers. No operation depends on the number of routes."""
 
     def __init__(self) -> None:
-        self._literal: dict[tuple[str, ...], dict[str, T]] = {}
-        self._patterns: list[tuple[Pattern, T]] = []
+        self._routes: dict[Shape, list[tuple[Pattern, T]]] = {}
+        self._masks: dict[int, list[tuple[bool, ...]]] = {}
+        """For each number of segments: which of them are parameters, in the order of precedence."""
 
     def add(self, pattern: Pattern, handler: T) -> None:
         """Adds a pattern. Raises OptionError when a method of its path has a handler already."""
-        for known, _ in self._patterns:
-            if known.clashes(pattern):
-                both = set(known.methods) & set(pattern.methods)
+        routes = self._routes.setdefault(pattern.shape, [])
+        for known, _ in routes:
+            if both := set(known.methods) & set(pattern.methods):
                 raise OptionError("http", f"{min(both)} of this path is served by another route on this listener")
-        self._patterns.append((pattern, handler))
-        self._patterns.sort(key=lambda item: [part is None for part in item[0].shape])
-        self._index()
+        routes.append((pattern, handler))
+        mask = tuple(part is None for part in pattern.shape)
+        self._masks[len(mask)] = sorted({mask, *self._masks.get(len(mask), ())})
 
-    def remove(self, handler: T, pattern: Pattern | None = None) -> None:
-        """Removes the patterns of a handler; with `pattern`, only those that clash with it."""
-        self._patterns = [
-            item for item in self._patterns if item[1] != handler or not (pattern is None or pattern.clashes(item[0]))
-        ]
-        self._index()
+    def remove(self, handler: T, pattern: Pattern) -> None:
+        """Removes the patterns of a handler that clash with `pattern`."""
+        routes = self._routes.pop(pattern.shape, ())
+        if others := [item for item in routes if item[1] != handler or not pattern.clashes(item[0])]:
+            self._routes[pattern.shape] = others
 
     def is_routed_to(self, pattern: Pattern, handler: T) -> bool:
         """Whether requests for this pattern reach this handler."""
-        return any(known.clashes(pattern) and known_handler == handler for known, known_handler in self._patterns)
-
-    def _index(self) -> None:
-        self._literal = {}
-        for pattern, handler in self._patterns:
-            literal = tuple(part for part in pattern.segments if isinstance(part, str))
-            if len(literal) == len(pattern.segments):
-                self._literal.setdefault(literal, {}).update(dict.fromkeys(pattern.methods, handler))
+        return any(known.clashes(pattern) and other == handler for known, other in self._routes.get(pattern.shape, ()))
 
     def match(self, method: str, path: str) -> tuple[T, dict[str, str]] | set[str]:
         """Returns the handler and the parameters. If there is none for the method, returns the methods that the path
         allows; an empty set means that the path is unknown. Raises UnicodeDecodeError when the path is not UTF-8."""
         segments = [decode_segment(part) for part in path[1:].split("/")]
-        literal = self._literal.get(tuple(segments), {})
-        if method in literal:
-            return literal[method], {}
-        allowed = set(literal)
-        for pattern, handler in self._patterns:
-            if len(pattern.segments) != len(segments):
-                continue
-            values = pattern.match(segments)
-            if values is None:
-                continue
+        for pattern, handler in self._routes.get(tuple(segments), ()):
             if method in pattern.methods:
-                return handler, values
-            allowed.update(pattern.methods)
+                return handler, {}
+        allowed: set[str] = set()
+        for mask in self._masks.get(len(segments), ()):
+            shape = tuple(None if is_parameter else part for is_parameter, part in zip(mask, segments, strict=True))
+            for pattern, handler in self._routes.get(shape, ()):
+                if (values := pattern.match(segments)) is None:
+                    continue
+                if method in pattern.methods:
+                    return handler, values
+                allowed.update(pattern.methods)
         return allowed

@@ -32,6 +32,10 @@ from esb import (
     UrlTemplate,
 )
 
+MAX_IN_PROGRESS_ATTEMPTS: Final = 8
+"""Up to this attempt a 409 to a repeated Idempotency-Key means "in progress". Some targets mean a refusal by it."""
+
+_DOT_SEGMENT: Final = re.compile(r"/\.\.?(?=[/?#]|$)")
 _METHOD_AND_URL: Final = re.compile(r"([A-Z]+) +(\S.*)", re.DOTALL)
 _ROOT: Final = re.compile(r"https?://[^/?#]*", re.IGNORECASE)
 _BODILESS: Final = frozenset({"GET", "DELETE", "HEAD"})
@@ -75,6 +79,7 @@ class HttpCaller:
         self._seconds = max(context.timeout * 0.95, context.timeout - 0.5)
         self._limit = int(options.max_reply)
         ours = (context.id_header or "").lower()
+        self._sends_key = ours.endswith("idempotency-key")
         self._configured_names = {name.lower(): name for name in options.headers if name.lower() != ours}
 
     async def deliver(self, delivery: Delivery) -> Receipt:
@@ -82,6 +87,8 @@ class HttpCaller:
         method, url = split_call(delivery.values.get("http", self._options.http))
         if self._options.hosts:
             check_host(url, self._options.hosts)
+        if "/." in url:
+            check_path(url, self._options.http)
         headers = self._headers(delivery, method)
         seconds = self._seconds
         auth = self._context.auth
@@ -97,7 +104,8 @@ class HttpCaller:
                 media = type_of_body(begin)
                 headers |= {"Content-Type": media} if media else {}
         response = await self._client.send(method, url, headers, body, size=size, seconds=seconds, limit=self._limit)
-        return self._classifier.check_response(response, auth)
+        repeats_key = self._sends_key and delivery.maybe_sent and delivery.attempt <= MAX_IN_PROGRESS_ATTEMPTS
+        return self._classifier.check_response(response, auth, repeats_key=repeats_key)
 
     def _headers(self, delivery: Delivery, method: str) -> dict[str, str]:
         headers: dict[str, str] = {}
@@ -142,6 +150,12 @@ def split_call(text: str) -> tuple[str, str]:
     if not space:
         raise Rejected(f'"{text[:80]}" is not a method and a URL', code="D442")
     return method, url.strip()
+
+
+def check_path(url: str, template: str) -> None:
+    """Raises Rejected when a value has become the segment `.` or `..`: servers read it as a step to another path."""
+    if len(_DOT_SEGMENT.findall(url.partition("?")[0])) > len(_DOT_SEGMENT.findall(template)):
+        raise Rejected('a value in the path of the URL is "." or ".."', code="D442")
 
 
 def check_host(url: str, hosts: tuple[str, ...]) -> None:
@@ -242,7 +256,7 @@ owner = "integration@example.org"
 http = "POST https://erp.example.org/api/orders/{body.id}"
 headers = { X-Order = "{body.id}" }
 id_header = "Idempotency-Key"
-ok = "status in [200, 201, 409]"
+ok = "status in [200, 201]"
 
 [route.orders]
 from = { memory = "orders" }
