@@ -28,6 +28,8 @@ from esb.errors import (
 )
 from esb.expressions import Optional
 from esb.message.chunk_reader import file_of
+from esb.message.compression import Decompressor
+from esb.message.content_type import ContentType
 from esb.message.csv_reader import CsvDialect, CsvReader, CsvRecord
 from esb.message.element_text import element_text
 from esb.message.encoding import as_declared
@@ -96,6 +98,7 @@ __all__ = [
     "Component",
     "ConfigError",
     "Conflict",
+    "ContentType",
     "Context",
     "Copy",
     "CsvDialect",
@@ -103,6 +106,7 @@ __all__ = [
     "CsvRecord",
     "DecodeError",
     "Decoded",
+    "Decompressor",
     "Delivery",
     "DeliveryError",
     "Dropped",

@@ -1,0 +1,56 @@
+"""Unpacks gzip and deflate, for requests, responses and files alike."""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+_PIECE_BYTES: Final = 262_144
+_GZIP_WINDOW, _ZLIB_WINDOW, _RAW_WINDOW = 31, 15, -15
+
+
+class Decompressor:
+    """Unpacks one of `CODINGS` in small pieces, so that the caller can stop at its size limit. Raises ValueError for
+    damaged data."""
+
+    CODINGS: Final = ("gzip", "x-gzip", "deflate")
+
+    def __init__(self, coding: str) -> None:
+        self._coding = coding
+        self._stream: zlib._Decompress | None = None
+
+    def unpack(self, chunks: Iterable[bytes]) -> Iterator[bytes]:
+        """Yields the content of all packed data."""
+        for chunk in chunks:
+            yield from self.feed(chunk)
+        self.end()
+
+    def feed(self, data: bytes) -> Iterator[bytes]:
+        """Yields the content of the next bytes. Several members may follow each other, with NULs behind each."""
+        while True:
+            if self._stream is None or self._stream.eof:
+                data = data if self._stream is None else data.lstrip(b"\0")
+                if not data:
+                    return
+                self._stream = zlib.decompressobj(self._window(data[0]))
+            try:
+                piece = self._stream.decompress(data, _PIECE_BYTES)
+            except zlib.error as error:
+                raise ValueError(f"the data is not {self._coding}, or is damaged") from error
+            data = self._stream.unused_data if self._stream.eof else self._stream.unconsumed_tail
+            if piece:
+                yield piece
+            elif not data:
+                return
+
+    def end(self) -> None:
+        """Raises ValueError when the packed data is incomplete."""
+        if self._stream is not None and not self._stream.eof:
+            raise ValueError("the packed data ends too early")
+
+    def _window(self, first_byte: int) -> int:
+        """Some programs send `deflate` without the header of zlib, which begins with the method 8."""
+        if self._coding != "deflate":
+            return _GZIP_WINDOW
+        return _ZLIB_WINDOW if first_byte & 0x0F == 8 else _RAW_WINDOW

@@ -1,0 +1,128 @@
+"""Decides what a Content-Type and its charset mean, for requests, responses and queues alike. Pure functions."""
+
+from __future__ import annotations
+
+import codecs
+import re
+from collections.abc import Callable, Iterable, Iterator
+from functools import lru_cache
+from itertools import chain
+from typing import Final
+
+from msgspec import Struct
+
+from esb.errors import DecodeError
+
+_PARAMETER: Final = re.compile(r';\s*([^\s=;]+)\s*=\s*("[^"]*"|[^;]*)')
+_FORMAT: Final = re.compile(r"[/+.-](json|xml|csv|yaml)(?:-rpc|-[\d.]+)?$")
+_DECLARATION: Final = re.compile(rb"""(\s*<\?xml\s[^>]{0,200}?\bencoding\s*=\s*["'])([\w.:-]{1,40})""")
+_NO_CHARSETS: Final = ("idna", "punycode", "unicode-escape", "raw-unicode-escape", "charmap")
+"""Text codecs of Python that are no character sets."""
+_WIDE: Final = ("utf-16", "utf-32")
+_MARKS: Final = (
+    (codecs.BOM_UTF8, "utf-8"),
+    ((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE), "utf-32"),
+    ((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE), "utf-16"),
+)
+
+
+class ContentType(Struct, frozen=True):
+    """A parsed Content-Type. `name` is the type in lower case, without parameters. `format` is "json", "xml", "csv",
+    "yaml" or "". `charset` is the parameter as written, `encoding` its name in Python, or "" if it is unknown.
+    `without_charset` is the whole text without that parameter."""
+
+    name: str
+    format: str
+    charset: str
+    encoding: str
+    without_charset: str
+
+    @staticmethod
+    @lru_cache(256)
+    def parse(text: str) -> ContentType:
+        """Reads a header. Any text is accepted."""
+        name = text.partition(";")[0].strip().lower()
+        format = _FORMAT.search(name)
+        found = next((item for item in _PARAMETER.finditer(text) if item[1].lower() == "charset"), None)
+        charset = "" if found is None else found[2].strip(" \t\"'")
+        rest = text if found is None else text[: found.start()] + text[found.end() :]
+        return ContentType(name, "" if format is None else format[1], charset, _encoding_named(charset), rest)
+
+    @property
+    def is_wide(self) -> bool:
+        """Whether the charset is UTF-16 or UTF-32."""
+        return self.encoding.startswith(_WIDE)
+
+    def to_utf_8(self, body: bytes) -> bytes:
+        """Returns a text so that a codec reads it correctly without this header: in UTF-8, unless its XML declaration
+        is right. Raises DecodeError when it is not in the charset."""
+        if not self.encoding or (self.encoding == "utf-8" and not _DECLARATION.match(body)):
+            return body
+        return b"".join(self.chunks_to_utf_8(lambda: (body,)))
+
+    def chunks_to_utf_8(self, read: Callable[[], Iterable[bytes]]) -> Iterable[bytes]:
+        """The same for a large text. `read` gives it from its beginning at each call."""
+        encoding = self._encoding_to_convert(iter(read())) if self.encoding else ""
+        return _convert(read(), encoding) if encoding else read()
+
+    def _encoding_to_convert(self, chunks: Iterator[bytes]) -> str:
+        """Returns the encoding of a text, or "" if the text needs no conversion.
+
+        A byte order mark comes first, then the charset, then the XML declaration (RFC 7303, 3.2). Many programs send a
+        fixed charset with every body, so that it does not count where the bytes disprove it.
+        """
+        first = next(chunks, b"")
+        if marked := next((name for marks, name in _MARKS if first.startswith(marks)), ""):
+            return "" if marked == "utf-8" or first[:8].decode(marked, "ignore").startswith("<") else marked
+        if self.is_wide and b"\0" in first:
+            return self.encoding + ("" if self.encoding not in _WIDE else "-le" if first[0] else "-be")
+        found = _DECLARATION.match(first)
+        own = "utf-8" if found is None else _encoding_named(found[2].decode())
+        if own == self.encoding and not self.is_wide:
+            return ""
+        if self.encoding.startswith("iso2022"):  # its bytes look like ASCII
+            return self.encoding
+        if seen := _ascii_or_utf_8(chain([first], chunks)):
+            is_readable = own == "utf-8" or (seen == "ascii" and own and not own.startswith(_WIDE))
+            return "" if is_readable else "utf-8"
+        if self.is_wide or self.encoding in ("utf-8", "ascii"):
+            return ""
+        encoding = "cp1252" if self.encoding == "iso8859-1" else self.encoding  # as browsers read it
+        return "" if encoding == own else encoding
+
+
+def _encoding_named(charset: str) -> str:
+    try:
+        "a".encode(charset)  # refuses codecs such as zlib
+        name = codecs.lookup(charset).name
+    except (LookupError, ValueError):
+        return ""
+    return "" if name in _NO_CHARSETS else name
+
+
+def _ascii_or_utf_8(chunks: Iterable[bytes]) -> str:
+    """Returns "ascii", "utf-8" or "". The first chunk with other letters decides: a text in another encoding is hardly
+    ever valid UTF-8."""
+    decoder = codecs.getincrementaldecoder("utf-8")()
+    try:
+        if not all(decoder.decode(chunk).isascii() for chunk in chunks):
+            return "utf-8"
+        decoder.decode(b"", final=True)
+    except UnicodeDecodeError:
+        return ""
+    return "ascii"
+
+
+def _convert(chunks: Iterable[bytes], encoding: str) -> Iterator[bytes]:
+    line = 1
+    try:
+        for number, text in enumerate(codecs.iterdecode(chunks, encoding)):
+            chunk = text.encode()
+            found = None if number else _DECLARATION.match(chunk)
+            yield chunk if found is None else found[1] + b"UTF-8" + chunk[found.end() :]
+            line += text.count("\n")
+    except UnicodeError as error:
+        line += error.object.count(b"\n", 0, error.start) if isinstance(error, UnicodeDecodeError) else 0
+        advice = "correct the Content-Type, or write encoding in the read step"
+        message = f"line {line} is not {encoding}, the charset of the message; {advice}"
+        raise DecodeError(message, code="M213", line=line) from None
