@@ -71,7 +71,7 @@ class Cluster:
             self.node = node
             self.membership = Membership(member, node.control_channel, store, clock, on_notice)
             node.share_state(self.membership, staged.set)
-            self.topic_bridge = TopicBridge(node.server, node.topology, services.health)
+            self.topic_bridge = TopicBridge(node.server, node.topology, services.health, store)
         elif workers is not None:
             news = NewsSocket(workers.store_folder(workers.number))
             self.membership = Membership(member, news, store, clock, on_notice)

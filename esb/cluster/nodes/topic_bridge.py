@@ -7,16 +7,18 @@ import logging
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from datetime import UTC, datetime
+from functools import partial
 from itertools import count
 from pathlib import Path
 from random import randrange
 
 from msgspec import Struct, field
 
-from esb.cluster.rabbitmq.connect import CONNECTION_ERRORS, Server, is_cancelled
+from esb.cluster.rabbitmq.connect import CONNECTION_ERRORS, Server, is_cancelled, raise_if_cancelled
+from esb.cluster.rabbitmq.event_format import BrokerEvent
 from esb.cluster.rabbitmq.topic_exchange import (
-    BrokerEvent,
     SubscriptionEvents,
+    TopicExchange,
     open_counter,
     open_exchange,
     open_subscription,
@@ -25,12 +27,16 @@ from esb.cluster.rabbitmq.topology import Topology
 from esb.errors import EsbError, StoreError, describe
 from esb.ingress.topic_subscriptions import SubscriptionReader
 from esb.plugin.interfaces import Incoming
-from esb.store.outbox.topic_events import Event, SubscriptionSpec
+from esb.store import Store
+from esb.store.cluster import refused_events
+from esb.store.outbox.topic_events import Event, SubscriptionSpec, read_event
 
 log = logging.getLogger("esb.cluster")
 
 MAX_EVENT_BYTES = 100_000_000
-"""Largest event. RabbitMQ accepts 128 MiB at most, and closes the connection for more."""
+"""Largest event that is read into memory. The broker may have a lower limit: 16 MiB by default from RabbitMQ 4 on."""
+REFUSED_DELAY_S = 600.0
+"""Seconds between two attempts to publish the events that were too large."""
 RETRY_DELAY_S = 3.0
 """Seconds between two attempts to connect, and between two counts of waiting events."""
 
@@ -38,12 +44,14 @@ RETRY_DELAY_S = 3.0
 class TopicBridge(Struct, frozen=True):
     """The connection of a group's topics to its broker. `health` receives a component, its state and the reason.
     `waiting` has the number of events of other buses that each subscription has yet to receive, as far as the broker
-    reports it."""
+    reports it. `declared` are the subscriptions whose queues this process has seen."""
 
     server: Server
     topology: Topology
     health: Callable[[str, str, str], None]
+    store: Store
     waiting: dict[str, int] = field(default_factory=dict)
+    declared: set[str] = field(default_factory=set)
 
     @property
     def exchange_name(self) -> str:
@@ -57,18 +65,24 @@ class TopicBridge(Struct, frozen=True):
 
     async def publish_events(self, open_reader: Callable[[], AbstractAsyncContextManager[SubscriptionReader]]) -> None:
         """Publishes the events of the reader until cancelled. Events without a confirm wait in the store. After a lost
-        connection an event may be published twice, with the same id."""
+        connection an event may be published twice, with the same id. An event that is too large for the broker is
+        reported and tried again later; the events behind it go on."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._retry_refused(), name="refused events")
+            await self._publish_new(open_reader)
+
+    async def _publish_new(self, open_reader: Callable[[], AbstractAsyncContextManager[SubscriptionReader]]) -> None:
         for number in count():
             try:
                 async with open_reader() as reader:
                     events = await reader.events()  # a group that publishes nothing has no exchange
                     async with open_exchange(self.server, number, self.topology) as topic_exchange:
-                        self.health("topics", "up", "")
                         while True:
-                            await topic_exchange.publish(
-                                [item for event in events for item in await _to_broker_events(event)]
-                            )
+                            if refused := await _publish(topic_exchange, events):
+                                await self.store.write(partial(refused_events.save, reasons=refused))
+                                await self._report_refused()
                             await reader.taken()
+                            self.health("topics", "up", "")
                             events = await reader.events()
             except asyncio.CancelledError:
                 if is_cancelled():
@@ -78,6 +92,40 @@ class TopicBridge(Struct, frozen=True):
                 reason = describe(error).replace(self.server.password, "***")
             self.health("topics", "degraded", f"{reason}: events for other buses wait in the store")
             await asyncio.sleep(RETRY_DELAY_S)
+
+    async def _retry_refused(self) -> None:
+        """Tries refused events again until cancelled: an operator may have raised the limit of the broker."""
+        for number in count():
+            try:
+                if refused := await self.store.read(refused_events.read):
+                    await self._report_refused()
+                    async with open_exchange(self.server, number, self.topology) as topic_exchange:
+                        for seq, reason in refused.items():
+                            await self._retry_event(topic_exchange, seq, reason)
+                    await self._report_refused()
+            except asyncio.CancelledError:
+                if is_cancelled():
+                    raise
+            except (*CONNECTION_ERRORS, TimeoutError, StoreError) as error:
+                log.info("refused events wait: %s", describe(error).replace(self.server.password, "***"))
+            raise_if_cancelled()
+            await asyncio.sleep(REFUSED_DELAY_S)
+
+    async def _retry_event(self, exchange: TopicExchange, seq: int, reason: str) -> None:
+        event = await self.store.read(read_event, seq, self.store.bodies.folder)
+        if event is None:
+            log.error("%s; the topic no longer keeps it", reason)
+        elif await _publish(exchange, [event]):
+            return
+        await self.store.write(partial(refused_events.remove, seq=seq))
+
+    async def _report_refused(self) -> None:
+        reasons = list((await self.store.read(refused_events.read)).values())
+        if not reasons:
+            self.health("topics.refused", "up", "")
+            return
+        more = f" (and {len(reasons) - 1} more)" if len(reasons) > 1 else ""
+        self.health("topics.refused", "degraded", f"{reasons[-1]}{more}")
 
     async def count_waiting(self, names: Callable[[], Collection[str]]) -> None:
         """Updates `waiting` for these subscriptions until cancelled, also for those that are not read now."""
@@ -105,25 +153,36 @@ class TopicBridge(Struct, frozen=True):
         try:
             host = randrange(len(self.server.hosts))
             async with open_subscription(self.server, host, self.topology, name, bus, pattern) as queue:
+                if queue.is_new and name in self.declared:
+                    reason = f"it was deleted and is created again: events of {bus} up to now may be missing"
+                    self.health(f"queue.{self.topology.subscription_queue(name)}", "degraded", reason)
+                self.declared.add(name)
                 yield RemoteSubscription(name, queue)
         except (*CONNECTION_ERRORS, TimeoutError) as error:
             raise EsbError(describe(error).replace(self.server.password, "***")) from error
 
 
-async def _to_broker_events(event: Event) -> Sequence[BrokerEvent]:
-    """The event as it is published; empty for one that is too large for the broker."""
-    body = event.body
-    if isinstance(body, Path):
-        if body.stat().st_size > MAX_EVENT_BYTES:
-            log.error("event %s of %s is too large for the broker: other buses do not get it", event.uid, event.topic)
-            return ()
-        body = await asyncio.to_thread(body.read_bytes)
-    return [
-        BrokerEvent(
-            id=event.uid, topic=event.topic, body=body, media=event.media, headers=event.headers,
-            published=event.published, key=event.source.get("key"),
-        )
-    ]  # fmt: skip
+async def _publish(exchange: TopicExchange, events: Sequence[Event]) -> dict[int, str]:
+    """Publishes events. Returns the numbers of those that are too large, with the reasons."""
+    refused = {
+        event.uid: f"it has more than {MAX_EVENT_BYTES} bytes, the limit of esb"
+        for event in events
+        if isinstance(event.body, Path) and event.body.stat().st_size > MAX_EVENT_BYTES
+    }
+    refused |= await exchange.publish([await _to_broker_event(event) for event in events if event.uid not in refused])
+    return {
+        event.seq: f"event {event.uid} of {event.topic} is not published to other buses: {refused[event.uid]}"
+        for event in events
+        if event.uid in refused
+    }
+
+
+async def _to_broker_event(event: Event) -> BrokerEvent:
+    body = await asyncio.to_thread(event.body.read_bytes) if isinstance(event.body, Path) else event.body
+    return BrokerEvent(
+        id=event.uid, topic=event.topic, body=body, media=event.media, headers=event.headers,
+        published=event.published, key=event.source.get("key"),
+    )  # fmt: skip
 
 
 class RemoteSubscription:

@@ -11,11 +11,11 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import aio_pika
 import aiormq
-from aio_pika.abc import AbstractConnection
+from aio_pika.abc import AbstractChannel, AbstractConnection
 from msgspec import Struct
 
 from esb.errors import describe
@@ -86,6 +86,13 @@ async def is_blocked(connection: AbstractConnection) -> bool:
     except TimeoutError:
         return True
     return False
+
+
+async def watch_consumer(channel: AbstractChannel, on_end: Callable[[], None]) -> None:
+    """Calls `on_end` when the consumer of a channel ends. The channel stays open when the broker cancels a consumer
+    because its queue was deleted, or because it did not acknowledge in time."""
+    channel.close_callbacks.add(lambda *_: on_end())
+    (await channel.get_underlay_channel()).on_consumer_cancel_callbacks.add(lambda _: on_end())
 
 
 async def check_host(server: Server, number: int) -> str:

@@ -25,6 +25,7 @@ from esb.cluster.rabbitmq.connect import (
     is_cancelled,
     open_connection,
     raise_if_cancelled,
+    watch_consumer,
 )
 from esb.cluster.rabbitmq.interfaces import ControlMessage, Disconnected
 from esb.errors import describe
@@ -155,7 +156,7 @@ class RabbitMQControlChannel:
         self._connection = await open_connection(self._server, self._host, f"esb {self._name}")
         self._connection.close_callbacks.add(lambda *_: self._lost.set())
         channel = await self._connection.channel(publisher_confirms=False)
-        channel.close_callbacks.add(lambda *_: self._lost.set())
+        await watch_consumer(channel, self._lost.set)
         await channel.set_qos(prefetch_count=PREFETCH_MESSAGES, timeout=CONNECT_TIMEOUT_S)
         exchange = await channel.declare_exchange(
             self._name, aio_pika.ExchangeType.FANOUT, durable=True, timeout=CONNECT_TIMEOUT_S

@@ -6,77 +6,116 @@ Each has a connection of its own, so that neither delays deliveries.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+import sys
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
-from datetime import UTC, datetime
 
 import aio_pika
-from aio_pika.abc import AbstractChannel, AbstractIncomingMessage
-from msgspec import Struct
+import aiormq
+from aio_pika.abc import AbstractChannel, AbstractExchange, AbstractIncomingMessage
 
-from esb.cluster.rabbitmq.connect import CONNECT_TIMEOUT_S, CONNECTION_ERRORS, Server, is_cancelled, open_connection
+from esb.cluster.rabbitmq.connect import (
+    CONNECT_TIMEOUT_S,
+    CONNECTION_ERRORS,
+    Server,
+    is_cancelled,
+    open_connection,
+    raise_if_cancelled,
+    watch_consumer,
+)
+from esb.cluster.rabbitmq.event_format import BrokerEvent, header_bytes, to_event, to_message
 from esb.cluster.rabbitmq.topology import Topology
+from esb.message.topic_names import topic_matches
 
 CONFIRM_TIMEOUT_S = 15.0
 """Seconds without a confirm after which it is unknown whether the broker has an event. It is published again with the
 same id."""
 PREFETCH_EVENTS = 200
 """Events that are received before the first of them is acknowledged."""
-KEY_HEADER = "esb-key"
-"""The header with the key that orders the events."""
-
-
-class BrokerEvent(Struct, frozen=True, kw_only=True):
-    """An event at the broker: one plain message, with its topic as routing key and its id as message id."""
-
-    id: str
-    topic: str
-    body: bytes
-    media: str
-    headers: Mapping[str, str]
-    published: float
-    key: str | None = None
+SMALL_BODY_BYTES = 4096
+"""Size of a body that every broker takes."""
+RESERVED_HEADER_BYTES = 1024
+"""Room in the frame of the headers for the properties, and for the headers that the broker adds."""
+MAX_BINDING_HASHES = 2
+"""Number of `#` in a binding key that RabbitMQ 4.3 allows."""
+REBIND_INTERVAL_S = 10.0
+"""Seconds without an event after which a queue is bound again: no consumer is told when its binding is deleted."""
 
 
 @asynccontextmanager
 async def open_exchange(server: Server, number: int, topology: Topology) -> AsyncIterator[TopicExchange]:
     """The exchange that a group publishes to. Raises one of CONNECTION_ERRORS, TimeoutError."""
     async with _open_channel(server, number, f"esb {topology.group} topics") as channel:
-        exchange = await channel.declare_exchange(
-            topology.topic_exchange, aio_pika.ExchangeType.TOPIC, durable=True, timeout=CONNECT_TIMEOUT_S
-        )
-        yield TopicExchange(exchange)
+        frame_bytes = (await channel.get_underlay_channel()).connection.connection_tune.frame_max or sys.maxsize
+        yield TopicExchange(await _declare_exchange(channel, topology), frame_bytes - RESERVED_HEADER_BYTES)
+
+
+async def _declare_exchange(channel: AbstractChannel, topology: Topology) -> AbstractExchange:
+    return await channel.declare_exchange(
+        topology.topic_exchange, aio_pika.ExchangeType.TOPIC, durable=True, timeout=CONNECT_TIMEOUT_S
+    )
 
 
 class TopicExchange:
-    """The declared exchange, open as long as its connection."""
+    """The declared exchange, open as long as its connection.
 
-    def __init__(self, exchange: aio_pika.abc.AbstractExchange) -> None:
+    A broker does not announce its largest message, and closes the channel for a larger one. An event that is larger
+    than all before it is therefore published alone, so that a refusal affects no other event.
+    """
+
+    def __init__(self, exchange: AbstractExchange, max_header_bytes: int) -> None:
         self._exchange = exchange
+        self._max_header_bytes = max_header_bytes
+        self._confirmed_bytes = SMALL_BODY_BYTES
+        self._refused_bytes = sys.maxsize
 
-    async def publish(self, events: Sequence[BrokerEvent]) -> None:
-        """Returns when every bound queue has the events, in order. Raises one of CONNECTION_ERRORS, TimeoutError."""
+    async def publish(self, events: Sequence[BrokerEvent]) -> dict[str, str]:
+        """Returns when every bound queue has the events, in order, except for those that are too large. The result has
+        their ids and the reasons. Raises one of CONNECTION_ERRORS, TimeoutError."""
+        refused: dict[str, str] = {}
+        batch: list[tuple[aio_pika.Message, str]] = []
+        for event in events:
+            message = to_message(event)
+            if (size := header_bytes(message)) > self._max_header_bytes:
+                refused[event.id] = f"its headers have {size} bytes, too many for frame_max of the broker"
+            elif len(event.body) <= self._confirmed_bytes:
+                batch.append((message, event.topic))
+            else:
+                await self._send(batch)
+                batch = []
+                if not await self._send_largest(message, event.topic):
+                    refused[event.id] = f"it has {len(event.body)} bytes, more than max_message_size of the broker"
+        await self._send(batch)
+        return refused
+
+    async def _send_largest(self, message: aio_pika.Message, topic: str) -> bool:
+        """Publishes a message that may be too large. Returns whether the broker has it."""
+        if len(message.body) >= self._refused_bytes:
+            return False
+        try:
+            await self._send([(message, topic)])
+        except aiormq.exceptions.ChannelPreconditionFailed:
+            self._refused_bytes = len(message.body)
+            await _reopen(self._exchange.channel)
+            return False
+        self._confirmed_bytes = len(message.body)
+        return True
+
+    async def _send(self, batch: Sequence[tuple[aio_pika.Message, str]]) -> None:
         try:
             async with asyncio.timeout(CONFIRM_TIMEOUT_S):
-                await asyncio.gather(
-                    *(self._exchange.publish(_to_message(event), event.topic, mandatory=False) for event in events)
-                )
+                await asyncio.gather(*(self._exchange.publish(*item, mandatory=False) for item in batch))
         except asyncio.CancelledError as error:
             if is_cancelled():
                 raise
             raise ConnectionError("the connection was lost") from error
 
 
-def _to_message(event: BrokerEvent) -> aio_pika.Message:
-    headers = dict(event.headers) | ({} if event.key is None else {KEY_HEADER: event.key})
-    return aio_pika.Message(
-        event.body,
-        headers=headers,  # type: ignore[arg-type]  # texts are among what a header may be
-        content_type=event.media or None,
-        delivery_mode=aio_pika.DeliveryMode.PERSISTENT,
-        message_id=event.id,
-        timestamp=datetime.fromtimestamp(event.published, UTC),
-    )
+def binding_key(pattern: str) -> str:
+    """A key that every RabbitMQ allows. It matches the topics of the pattern, and possibly more."""
+    if pattern.count("#") <= MAX_BINDING_HASHES:
+        return pattern
+    return f"{pattern.partition('#')[0]}#{pattern.rpartition('#')[2]}"
 
 
 @asynccontextmanager
@@ -87,20 +126,39 @@ async def open_subscription(
     group at a time receives its events, so that they keep their order. Raises one of CONNECTION_ERRORS,
     TimeoutError."""
     async with _open_channel(server, number, f"esb {topology.group} {name}") as channel:
-        remote_exchange = Topology(bus).topic_exchange
-        await channel.declare_exchange(
-            remote_exchange, aio_pika.ExchangeType.TOPIC, durable=True, timeout=CONNECT_TIMEOUT_S
-        )
         queue = topology.subscription_queue(name)
+        is_new = await _is_missing(channel, queue)
         declared = await channel.declare_queue(
             queue, durable=True, arguments=topology.queue_arguments(queue), timeout=CONNECT_TIMEOUT_S
         )
-        await declared.bind(remote_exchange, pattern, timeout=CONNECT_TIMEOUT_S)
+
+        async def bind() -> None:
+            exchange = await _declare_exchange(channel, Topology(bus))
+            await declared.bind(exchange, binding_key(pattern), timeout=CONNECT_TIMEOUT_S)
+
+        await bind()
         await channel.set_qos(prefetch_count=PREFETCH_EVENTS, timeout=CONNECT_TIMEOUT_S)
-        queue_events = SubscriptionEvents()
-        channel.close_callbacks.add(lambda *_: queue_events.end())
+        queue_events = SubscriptionEvents(pattern, bind, is_new=is_new)
+        await watch_consumer(channel, queue_events.end)
         await declared.consume(queue_events.add, timeout=CONNECT_TIMEOUT_S)
         yield queue_events
+
+
+async def _is_missing(channel: AbstractChannel, queue: str) -> bool:
+    try:
+        await channel.declare_queue(queue, passive=True, timeout=CONNECT_TIMEOUT_S)
+    except aiormq.exceptions.ChannelNotFoundEntity:
+        await _reopen(channel)
+        return True
+    return False
+
+
+async def _reopen(channel: AbstractChannel) -> None:
+    """Opens a channel again that the broker has closed with a refusal."""
+    async with asyncio.timeout(CONNECT_TIMEOUT_S):
+        await channel.closed()
+        await channel.reopen()
+    raise_if_cancelled()
 
 
 @asynccontextmanager
@@ -120,9 +178,12 @@ async def open_counter(
 
 
 class SubscriptionEvents:
-    """The events that were received and not acknowledged yet."""
+    """The events that were received and not acknowledged yet. `is_new`: the queue did not exist before."""
 
-    def __init__(self) -> None:
+    def __init__(self, pattern: str, bind: Callable[[], Awaitable[None]], *, is_new: bool) -> None:
+        self.is_new = is_new
+        self._pattern = pattern
+        self._bind = bind
         self._received: asyncio.Queue[AbstractIncomingMessage | None] = asyncio.Queue()
         self._last: AbstractIncomingMessage | None = None
 
@@ -131,37 +192,32 @@ class SubscriptionEvents:
         self._received.put_nowait(message)
 
     def end(self) -> None:
-        """Marks the end: the connection is lost."""
+        """Marks the end of the consumer."""
         self._received.put_nowait(None)
 
     async def next(self) -> Sequence[BrokerEvent]:
-        """Waits for events and returns all that are there. Raises ConnectionError when the connection is lost."""
-        received = [await self._received.get()]
+        """Waits for events and returns all that are there. Raises ConnectionError when the consumer has ended."""
+        received = [await self._wait_for_message()]
         while not self._received.empty():
             received.append(self._received.get_nowait())
         messages = [message for message in received if message is not None]
         if len(messages) < len(received):
-            raise ConnectionError("the connection was lost")
+            raise ConnectionError("the connection was lost, or the broker cancelled the subscription")
         self._last = messages[-1]
-        return [_to_event(message) for message in messages]
+        is_exact = binding_key(self._pattern) == self._pattern
+        return [event for event in map(to_event, messages) if is_exact or topic_matches(self._pattern, event.topic)]
+
+    async def _wait_for_message(self) -> AbstractIncomingMessage | None:
+        while True:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(REBIND_INTERVAL_S):
+                    return await self._received.get()
+            await self._bind()
 
     async def acknowledge(self) -> None:
         """Removes the events that `next` returned from the queue."""
         assert self._last is not None
         await self._last.ack(multiple=True)
-
-
-def _to_event(message: AbstractIncomingMessage) -> BrokerEvent:
-    headers = {name: str(value) for name, value in message.headers.items()}
-    return BrokerEvent(
-        id=message.message_id or "",
-        topic=message.routing_key or "",
-        body=message.body,
-        media=message.content_type or "",
-        key=headers.pop(KEY_HEADER, None),
-        headers=headers,
-        published=0.0 if message.timestamp is None else message.timestamp.timestamp(),
-    )
 
 
 @asynccontextmanager

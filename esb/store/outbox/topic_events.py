@@ -182,15 +182,24 @@ def read_next_events(db: sqlite3.Connection, state: SubscriptionState, bodies: P
         row = db.execute(_EVENT, (message,)).fetchone()
         if row is None:
             continue  # pruned since the first query
-        uid, headers, source, at, media, size, data, file = row
-        bytes_read += size
-        made.append(
-            Event(
-                seq=seq, uid=uid, topic=topic, published=at, body=data if file is None else bodies / file, media=media,
-                headers=unpack_texts(headers), source=unpack_values(source),
-            )
-        )  # fmt: skip
+        bytes_read += row[5]
+        made.append(_to_event(seq, topic, row, bodies))
     return made
+
+
+def read_event(db: sqlite3.Connection, seq: int, bodies: Path) -> Event | None:
+    """The event of this number; None when it is no longer kept."""
+    found = db.execute("SELECT topic, message FROM event WHERE seq = ?", (seq,)).fetchone()
+    row = None if found is None else db.execute(_EVENT, (found[1],)).fetchone()
+    return None if row is None else _to_event(seq, found[0], row, bodies)
+
+
+def _to_event(seq: int, topic: str, row: Sequence[Any], bodies: Path) -> Event:
+    uid, headers, source, at, media, _, data, file = row
+    return Event(
+        seq=seq, uid=uid, topic=topic, published=at, body=data if file is None else bodies / file, media=media,
+        headers=unpack_texts(headers), source=unpack_values(source),
+    )  # fmt: skip
 
 
 def find_consumed(db: sqlite3.Connection, route: str, before: float, limit: int) -> list[int]:
