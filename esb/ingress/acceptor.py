@@ -149,7 +149,7 @@ class Acceptor:
         payload = body.sha256 or hashlib.sha256(data).digest()
         with self._store.track_planning(incoming.claim, payload):
             planner = self._context.choose_planner(planner, message, body.size)
-            plan = await self._run_planner(planner, message, body, incoming.once)
+            plan = await self._run_planner(planner, message, body, incoming)
         planned = plan.message
         has_key = plan.key is not None and planned.state == "open" and self._reply_waiter is None
         if has_key and self._context.has_shared_keys(self._route):
@@ -194,10 +194,10 @@ class Acceptor:
             caller=incoming.caller,
         )
 
-    async def _run_planner(self, planner: Planner, message: Message, body: NewBody, once: str | None) -> Plan:
+    async def _run_planner(self, planner: Planner, message: Message, body: NewBody, incoming: Incoming) -> Plan:
         """Runs the steps of the route, in a thread when they block or the body is large."""
         route, watchdog, owner = planner.route, self._context.watchdog, f"route {self._route}"
-        options: Any = {"may_refuse": self._context.can_reject, "once": once}
+        options: Any = {"may_refuse": self._context.can_reject and incoming.can_reject, "once": incoming.once}
         if route.blocking or (body.size > THREAD_DECODE_BYTES and not route.ignores_body):
             return await watchdog.run_in_thread(owner, body.size, planner.plan, message, body, **options)
         return watchdog.guard(owner, planner.plan, message, body, **options)
@@ -279,7 +279,7 @@ class Acceptor:
                 raise prepared
             return await self._commit(message, prepared, started)
         except (Conflict, MessageError) as error:
-            if self._context.can_reject:
+            if self._context.can_reject and message.can_reject:
                 raise
             return await self._quarantine(message, error, started)
 

@@ -43,7 +43,8 @@ class Incoming(Struct, frozen=True, kw_only=True):
     `body`: a Path is copied, never moved; an iterator is read once. `headers`: names become lower-case, and names that
     begin with `esb-` are removed. `once`: the sender's own id of the message. `claim`: the source's id of the message
     until the source has acknowledged it; it recognises the repeat after a crash between our commit and that
-    acknowledgement. `checkpoint`: a cursor that is committed with the message.
+    acknowledgement. `checkpoint`: a cursor that is committed with the message. `can_reject`: False when the source
+    cannot leave an invalid message with its sender; `Accept.many` then quarantines the message.
     """
 
     body: Body
@@ -54,6 +55,7 @@ class Incoming(Struct, frozen=True, kw_only=True):
     checkpoint: bytes | None = None
     caller: str = ""
     media_type: str = ""
+    can_reject: bool = True
 
 
 class Reply(Struct, frozen=True, kw_only=True):
@@ -105,6 +107,13 @@ class Accept(Protocol):
 
 class Share:
     """Divides the work of a source among the processes that run it. This one runs alone and does everything."""
+
+    is_contested = False
+    """Whether another node may run the whole source at the same time, as it does while the broker is away."""
+
+    def is_ending(self) -> bool:
+        """Whether another node is taking the source over, so that this process should begin nothing."""
+        return False
 
     def takes(self, name: str, /) -> bool:
         """Whether this process should begin an item of this name that no process has begun."""

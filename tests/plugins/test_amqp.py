@@ -182,7 +182,7 @@ async def test_a_full_queue_is_tried_again_until_it_has_room(broker: Rabbit, que
         'amqp = "amqp://mq/"\ncert = "x"',
         'amqp = "amqp://mq/"\nca = "x"',
         'amqp = "amqp://mq:port/"',
-        'amqp = "amqp://mq/"\nexpiration = "60d"',
+        'amqp = "amqp://mq/"\nexpiration = "3651d"',
         f'amqp = "amqp://mq/"\ntype = "{"x" * 256}"',
         f'amqp = "amqp://mq/"\nheaders = {{ {"x" * 256} = "1" }}',
     ],

@@ -30,6 +30,7 @@ class ForwardedMessage(Struct, frozen=True, kw_only=True):
     claim: str | None = None
     caller: str = ""
     media_type: str = ""
+    can_reject: bool = True
 
 
 class AcceptRequest(Struct, frozen=True, tag="take"):
@@ -138,6 +139,7 @@ class MessageForwarding:
             claim=message.claim,
             caller=message.caller,
             media_type=message.media_type,
+            can_reject=message.can_reject,
         )
 
     def _to_accepted(self, owner: int, message: Incoming, result: AcceptResult) -> Accepted | Exception:
@@ -161,6 +163,7 @@ def to_incoming(item: ForwardedMessage) -> Incoming:
         claim=item.claim,
         caller=item.caller,
         media_type=item.media_type,
+        can_reject=item.can_reject,
     )
 
 

@@ -387,7 +387,7 @@ class Client(asyncio.Protocol):
                 self._write(frame.marshal(close_ok, channel))
                 self._end(ConnectionEnded(method.reply_text or "", method.reply_code or 0))
             case commands.Basic.Cancel():
-                self._end(ConnectionEnded("the queue was deleted", 404))
+                self._end(ConnectionEnded("the broker cancelled the consumer: a timeout, or the queue is gone", 404))
             case commands.Connection.Blocked():
                 self.blocked_reason = method.reason or "blocked"
             case commands.Connection.Unblocked():

@@ -7,12 +7,13 @@ import os
 import re
 import socket
 import ssl
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from typing import Final, Protocol
 from urllib.parse import parse_qs, unquote, urlsplit
 
 from esb_plugins.adapters.amqp.client import Client, ConnectionEnded, Login
+from esb_plugins.adapters.amqp.properties import TooLong, encode_short_string
 
 from esb import Context, DeliveryError, EsbError, OptionError, Rejected, Secret, Unauthorized, Unavailable
 
@@ -57,10 +58,19 @@ def check_address(options: ConnectionOptions) -> None:
         raise OptionError(option, "certificates need an amqps:// address", 'write "amqps://..."', code="E242")
 
 
+def check_short_strings(texts: Iterable[tuple[str, str | None]]) -> None:
+    """Raises OptionError for the first option whose text is too long for AMQP."""
+    for option, text in texts:
+        try:
+            encode_short_string(option, text or "")
+        except TooLong as error:
+            raise OptionError(option, str(error), "make it shorter", code="E242") from error
+
+
 def _port_of(url: str) -> int:
     """Returns the port of the URL, or 0 when it is invalid."""
-    parts = urlsplit(url)
     try:
+        parts = urlsplit(url)
         return _DEFAULT_PORTS[parts.scheme] if parts.port is None else parts.port
     except ValueError:
         return 0

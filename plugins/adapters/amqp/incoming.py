@@ -24,7 +24,7 @@ _LINE_BREAKS: Final = re.compile(r"[\r\n\0]")
 _MEDIA_TYPE: Final = re.compile(r"[\w.+-]+/[\w.+-]+( *;[ -~]*)?", re.ASCII)
 
 
-def to_incoming(queue: str, message: ReceivedMessage) -> Incoming:
+def to_incoming(queue: str, message: ReceivedMessage, *, can_reject: bool = True) -> Incoming:
     """Converts a received message. One with a message id gets a source message id, made of queue, message id and body,
     so that a redelivery is recognised as a duplicate."""
     properties, claim = message.properties, None
@@ -47,6 +47,7 @@ def to_incoming(queue: str, message: ReceivedMessage) -> Incoming:
             "timestamp": None if properties.timestamp is None else parse_timestamp(properties.timestamp),
         },
         claim=claim,
+        can_reject=can_reject,
         media_type=properties.content_type if _MEDIA_TYPE.fullmatch(properties.content_type) else "",
     )
 

@@ -11,9 +11,11 @@ from collections.abc import AsyncIterator, Collection, Coroutine, Sequence
 from contextlib import asynccontextmanager
 from typing import Any, Final, Literal, TypeVar
 
-from esb_plugins.adapters.amqp.client import Client, ReceivedMessage
-from esb_plugins.adapters.amqp.connection import check_address, open_client, translate_setup_errors
+from esb_plugins.adapters.amqp.client import Client, ConnectionEnded, ReceivedMessage
+from esb_plugins.adapters.amqp.connection import check_address, check_short_strings, open_client, translate_setup_errors
 from esb_plugins.adapters.amqp.incoming import to_incoming
+from esb_plugins.adapters.amqp.methods import BindQueue, Consume, DeclareQueue
+from esb_plugins.adapters.amqp.redelivery import UnacknowledgedMessages, is_at_risk
 from msgspec import Struct
 from pamqp import commands
 
@@ -23,6 +25,7 @@ from esb import (
     Component,
     Context,
     DeliveryError,
+    Incoming,
     MessageError,
     OptionError,
     Refusal,
@@ -41,6 +44,7 @@ FINAL_COMMIT_TIMEOUT_S: Final = 5.0
 """Time limit for the last commit when the source is stopped."""
 MAX_BATCH: Final = 256
 """Maximum number of messages in one commit."""
+NOT_FOUND: Final = 404
 QUEUE_ARGUMENTS: Final[dict[str, Any]] = {
     "x-queue-type": "quorum",
     # By default RabbitMQ 4 drops a message after 20 redeliveries; RabbitMQ 3.10 drops it at once if this is -1.
@@ -49,9 +53,10 @@ QUEUE_ARGUMENTS: Final[dict[str, Any]] = {
 
 
 class AmqpSource(Struct, frozen=True, forbid_unknown_fields=True):
-    """With `declare` esb creates the queue (durable, quorum) and binds it to `exchange` with each of `bindings`.
+    """With `declare` esb creates a missing queue (durable, quorum) and binds it to `exchange` with each of `bindings`.
     `refused` says what happens to a message that the route rejects for good: `keep` leaves it in the queue,
-    unacknowledged; `reject` sends it to the queue's dead letter exchange, or deletes it when there is none."""
+    unacknowledged, and quarantines it before a quorum queue could delete it; `reject` sends it to the queue's dead
+    letter exchange, or deletes it when there is none."""
 
     url: str
     queue: str
@@ -81,6 +86,10 @@ class ReceiveBuffer:
     def on_connection_end(self, _: object) -> None:
         self._available.set()
 
+    @property
+    def unread(self) -> Sequence[ReceivedMessage]:
+        return self._messages
+
     async def next_batch(self, limit: int) -> list[ReceivedMessage]:
         """Waits for messages and returns at most `limit`. Returns an empty list when the connection has ended."""
         await self._available.wait()
@@ -97,6 +106,7 @@ class AmqpConsumer:
         self._options = options
         self._context = context
         self._refused_tags: list[int] = []
+        self._unacknowledged = UnacknowledgedMessages()
 
     async def run(self, accept: Accept) -> None:
         """Runs until cancelled."""
@@ -117,44 +127,87 @@ class AmqpConsumer:
     @asynccontextmanager
     async def _open_consumer(self) -> AsyncIterator[tuple[Client, ReceiveBuffer]]:
         options, buffer = self._options, ReceiveBuffer()
+        create = options.declare and await self._is_queue_missing()
         async with open_client(options, self._context) as client:
             client.on_message = buffer.put
             client.ended.add_done_callback(buffer.on_connection_end)
             self._refused_tags = []
             async with translate_setup_errors(f"queue {options.queue} at {options.url}", self._context):
                 await client.call(commands.Basic.Qos(0, options.prefetch, False), commands.Basic.QosOk)
-                await self._declare(client)
-                await client.call(commands.Basic.Consume(queue=options.queue), commands.Basic.ConsumeOk)
+                await self._declare(client, create=create)
+                await client.call(Consume(queue=options.queue), commands.Basic.ConsumeOk)
             yield client, buffer
 
-    async def _declare(self, client: Client) -> None:
-        """Declares and binds the queue if `declare` is set, or else checks that it exists."""
-        options, declare = self._options, self._options.declare
-        arguments = QUEUE_ARGUMENTS if declare else None
-        queue = commands.Queue.Declare(queue=options.queue, passive=not declare, durable=declare, arguments=arguments)
+    async def _is_queue_missing(self) -> bool:
+        """Asks on a connection of its own, because a negative reply ends the connection."""
+        options = self._options
+        async with open_client(options, self._context) as client, translate_setup_errors(options.url, self._context):
+            try:
+                await client.call(DeclareQueue(queue=options.queue, passive=True), commands.Queue.DeclareOk)
+            except ConnectionEnded as end:
+                if end.code != NOT_FOUND:
+                    raise
+                return True
+        return False
+
+    async def _declare(self, client: Client, *, create: bool) -> None:
+        """Creates the queue, or else checks that it exists, and binds it."""
+        options, arguments = self._options, QUEUE_ARGUMENTS if create else None
+        queue = DeclareQueue(queue=options.queue, passive=not create, durable=create, arguments=arguments)
         await client.call(queue, commands.Queue.DeclareOk)
         for key in options.bindings:
-            bind = commands.Queue.Bind(queue=options.queue, exchange=options.exchange or "", routing_key=key)
+            bind = BindQueue(queue=options.queue, exchange=options.exchange or "", routing_key=key)
             await client.call(bind, commands.Queue.BindOk)
 
     async def _consume(self, client: Client, buffer: ReceiveBuffer, accept: Accept) -> None:
         """Stores batches of half the prefetch, so that the broker sends the other half meanwhile. Returns when the
         connection has ended; the broker then redelivers unacknowledged messages."""
         batch_limit = min(MAX_BATCH, max(1, self._options.prefetch // 2))
+        pending: list[ReceivedMessage] = []
         while not client.ended.done():
-            pending = await buffer.next_batch(batch_limit)
+            pending = self._skip_stored(client, await buffer.next_batch(batch_limit))
             while pending and not client.ended.done():
                 pending, wait = await run_to_completion(self._store(client, pending, accept))
                 if pending:
                     log.info("%d messages of queue %s wait for room", len(pending), self._options.queue)
                     await self._context.clock.sleep(wait)
+        if pending:
+            await self._store_at_risk(self._skip_stored(client, [*pending, *buffer.unread]), accept)
+
+    def _skip_stored(self, client: Client, messages: Sequence[ReceivedMessage]) -> list[ReceivedMessage]:
+        """Acknowledges the messages that `_store_at_risk` has stored, and returns the others."""
+        others = []
+        for message in messages:
+            if self._unacknowledged.take(message):
+                client.acknowledge(message.tag)
+            else:
+                others.append(message)
+        return others
+
+    async def _store_at_risk(self, messages: Sequence[ReceivedMessage], accept: Accept) -> None:
+        """Stores the messages at risk of an ended connection, as soon as there is room. Nothing is consumed meanwhile:
+        the queue would count each further delivery towards its limit."""
+        self._unacknowledged = UnacknowledgedMessages()
+        for message in filter(is_at_risk, messages):
+            while True:
+                [outcome] = await accept.many([self._to_incoming(message)])
+                if not isinstance(outcome, Refusal | StoreError):
+                    break
+                self._context.health("down", f"queue {self._options.queue} is not read until there is room: {outcome}")
+                await self._context.clock.sleep(RETRY_DELAY_S)
+            if isinstance(outcome, Accepted):
+                self._unacknowledged.add(message)
+
+    def _to_incoming(self, message: ReceivedMessage) -> Incoming:
+        can_reject = self._options.refused == "reject" or not is_at_risk(message)
+        return to_incoming(self._options.queue, message, can_reject=can_reject)
 
     async def _store(
         self, client: Client, messages: list[ReceivedMessage], accept: Accept
     ) -> tuple[list[ReceivedMessage], float]:
         """Stores the messages in one commit and acknowledges them. Returns those to submit again, and the wait in
         seconds."""
-        outcomes = await accept.many([to_incoming(self._options.queue, message) for message in messages])
+        outcomes = await accept.many([self._to_incoming(message) for message in messages])
         stored: list[int] = []
         to_retry: list[ReceivedMessage] = []
         faults: list[Exception] = []
@@ -220,6 +273,8 @@ async def run_to_completion(coroutine: Coroutine[Any, Any, T]) -> T:
 def check_options(options: AmqpSource) -> None:
     """Raises OptionError for invalid options, without connecting."""
     check_address(options)
+    names = [("queue", options.queue), ("exchange", options.exchange)]
+    check_short_strings([*names, *(("bindings", key) for key in options.bindings)])
     if not 1 <= options.prefetch <= 65_535:
         raise OptionError("prefetch", f"is {options.prefetch}", "it is 1 to 65535", code="E242")
     if options.bindings and not (options.declare and options.exchange):

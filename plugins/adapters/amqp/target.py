@@ -11,10 +11,12 @@ from esb_plugins.adapters.amqp.client import Client, ConnectionEnded, PublishRef
 from esb_plugins.adapters.amqp.connection import (
     SharedConnection,
     check_address,
+    check_short_strings,
     delivery_error,
     open_client,
     translate_setup_errors,
 )
+from esb_plugins.adapters.amqp.methods import DeclareExchange
 from esb_plugins.adapters.amqp.properties import Properties, TooLong, encode_content_header, encode_short_string
 from msgspec import Struct
 from pamqp import commands
@@ -34,7 +36,7 @@ from esb import (
     Unavailable,
 )
 
-MAX_EXPIRATION_S: Final = 4_294_967.0
+MAX_EXPIRATION_S: Final = 315_360_000.0
 """The broker refuses a message with a longer expiration."""
 MESSAGE_ERROR_CODES: Final = (403, 404, 406)
 """Reply codes with which a broker closes the channel because of a single message."""
@@ -148,7 +150,7 @@ class AmqpPublisher:
             async with translate_setup_errors(options.url, self._context):
                 await client.call(commands.Confirm.Select(), commands.Confirm.SelectOk)
                 if options.exchange:
-                    declare = commands.Exchange.Declare(exchange=options.exchange, passive=True)
+                    declare = DeclareExchange(exchange=options.exchange, passive=True)
                     await client.call(declare, commands.Exchange.DeclareOk)
             yield client
 
@@ -169,13 +171,9 @@ def check_options(options: AmqpTarget) -> None:
     if options.priority is not None and not 0 <= options.priority <= 255:
         raise OptionError("priority", f"is {options.priority}", "it is 0 to 255", code="E242")
     if options.expiration is not None and options.expiration > MAX_EXPIRATION_S:
-        raise OptionError("expiration", f"is {options.expiration}", "a broker takes 49 days at most", code="E242")
+        raise OptionError("expiration", f"is {options.expiration}", "a broker takes 3650 days at most", code="E242")
     texts = {"exchange": options.exchange, "reply_to": options.reply_to, "type": options.type}
-    for option, text in (*texts.items(), *(("headers", name) for name in options.headers)):
-        try:
-            encode_short_string(option, text or "")
-        except TooLong as error:
-            raise OptionError(option, str(error), "make it shorter", code="E242") from error
+    check_short_strings([*texts.items(), *(("headers", name) for name in options.headers)])
 
 
 @asynccontextmanager
