@@ -97,9 +97,9 @@ class LocalLeases:
 
     is_clustered = False
 
-    def lease(self, source: str) -> AbstractAsyncContextManager[None]:
+    def lease(self, source: str, *, can_wait: bool = False) -> AbstractAsyncContextManager[Share]:
         """Granted at once."""
-        return nullcontext()
+        return nullcontext(Share())
 
 
 class LocalKeys:

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from itertools import accumulate
 
 import msgspec
 
 from esb.cluster.rabbitmq.interfaces import Broker, Disconnected, ReceivedFrame, Rejected, Unconfirmed
 from esb.cluster.rabbitmq.topology import PartitionedQueue
+from esb.cluster.rabbitmq.wire_format import MAX_ANSWER_BYTES, MAX_METADATA_BYTES
 from esb.errors import EsbError, describe
 from esb.store import Store
 from esb.store.cluster import cluster_keys
@@ -29,6 +31,12 @@ RETRY_DELAY_S = 5.0
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(list[ClusterKey]).decode
+
+
+def _first_fitting(keys: Mapping[int, ClusterKey]) -> dict[int, ClusterKey]:
+    """The first keys, as many as one frame holds."""
+    offsets = accumulate((len(item.key.encode()) for item in keys.values()), initial=0)
+    return {row: keys[row] for row, offset in zip(keys, offsets, strict=False) if offset < MAX_METADATA_BYTES}
 
 
 class IdempotencyKeys:
@@ -86,16 +94,21 @@ class IdempotencyKeys:
         pending = await self._store.query(
             cluster_keys.read_pending, self._store.node, MAX_REQUESTED_KEYS, self._requested
         )
+        requested = _first_fitting(pending)
         frames: dict[str, list[ClusterKey]] = {}
-        for item in pending.values():
-            frames.setdefault(self._queues.queue_for(f"{item.scope} {item.key}"), []).append(item)
+        for item in requested.values():
+            if len(item.key.encode()) > MAX_ANSWER_BYTES:
+                log.warning("a key of %s is too large for the broker: other nodes do not know it", item.scope)
+                await self.on_decision(_encode([item]))
+            else:
+                frames.setdefault(self._queues.queue_for(f"{item.scope} {item.key}"), []).append(item)
         for queue, keys in frames.items():
             try:
                 await self._broker.publish(queue, _encode(keys), MEDIA_TYPE)
             except (Rejected, Unconfirmed, Disconnected) as error:
                 log.info("%d idempotency keys are requested again: %s", len(keys), error)
-        self._requested |= dict.fromkeys(pending, now)
-        return len(pending) == MAX_REQUESTED_KEYS
+        self._requested |= dict.fromkeys(requested, now)
+        return len(pending) == MAX_REQUESTED_KEYS or len(requested) < len(pending)
 
     async def on_request(self, frame: ReceivedFrame) -> None:
         """Decides the owners of requested keys, and sends the decision to all nodes."""

@@ -1,7 +1,7 @@
 """Selects the node that runs a source which only one node may run.
 
-A lease only avoids duplicate work: a message that two nodes read is recognised by its source message id. A source
-therefore continues while the broker is away.
+While the broker is away no node can tell whether another one is alive. A source then runs at every node, unless it
+prefers to wait. A message that two nodes make has the same id at both.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from contextlib import asynccontextmanager
 from esb.cluster.rabbitmq.interfaces import Broker
 from esb.cluster.rabbitmq.topology import Topology
 from esb.errors import EsbError
+from esb.plugin.interfaces import Share
 
 log = logging.getLogger("esb.cluster")
 
@@ -26,6 +27,19 @@ LOST_TIMEOUT_S = 30.0
 treat the lost connection of this node as open."""
 
 
+class LeasedShare(Share):
+    """The whole of a source that other nodes can run too."""
+
+    is_contested = True
+
+    def __init__(self, broker: Broker, lease: str) -> None:
+        self._broker = broker
+        self._lease = lease
+
+    def is_ending(self) -> bool:
+        return self._broker.connected and not self._broker.exclusive_locks.holds(self._lease)
+
+
 class Leases:
     """The leases of one node."""
 
@@ -36,18 +50,18 @@ class Leases:
         self._topology = topology
 
     @asynccontextmanager
-    async def lease(self, source: str) -> AsyncIterator[None]:
+    async def lease(self, source: str, *, can_wait: bool = False) -> AsyncIterator[Share]:
         """Runs the block at one node at a time, as long as the broker is connected. Raises EsbError when another node
-        has taken over."""
+        has taken over. With `can_wait` a lease that another node had is left to it while the broker is away."""
         name = self._topology.lease_name(source)
         self._broker.exclusive_locks.request(name)
-        end = asyncio.timeout(None)
+        share, end = LeasedShare(self._broker, name), asyncio.timeout(None)
         try:
-            await self._acquire(name, source)
+            await self._acquire(name, source, can_wait=can_wait)
             async with end:
-                watching = asyncio.ensure_future(self._watch(name, end))
+                watching = asyncio.ensure_future(self._watch(share, end))
                 try:
-                    yield
+                    yield share
                 finally:
                     watching.cancel()
         except TimeoutError as error:
@@ -57,22 +71,25 @@ class Leases:
         finally:
             await self._broker.exclusive_locks.release(name)
 
-    async def _acquire(self, name: str, source: str) -> None:
-        away = 0.0
-        while not self._broker.exclusive_locks.holds(name):
-            away = 0.0 if self._broker.connected else away + CHECK_INTERVAL_S
-            if away > BROKER_TIMEOUT_S:
+    async def _acquire(self, name: str, source: str, *, can_wait: bool) -> None:
+        locks, away, refused = self._broker.exclusive_locks, 0.0, 0.0
+        while not locks.holds(name):
+            if self._broker.connected:
+                away, refused = 0.0, refused + CHECK_INTERVAL_S
+            elif can_wait and refused > CHECK_INTERVAL_S:
+                log.info("%s stays with another node while the broker is not available", source)
+                await locks.release(name)
+                await self._broker.wait_until_ready()
+                await asyncio.sleep(BROKER_TIMEOUT_S)  # the holder connects again meanwhile, and keeps the lease
+                locks.request(name)
+            elif (away := away + CHECK_INTERVAL_S) > BROKER_TIMEOUT_S:
                 log.warning("%s runs without a lease: the broker is not available", source)
                 return
             await asyncio.sleep(CHECK_INTERVAL_S)
 
-    async def _watch(self, name: str, end: asyncio.Timeout) -> None:
+    async def _watch(self, share: Share, end: asyncio.Timeout) -> None:
         lost = 0.0
         while lost <= LOST_TIMEOUT_S:
             await asyncio.sleep(CHECK_INTERVAL_S)
-            lost = (
-                lost + CHECK_INTERVAL_S
-                if self._broker.connected and not self._broker.exclusive_locks.holds(name)
-                else 0.0
-            )
+            lost = lost + CHECK_INTERVAL_S if share.is_ending() else 0.0
         end.reschedule(asyncio.get_running_loop().time())

@@ -18,9 +18,11 @@ from esb.cluster.rabbitmq.wire_format import (
     DELIVERIES,
     MAX_FRAME_BYTES,
     MAX_FRAME_DELIVERIES,
+    MAX_METADATA_BYTES,
     DeliveryReceipt,
     WireDelivery,
     encode_deliveries,
+    metadata_bytes,
     to_wire,
 )
 from esb.delivery.batch_body import batch_id
@@ -55,16 +57,21 @@ class OutgoingFrame:
         self.rows: list[StoredDelivery] = []
         self.heads: list[StoredDelivery] = []
         self.deliveries: list[WireDelivery] = []
-        self._size = 0
+        self._size = self._metadata_size = 0
 
     @property
     def is_full(self) -> bool:
-        return len(self.rows) >= MAX_FRAME_DELIVERIES or self._size >= MAX_FRAME_BYTES
+        return (
+            len(self.rows) >= MAX_FRAME_DELIVERIES
+            or self._size >= MAX_FRAME_BYTES
+            or self._metadata_size >= MAX_METADATA_BYTES
+        )
 
     def add(self, row: StoredDelivery, body: bytes) -> None:
         self.rows.append(row)
         self.deliveries.append(to_wire(row, body))
         self._size += len(body)
+        self._metadata_size += metadata_bytes(row)
 
 
 class Publisher:
@@ -236,7 +243,7 @@ class Publisher:
     async def _read_body(self, row: StoredDelivery) -> bytes | None:
         """The body of a row. None when the row stays at this node: it is too large, or a message here waits for the
         reply."""
-        if row.is_request:
+        if row.is_request or metadata_bytes(row) > MAX_METADATA_BYTES:
             return None
         if row.content is not None:
             return row.content if len(row.content) <= self._max_bytes else None

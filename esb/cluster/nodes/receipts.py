@@ -186,7 +186,7 @@ def _group_by_node(pending: Sequence[PendingReceipt]) -> Sequence[Sequence[Pendi
             group, size = [], 0
             groups.append(group)
         group.append(item)
-        last[item.node] = group, size + len(item.receipt.reply or b"")
+        last[item.node] = group, size + len(_encode(item.receipt))
     return groups
 
 

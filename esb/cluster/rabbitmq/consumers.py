@@ -51,7 +51,8 @@ class QueueConsumer:
         return self.is_open and bool(self.tag)
 
     async def is_cancelled(self) -> bool:
-        """Whether the broker ended the consumer while its channel is open: the queue was deleted."""
+        """Whether the broker ended the consumer while its channel is open: the queue was deleted, or (RabbitMQ 4.3) a
+        frame was not acknowledged in time."""
         if not self.is_open or not self.tag:
             return False
         assert self.channel is not None
@@ -138,16 +139,13 @@ class Consumers:
             consumer.generation += 1
 
     async def check(self, queue: str, consumer_count: int | None) -> bool:
-        """Whether a queue was deleted while it was consumed. A queue that should be consumed and reports no consumer
-        has lost this one without notice: it is consumed again."""
+        """Whether the consumer of a queue was lost; it is then started again. A queue that should be consumed and
+        reports no consumer has lost this one without notice."""
         consumer = self.by_queue.get(queue)
         if consumer is None:
             return False
-        if not consumer_count and consumer.is_wanted and consumer.is_consuming:
-            log.warning("queue %s has no consumer: esb subscribes again", queue)
-            await self._close(consumer)
-        elif await consumer.is_cancelled():
-            log.error("queue %s was deleted and created again by another node", queue)
+        if (not consumer_count and consumer.is_wanted and consumer.is_consuming) or await consumer.is_cancelled():
+            log.warning("the broker ended the consumer of queue %s: esb subscribes again", queue)
             await self._close(consumer)
             return True
         return False

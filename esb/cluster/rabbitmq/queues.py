@@ -89,7 +89,10 @@ class DeclaredQueues:
                 missing.append(queue)
                 await self._declare(queue)
             if await consumers.check(queue, count):
-                missing.append(queue)
+                self._identity.suspect(queue)
+        for queue in await self._identity.check_suspects([queue for queue in queues if queue not in missing]):
+            log.error("queue %s was deleted and created again by another node", queue)
+            missing.append(queue)
         self.lost_count += len(set(missing))
         await self._resend_lost(queues, missing)
 

@@ -21,8 +21,9 @@ def parse_server(bus: BusSettings, services: BusServices, folder: Path) -> Serve
     scheme, _, rest = bus.broker.partition("://")
     authority, _, vhost = rest.partition("/")
     vhost, _, query = vhost.partition("?")
-    heartbeat = query.removeprefix("heartbeat=")
     login, _, addresses = authority.rpartition("@")
+    addresses, _, early_query = addresses.partition("?")
+    heartbeat = (query or early_query).removeprefix("heartbeat=")
     user, _, password = login.partition(":")
     secure = scheme == "amqps"
     try:
@@ -43,9 +44,9 @@ def parse_server(bus: BusSettings, services: BusServices, folder: Path) -> Serve
 
 def _parse_host(address: str, port: int) -> tuple[str, int]:
     name, colon, number = address.rpartition(":")
-    if not colon:
+    if not colon or address.endswith("]"):
         name, number = address, str(port)
-    if not name or not number.isdigit():
+    if not name or not number.isdecimal() or int(number) > 65_535:
         raise ValueError(f"{address!r} is not a host and port")
     return name.strip("[]"), int(number)
 

@@ -24,6 +24,8 @@ MAX_FRAME_DELIVERIES = 256
 MAX_FRAME_BYTES = 1 << 20
 """Approximate size of all bodies of one frame. A delivery with a larger body is not sent to the broker but stays at its
 node."""
+MAX_METADATA_BYTES = 2 << 20
+"""The same for the headers, values and keys of one frame."""
 MAX_ANSWER_BYTES = 8 << 20
 """Largest response of a target that is sent to another node. RabbitMQ 4 refuses messages over 16 MiB and closes the
 channel."""
@@ -101,6 +103,11 @@ F = TypeVar("F", DeliveryFrame, ReceiptFrame)
 _encode = msgspec.msgpack.Encoder(enc_hook=str).encode
 _decode_deliveries = msgspec.msgpack.Decoder(DeliveryFrame).decode
 _decode_receipts = msgspec.msgpack.Decoder(ReceiptFrame).decode
+
+
+def metadata_bytes(row: StoredDelivery) -> int:
+    """The size of those fields of a delivery, beside its body, whose length depends on the sender."""
+    return len(_encode((row.headers, row.values, row.order_key, row.media)))
 
 
 def to_wire(row: StoredDelivery, body: bytes) -> WireDelivery:

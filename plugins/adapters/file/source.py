@@ -15,6 +15,7 @@ from zoneinfo import ZoneInfo
 from esb_plugins.adapters.file import claimed_files, file_names, unread_files
 from esb_plugins.adapters.file.archives import Unpack
 from esb_plugins.adapters.file.durable_files import FileState
+from esb_plugins.adapters.file.folder_lock import FolderLock
 from esb_plugins.adapters.file.handover import Handover, display_name, split_batches
 from esb_plugins.adapters.file.outcome_folders import TODAY_PLACEHOLDER, OutcomeFolder
 from esb_plugins.adapters.file.triggers import Trigger, claim_release, finish_releases, is_marker_name
@@ -63,6 +64,7 @@ class FileSource:
         self._folder = context.folder / options.folder
         self._interval_s = context.every or 1.0
         self._share = context.share
+        self._lock = FolderLock(self._folder / "work", context)
         self._share_device: int | None = None
         self._unchanged_since: dict[Path, tuple[FileState, float]] = {}
         self._blocked: dict[str, str] = {}
@@ -77,8 +79,13 @@ class FileSource:
 
     async def run(self, accept: Accept) -> None:
         while True:
+            self._handover.stuck_files.clear()
+            self._blocked.clear()
             try:
-                await self._poll(accept)
+                folders = await self._context.thread(self._watched_folders)
+                async with self._lock.turn() as may_work:
+                    if may_work:
+                        await self._poll(folders, accept)
             except OSError as error:
                 self._context.health("down", f"folder away: {self._folder}: {error.strerror or error}")
             else:
@@ -93,18 +100,17 @@ class FileSource:
             for path, reason in self._handover.early_files.in_bad.items()
         ]
         problems += [f"{name} is not read: {reason}" for name, reason in self._unread.items()]
+        if self._lock.is_overdue:
+            problems.append(f"another node works in {self._folder} and holds its lock")
         if not problems:
             self._context.health("up")
             return
         more = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
         self._context.health("degraded", f"{problems[0]}{more}")
 
-    async def _poll(self, accept: Accept) -> None:
+    async def _poll(self, folders: Sequence[Path], accept: Accept) -> None:
         """Submits the files of the watched folder, and with `recursive` those of its subfolders. A subfolder that
         cannot be used does not affect the others."""
-        self._handover.stuck_files.clear()
-        self._blocked.clear()
-        folders = await self._context.thread(self._watched_folders)
         for folder in folders:
             try:
                 await self._poll_folder(folder, accept)

@@ -1,0 +1,80 @@
+"""Lets one node at a time work in a shared folder, also while no broker can choose one.
+
+Without the lock a node would take the files that another node has in `work` for leftovers of a crash.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import fcntl
+import logging
+import os
+from collections.abc import AsyncIterator
+from contextlib import ExitStack, asynccontextmanager
+from pathlib import Path
+
+from esb import Context
+
+log = logging.getLogger("esb.file")
+
+REPORT_AFTER_S = 60.0
+"""Time without the lock after which the source reports that it waits."""
+
+
+class FolderLock:
+    """The lock of one source. It ends with the process that holds it."""
+
+    def __init__(self, work: Path, context: Context) -> None:
+        self._path = work / f".{context.name}.lock"
+        self._context = context
+        self._held_at = context.clock.now()
+        self._has_warned = False
+
+    @property
+    def is_overdue(self) -> bool:
+        """Whether another node has had the lock for a long time."""
+        return self._context.clock.now() - self._held_at > REPORT_AFTER_S
+
+    @asynccontextmanager
+    async def turn(self) -> AsyncIterator[bool]:
+        """Yields whether this node may work in the folder during the block. It does not wait for the lock."""
+        share = self._context.share
+        if share.is_ending():
+            yield False
+            return
+        with ExitStack() as stack:
+            is_held = not share.is_contested or await self._acquire(stack)
+            yield is_held
+        if is_held:
+            self._held_at = self._context.clock.now()
+
+    async def _acquire(self, stack: ExitStack) -> bool:
+        locking = asyncio.ensure_future(self._context.thread(_lock, self._path))
+        # The thread may get the lock after this task was cancelled.
+        stack.callback(locking.add_done_callback, _unlock)
+        try:
+            await asyncio.shield(locking)
+        except BlockingIOError:
+            return False
+        except OSError as error:
+            if not self._has_warned:
+                log.warning("%s cannot be locked, so that two nodes may read one file: %s", self._path, error.strerror)
+            self._has_warned = True
+        return True
+
+
+def _lock(path: Path) -> int:
+    """Returns the descriptor that holds the lock. Raises BlockingIOError when another process has it, and OSError."""
+    path.parent.mkdir(exist_ok=True)
+    descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o666)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except OSError:
+        os.close(descriptor)
+        raise
+    return descriptor
+
+
+def _unlock(locking: asyncio.Future[int]) -> None:
+    if not locking.cancelled() and locking.exception() is None:
+        os.close(locking.result())
