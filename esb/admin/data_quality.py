@@ -19,7 +19,7 @@ from esb.store.quality.daily_figures import DayFigures
 
 DEFAULT_DAYS: Final = 7
 _RULE_PREFIX: Final = "/"
-_FIGURE_NAMES: Final = ("accepted", "refused", "quarantined", "repaired", "duplicates")
+_FIGURE_NAMES: Final = ("accepted", "refused", "quarantined", "repaired", "duplicates", "items")
 
 
 async def score_routes(control: ControlBus, request: Mapping[str, Any]) -> Any:

@@ -45,11 +45,13 @@ def _print_quality(response: Any) -> None:
     rows = []
     for item in response["routes"]:
         figures = (item[name] for name in names)
-        rows.append([*figures, f"{_bad_share([item]):.1%}", format_trend(item["days"]), _format_rules(item["rules"])])
+        rows.append([*figures, f"{bad_share([item]):.1%}", format_trend(item["days"]), _format_rules(item["rules"])])
         for source in item.get("sources", ()):  # an older bus does not send them
             result = source["name"] + (f" ({source['sender']})" if source["sender"] else "")
             figures = (source[name] for name in names[1:])
-            rows.append([f"  {result}", *figures, f"{_bad_share([source]):.1%}", "", _format_rules(source["rules"])])
+            has_parts = item.get("items", item["accepted"]) != item["accepted"]  # they are not counted by source
+            share = "" if has_parts else f"{bad_share([source]):.1%}"
+            rows.append([f"  {result}", *figures, share, "", _format_rules(source["rules"])])
     print_table(rows, ["route", *names[1:], "bad", "trend", "by rule"])
     for item in response["drift"]:
         for new in item["news"]:
@@ -60,9 +62,9 @@ def _format_rules(rules: Sequence[Mapping[str, Any]]) -> str:
     return ", ".join(f"{item['name']}: {item['count']}" for item in rules)
 
 
-def _bad_share(days: Sequence[Mapping[str, Any]]) -> float:
-    """The share of messages that were refused or quarantined."""
-    came = sum(day["accepted"] + day["refused"] for day in days)
+def bad_share(days: Sequence[Mapping[str, Any]]) -> float:
+    """The share of messages that were refused or quarantined. The parts of a split message count in its place."""
+    came = sum(day.get("items", day["accepted"]) + day["refused"] for day in days)
     return sum(day["refused"] + day["quarantined"] for day in days) / came if came else 0.0
 
 
@@ -70,7 +72,7 @@ def format_trend(days: Sequence[Mapping[str, Any]]) -> str:
     """Compares the last day with the days before it."""
     if len(days) < 2:
         return ""
-    before, last = _bad_share(days[:-1]), _bad_share(days[-1:])
+    before, last = bad_share(days[:-1]), bad_share(days[-1:])
     if abs(last - before) < max(0.005, before / 10):
         return "steady"
     return f"{'worse' if last > before else 'better'} ({before:.1%} before, {last:.1%} on {days[-1]['name']})"

@@ -3,8 +3,8 @@ the processing of messages."""
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
+from itertools import zip_longest
 from typing import Any, Final
 
 from esb.clock import Clock
@@ -16,10 +16,14 @@ from esb.store.quality import field_profile
 from esb.store.records import OpenMessage
 from esb.store.store import Store
 
-MAX_MESSAGES: Final = 200
-"""Messages that one check reads."""
-MAX_PER_ROUTE: Final = 5
-"""Messages of one route that one check reads."""
+MAX_MESSAGES: Final = 1000
+"""The newest messages, among which one check chooses."""
+MAX_PER_ROUTE: Final = 50
+"""Messages of one route that one check reads, beside those that complete its baseline."""
+MAX_CHECK_BYTES: Final = 500_000
+"""After so many bytes a check leaves the other messages to the next one."""
+PAGE_MESSAGES: Final = 5
+"""Messages that are read without a break for other work."""
 MAX_BODY_BYTES: Final = 64_000
 """Larger bodies are not read."""
 
@@ -39,23 +43,27 @@ class DriftDetector:
         known = await self._store.query(field_profile.read_baselines)
         before = {route: set(item.news) for route, item in known.items()}
         now, hour = self._clock.now(), hour_of(self._clock.now()) - 1
-        found: Counter[str] = Counter()
-        rows = []
-        for row, route, _ in await self._store.query(engine_queries.read_newest, MAX_MESSAGES):
-            if found[route] < MAX_PER_ROUTE and (route not in known or row > known[route].row):
-                found[route] += 1
-                rows.append(row)
-        changed = {route: known.setdefault(route, field_profile.Baseline()) for route in found}
-        for message in reversed(await self._store.query(engine_queries.stored_messages, rows, self._store.bodies.path)):
-            baseline = changed[message.route]
-            baseline.row = max(baseline.row, message.row)
-            self._add(baseline, message, now)
+        changed = await self._learn(known, now)
         for route, baseline in known.items():
             if baseline.hour < hour:
                 baseline.compare_volume(await self._store.query(field_profile.read_volumes, route, hour), hour, now)
                 changed[route] = baseline
         if changed:
             await self._store.write(lambda transaction: field_profile.save_baselines(transaction, changed, before))
+
+    async def _learn(self, known: dict[str, field_profile.Baseline], now: float) -> dict[str, field_profile.Baseline]:
+        """Adds new messages to the baselines, and returns those that have changed."""
+        rows = _choose_rows(await self._store.query(engine_queries.read_newest, MAX_MESSAGES), known)
+        changed, size = {}, 0
+        while rows and size < MAX_CHECK_BYTES:
+            page, rows = rows[:PAGE_MESSAGES], rows[PAGE_MESSAGES:]
+            messages = await self._store.query(engine_queries.stored_messages, page, self._store.bodies.path)
+            for message in reversed(messages):
+                baseline = changed[message.route] = known.setdefault(message.route, field_profile.Baseline())
+                baseline.row = max(baseline.row, message.row)
+                size += min(message.size, MAX_BODY_BYTES)
+                self._add(baseline, message, now)
+        return changed
 
     def _add(self, baseline: field_profile.Baseline, message: OpenMessage, now: float) -> None:
         planner = self._planner(message.route)
@@ -66,6 +74,21 @@ class DriftDetector:
             baseline.contract, baseline.count, baseline.fields = contract, 0, {}
         if not isinstance(tree, bytes):
             baseline.learn(tree, self._key, now)
+
+
+def _choose_rows(newest: Sequence[tuple[int, str, float]], known: Mapping[str, field_profile.Baseline]) -> list[int]:
+    """The rows to read, the routes in turn: the oldest ones that complete a baseline, then the newest."""
+    unread: dict[str, list[int]] = {}
+    for row, route, _ in reversed(newest):
+        if route not in known or row > known[route].row:
+            unread.setdefault(route, []).append(row)
+    chosen = []
+    for route, rows in unread.items():
+        baseline = known.get(route, field_profile.Baseline())
+        reads_no_fields = baseline.row and not baseline.count
+        lacking = 0 if reads_no_fields else max(0, field_profile.LEARNING_MESSAGES - baseline.count)
+        chosen.append(rows[:lacking] + rows[lacking:][-MAX_PER_ROUTE:])
+    return [row for turn in zip_longest(*chosen) for row in turn if row is not None]
 
 
 def _read(planner: Planner, stored: OpenMessage) -> tuple[Any, str]:

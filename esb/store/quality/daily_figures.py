@@ -22,7 +22,8 @@ MAX_QUARANTINED: Final = 50_000
 """The newest quarantined messages whose broken rules are counted."""
 
 _COUNTS = f"""SELECT name, hour / 24, entry, sum(CASE book WHEN '{PROBED_MESSAGES}' THEN -n ELSE n END) FROM account
-WHERE hour >= ? AND (book = '{BOOK}' OR (book IN ('messages', '{PROBED_MESSAGES}') AND entry = 'accepted'))
+WHERE hour >= ? AND (book = '{BOOK}' OR (book IN ('messages', '{PROBED_MESSAGES}') AND entry = 'accepted')
+OR (book = 'messages' AND entry IN ('split', 'made part', 'made route', 'made call', 'made event', 'made tap')))
 GROUP BY 1, 2, 3"""
 _HELD = """SELECT route, accepted_at, trace, source FROM message INDEXED BY message_held
 WHERE state IN ('quarantined', 'unmatched', 'dead') AND state = 'quarantined' AND accepted_at >= ?
@@ -38,7 +39,8 @@ class DayFigures(Struct, frozen=True, kw_only=True):
     on has figures of its own, under its name.
 
     `rules` counts quarantined messages by the rule they broke, "" for other reasons. `repaired` were quarantined, and
-    went on after a person had repaired or waived something.
+    went on after a person had repaired or waived something. `items` are all that could have been quarantined: the
+    parts of a split message in its place, and messages from other routes too.
     """
 
     route: str
@@ -47,6 +49,7 @@ class DayFigures(Struct, frozen=True, kw_only=True):
     refused: int
     duplicates: int
     repaired: int
+    items: int
     rules: Mapping[str, int]
 
     @property
@@ -68,6 +71,8 @@ def read_days(db: sqlite3.Connection, since: float) -> list[DayFigures]:
     counts: Counter[tuple[str, int, str]] = Counter()
     for route, day, entry, n in db.execute(_COUNTS, (first * 24,)):
         counts[route, day, entry] = n
+        if entry not in (DUPLICATE, REFUSED):
+            counts[route, day, "items"] += -n if entry == "split" else n
     for route, accepted_at, source in db.execute(_MENDED, (begin, begin)):
         for name in _names(route, source):
             counts[name, int(accepted_at) // 86_400, "repaired"] += 1
@@ -79,7 +84,7 @@ def read_days(db: sqlite3.Connection, since: float) -> list[DayFigures]:
     return [
         DayFigures(
             route=route, day=day, rules=rules.get((route, day), {}),
-            **{name: counts[route, day, name] for name in (ACCEPTED, REFUSED, DUPLICATE, "repaired")},
+            **{name: counts[route, day, name] for name in (ACCEPTED, REFUSED, DUPLICATE, "repaired", "items")},
         )
         for route, day in sorted({(route, day) for route, day, _ in counts} | set(rules))
     ]  # fmt: skip

@@ -6,7 +6,9 @@ from __future__ import annotations
 import hashlib
 import hmac
 import sqlite3
+from calendar import SATURDAY
 from collections.abc import Iterator, Mapping
+from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Any, Final
 
@@ -27,6 +29,7 @@ MAX_VALUES: Final = 12
 """A field with more values is no enumeration."""
 BASELINE_HOURS: Final = 24
 """Full hours whose volume the last hour is compared with."""
+WEEK_HOURS: Final = 7 * 24
 VOLUME_FACTOR: Final = 5
 """An hour with this many times more, or fewer, messages is reported."""
 
@@ -107,21 +110,31 @@ class Baseline(Struct, omit_defaults=True):
             field.late = 0
 
     def compare_volume(self, counts: Mapping[int, int], hour: int, now: float) -> None:
-        """Compares the volume of the last hour with the day before it."""
-        before = [counts.get(item, 0) for item in range(hour - BASELINE_HOURS, hour)]
-        usual, last = sum(before) / BASELINE_HOURS, counts.get(hour, 0)
-        if (
-            self.hour
-            and hour > self.hour
-            and min(before)
-            and not usual / VOLUME_FACTOR <= last <= usual * VOLUME_FACTOR
-        ):
+        """Compares the volume of the last hour with the usual one."""
+        usual, last = _usual_volume(counts, hour), counts.get(hour, 0)
+        if usual and 0 < self.hour < hour and not usual / VOLUME_FACTOR <= last <= usual * VOLUME_FACTOR:
             self._add_news(True, f"{last} messages arrived in an hour; usual: {usual:.0f}", now)
         self.hour = hour
 
     def _add_news(self, is_new: bool, text: str, now: float) -> None:
         if is_new and len(self.news) < MAX_VALUES:
             self.news.setdefault(text, now)
+
+
+def _usual_volume(counts: Mapping[int, int], hour: int) -> float:
+    """The messages that are expected in this hour; 0 when nobody can tell.
+
+    A route with pauses is compared with the same hour a week ago, in its first week with that of the working day
+    before. The hours on both sides must have been busy too, because the edges move with summer time."""
+    before = [counts.get(item, 0) for item in range(hour - BASELINE_HOURS, hour)]
+    if min(before):
+        return sum(before) / BASELINE_HOURS
+    has_week = min(counts, default=hour) < hour - WEEK_HOURS
+    if not has_week and datetime.fromtimestamp(hour * 3600, UTC).weekday() >= SATURDAY:
+        return 0
+    same = hour - (WEEK_HOURS if has_week else BASELINE_HOURS)
+    is_busy = min(counts.get(item, 0) for item in (same - 1, same, same + 1)) >= VOLUME_FACTOR
+    return counts[same] if is_busy else 0
 
 
 _KINDS: Final[Mapping[type, str]] = {
@@ -155,8 +168,8 @@ def read_baselines(db: sqlite3.Connection) -> dict[str, Baseline]:
 
 
 def read_volumes(db: sqlite3.Connection, route: str, hour: int) -> dict[int, int]:
-    """How many messages came to a route in that hour, and in each hour of the day before it."""
-    return dict(db.execute(_VOLUME, (route, hour - BASELINE_HOURS, hour + 1)).fetchall())
+    """How many messages came to a route in that hour, and in each hour of the two weeks before it."""
+    return dict(db.execute(_VOLUME, (route, hour - 2 * WEEK_HOURS, hour + 1)).fetchall())
 
 
 def save_baselines(
