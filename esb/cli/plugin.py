@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Mapping
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -100,20 +101,25 @@ def new(name: str, kind: str, folder: Path, as_json: bool) -> None:
 
 @plugin.command("check", epilog="Example: esb plugin check adapters/fax.py")
 @click.argument("path", type=click.Path(exists=True, path_type=Path))
+@click.option("--connect", is_flag=True, help="Let the plugin reach the system in its example: a target sends to it.")
 @json_option
-def check(path: Path, as_json: bool) -> None:
+def check(path: Path, connect: bool, as_json: bool) -> None:
     """Check a plugin file against the rules for plugins. No test has to be written. Exits with 1 when a rule is
     broken."""
+    from esb.testing.no_connections import refuse_connections
     from esb.testing.plugin_checks import check_plugin
 
     try:
-        findings = asyncio.run(check_plugin(path))
+        with nullcontext(()) if connect else refuse_connections() as refused:
+            findings = asyncio.run(check_plugin(path))
     except ConfigError as error:
         raise CommandError(str(error), 1) from error
     rows = [
         {"component": item.component, "law": item.rule, "kept": item.passed, "said": item.detail} for item in findings
     ]
     print_response({"findings": rows}, as_json, _print_findings)
+    if refused:
+        click.echo("not tried: the system in the example. With a test system there, add --connect", err=True)
     if not rows:
         click.echo(
             f"{path} has no component to check. Functions for python steps are not checked: docs/plugins.md", err=True
