@@ -57,6 +57,7 @@ class Senders:
     def __init__(self, *ports: int) -> None:
         self.ports = ports
         self.over = False
+        self.paused = False
         self.groups: set[str] = set()
         self.moves = 0
 
@@ -69,6 +70,8 @@ class Senders:
         while not self.over:
             number += 1
             yield number
+            while self.paused:
+                await asyncio.sleep(0.02)
 
     async def _lines(self, session: aiohttp.ClientSession) -> None:
         async for number in self._numbers():
@@ -129,6 +132,16 @@ async def all_there(senders: Senders, groups: Peer, moves: Peer) -> None:
             await asyncio.sleep(0.1)
 
 
+async def catch_up(senders: Senders, groups: Peer, moves: Peer) -> None:
+    """Lets the bus finish what the last kill interrupted, then puts it under load again. On a slow machine three kills
+    could otherwise hit the same message, which is then quarantined as their cause (R15)."""
+    senders.paused = True
+    await all_there(senders, groups, moves)
+    senders.paused, wanted = False, len(senders.groups) + 5
+    while len(senders.groups) < wanted:
+        await asyncio.sleep(0.02)
+
+
 @pytest.mark.timeout(300)
 async def test_groups_are_made_once_and_whole_and_numbers_keep_their_order_through_five_kills_r21(
     tmp_path: Path,
@@ -142,6 +155,7 @@ async def test_groups_are_made_once_and_whole_and_numbers_keep_their_order_throu
         for _ in range(5):
             house.start()
             await house.ready(port)
+            await catch_up(senders, groups, moves)
             await asyncio.sleep(chance.uniform(0.1, 0.6))
             house.kill()
         async with house.running(port):
