@@ -9,6 +9,7 @@ import msgspec
 
 from esb.cli.client import call_api
 from esb.cli.config_files import load_config
+from esb.cli.dated_backups import dated_place, delete_oldest
 from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError, print_next, print_response
 from esb.clock import SystemClock
@@ -18,21 +19,28 @@ from esb.store import Restored
 from esb.store.sqlite.locations import read_worker_count
 
 
-@click.command(epilog="Example: esb backup nightly")
+@click.command(epilog="Example: esb backup nightly --keep 14")
 @click.argument("place", metavar="DEST", type=click.Path(path_type=Path))
+@click.option("--keep", type=click.IntRange(1), help="Make a dated backup inside DEST, and keep only so many there.")
 @config_option
 @json_option
-def backup(place: Path, file: Path | None, as_json: bool) -> None:
+def backup(place: Path, keep: int | None, file: Path | None, as_json: bool) -> None:
     """Copy the store with all large bodies into the new folder DEST; with workers, all stores at the same moment. The
     bus continues to run and writes the copy itself, so it needs write permission there. The store of a stopped bus can
     be copied too.
     """
+    place = place if keep is None else dated_place(place, SystemClock().now())
     response = call_api(file, "POST", "/backup", {"place": str(place.absolute())})
     print_response(response, as_json, lambda result: click.echo(f"{result['backup']}: {result['bytes']} bytes"))
+    try:
+        for deleted in () if keep is None else delete_oldest(place, keep):
+            click.echo(f"deleted {deleted}", err=True)
+    except OSError as error:
+        raise CommandError(f"the backup is complete, but an old one cannot be deleted: {error}", 3) from error
     print_next(response)
 
 
-@click.command(epilog="Example: esb restore nightly")
+@click.command(epilog="Example: esb restore nightly/esb-2027-03-01T020000Z")
 @click.argument("place", metavar="SRC", type=click.Path(path_type=Path))
 @config_option
 @json_option

@@ -17,6 +17,7 @@ from uuid import UUID
 
 from esb.config.sections.lookups import SQLITE_PREFIX
 from esb.errors import EsbError, describe
+from esb.redaction import shown
 
 QUERY_TIMEOUT_S: Final = 30.0
 """The longest time of a query."""
@@ -44,7 +45,16 @@ def read_rows(url: str, sql: str, password: str | None, folder: Path) -> bytes:
         raise LookupUnavailable(f"the database returned no rows: {describe(error)}") from error
     if len(rows) > MAX_ROWS:
         raise LookupUnavailable(f"the query returns more than {MAX_ROWS} rows")
+    _refuse_nul(columns, rows)
     return _write_csv(columns, rows)
+
+
+def _refuse_nul(columns: Sequence[str], rows: Iterable[Sequence[Any]]) -> None:
+    for row in rows:
+        for column, value in zip(columns, row, strict=True):
+            if isinstance(value, str) and "\0" in value:
+                place = f"{column} of the row with {columns[0]} {shown(row[0], columns[0])}"
+                raise LookupUnavailable(f"{place} has a NUL character: correct it, or remove it in the query")
 
 
 def _sqlite(file: Path, sql: str) -> tuple[Sequence[str], list[Sequence[Any]]]:
@@ -66,7 +76,8 @@ async def _postgres(url: str, sql: str, password: str | None) -> tuple[Sequence[
                 async with db.transaction(readonly=True):
                     query = await db.prepare(sql)
                     columns = [column.name for column in query.get_attributes()]
-                    return columns, [tuple(row) for row in await query.fetch()]
+                    cursor = await query.cursor()
+                    return columns, [tuple(row) for row in await cursor.fetch(MAX_ROWS + 1)]
             finally:
                 await db.close(timeout=5.0)
     except (asyncpg.PostgresError, asyncpg.InterfaceError) as error:

@@ -457,6 +457,12 @@ def unit() -> dict[str, list[str]]:
     return found
 
 
+def test_the_nightly_unit_runs_commands_that_exist() -> None:
+    lines = (ROOT / "deploy" / "esb-nightly.service").read_text().splitlines()
+    backup, account = [parsed(["esb", *line.split()[1:]]) for line in lines if line.startswith("ExecStart=")]
+    assert (backup.params["keep"], account.params["file"]) == (14, Path("/etc/esb/routes.toml"))
+
+
 def test_the_unit_starts_what_the_command_line_knows_and_waits_longer_than_the_bus() -> None:
     told = unit()
     (start,) = told["ExecStart"]

@@ -18,6 +18,7 @@ from esb.config.tables.csv_cells import CellType, Mark
 from esb.config.tables.lookup import Key, Lookup, lookup_function
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, SourceMap, TomlFile, message_prefix, suggest_name
+from esb.errors import DecodeError
 from esb.plugin.option_types import Duration, Secret, decode_option
 from esb.plugin.registry import Registry
 
@@ -148,7 +149,10 @@ def first_fault(file: Path, query: LookupQuery) -> str:
     diagnostics = Diagnostics(SourceMap())
     diagnostics.source_map.main = TomlFile(str(file), file.parent, "")
     diagnostics.source_map.add(("lookup",), diagnostics.source_map.main)
-    csv_file = CsvFile(file, ",", diagnostics)
+    try:
+        csv_file = CsvFile(file, ",", diagnostics)
+    except DecodeError as error:
+        return str(error)
     _build_lookup(csv_file, query.name, query.options, diagnostics)
     return next((problem.message for problem in diagnostics.problems), "")
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+import re
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -21,6 +22,8 @@ from esb import Component, Context, Delivery, NameTemplate, OptionError, Receipt
 
 _MAX_INLINE_BYTES: Final = 1_000_000
 """A larger body is written in chunks."""
+_NOT_IN_NAME: Final = re.compile(r"[/\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]")
+"""Control characters and direction marks would act in the terminal of a person who lists the folder."""
 _MAX_ROLL_SUFFIX_BYTES: Final = 40
 """Maximum length that `roll` adds to a name."""
 
@@ -48,7 +51,7 @@ class FileTarget:
 
     async def deliver(self, delivery: Delivery) -> Receipt:
         name = delivery.values["name"]
-        if not name or "/" in name or "\0" in name or name.startswith((".", "-")) or len(os.fsencode(name)) > 255:
+        if not name or _NOT_IN_NAME.search(name) or name.startswith((".", "-")) or len(os.fsencode(name)) > 255:
             raise Rejected(f"{name[:40]!r} cannot be a file's name", code="D470")
         try:
             if self._options.append:
