@@ -5,8 +5,9 @@ RUN     := $(VENV)/.run
 DEV     := $(VENV)/.dev
 TYPES   := .build/types/esb_plugins
 PYTEST  := $(PY) -m pytest
+SPREAD  := -q -n 3 --dist loadfile --no-loadscope-reorder
 
-.PHONY: demo demo-rabbit test check fix bench docs soak wheel wheelhouse lock clean
+.PHONY: demo demo-rabbit test test-rabbitmq-4 check fix bench docs soak wheel wheelhouse lock clean
 
 demo: $(RUN)
 	$(PY) examples/demo/demo.py $(if $(KEEP),--keep)
@@ -17,7 +18,12 @@ demo-rabbit: $(RUN)
 
 test: $(DEV)
 	.ci/packages chromium curl strace openssl postgresql rabbitmq-server
-	$(PYTEST) -q -n 3 --dist loadfile --no-loadscope-reorder
+	$(PYTEST) $(SPREAD)
+	$(MAKE) --no-print-directory test-rabbitmq-4
+
+# The long crash tests run on RabbitMQ 4 in `make soak`.
+test-rabbitmq-4: $(DEV)
+	.ci/rabbitmq-4 $(PYTEST) $(SPREAD) -m rabbitmq tests/broker tests/plugins tests/cases tests/acceptance/test_amqp_crash.py
 
 check: $(DEV) $(TYPES)
 	$(VENV)/bin/ruff check .
@@ -50,6 +56,7 @@ docs: $(DEV)
 soak: $(DEV)
 	.ci/packages strace openssl rabbitmq-server
 	$(PYTEST) -q -m soak --timeout=0 -o addopts=
+	.ci/rabbitmq-4 $(PYTEST) -q -m rabbitmq tests/acceptance
 
 wheel: $(DEV)
 	$(PY) -m build --no-isolation --wheel --outdir dist .
