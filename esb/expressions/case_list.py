@@ -12,6 +12,7 @@ from esb.expressions.evaluation_trace import LeafResult, leaves_of
 from esb.expressions.program import Program
 from esb.expressions.syntax_tree import Call, Constant, ListLiteral, Logic, is_same_expression
 from esb.expressions.values import NUMBERS
+from esb.message.element_text import operand_text
 
 _MIN_LOOKUP_CASES: Final = 3
 """Fewer consecutive comparisons are evaluated one by one."""
@@ -45,6 +46,8 @@ class LiteralLookup(Struct, frozen=True):
 
     def matching_cases(self, value: Any) -> tuple[int, ...]:
         """The cases that are true for a value of the program, in order."""
+        if type(value) is dict:
+            value = operand_text(value)
         if type(value) is str or (isinstance(value, NUMBERS) and type(value) is not bool):
             return self.cases_by_literal.get(value, ())
         return ()
@@ -61,6 +64,8 @@ class SingleCase(Struct, frozen=True):
         """Whether the case is true for this value. Raises ExpressionError when the value is neither true nor false."""
         if value is True or value is False or self.program is None:
             return bool(value)
+        if type(text := operand_text(value)) is bool:
+            return text
         raise self.program.not_bool(value)
 
 

@@ -32,6 +32,7 @@ from esb.expressions.syntax_tree import (
     Ternary,
 )
 from esb.expressions.values import NONE, DoubleLiteral, Optional
+from esb.message.element_text import TEXT_KEY, operand_text
 
 CODE_FILE_NAME: Final = "<expression>"
 NEVER_ABSORBED: Final = (BudgetExceeded, StepTimeout, MemoryError)
@@ -45,6 +46,7 @@ _NAMESPACE: Final[Mapping[str, Any]] = {
     "Meter": operators.Meter,
     **{kind.__name__: kind for kind in (Exception, type, str, int, list, dict, bool, Decimal, Optional)},
     "NONE": NONE,
+    "operand_text": operand_text,
     "NEVER_ABSORBED": NEVER_ABSORBED,
 }
 _ARITHMETIC_FUNCTIONS: Final = {"+": "add", "-": "subtract", "*": "multiply", "/": "divide", "%": "modulo"}
@@ -251,6 +253,13 @@ class ExpressionCompiler:
             return self.constant(DoubleLiteral(node.digits))
         return self.atom(node)
 
+    def scalar(self, node: Any, *, exact: bool = False) -> str:
+        """Like `atom` or `exact_atom`, where a single value is wanted: an XML element with attributes is its text."""
+        name = self.exact_atom(node) if exact else self.atom(node)
+        if node.type != "dyn" or isinstance(node, Constant):
+            return name
+        return self.assign(f"operand_text({name}) if type({name}) is dict else {name}", None)
+
     def _name(self, node: Name) -> str:
         if node.name in self.locals:
             return self.locals[node.name]
@@ -259,6 +268,8 @@ class ExpressionCompiler:
     def _select(self, node: Select) -> str:
         if node.optional:
             return self.assign(f"get_optional_field({self.atom(node.operand)}, {node.field!r})", node)
+        if node.field == TEXT_KEY:
+            return self.assign(f"get_item({self.atom(node.operand)}, {TEXT_KEY!r})", node)
         fields: list[str] = []
         base: Any = node
         while isinstance(base, Select) and not base.optional:
@@ -269,7 +280,7 @@ class ExpressionCompiler:
         return self.assign(start + "".join(fields), node, "" if whole else start)
 
     def _index(self, node: Index) -> str:
-        operand, index = self.named(node.operand), self.atom(node.index)
+        operand, index = self.named(node.operand), self.scalar(node.index)
         if node.optional:
             return self.assign(f"get_optional_item({operand}, {index})", node)
         if isinstance(node.index, Constant) and type(node.index.value) is int and node.index.value >= 0:
@@ -285,7 +296,7 @@ class ExpressionCompiler:
 
     def _map(self, node: MapLiteral) -> str:
         keys = [key.value for key, _ in node.entries if isinstance(key, Constant) and type(key.value) is str]
-        pairs = [(self.atom(key), self.atom(value)) for key, value in node.entries]
+        pairs = [(self.scalar(key), self.atom(value)) for key, value in node.entries]
         if len(set(keys)) == len(node.entries) and not node.optional:
             return f"{{{', '.join(f'{key}: {value}' for key, value in pairs)}}}"
         entries = "".join(f"({key}, {value}), " for key, value in pairs)
@@ -297,13 +308,17 @@ class ExpressionCompiler:
         if node.name == "!":
             return f"(not {self.condition(node.arguments[0])})"
         if node.name == "-_":
-            return self.assign(f"negate({self.exact_atom(node.arguments[0])})", node)
+            return self.assign(f"negate({self.scalar(node.arguments[0], exact=True)})", node)
         compared = compile_comparison(self, node)
         if compared is not None:
             return compared
         function = self._functions.get(node.name)
-        operand = self.exact_atom if function is not None and function.exact_literals else self.atom
-        arguments = [operand(argument) for argument in node.arguments]
+        arguments = [
+            self.scalar(argument, exact=function.exact_literals)
+            if function is not None and function.wants_scalar(index)
+            else self.atom(argument)
+            for index, argument in enumerate(node.arguments)
+        ]
         if function is None or not function.accepts_count(len(arguments)):
             return self.assign(f"raise_unknown_function({node.name!r})", node)
         if function.wants_scope or function.call_in_scope is not None:
@@ -312,7 +327,7 @@ class ExpressionCompiler:
         return self.assign(f"{self.meter()}.charge_size({called})" if function.counts_size else called, node)
 
     def _arithmetic(self, node: Call) -> str:
-        left, right = (self.exact_atom(argument) for argument in node.arguments)
+        left, right = (self.scalar(argument, exact=True) for argument in node.arguments)
         made = f"{_ARITHMETIC_FUNCTIONS[node.name]}({left}, {right})"
         sized = self.loop_depth and node.name == "+" and node.type in ("dyn", "string", "bytes", "list")
         return self.assign(f"{self.meter()}.charge_size({made})" if sized else made, node)
@@ -324,9 +339,9 @@ class ExpressionCompiler:
         text = self.value(node)
         if node.type == "bool":
             return self._record_leaf(node, text)
-        name = text if text.isidentifier() else self.assign(text, None)
+        name = self.assign(text, None)
         with self.indented(f"if {name} is not True and {name} is not False:"):
-            self.add_line(f"raise_not_bool({name})", node)
+            self.add_line(f"{name} = require_bool({name})", node)
         return self._record_leaf(node, name)
 
     def _record_leaf(self, node: Any, text: str) -> str:

@@ -24,6 +24,8 @@ class Compiler(Protocol):
 
     def exact_atom(self, node: Any) -> str: ...
 
+    def scalar(self, node: Any, *, exact: bool = False) -> str: ...
+
     def assign(self, text: str, node: Any, base: str = "") -> str: ...
 
     def meter(self) -> str: ...
@@ -46,9 +48,10 @@ def _equality(compiler: Compiler, node: Call) -> str:
     if isinstance(right, Constant):
         value = right.value
         if value is None or type(value) is bool:
-            return f"({compiler.named(left)} {'is' if sign == '==' else 'is not'} {value})"
+            name = compiler.named(left) if isinstance(left, Constant) else compiler.scalar(left)
+            return f"({name} {'is' if sign == '==' else 'is not'} {value})"
         if type(value) is str or (type(value) is int and value not in (0, 1)) or _is_native(left, right):
-            return f"({compiler.value(left)} {sign} {compiler.atom(right)})"
+            return f"({compiler.scalar(left)} {sign} {compiler.atom(right)})"
         if type(value) is int:
             one, other = compiler.atom(left), compiler.atom(right)
             negative = "" if sign == "==" else "not "
@@ -60,7 +63,7 @@ def _equality(compiler: Compiler, node: Call) -> str:
     one, other = compiler.exact_atom(left), compiler.exact_atom(right)
     negative = "" if sign == "==" else "not "
     general = f"{negative}equal({one}, {other}, {compiler.meter()})"
-    return compiler.assign(f"{one} {sign} {other} if type({one}) is str else {general}", node)
+    return compiler.assign(f"{one} {sign} {other} if type({one}) is type({other}) is str else {general}", node)
 
 
 def _is_native(left: Any, right: Any) -> bool:
@@ -73,7 +76,7 @@ def _order(compiler: Compiler, node: Call) -> str:
     left, right = node.arguments
     if _is_native(left, right):
         return f"({compiler.value(left)} {node.name} {compiler.value(right)})"
-    one, other = compiler.exact_atom(left), compiler.exact_atom(right)
+    one, other = compiler.scalar(left, exact=True), compiler.scalar(right, exact=True)
     for operand, name, constant in ((left, one, right), (right, other, left)):
         if operand.type == "decimal" and isinstance(constant, Constant) and constant.digits is not None:
             digits = compiler.constant(DoubleLiteral(constant.digits).digits)
@@ -102,7 +105,7 @@ def _in(compiler: Compiler, node: Call) -> str:
 
 def _in_literals(compiler: Compiler, node: Call, values: list[Any], kind: type) -> str:
     """`item in [...]` with literals of one type: a set lookup."""
-    name, known = compiler.atom(node.arguments[0]), compiler.constant(frozenset(values))
+    name, known = compiler.scalar(node.arguments[0]), compiler.constant(frozenset(values))
     if kind is str:
         return f"({name} in {known} if type({name}) is str else False)"
     listed = compiler.constant(values)

@@ -11,7 +11,7 @@ from esb.expressions.codegen import Line
 from esb.expressions.operators import InexactMismatch, TypeMismatch, UnreadableValue
 from esb.expressions.suggestions import did_you_mean, is_money
 from esb.expressions.syntax_tree import Call, Index, Macro, Name, Select
-from esb.expressions.tree_access import KeyAbsent, NotBool
+from esb.expressions.tree_access import KeyAbsent, NotBool, is_bare_element
 from esb.expressions.values import NUMBERS, describe_value
 from esb.redaction import is_secret
 
@@ -154,6 +154,8 @@ class ErrorMapper:
         """The error for a value without fields. Null and an empty text (an empty XML element) lack the field."""
         if owner is None or owner == "":
             return self._missing_field(node, owner, node.field)
+        if is_bare_element(owner, node.field):
+            return self._missing_field(node, {}, node.field)
         path, holder = self._source(node), self._source(node.operand)
         hint = ""
         if isinstance(owner, (list, tuple)):

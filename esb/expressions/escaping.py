@@ -10,6 +10,7 @@ from urllib.parse import quote as percent
 from esb.errors import ExpressionError
 from esb.expressions.conversions import to_string
 from esb.expressions.values import Optional, describe_value
+from esb.message.element_text import element_text
 
 Quote = Literal["url", "header", "file"]
 _FORBIDDEN = {"header": "\r\n\0", "file": "/\\\0"}
@@ -19,6 +20,8 @@ def require_value(value: Any, text: str, offset: int = 0) -> Any:
     """Returns the value of a placeholder, unwrapped from an optional. Raises ExpressionError for null and none."""
     if type(value) is Optional:
         value = value.value if value.has_value else None
+    if type(value) is dict:
+        value = element_text(value)
     if value is None:
         raise ExpressionError(
             f"{{{text:.60}}} is null, and a template needs a value; default(x, ...) gives one",

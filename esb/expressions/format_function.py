@@ -14,6 +14,7 @@ from esb.expressions.conversions import to_string, write_decimal, write_double
 from esb.expressions.operators import MAX_LENGTH, TypeMismatch
 from esb.expressions.text_functions import text_too_long
 from esb.expressions.values import NUMBERS, TypeName, describe_value
+from esb.message.element_text import element_text
 
 _CLAUSE: Final = re.compile(r"%(?:(%)|(?:\.(\d+))?(.?))", re.DOTALL)
 _ARGUMENT_TYPES: Final = {
@@ -49,7 +50,7 @@ def _format_clause(clause: re.Match[str], remaining: Iterator[Any]) -> str:
     if precision is not None and (verb not in "fe" or len(precision) > 3):
         raise ExpressionError(f'format(): "{clause[0][:20]}"; digits go with %f and %e, up to 999', code="M259")
     try:
-        value = next(remaining)
+        value = element_text(next(remaining))
     except StopIteration:
         raise ExpressionError("format() has more % than values in its list", code="M258") from None
     return to_display_text(value) if verb == "s" else _format_value(verb, value, int(precision or 6))
@@ -86,6 +87,7 @@ def _format_decimal(value: Decimal, precision: int, verb: str) -> str:
 
 def to_display_text(value: Any) -> str:
     """Formats any value as %s does."""
+    value = element_text(value)
     if value is None:
         return "null"
     if isinstance(value, bytes):

@@ -17,6 +17,7 @@ from esb.expressions import text_functions as texts
 from esb.expressions import time_functions as times
 from esb.expressions.operators import TypeMismatch, checked_int, exact_decimals
 from esb.expressions.values import NONE, TYPE_DESCRIPTIONS, DoubleLiteral, Optional, duration_ns, type_of
+from esb.message.element_text import element_text, operand_text
 
 
 class Function(Struct, frozen=True):
@@ -46,9 +47,16 @@ class Function(Struct, frozen=True):
         least = len(self.argument_types) if self.min_arguments < 0 else self.min_arguments
         return count >= least and (self.variadic or count <= len(self.argument_types))
 
+    def wants_scalar(self, index: int) -> bool:
+        """Whether the argument at `index` cannot be a map."""
+        types = self.argument_types
+        return bool(types) and {"map", "dyn"}.isdisjoint(types[min(index, len(types) - 1)].split("|"))
+
 
 def size(value: Any) -> int:
     """`size(x)`: the number of characters, bytes, items or entries."""
+    if type(value) is dict:
+        value = operand_text(value)
     if isinstance(value, (str, bytes, list, tuple, Mapping)):
         return len(value)
     raise TypeMismatch("size()", value)
@@ -68,6 +76,7 @@ def _extreme(name: str, values: tuple[Any, ...], smallest: bool) -> Any:
     items = values[0] if len(values) == 1 and isinstance(values[0], (list, tuple)) else values
     if not items:
         raise ExpressionError(f"{name} of an empty list", code="M258")
+    items = [operand_text(item) for item in items]
     best = items[0]
     for item in items:
         if type(item) is bool or not isinstance(item, (int, float, Decimal)):
@@ -108,7 +117,7 @@ def optional_of_non_zero(value: Any) -> Optional:
     elif isinstance(value, Optional):
         zero = not value.has_value
     else:
-        zero = not isinstance(value, datetime) and not value
+        zero = not isinstance(value, datetime) and not element_text(value)
     return NONE if zero else Optional(True, value)
 
 

@@ -82,7 +82,7 @@ def _default(compiler: Compiler, node: Macro) -> str:
         with compiler.indented("except Exception as e:"):
             compiler.add_line("raise_unless_missing(e, s)", node.operand)
             compiler.add_line(f"{result} = None")
-    with compiler.indented(f"if {result} is None:"):
+    with compiler.indented(f"if {result} is None or (type({result}) is dict and operand_text({result}) is None):"):
         compiler.add_line(f"{result} = {compiler.value(node.arguments[0])}")
     return result
 

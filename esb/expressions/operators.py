@@ -28,6 +28,7 @@ from esb.expressions.values import (
     timestamp_ns,
     zone_of,
 )
+from esb.message.element_text import element_text, operand_text
 from esb.redaction import one_line
 
 _TRAPS: Final = [InvalidOperation, DecimalOverflow, DecimalUnderflow]
@@ -291,6 +292,10 @@ def negate(value: Any) -> Any:
 def equal(left: Any, right: Any, meter: Meter) -> bool:
     """Compares numbers by value, whatever their types. Other values of different types are never equal (cel-spec)."""
     kind, other = type(left), type(right)
+    if kind is dict or other is dict:
+        text_of = element_text if isinstance(left, Mapping) and isinstance(right, Mapping) else operand_text
+        left, right = text_of(left), text_of(right)
+        kind, other = type(left), type(right)
     if kind is str or other is str:
         return bool(left == right)
     if kind is bool or other is bool:
@@ -322,10 +327,10 @@ def is_in(item: Any, container: Any, meter: Meter) -> bool:
     if isinstance(container, (list, tuple)):
         meter.charge(len(container) >> 3)
         if type(item) is str:
-            return item in container
+            return item in container or (dict in map(type, container) and item in map(operand_text, container))
         return any(equal(item, other, meter) for other in container)
     if isinstance(container, Mapping):
-        return find(container, item) is not ABSENT
+        return find(container, operand_text(item)) is not ABSENT
     raise TypeMismatch("in", item, container)
 
 

@@ -12,6 +12,7 @@ import re2
 from esb.errors import BudgetExceeded, ExpressionError
 from esb.expressions.operators import MAX_LENGTH, TypeMismatch, UnreadableValue
 from esb.expressions.values import describe_value
+from esb.message.element_text import element_text
 
 _TO_LOWER: Final = {letter: letter + 32 for letter in range(ord("A"), ord("Z") + 1)}
 _TO_UPPER: Final = {letter: letter - 32 for letter in range(ord("a"), ord("z") + 1)}
@@ -104,6 +105,7 @@ def join(value: Any, separator: Any = "") -> str:
         raise TypeMismatch("join()", value)
     if type(separator) is not str:
         raise TypeMismatch("join()", separator, argument=1)
+    value = [element_text(item) for item in value]
     for item in value:
         if type(item) is not str:
             raise ExpressionError(

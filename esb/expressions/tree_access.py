@@ -9,6 +9,7 @@ from typing import Any, Final, NoReturn
 from esb.errors import ExpressionError
 from esb.expressions.operators import ABSENT, Meter, TypeMismatch, find
 from esb.expressions.values import NONE, Optional, describe_value
+from esb.message.element_text import TEXT_KEY, element_text, is_attribute
 from esb.redaction import shown
 
 
@@ -49,7 +50,16 @@ def get_item(operand: Any, key: Any) -> Any:
         return operand[place]
     if type(operand) is Optional:
         return get_optional_item(operand, key)
+    if key == TEXT_KEY and operand in (None, ""):
+        raise KeyAbsent(operand, key)
+    if is_bare_element(operand, key):
+        return get_item({TEXT_KEY: operand}, key)
     raise TypeMismatch("[]", operand)
+
+
+def is_bare_element(operand: Any, key: Any) -> bool:
+    """Whether the key asks a single value for its text or an attribute: it is an XML element without attributes."""
+    return (key == TEXT_KEY or is_attribute(key)) and isinstance(operand, (str, int, Decimal))
 
 
 def list_index(key: Any) -> int:
@@ -65,6 +75,8 @@ def get_optional_field(operand: Any, field: str) -> Optional:
         return Optional(True, operand[field]) if field in operand else NONE
     if type(operand) is Optional:
         return get_optional_field(operand.value, field) if operand.has_value else operand
+    if is_bare_element(operand, field):
+        return get_optional_item(operand, field)
     raise TypeMismatch(".?", operand)
 
 
@@ -78,6 +90,8 @@ def get_optional_item(operand: Any, key: Any) -> Optional:
     if isinstance(operand, Mapping):
         found = find(operand, key)
         return NONE if found is ABSENT else Optional(True, found)
+    if is_bare_element(operand, key):
+        return get_optional_item({TEXT_KEY: operand}, key)
     raise TypeMismatch("[?]", operand)
 
 
@@ -89,6 +103,8 @@ def has_field(operand: Any, field: str) -> bool:
         return operand.has_value and has_field(operand.value, field)
     if operand is None or operand == "":
         return False
+    if is_bare_element(operand, field):
+        return field == TEXT_KEY
     raise TypeMismatch("has()", operand)
 
 
@@ -97,6 +113,7 @@ def loop_items(operand: Any, meter: Meter) -> Any:
     if isinstance(operand, (list, tuple)):
         meter.charge(len(operand))
         return operand
+    operand = element_text(operand)  # a loop over one element would see the names of its attributes
     if isinstance(operand, Mapping):
         meter.charge(len(operand))
         return list(operand)
@@ -114,8 +131,11 @@ def loop_pairs(operand: Any, meter: Meter) -> Iterable[tuple[Any, Any]]:
     raise TypeMismatch("loop", operand)
 
 
-def raise_not_bool(value: Any) -> NoReturn:
-    """Raises NotBool for the value of a condition."""
+def require_bool(value: Any) -> bool:
+    """Returns the value of a condition that is an XML element with attributes. Raises NotBool for any other."""
+    value = element_text(value)
+    if type(value) is bool:
+        return value
     raise NotBool(value)
 
 
@@ -177,7 +197,7 @@ def raise_unknown_function(name: str) -> NoReturn:
 
 
 FUNCTIONS: Final = (
-    get_item, get_optional_field, get_optional_item, has_field, loop_items, loop_pairs, raise_not_bool,
+    get_item, get_optional_field, get_optional_item, has_field, loop_items, loop_pairs, require_bool,
     require_optional, unwrap_optional, wrap_optional, build_list, build_map, raise_unknown_function,
 )  # fmt: skip
 """Generated code calls these functions by name."""

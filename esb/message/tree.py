@@ -9,6 +9,7 @@ from itertools import chain, islice
 from typing import Any, Final
 
 from esb.errors import EncodeError
+from esb.message.element_text import element_text
 
 _IMMUTABLE_TYPES: Final = frozenset({str, int, float, bool, bytes, type(None), Decimal})
 _PLAIN_TYPES: Final = frozenset({str, int, bool, type(None), Decimal})
@@ -77,7 +78,8 @@ def copy_tree(tree: Any) -> Any:
 
 
 def rows_of(tree: Any, format: str) -> Sequence[Mapping[str, Any]]:
-    """The rows of `{"rows": [...]}` or of a list; any other map is one row. Raises EncodeError."""
+    """The rows of `{"rows": [...]}` or of a list; any other map is one row. An XML element with attributes in a
+    row becomes its text. Raises EncodeError."""
     rows = tree
     if isinstance(tree, Mapping):
         rows = tree["rows"] if len(tree) == 1 and isinstance(tree.get("rows"), (list, tuple)) else [tree]
@@ -86,4 +88,7 @@ def rows_of(tree: Any, format: str) -> Sequence[Mapping[str, Any]]:
     for number, row in enumerate(rows):
         if not isinstance(row, Mapping):
             raise EncodeError("a row is an object, its keys are the columns", place=f"body.rows[{number}]")
-    return rows
+    return [
+        {key: element_text(value) for key, value in row.items()} if dict in map(type, row.values()) else row
+        for row in rows
+    ]

@@ -30,6 +30,7 @@ from esb.plugin.option_types import QUOTING, Template
 from esb.plugin.registry import is_foreign
 from esb.plugin.remote_steps import RemoteStep, SerialStep, requested_route
 from esb.routing.content_router import Router
+from esb.routing.map_attributes import with_attribute_defaults
 from esb.routing.topic_publisher import CompiledTopic
 
 StepKind = Literal["read", "check", "pure", "split", "fold", "remote"]
@@ -187,7 +188,7 @@ class RouteCompiler:
     async def compile_route(self, spec: RouteSpec) -> CompiledRoute:
         """Raises ConfigError with the place of a step or expression that cannot be opened or compiled."""
         place = f"route.{spec.name}"
-        steps = await self._compile_steps(spec.do, place)
+        steps = await self._compile_steps(spec.do, place, spec.to, spec.cases)
         cases = [await self._compile_case(case, place) for case in spec.cases]
         always = await self._compile_recipients(spec.to, place)
         split_at = next((index for index, step in enumerate(steps) if step.kind == "split"), None)
@@ -248,7 +249,7 @@ class RouteCompiler:
     async def _compile_case(self, spec: CaseSpec, place: str) -> CompiledCase:
         place = f"{place}.{spec.name}"
         to = await self._compile_recipients(spec.to, place)
-        return CompiledCase(spec=spec, steps=await self._compile_steps(spec.do, place), to=to)
+        return CompiledCase(spec=spec, steps=await self._compile_steps(spec.do, place, spec.to), to=to)
 
     async def _compile_recipients(self, specs: Sequence[RecipientSpec], place: str) -> tuple[RecipientItem, ...]:
         """The items of a `to`. All recipients of one choice are one item."""
@@ -330,8 +331,11 @@ class RouteCompiler:
             expires=spec.expires,
         )
 
-    async def _compile_steps(self, specs: Sequence[StepSpec], place: str) -> tuple[CompiledStep, ...]:
-        return tuple([await self._compile_step(spec, place) for spec in specs])
+    async def _compile_steps(
+        self, specs: Sequence[StepSpec], place: str, to: Sequence[RecipientSpec] = (), cases: Sequence[CaseSpec] = ()
+    ) -> tuple[CompiledStep, ...]:
+        completed = with_attribute_defaults(specs, cases, to, self._config.targets)
+        return tuple([await self._compile_step(spec, place) for spec in completed])
 
     async def _compile_step(self, spec: StepSpec, place: str) -> CompiledStep:
         if spec.place[:1] == ("topic",):

@@ -25,6 +25,7 @@ from esb.config.tables.lookup import Lookup
 from esb.errors import OptionError
 from esb.expressions import Environment, ExpressionProblems, TemplateProgram
 from esb.expressions import Program as Compiled
+from esb.message.element_text import operand_text
 from esb.message.message import Message, MessageScope
 from esb.plugin.interfaces import Auth, Codec, Context, Events
 from esb.plugin.option_types import decode_option
@@ -99,6 +100,10 @@ class ScopedMapping:
     def apply(self, message: Message, /) -> Any:
         return self._mapping.apply(self._services.scope(message))
 
+    def drop_attributes(self, tree: dict[str, Any], /) -> None:
+        """Replaces the XML elements in a result of `apply` by their texts."""
+        self._mapping.drop_attributes(tree)
+
 
 class ScopedDecision:
     """A decision table over a message."""
@@ -113,7 +118,7 @@ class ScopedDecision:
     def fitting(self, message: Message, /) -> Iterator[Rule]:
         """Yields the rules that are true for the message, in order."""
         scope = self._services.scope(message)
-        return self._finder.matching_rules([program.evaluate(scope) for program in self._when])
+        return self._finder.matching_rules([operand_text(program.evaluate(scope)) for program in self._when])
 
 
 class BusServices:

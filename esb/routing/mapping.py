@@ -14,8 +14,9 @@ from esb.expressions import Environment, Optional, Program
 from esb.expressions.codegen import ExpressionCompiler
 from esb.expressions.functions import Function
 from esb.expressions.program import EvaluateFunction, build_function
-from esb.expressions.syntax_tree import Call, Constant, Index, Name, Select
+from esb.expressions.syntax_tree import Call, Constant, Index, MapLiteral, Name, Select
 from esb.expressions.values import Uint
+from esb.message.element_text import element_text
 
 InnerMap = Callable[[], "CompiledMap"]
 _CEL_TYPES: Final = frozenset({Optional, Uint})
@@ -50,6 +51,14 @@ class Field(Struct, frozen=True):
         mapping = self.inner()
         return [mapping.apply_by_field(_ElementScope(scope, element)) for element in value]
 
+    def without_attributes(self, value: Any) -> Any:
+        """The value of this field with texts in the place of XML elements."""
+        if self.inner is None:
+            return [element_text(item) for item in value] if type(value) is list else element_text(value)
+        for item in value:
+            self.inner().drop_attributes(item)
+        return value
+
     def is_plain(self, within: frozenset[str]) -> bool:
         """Whether the value is certainly plain when the body is plain."""
         if self.program is None:
@@ -64,6 +73,7 @@ class CompiledMap:
         self.name = name
         self.programs = tuple(field.program for field in fields)
         self._fields = fields
+        self._parents = {field.path[:end] for field in fields for end in range(1, len(field.path))}
         self._functions = functions
         self._budget = budget
         self._function: EvaluateFunction | None = None
@@ -106,6 +116,23 @@ class CompiledMap:
                 raise _with_place(error, field.place) from error
             _set_field(tree, field.path, value, field.place)
         return tree
+
+    def drop_attributes(self, tree: dict[str, Any]) -> None:
+        """Replaces the XML elements that fields have taken by their texts. Changes `tree`, a new result of `apply`."""
+        for field in self._fields:
+            owner: Any = tree
+            for key in field.path[:-1]:
+                owner = owner.get(key) if type(owner) is dict else None
+            value = owner.get(field.path[-1]) if type(owner) is dict else None
+            if type(value) not in (dict, list) or not self._is_taken_whole(field):
+                continue
+            owner[field.path[-1]] = field.without_attributes(value)
+
+    def _is_taken_whole(self, field: Field) -> bool:
+        """Whether the value comes from the message, and no other field adds to it."""
+        if field.program is None or isinstance(field.program.tree, MapLiteral):
+            return False
+        return field.path not in self._parents
 
     def prepare(self) -> EvaluateFunction:
         """The function that makes the whole tree at once; its errors name no field. It is generated at the first

@@ -9,6 +9,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from esb.errors import Invalid, MessageError, describe
+from esb.message.element_text import element_text
 from esb.message.ids import derived_uid
 from esb.message.message import Copy, Headers, Message, MessageScope
 from esb.redaction import Mask
@@ -256,6 +257,8 @@ class RecipientList:
 def requested_names(value: Any, text: str, allowed: Collection[str]) -> Sequence[str]:
     """The names that a message chooses, from a list or a text with commas. Raises Invalid for a name that is not
     allowed, and when there is none: such a message would go nowhere without notice."""
+    if isinstance(value, list):
+        value = [element_text(item) for item in value]
     names = value.split(",") if isinstance(value, str) else value
     if not isinstance(names, list) or not all(isinstance(name, str) for name in names):
         raise Invalid(f"{text} contains no targets: it is {value!r:.40}", code="M361", place="to")

@@ -14,6 +14,7 @@ from esb.config.contracts.waivers import Waiver, apply_waivers, waivers_of
 from esb.config.model import OutcomeSpec
 from esb.errors import Invalid, MessageError, Problem, StepTimeout, describe
 from esb.expressions import TemplateProgram
+from esb.message.element_text import element_text
 from esb.message.message import Message, MessageScope, Told
 from esb.message.tree import copy_tree
 from esb.plugin.interfaces import Dropped, Parked
@@ -278,7 +279,7 @@ class StepRunner:
 
     def _is_condition_true(self, step: CompiledStep, message: Message) -> bool:
         assert step.condition is not None
-        value = step.condition.evaluate(self._scope(message))
+        value = element_text(step.condition.evaluate(self._scope(message)))
         if not isinstance(value, bool):
             raise Invalid(f"the if of step {step.name} is {value!r:.40}, not true or false", code="M253")
         return value

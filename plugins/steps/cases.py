@@ -19,6 +19,7 @@ from esb import (
     OptionError,
     Program,
     Run,
+    element_text,
     hook,
 )
 
@@ -64,7 +65,7 @@ class Cases:
 def is_true(program: Program, message: Message) -> bool:
     """Whether a condition is true for a message. A missing field makes it false."""
     try:
-        return program.evaluate(message) is True
+        return element_text(program.evaluate(message)) is True
     except MissingField:
         return False
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from esb import Component, Context, Dropped, Expression, Invalid, Message, OptionError, Program, hook
+from esb import Component, Context, Dropped, Expression, Invalid, Message, OptionError, Program, element_text, hook
 
 
 class KeepOptions(Struct, frozen=True, forbid_unknown_fields=True):
@@ -26,7 +26,7 @@ class Keep:
         self._reason = reason
 
     def apply(self, message: Message) -> Sequence[Message]:
-        result = self._condition.evaluate(message)
+        result = element_text(self._condition.evaluate(message))
         if result is True:
             return (message,)
         if result is False:

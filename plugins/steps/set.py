@@ -20,7 +20,9 @@ from esb import (
     OptionError,
     Program,
     TreePath,
+    element_text,
     hook,
+    spell_number,
 )
 
 
@@ -40,7 +42,7 @@ class Set:
     def apply(self, message: Message) -> Sequence[Message]:
         values = [(path, value) for path, program in self._body for value in values_to_set(program.evaluate(message))]
         named = [
-            (name, header_text(name, value))
+            (name, header_text(name, element_text(value)))
             for name, program in self._headers
             for value in values_to_set(program.evaluate(message))
         ]
@@ -63,7 +65,10 @@ def header_text(name: str, value: Any) -> str:
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, (int, Decimal)):
-        return str(value)
+        try:
+            return spell_number(value)
+        except ValueError as error:
+            raise MessageError(str(error), code="M285", place=f"header.{name}") from None
     place = f"header.{name}"
     if not isinstance(value, str):
         type_name = "null" if value is None else f"a {type(value).__name__}"

@@ -7,11 +7,22 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from pathlib import Path
 from typing import Any
 
-from esb_plugins.formats.xml.parser import SHARED_PARSER_MAX_BYTES
+from esb_plugins.formats.xml.parser import SHARED_PARSER_MAX_BYTES, Parser
 from lxml import etree
 from msgspec import Struct
 
-from esb import Component, Context, DecodeError, Expression, Message, MessageError, OptionError, Program, hook
+from esb import (
+    Component,
+    Context,
+    DecodeError,
+    Expression,
+    Message,
+    MessageError,
+    OptionError,
+    Program,
+    element_text,
+    hook,
+)
 
 PARSER_OPTIONS: Mapping[str, Any] = {
     "resolve_entities": False,
@@ -58,13 +69,16 @@ class Xslt:
     def apply(self, message: Message) -> Sequence[Message]:
         data = message.body if type(message.body) is bytes else self._xml_bytes(message)
         params = {
-            name: etree.XSLT.strparam(_parameter_text(item.evaluate(message))) for name, item in self._params.items()
+            name: etree.XSLT.strparam(_parameter_text(element_text(item.evaluate(message))))
+            for name, item in self._params.items()
         }
         parser = self._parser if len(data) <= SHARED_PARSER_MAX_BYTES else etree.XMLParser(**PARSER_OPTIONS)
         try:
             document: Any = etree.fromstring(data, parser)
             if document.getroottree().docinfo.doctype:
-                raise DecodeError("a DOCTYPE is refused", code="M288")
+                document = etree.fromstring(
+                    Parser().checked_utf8(data), etree.XMLParser(encoding="utf-8", **PARSER_OPTIONS)
+                )
             made = bytes(self._transform(document, **params))
         except etree.XMLSyntaxError as error:
             raise DecodeError(f"no XML: {error.msg}", code="M288", line=error.lineno) from error
@@ -88,7 +102,8 @@ def _parameter_text(value: Any) -> str:
 
 def _open(options: XsltOptions, context: Context) -> AbstractAsyncContextManager[Xslt]:
     path = context.resource(options.stylesheet)
-    parser = etree.XMLParser(**PARSER_OPTIONS)
+    own_entities: Mapping[str, Any] = {**PARSER_OPTIONS, "resolve_entities": "internal"}
+    parser = etree.XMLParser(**own_entities)
     allowed = next((place for place in path.parents if place.name in _ALLOWED_FOLDERS), None)
     parser.resolvers.add(StylesheetResolver(context.folder if allowed is None else allowed.parent))
     try:

@@ -209,7 +209,11 @@ async def test_a_format_is_a_rule_where_the_step_says_so() -> None:
 async def test_a_stylesheet_that_gives_up_and_a_body_that_is_no_xml_have_codes_of_their_own() -> None:
     stop = XSL.replace("<Out", '<xsl:message terminate="yes">no lines</xsl:message><Out')
     async with open_harness(table('{ xslt = "maps/o.xsl" }'), files={"maps/o.xsl": stop}) as bus:
-        for body, code in (('<Order id="7"/>', "M287"), ("no xml", "M288"), ("<!DOCTYPE a><Order/>", "M288")):
+        for body, code in (
+            ('<Order id="7"/>', "M287"),
+            ("no xml", "M288"),
+            ("<!DOCTYPE a [<!ENTITY b 'c'>]><Order/>", "M216"),
+        ):
             accepted = await bus.send("r", body)
             journey = await bus.bus.store.journey(accepted.id)
             assert journey is not None

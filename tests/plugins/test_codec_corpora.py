@@ -79,12 +79,13 @@ def test_well_formed_xml_is_accepted_and_other_xml_refused() -> None:
     assert list(wrong("xmlconf-nodtd", xml_codec())) == [f"{COLON_NAMES}: M210 instead of accept"]
 
 
-def test_every_document_with_a_doctype_is_refused() -> None:
+def test_a_document_with_a_doctype_is_refused_only_for_its_entities() -> None:
     codec = xml_codec()
-    said = {case["id"]: verdict(codec, body(case)) for case in cases("xmlconf-dtd")}
-    assert [id for id, code in said.items() if code == "accept"] == []
-    well_formed = [code for id, code in said.items() if id.startswith(("valid-", "invalid-"))]
-    assert set(well_formed) <= {"M216", "M213"}
+    texts = {case["id"]: body(case).replace(b"\0", b"") for case in cases("xmlconf-dtd")}
+    accepted = {case["id"] for case in cases("xmlconf-dtd") if verdict(codec, body(case)) == "accept"}
+    assert [id for id in accepted if b"<!ENTITY" in texts[id]] == []
+    harmless = {id for id, text in texts.items() if id.startswith("valid-sa") and b"<!ENTITY" not in text}
+    assert harmless - accepted == set()
 
 
 def test_streaming_gives_the_same_verdicts_on_xml() -> None:

@@ -184,10 +184,10 @@ def test_nil_is_null_wherever_it_stands() -> None:
 @pytest.mark.parametrize(
     ("body", "code"),
     [
-        (b"<!DOCTYPE a><a/>", "M216"),
-        (b'<?xml version="1.0"?>\n<!-- x --><!DOCTYPE a SYSTEM "file:///etc/passwd"><a/>', "M216"),
+        (b"<!DOCTYPE a><!DOCTYPE a><a/>", "M216"),
+        (b'<?xml version="1.0"?>\n<!-- x --><!DOCTYPE a [<!ENTITY b SYSTEM "b.txt">]><a/>', "M216"),
         (b'\xef\xbb\xbf<!DOCTYPE a [<!ENTITY b "c">]><a>&b;</a>', "M216"),
-        ("<!DOCTYPE a><a/>".encode("utf-16"), "M216"),
+        ("<!DOCTYPE a [<!ENTITY b 'c'>]><a/>".encode("utf-16"), "M216"),
         (b"<a>&nbsp;</a>", "M210"),
         (b"<p:a/>", "M210"),
         (b"<a/><b/>", "M210"),
@@ -393,8 +393,8 @@ def test_a_part_stands_on_its_own_with_the_namespaces_in_scope(size: int) -> Non
         (b"<a><x/></a>", "a.b.c", 0, "M219"),
         (b"<a/>", "", 0, "M219"),
         (b"", "a.b", 0, "M210"),
-        (b"<!-- <a> --><!DOCTYPE a><a/>", "a.b", 0, "M216"),
-        (b"<?x <a> ?>\n<!DOCTYPE a><a/>", "a.b", 0, "M216"),
+        (b"<!-- <a> --><!DOCTYPE a [<!ENTITY b 'c'>]><a/>", "a.b", 0, "M216"),
+        (b"<?x <a> ?>\n<!DOCTYPE a [<!ENTITY b 'c'>]><a/>", "a.b", 0, "M216"),
         (b"<a><b>" + b"<c>" * 120 + b"</c>" * 120 + b"</b><b/>", "a.b", 2, "M210"),
     ],
 )

@@ -12,6 +12,7 @@ from esb.config.contracts.value_types import READERS, from_text
 from esb.config.contracts.waivers import RULE_PREFIX
 from esb.errors import MessageError, MissingField, Problem
 from esb.expressions import Environment
+from esb.message.element_text import element_text
 from esb.message.message import Message, MessageScope
 from esb.redaction import is_secret, shown
 
@@ -123,6 +124,8 @@ _SEVERITY_ORDER: Final = ("reject", "quarantine", "error", "warn", "note")
 def _explain_invalid(field: Field, value: Any, typed: bool) -> str:
     """Explains why a single value is invalid; "" when it is valid."""
     spec = field.spec
+    if type(value) is dict and spec.type != "map" and not field.subfields and not typed:
+        value = element_text(value)
     try:
         typed_value = value if spec.type is None else _read_value(spec.type, value, typed)
     except ValueError:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from pathlib import Path
 from threading import Lock
 from typing import Any
@@ -12,6 +13,7 @@ from esb.config.contracts.contract import Contract, field_path
 from esb.config.contracts.schema_files import BASE_URI, SchemaFolder
 from esb.errors import DecodeError, MessageError, OptionError, Problem
 from esb.message.message import Message
+from esb.message.xml_doctype import split_doctype
 from esb.redaction import is_secret, one_line
 
 
@@ -87,15 +89,27 @@ def xml_bytes(message: Message) -> bytes:
 
 
 def parse_xml(data: bytes) -> etree._Element:
-    """Parses XML. Raises DecodeError, also for a DOCTYPE. External files and addresses are never read."""
-    parser = etree.XMLParser(resolve_entities=False, no_network=True, load_dtd=False, huge_tree=False)
+    """Parses XML. Raises DecodeError, also for entities. External files and addresses are never read."""
+    root = _parse(data, None)
+    document: Any = root.getroottree().docinfo
+    if document.internalDTD is None:
+        return root
+    encoding = "utf-16" if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else document.encoding
     try:
-        root = etree.fromstring(data, parser)
+        recoded = data.decode(encoding).encode()
+    except (LookupError, UnicodeError):
+        raise DecodeError(f"the document cannot be read as {encoding}", code="M213", line=1) from None
+    return _parse(split_doctype(recoded)[1], "utf-8")
+
+
+def _parse(data: bytes, encoding: str | None) -> etree._Element:
+    parser = etree.XMLParser(
+        encoding=encoding, resolve_entities=False, no_network=True, load_dtd=False, huge_tree=False
+    )
+    try:
+        return etree.fromstring(data, parser)
     except etree.XMLSyntaxError as error:
         raise DecodeError(one_line(str(error), 200), line=error.lineno) from error
-    if root.getroottree().docinfo.internalDTD is not None:
-        raise DecodeError("a DOCTYPE is not allowed", line=1)
-    return root
 
 
 def _xsd_problem(entry: Any, root: etree._Element, prefixes: dict[str, str]) -> Problem:

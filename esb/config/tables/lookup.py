@@ -9,6 +9,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from esb.errors import ExpressionError, MessageError, MissingField
+from esb.message.element_text import element_text
 
 Key = tuple[str, ...]
 _MISSING: Final = object()
@@ -40,6 +41,8 @@ class Lookup(Struct, frozen=True):
         return tuple([self._key_text(part) for part in parts])
 
     def _key_text(self, value: Any) -> str:
+        if type(value) is dict:
+            value = element_text(value)
         if isinstance(value, str):
             return value.strip()
         if isinstance(value, bool):

@@ -14,10 +14,12 @@ from esb_plugins.formats.xml.parser import Element, Parser, detect_encoding
 from esb_plugins.formats.xml.patch import CannotPatch, Patch, is_same
 from esb_plugins.formats.xml.reader import Reader
 from esb_plugins.formats.xml.tree_keys import TreeKeys
+from esb_plugins.formats.xml.value_types import TYPE_TAG, restore_types
 from esb_plugins.formats.xml.writer import Writer, encode_text
 from esb_plugins.formats.xml.written_names import encoding_label
 from lxml import etree
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb import EncodeError
 
@@ -81,13 +83,17 @@ class Editor:
         if isinstance(reader, Reader):
             if memory.is_part:
                 old_tree = {reader.elements[root.tag]: old_tree}
+            if TYPE_TAG in reader.attributes:
+                typed = replace(memory, reader=reader.with_types()).read_tree()
+                typed = {reader.elements[root.tag]: typed} if memory.is_part else typed
+                old_tree, tree_with_root = typed, restore_types(old_tree, typed, tree_with_root)
             if not is_same(old_tree, tree_with_root):
                 tree_with_root = keep_attributes(old_tree, tree_with_root, "body", keep_null=self._form.writes_null)
         edited = self._edit(old_tree, tree_with_root, memory, root, origin)
         if edited is not None:
             return edited
         self._refuse_losses(memory, origin())
-        return self._writer.write(tree_with_root, origin())
+        return self._writer.write(tree_with_root, origin(), memory.parser.doctype(memory.raw))
 
     def _with_part_name(self, tree: Any, name: str, memory: ParsedDocument) -> Any:
         """The tree with its root element. The tree of a part lacks it."""
@@ -137,6 +143,8 @@ class Editor:
             etree.indent(root.getroottree(), space=" " * form.indent)
         nodes = [*reversed(list(root.itersiblings(preceding=True))), root, *root.itersiblings()]
         lines = [etree.tostring(item, encoding="unicode", with_tail=False) for item in nodes]
+        if doctype := memory.parser.doctype(memory.raw):
+            lines.insert(nodes.index(root), doctype)
         has_declaration = form.declaration
         if has_declaration is None:  # only UTF-8 and UTF-16 are known without one
             has_declaration = original.startswith(b"<?xml ") or not encoding.startswith(("utf-8", "utf-16"))

@@ -54,6 +54,7 @@ class ElementStream:
                 parser.feed(chunk)
                 byte_count += len(chunk)
                 yield from self._read_parts(parser)
+                _raise_fatal_error(parser)
                 if self._outer is not None:
                     self._free_read_elements()
                 elif byte_count > MAX_BYTES_BEFORE_PARTS:
@@ -135,3 +136,9 @@ class ElementStream:
             )
             if is_on_path and level == len(self._keys):
                 return
+
+
+def _raise_fatal_error(parser: Any) -> None:
+    """After an undeclared entity lxml raises nothing, and reads the next chunk as a new document."""
+    for entry in parser.feed_error_log.filter_from_fatals():
+        raise DecodeError(f"not XML: {entry.message} (line {entry.line} column {entry.column})", line=entry.line)

@@ -1,4 +1,4 @@
-"""Parses XML safely: no DOCTYPE, no entities, no network, only known encodings, and limits on everything that can
+"""Parses XML safely: no DTD, no entities, no network, only known encodings, and limits on everything that can
 grow."""
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from typing import Any, Final, TypeAlias
 
 from lxml import etree
 
-from esb import DecodeError, Encoding, as_declared
+from esb import DecodeError, Encoding, as_declared, split_doctype
 
 Element: TypeAlias = Any
 """An lxml element. The stubs of lxml are too wide: they declare `str | bytes` where only texts can occur."""
@@ -26,7 +26,7 @@ _CTRL_Z: Final = b"\x1a"
 _MAX_END_BYTES: Final = 200
 """Ctrl-Z at the end of a document can be repeated, to fill up a block of 128 bytes."""
 _ENCODING_DECLARATION: Final = re.compile(rb"""<\?xml\s[^>]*?encoding\s*=\s*["']([A-Za-z][A-Za-z0-9._-]*)["']""")
-_PROLOG: Final = re.compile(rb"(?:[ \t\r\n]+|<\?.*?\?>|<!--.*?-->)*", re.DOTALL)
+_PROLOG: Final = re.compile(rb"(?:\xef\xbb\xbf|[ \t\r\n]+|<\?.*?\?>|<!--.*?-->)*", re.DOTALL)
 _SKIPPED_SECTIONS: Final = re.compile(rb"<!--.*?-->|<!\[CDATA\[.*?\]\]>|<\?.*?\?>", re.DOTALL)
 _BAD_CHARACTER_ERRORS: Final = frozenset({9, 81})
 _LIMIT_ERROR: Final = 114
@@ -70,12 +70,15 @@ class Parser:
         return self._parse(self.checked_utf8(body), etree.XMLParser(**parser_options(content_only=False)))
 
     def checked_utf8(self, body: bytes) -> bytes:
-        """The document in UTF-8 without a BOM. Raises DecodeError for a DOCTYPE and for too many attributes."""
-        body = to_utf8(body, self.encoding)
-        refuse_doctype(body)
+        """The document in UTF-8 without BOM and DOCTYPE. Raises DecodeError for entities and too many attributes."""
+        _, body = split_doctype(to_utf8(body, self.encoding))
         if body.count(b"=") > self._max_attributes:
             check_attribute_count(body, self._max_attributes)
         return body
+
+    def doctype(self, body: bytes) -> str:
+        """The DOCTYPE as it is written; "" when there is none."""
+        return split_doctype(to_utf8(body, self.encoding))[0].decode("utf-8", "replace")
 
     def _parse(self, body: bytes, parser: etree.XMLParser) -> Element:
         try:
@@ -177,15 +180,6 @@ def check_letters(body: bytes) -> None:
             hint = "other letters are: the document has letters of two encodings"
         message = f"line {line} is not utf-8; {hint}"
         raise DecodeError(message, code="M213", line=line, offset=error.start) from None
-
-
-def refuse_doctype(body: bytes) -> None:
-    """Raises DecodeError for `<!DOCTYPE` before the root, even in a comment: parsers differ on where comments end."""
-    start = body.find(b"<!DOCTYPE")
-    if start >= 0 and start <= prolog_end(body):
-        line = body.count(b"\n", 0, start) + 1
-        message = f"a DOCTYPE (line {line}): it is refused, whatever it says"
-        raise DecodeError(message, code="M216", line=line, offset=start)
 
 
 def prolog_end(body: bytes) -> int:

@@ -5,12 +5,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
+from copy import copy
 from decimal import Decimal
 from typing import Any, Final
 
 from esb_plugins.formats.xml.parser import WHITESPACE, Element, too_many_attributes
 from esb_plugins.formats.xml.path_types import PathNode
 from esb_plugins.formats.xml.tree_keys import NIL, TreeKeys, attribute_keys
+from esb_plugins.formats.xml.value_types import TYPE_TAG, has_built_in_type
 
 from esb import DecodeError
 
@@ -44,6 +46,13 @@ class Reader:
         self._depth = depth
         self._max_attributes = max_attributes
         self._text_budget = _MAX_MIXED_CHARS
+        self._hides_types = prefixes is None
+
+    def with_types(self) -> Reader:
+        """The same reader, whose trees have every `xsi:type`."""
+        reader = copy(self)
+        reader._hides_types = False
+        return reader
 
     def document(self, root: Element) -> dict[str, Any]:
         """The tree of a document: `{root name: content}`."""
@@ -154,6 +163,8 @@ class Reader:
 
     def _read_leaf(self, element: Element, tree: dict[str, Any], node: PathNode | None) -> Any:
         value: Any = element.text or ""
+        if "@type" in tree and self._hides_types and has_built_in_type(element):
+            del tree[attribute_keys(element, self.attributes)[TYPE_TAG]]
         if tree and NIL in tree:
             if value.strip(WHITESPACE):
                 raise self._error(element, "says xsi:nil and has content", "M293")

@@ -14,10 +14,9 @@ from esb_plugins.formats.xml.parser import (
     decoded_as,
     detect_encoding,
     prolog_end,
-    refuse_doctype,
 )
 
-from esb import DecodeError, as_declared
+from esb import DecodeError, as_declared, split_doctype
 
 MAX_CHUNK_BYTES: Final = 65_536
 MAX_PROLOG_BYTES: Final = 200_000
@@ -31,7 +30,7 @@ _DECLARATION_BYTES: Final = 1024
 
 def safe_chunks(chunks: Iterable[bytes], encoding: str | None, max_attributes: int) -> Iterator[bytes]:
     """Yields the checked chunks. The first one contains the whole prolog and the beginning of the root. Raises
-    DecodeError for a DOCTYPE, an oversized tag or too many attributes."""
+    DecodeError for entities, an oversized tag or too many attributes."""
     tracker = OpenTagTracker()
     for chunk in _with_whole_prolog(_to_utf8(_split_chunks(chunks), encoding)):
         tag = tracker.open_tag_after(chunk)
@@ -73,14 +72,19 @@ def _with_whole_prolog(stream: Iterator[bytes]) -> Iterator[bytes]:
     prolog = b""
     for chunk in stream:
         prolog += chunk
-        at = prolog_end(prolog)
-        refuse_doctype(prolog[: at + len(b"<!DOCTYPE")])
-        if at < len(prolog) - 1 and prolog[at : at + 2] not in (b"<!", b"<?"):
+        if len(prolog) > MAX_PROLOG_BYTES or _is_at_root(prolog):
             break
-        if len(prolog) > MAX_PROLOG_BYTES:
-            raise DecodeError("no root element in the first 200 kB", code="M215", line=1)
+    _, prolog = split_doctype(prolog)
+    if len(prolog) > MAX_PROLOG_BYTES and not _is_at_root(prolog):
+        raise DecodeError("no root element in the first 200 kB", code="M215", line=1)
     yield prolog
     yield from stream
+
+
+def _is_at_root(start: bytes) -> bool:
+    """Whether the root begins in these bytes, with no DOCTYPE before it."""
+    at = prolog_end(start)
+    return at < len(start) - 2 and start[at : at + 2] not in (b"<!", b"<?")
 
 
 def _split_chunks(chunks: Iterable[bytes]) -> Iterator[bytes]:

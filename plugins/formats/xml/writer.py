@@ -52,9 +52,9 @@ class Writer:
         """The names for writing into a document that was read from XML, below the element at `path`."""
         return OriginNames(origin, self._names.for_document(), path, None, parent_namespace)
 
-    def write(self, tree: Any, origin: Origin | None = None) -> bytes:
+    def write(self, tree: Any, origin: Origin | None = None, doctype: str = "") -> bytes:
         """The same tree gives the same bytes. `origin` has the namespaces of the document that the tree was read
-        from."""
+        from. Its `doctype` is written if it names the root."""
         options = self._options
         names = self._names.for_document() if origin is None else self.origin_names(origin)
         out: list[str] = []
@@ -69,6 +69,8 @@ class Writer:
         declarations = names.root_declarations()
         if declarations:
             out[0] = f"{out[0]}{declarations}"
+        if doctype and re.split(r"[\s\[>]+", doctype)[1] == out[0][1:].partition(" ")[0]:
+            out.insert(0, f"{doctype}\n")
         xml_declaration = (
             f'<?xml version="1.0" encoding="{encoding_label(options.encoding)}"?>\n' if options.declaration else ""
         )
