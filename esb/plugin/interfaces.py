@@ -133,13 +133,15 @@ class AcceptedFormat(Struct, frozen=True, kw_only=True):
 
     `media_type`: the format that the route reads, "" for any bytes. `contract`: the name of the contract that each
     message must meet. `schema`: the contract as a JSON Schema 2020-12, empty when it restricts nothing. `schemas`: the
-    schemas that it refers to under `#/components/schemas/`. `answered`: the reply comes from a target."""
+    schemas that it refers to under `#/components/schemas/`. `answered`: the reply comes from a target.
+    `follows_charset`: the route reads a body in the charset of its media type."""
 
     media_type: str = ""
     contract: str = ""
     schema: Any = {}
     schemas: Mapping[str, Any] = {}
     answered: bool = False
+    follows_charset: bool = False
 
 
 @runtime_checkable
@@ -524,11 +526,14 @@ class Component(Struct, Generic[O], frozen=True, kw_only=True):
 
     For sources: `answers`: the sender gets the `reply`. `shares`: several processes of one machine may run the source
     at once with these options, each with its `Context.share`. `closed`: tells senders that the route is paused or off;
-    `gone` ends that when a new configuration has no such source.
+    `gone` ends that when a new configuration has no such source. `position`: where the source stands, as texts by name,
+    from its checkpoint and the checkpoint "reset" that `esb sources reset` saves; raises ValueError for a wrong reset.
 
     For targets: `harmless`: a repeated delivery has no further effect with these options, even when the target does not
     recognise its id. `heads`: the header is written once for all bodies that the target joins. `rivals`: the targets
-    that get a copy of a delivery with these values, so that their answers are compared.
+    that get a copy of a delivery with these values, so that their answers are compared. `ping`: replaces `probe` for an
+    operator, and may send a request without effect; returns whether the answer proves that the target works, and a
+    description.
 
     For steps: `stateful`: the step is a `Fold`. `asks`: the targets that the step sends requests to; it is then a
     `RemoteStep`. `inner`: the lists of steps within it; it is then a `Block`.
@@ -552,6 +557,8 @@ class Component(Struct, Generic[O], frozen=True, kw_only=True):
     blocking: bool = False
     needs: Mapping[str, str] = {}
     probe: Callable[[O, Context], Awaitable[str]] | None = None
+    ping: Callable[[O, Context], Awaitable[tuple[bool, str]]] | None = None
+    position: Callable[[O, bytes | None, bytes | None], Mapping[str, str]] | None = None
     check: Callable[[O], None] | None = None
     claims: Callable[[O], Sequence[str]] | None = None
     heads: Callable[[O], bool] | None = None
