@@ -9,9 +9,10 @@ import json
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final
-from urllib.parse import parse_qsl, quote, urlsplit, urlunsplit
+from urllib.parse import parse_qsl, quote, quote_plus, urlsplit, urlunsplit
 
 from esb.errors import SecretMissing
 
@@ -59,7 +60,7 @@ def shown(value: Any, name: str = "") -> str:
 
 
 HIDDEN: Final = "***"
-_MIN_SECRET_CHARS: Final = 6
+MIN_SECRET_CHARS: Final = 6
 """Shorter secrets are not searched for in texts: they would hide half of every text."""
 MAX_SEARCHED_BYTES: Final = 64_000
 """Bytes of a body that are searched for hidden values which an error text may repeat."""
@@ -82,6 +83,28 @@ _LOGIN_HEADERS: Final = frozenset(
 )
 
 
+_LOGIN_WORD: Final = re.compile(r"secret|(?:api|access|auth|subscription|functions)[-_]?key|\bauth\b", re.IGNORECASE)
+
+
+@lru_cache(maxsize=_MAX_CACHED_NAMES)
+def is_login_header(name: str) -> bool:
+    """Whether the name of a header says that it carries a login."""
+    return name.lower() in _LOGIN_HEADERS or is_secret(name) or _LOGIN_WORD.search(name) is not None
+
+
+def spellings_of(value: str) -> set[str]:
+    """A value as it stands in plain text, JSON, XML, CSV and URLs."""
+    if value.isascii() and value.isalnum():
+        return {value}
+    in_json = {json.dumps(value, ensure_ascii=only_ascii)[1:-1] for only_ascii in (True, False)}
+    in_xml = html.escape(value, quote=False)
+    return {
+        value, *in_json, *(text.replace("/", "\\/") for text in in_json), in_xml, in_xml.replace('"', "&quot;"),
+        html.escape(value), value.replace('"', '""'), quote(value, safe="", errors="replace"),
+        quote_plus(value, errors="replace"),
+    }  # fmt: skip
+
+
 class Secrets:
     """`[secrets]`: names to `env:VAR`, `file:PATH` (relative to `folder`) or `credential:NAME` (systemd)."""
 
@@ -90,6 +113,7 @@ class Secrets:
         self._folder = folder
         self._files: dict[Path, tuple[tuple[int, int, int], str]] = {}
         self._values: dict[str, str] = {}
+        self._known: frozenset[str] = frozenset()
 
     def read(self, reference: str) -> str:
         """The current value of `secret:NAME` without blank lines at its ends; a changed file is read again. Raises
@@ -101,7 +125,9 @@ class Secrets:
         value = _BLANK_LINES.sub("", self._read_reference(name, location))
         if not value.strip():
             raise SecretMissing(f'secret "{name}" is empty: {location}')
-        self._values[name] = value
+        if self._values.get(name) != value:
+            self._values[name] = value
+            self._known = frozenset(item for item in list(self._values.values()) if len(item) >= MIN_SECRET_CHARS)
         return value
 
     def _read_reference(self, name: str, reference: str) -> str:
@@ -137,7 +163,7 @@ class Secrets:
 
     def known_values(self) -> frozenset[str]:
         """The values read so far that are long enough to search for."""
-        return frozenset(value for value in self._values.values() if len(value) >= _MIN_SECRET_CHARS)
+        return self._known
 
 
 def _hide_all(name: str, value: Any) -> str:
@@ -165,6 +191,20 @@ class Mask:
         words = "|".join(re.escape(value) for value in sorted(self._known_values, key=len, reverse=True))
         self._value_pattern = re.compile(rf"(?<!\w)(?:{words})(?!\w)") if words else None
         self._hidden_names: dict[str, bool] = {}
+
+    def secret_values(self) -> frozenset[str]:
+        """The secrets that this mask hides wherever they stand."""
+        return frozenset() if self._secrets is None else self._secrets.known_values()
+
+    def with_spellings(self) -> Mask:
+        """A mask that also finds its known values where a step has escaped them or changed their case."""
+        values = {
+            text: alias
+            for value, alias in self._known_values.items()
+            for cased in {value, value.upper(), value.lower()}
+            for text in spellings_of(cased)
+        }
+        return Mask(self._hide, self._secrets, self.alias, {**values, **self._known_values})
 
     def hides(self, name: str) -> bool:
         """Whether a field of this name is hidden."""

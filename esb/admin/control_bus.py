@@ -15,7 +15,7 @@ from esb.admin.backlog import Backlog
 from esb.admin.backup import describe_backup, parse_folder
 from esb.admin.cluster_status import count_lost_queues, dead_node_problems, list_node_states, polling_nodes
 from esb.admin.dead_letter_commands import DeadLetterCommands
-from esb.admin.dead_letter_details import DeadLetterDetails
+from esb.admin.dead_letter_details import PREVIEW_BYTES, DeadLetterDetails
 from esb.admin.failing_step import replay_to_failure
 from esb.admin.next_steps import journey_next_step
 from esb.admin.past_configs import PastConfigs
@@ -29,6 +29,7 @@ from esb.admin.request_parsing import (
     parse_limit,
     parse_time,
 )
+from esb.admin.sent_view import describe_sent
 from esb.admin.serializers import body_json, decode_decision, format_time, message_json, to_plain
 from esb.admin.store_access import StoreAccess
 from esb.admin.subscription_lag import list_lag, overdue_problems
@@ -44,7 +45,7 @@ from esb.runtime.bus import Bus
 from esb.runtime.target_probe import probe_target
 from esb.store import DeadLetterRecord, OperatorAction
 from esb.store.operator import dead_letter_queries, dead_letters, message_queries, waiting_queries
-from esb.store.outbox import accounting, engine_queries, repairs, shadow_answers
+from esb.store.outbox import accounting, engine_queries, repairs, sent_records, shadow_answers
 from esb.store.quality import field_profile
 from esb.store.records import MessageState
 
@@ -170,6 +171,7 @@ class ControlBus:
                 *await self._disk_config_problems(),
                 *await self._drift_problems(),
             ],
+            "totals_balance": await self.query(accounting.totals_balance),
             "nodes": list_node_states(self.bus),
             "queues_gone": count_lost_queues(self.bus),
             "canary": self._canary_figures(),
@@ -222,6 +224,9 @@ class ControlBus:
             "name": name,
             "about": spec.about,
             "owner": spec.owner,
+            "contact": spec.contact,
+            "runbook": spec.runbook,
+            "review_by": spec.review_by,
             "accepted": 0 if totals is None else totals.came,
             "open": 0 if totals is None else totals.open,
             "states": {} if totals is None else dict(totals.closed),
@@ -248,6 +253,7 @@ class ControlBus:
         return {
             "name": name,
             "about": "" if spec is None else spec.about,
+            "owner": "" if spec is None else spec.owner,
             "delivered": 0 if figures is None else figures.delivered,
             "waiting": 0 if figures is None else figures.waiting,
             "in_broker": 0 if figures is None else figures.forwarded,
@@ -325,7 +331,9 @@ class ControlBus:
         journey = await self.past_configs.read_journey(request)
         halts = await self.backlog.read_halts()
         body = await self.access.read_body(journey.body, journey.body_file)
-        redactor = (await self.redactor(request, f"message {journey.message.uid}")).with_body(body)
+        redactor = (await self.redactor(request, f"message {journey.message.uid}")).with_message(body, journey.media)
+        sent = await self.query(sent_records.read_records, journey.message.row)
+        cut = None if request.get("body") else PREVIEW_BYTES
         response = {
             **message_json(journey.message, redactor),
             "caller": journey.caller,
@@ -339,7 +347,11 @@ class ControlBus:
             "handed": [message_json(row, redactor) for row in journey.handed],
             "edited": journey.edited is not None,
             "media": journey.media,
-            "deliveries": [await self.backlog.describe_delivery(row, halts, redactor) for row in journey.deliveries],
+            "deliveries": [
+                await self.backlog.describe_delivery(row, halts, redactor)
+                | await describe_sent(self.access, row, sent.get(row.row), redactor, cut)
+                for row in journey.deliveries
+            ],
             "waits": self.backlog.message_wait(journey.message),
             "next": journey_next_step(journey),
         }

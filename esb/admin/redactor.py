@@ -4,9 +4,12 @@ recorded."""
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Mapping
+from copy import copy
 from pathlib import Path
 from typing import Any, Final
+from urllib.parse import unquote
 
 from esb.admin.request_parsing import BadRequest
 from esb.admin.serializers import body_json, to_plain
@@ -15,35 +18,77 @@ from esb.auth import ApiKeyFile
 from esb.clock import SystemClock
 from esb.config.model import Config
 from esb.config.pseudonyms import build_mask
-from esb.redaction import MAX_SEARCHED_BYTES, Mask
+from esb.redaction import HIDDEN, MAX_SEARCHED_BYTES, Mask, spellings_of
 from esb.store import OperatorAction
 from esb.store.operator import dead_letters
 
 MAX_HEADER_CHARS: Final = 200
 """Characters of a header that are shown."""
+WITHHELD: Final = "(may repeat hidden values; esb messages show ID --unmask REASON shows it)"
 _READABLE_FORMATS: Final = ("json", "xml", "csv", "html", "x-www-form-urlencoded")
 """Media types of bodies in which a field can be found by its name."""
 
 
 class Redactor:
-    """Hides the values in one response. With `unmasked` they are shown."""
+    """Hides the values in one response. With `unmasked` they are shown. `knows_hidden_values` is false
+    while a value of a contract could stand under another name, and this redactor would not recognise it."""
 
     def __init__(self, config: Config, *, unmasked: bool = False) -> None:
         self.unmasked = unmasked
         self._config = config
         self._mask = Mask() if unmasked else build_mask(config)
+        self.knows_hidden_values = unmasked or not config.field_classes
+        self._placeholders: dict[str, str] = {}
+
+    def with_message(self, body: bytes | None, media: str) -> Redactor:
+        """A redactor for all that was made of a message, from the body that came in; None when that was pruned."""
+        redactor = self.with_body(body)
+        if body is not None and not self.knows_hidden_values and len(body) <= MAX_SEARCHED_BYTES:
+            text = body.decode("utf-8", "replace")
+            has_fields = _is_readable(body, media) or bool(self._mask.csv_delimiter(text))
+            redactor.knows_hidden_values = has_fields and "\ufffd" not in text
+        return redactor
+
+    def with_placeholders(self, values: Mapping[str, str]) -> Redactor:
+        """A redactor that also hides the values of a target's `{CEL}` parts that may be hidden ones, also within a
+        word such as a file name."""
+        redactor = copy(self)
+        redactor._placeholders = {
+            text: alias
+            for expression, value in values.items()
+            if value and not self.unmasked and (alias := self._redact_placeholder(expression, value)) != value
+            for text in spellings_of(value)
+        }
+        return redactor
+
+    def _redact_placeholder(self, expression: str, value: str) -> str:
+        field = self._mask.hidden_field_in(expression)
+        if field is not None:
+            return self._mask.alias(field, unquote(value))
+        return self._mask.values(value) if self.knows_hidden_values else HIDDEN
+
+    def _hide_placeholders(self, text: str) -> str:
+        values = "|".join(map(re.escape, sorted(self._placeholders, key=len, reverse=True)))
+        return re.sub(values, lambda found: self._placeholders[found[0]], text) if values else text
+
+    def redact_note(self, text: str) -> str:
+        """What a target said about a message."""
+        if not self.knows_hidden_values and text and not (len(text) == 3 and text.isdigit()):
+            return WITHHELD
+        return self._hide_placeholders(self._mask.body(text))
 
     def with_body(self, body: bytes | None) -> Redactor:
         """A redactor that also hides the hidden values of this body wherever they occur."""
         if self.unmasked or body is None:
             return self
-        redactor = Redactor.__new__(Redactor)
-        redactor.unmasked, redactor._config = False, self._config
-        redactor._mask = self._mask.with_values_of(body[:MAX_SEARCHED_BYTES].decode("utf-8", "replace"))
+        redactor = copy(self)
+        redactor._mask = self._mask.with_values_of(
+            body[:MAX_SEARCHED_BYTES].decode("utf-8", "replace")
+        ).with_spellings()
         return redactor
 
     def redact_text(self, text: str) -> str:
-        return self._mask.text(text)
+        return self._hide_placeholders(self._mask.text(text))
 
     def redact_tree(self, value: Any) -> Any:
         """Plain values, redacted by the names of their fields."""
@@ -51,7 +96,10 @@ class Redactor:
 
     def redact_fields(self, values: Mapping[str, str]) -> dict[str, str]:
         """Headers, or the values of a target's placeholders."""
-        return {name: value[:MAX_HEADER_CHARS] for name, value in self._mask.headers(values).items()}
+        return {
+            name: self._hide_placeholders(value)[:MAX_HEADER_CHARS]
+            for name, value in self._mask.headers(values).items()
+        }
 
     def redact_keys(self, route: str, keys: Mapping[str, str]) -> dict[str, str]:
         """Business keys. A key that is made of a hidden field is hidden too."""
@@ -71,7 +119,7 @@ class Redactor:
         plain = body_json(body, media, None if cut is None else 4 * cut)
         assert plain is not None
         if self._config.field_classes and not (
-            _is_readable(body, media) or self._mask.csv_delimiter(plain.get("text", ""))
+            "text" in plain and (_is_readable(body, media) or self._mask.csv_delimiter(plain["text"]))
         ):
             notice = f"({len(body)} bytes in which no field can be found; --unmask shows them)"
             return {"text": notice, "masked": True, "size": len(body), **({"media": media} if media else {})}

@@ -18,6 +18,8 @@ class TextRedactor(Protocol):
 
     def redact_text(self, text: str, /) -> str: ...
 
+    def redact_note(self, text: str, /) -> str: ...
+
     def redact_keys(self, route: str, keys: Mapping[str, str], /) -> Mapping[str, str]: ...
 
 
@@ -59,7 +61,7 @@ def delivery_json(row: message_queries.DeliveryRow, redactor: TextRedactor) -> d
         "reason": redactor.redact_text(row.reason), "attempts": _count_attempts(row),
         "due": None if row.due is None else format_time(row.due), "accepted": format_time(row.accepted_at),
         "ended": None if row.ended_at is None else format_time(row.ended_at), "group": row.fingerprint,
-        "node": row.node, "note": redactor.redact_text(row.note),
+        "node": row.node, "note": redactor.redact_note(row.note) if row.state == "delivered" else row.note,
         "history": [attempt_json(item, redactor) for item in row.attempt_rows],
     }  # fmt: skip
 

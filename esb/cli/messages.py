@@ -14,6 +14,7 @@ from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option, unmask_option
 from esb.cli.output import print_next, print_response, print_table, printable
 from esb.cli.replay import replay_messages
+from esb.cli.sent import print_sent
 
 MADE_WORDS = {
     "part": "part of", "gathered": "gathered from", "replay": "replay of", "route": "passed on from",
@@ -66,7 +67,7 @@ def _format_keys(keys: Any) -> str:
 
 @messages.command("show", epilog="Example: esb messages show ID")
 @click.argument("name", metavar="ID")
-@click.option("--body", is_flag=True, help="Also show the body.")
+@click.option("--body", is_flag=True, help="Also show the body that came in, and sent bodies in full.")
 @unmask_option
 @config_option
 @json_option
@@ -74,7 +75,7 @@ def _format_keys(keys: Any) -> str:
 def show_message(
     context: click.Context, name: str, body: bool, unmask: str | None, file: Path | None, as_json: bool
 ) -> None:
-    """Show one message with its decisions, deliveries and attempts."""
+    """Show one message with its decisions, deliveries and attempts, what was sent and what was answered."""
     request = {"id": name, "unmask": unmask, **({"body": "1"} if body else {})}
     response = call_api(file or context.obj, "GET", "/messages/{id}", request)
     print_response(response, as_json, print_message)
@@ -106,6 +107,7 @@ def print_message(response: Any) -> None:
             )
         if item["state"] == "delivered" and (item["history"] or item["note"]):
             click.echo(f"     {item['attempts']}. {item['ended']} delivered {printable(item['note'][:200])}".rstrip())
+        print_sent(item, " " * 5)
     if response.get("body"):
         click.echo("body:")
         click.echo(response["body"].get("text") or response["body"].get("base64"))
@@ -220,6 +222,7 @@ def _print_journey(item: Any) -> None:
     print_cases(item["cases"])
     for row in item["deliveries"]:
         _print_delivery(row)
+        print_sent(row, " " * 3)
     if item["parts"]:
         click.echo(f"split into parts: {' '.join(f'{state}={n}' for state, n in item['parts'].items())}")
     for child in item["handed"]:

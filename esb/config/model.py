@@ -18,7 +18,7 @@ from esb.config.tables.lookup import Lookup
 from esb.errors import Problem
 from esb.message.topic_names import TOPIC_PREFIX
 from esb.plugin.interfaces import Component
-from esb.plugin.option_types import Duration, Expression, Percent, Rate, Size, Template
+from esb.plugin.option_types import Duration, DurationOrOff, Expression, Percent, Rate, Size, Template
 from esb.plugin.remote_steps import requested_route
 
 Place = tuple[str | int, ...]
@@ -139,6 +139,7 @@ class Retention(Struct, frozen=True, forbid_unknown_fields=True):
     journey: Duration = Duration(90 * 86400)
     dead: Duration | None = None
     space: Size | None = None
+    sent: DurationOrOff | None = None
 
 
 class RouteSpec(Struct, frozen=True, kw_only=True):

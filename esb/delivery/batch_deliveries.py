@@ -126,6 +126,9 @@ class BatchDeliveries:
             return results
         bodies = [await delivery.body() for delivery in deliveries]
         joined = join_deliveries(batch.id, deliveries, bodies, self._form)
+        joined.exchange.address, joined.exchange.batch = deliveries[0].exchange.address, batch.id
+        for row in batch.rows:
+            row.exchange = joined.exchange
         return self._results.of(batch, await self._connection.deliver(joined, task))
 
     def failed(self, batch: Batch, error: BaseException, started: float, outcomes: OutcomeWriter) -> None:

@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 
 from esb.config.model import TargetSpec
 from esb.expressions import TemplateProgram
+from esb.message.exchange import Exchange
 from esb.message.message import Delivery
 from esb.plugin.option_types import QUOTING
 from esb.routing.compiled_route import fill_template, iter_templates
@@ -26,10 +27,16 @@ def compile_templates(
 
 
 class DeliveryBuilder:
-    """Builds the deliveries of one target. `programs` are the templates in its options."""
+    """Builds the deliveries of one target. `programs` are the templates in its options. The main option is the
+    address of each attempt, unless the adapter tells another."""
 
-    def __init__(self, programs: Mapping[str, tuple[TemplateProgram, str | None]], store: Store) -> None:
+    def __init__(
+        self, spec: TargetSpec, programs: Mapping[str, tuple[TemplateProgram, str | None]], store: Store
+    ) -> None:
         self._store = store
+        self._kind, self._main = spec.component.name, spec.component.main or ""
+        main = getattr(spec.options, self._main, "")
+        self._address = main if isinstance(main, str) else ""
         self._constants = {
             path: program.constant for path, (program, _) in programs.items() if program.constant is not None
         }
@@ -40,6 +47,8 @@ class DeliveryBuilder:
         that was not planned."""
         store = self._store
         body_id = row.body_id
+        values = self._values(row)
+        row.exchange = exchange = Exchange(f"{self._kind} {values.get(self._main, self._address)}")
         return Delivery(
             id=row.id,
             message_id=row.uid,
@@ -53,7 +62,8 @@ class DeliveryBuilder:
             size=row.size,
             media_type=row.media,
             head=row.head,
-            values=self._values(row),
+            values=values,
+            exchange=exchange,
             content=row.content,
             load=None if row.content is not None else (lambda: store.read_body(body_id)),
             stream=None if row.content is not None else (lambda: store.stream_body(body_id)),

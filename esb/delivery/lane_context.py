@@ -86,7 +86,8 @@ class LocalOutcomes:
 class LaneContext(Struct, frozen=True, kw_only=True):
     """`enqueue` passes on deliveries that became due; `on_reply` continues messages that wait for the outcome of a
     request; `replies` are the reply settings of routes whose senders wait; `policies` are the retry policies of routes
-    that have their own; `health` reports the state of a component; `zone` is the time zone of opening hours."""
+    that have their own; `health` reports the state of a component; `zone` is the time zone of opening hours;
+    `keeps_sent` tells whether a route keeps what it sent."""
 
     store: Store
     pause_store: PauseStore
@@ -102,6 +103,7 @@ class LaneContext(Struct, frozen=True, kw_only=True):
     health: Callable[[str, str, str], None]
     watchdog: Watchdog
     limits: TargetLimits
+    keeps_sent: Callable[[str], bool]
     zone: tzinfo = UTC
 
 
@@ -124,3 +126,8 @@ def replies_of(config: Config) -> dict[str, ReplySpec]:
 def policies_of(config: Config) -> dict[str, RetryPolicy]:
     """The retry policies of routes that have their own."""
     return {route.name: config.retry[route.retry] for route in config.routes.values() if route.retry is not None}
+
+
+def keeps_sent(config: Config, route: str) -> bool:
+    """Whether the deliveries of a route keep what they sent."""
+    return config.routes.get(route, config.defaults).retain.sent != 0

@@ -41,7 +41,7 @@ def make_lane(
     component_context = services.context(spec, f"target.{spec.name}")
     open_target = partial(blocking_adapter.open_component, spec.component, spec.options, component_context)
     connection = TargetConnection(spec, open_target, context.watchdog)
-    builder = DeliveryBuilder(compile_templates(spec, services.environment.compile_template), context.store)
+    builder = DeliveryBuilder(spec, compile_templates(spec, services.environment.compile_template), context.store)
     sender: Sender = key_owner or DirectSender(connection, builder)
     policy: FailurePolicy = TargetFailurePolicy(settings, flow, repeatable=key_owner is not None)
     if spec.members:

@@ -17,6 +17,7 @@ from esb.delivery.failure_policy import FailurePolicy, LaneSettings
 from esb.delivery.flow_control import FlowControl
 from esb.delivery.lane_context import DeliveryCounters, DeliveryQueue, LaneContext
 from esb.delivery.sender import NotAttempted
+from esb.delivery.sent_record import SentRecorder
 from esb.errors import DeliveryError, StoreError, describe
 from esb.metrics import NullCounters
 from esb.plugin.interfaces import Receipt, Reply
@@ -113,10 +114,14 @@ class OutcomeWriter:
         self._counters(row).delivered(row.route, row.target, ended - started, ended - row.accepted_at)
         spec = None if row.is_request else reply_spec_for(context.replies, row)
         reply = None if spec is None else delivered_reply(spec, row.uid, receipt)
+        recorder = self._take_exchange(row)
         settlement = Settlement(
             delivery=row,
             state="delivered",
-            note="" if receipt is None else receipt.note[:1024],
+            note="" if receipt is None else recorder.note(receipt.note),
+            sent=recorder.record(started, receipt.reply if receipt else None)
+            if context.keeps_sent(row.route)
+            else None,
             reply=None if reply is None else encode_reply(reply),
             decides=spec is None or spec.target is not None,
             answer=_answer_of(receipt) if row.is_request else None,
@@ -133,7 +138,11 @@ class OutcomeWriter:
             self._postpone(row, error)
             return
         now = self._context.clock.now()
-        mask = (batch.mask or self.mask_for(row)).text
+        recorder, fields = self._take_exchange(row), batch.mask or self.mask_for(row)
+
+        def mask(text: str) -> str:
+            return fields.text(recorder.without_secrets(text))
+
         failure = classify(error)
         failure = replace(failure, text=mask(failure.text))
         self._counters(row).failed(row.route, row.target, failure.kind)
@@ -150,7 +159,15 @@ class OutcomeWriter:
         age = 0.0 if self._settings.expiry_suspended else self.policy.age(row.since or row.accepted_at, now)
         history = History(batch.id or row.id, row.attempts + 1, age)
         disposition = self.policy.decide(row, failure, history, now, counts=batch.counts)
-        self._apply(row, failure, disposition, self.policy.complete(row, attempt), batch)
+        evidence = error.evidence if isinstance(error, DeliveryError) else b""
+        sent = recorder.record(started, None, evidence) if self._context.keeps_sent(row.route) else None
+        self._apply(row, failure, disposition, self.policy.complete(row, attempt), batch, sent)
+
+    def _take_exchange(self, row: StoredDelivery) -> SentRecorder:
+        """The recorder of the attempt that has ended. The row lets go of the response."""
+        recorder = SentRecorder(row, self._context.mask.secret_values())
+        row.exchange = None
+        return recorder
 
     def interrupted(self, row: StoredDelivery) -> None:
         """An attempt was cut off from outside: the target may have the delivery."""
@@ -187,6 +204,7 @@ class OutcomeWriter:
         disposition: Disposition,
         attempt: AttemptRecord,
         batch: BatchFailure,
+        sent: bytes | None,
     ) -> None:
         reply, maybe_sent = None, failure.kind == "unknown"
         match disposition:
@@ -203,7 +221,7 @@ class OutcomeWriter:
             case PauseTarget(at=at, probe=probe, reason=reason):
                 outcome = Settlement(delivery=row, state="due", due=at, attempt=attempt, reason=failure.code)
                 self._flow.record_refused_login(batch.id or row.uid, probe, reason)
-        self.settle(replace(outcome, leaves_batch=True) if batch.apart else outcome, reply)
+        self.settle(replace(outcome, leaves_batch=batch.apart, sent=sent), reply)
 
     def _final(
         self,

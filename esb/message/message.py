@@ -7,10 +7,11 @@ from datetime import UTC, date, datetime
 from typing import Any
 from zoneinfo import ZoneInfo
 
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from esb.errors import MessageError
+from esb.message.exchange import Exchange
 from esb.message.tree import levels_of
 from esb.message.tree_path import TreePath
 
@@ -226,7 +227,8 @@ class Delivery(Struct, frozen=True, kw_only=True):
     """One message for one target, as the target receives it.
 
     `id` is the same on every attempt. `head` is the number of leading body bytes that are written only once to a file
-    that joins several bodies; a target that does not join bodies ignores it.
+    that joins several bodies; a target that does not join bodies ignores it. `exchange` takes what an operator sees
+    of this attempt in `esb trace`.
     """
 
     id: str
@@ -245,6 +247,7 @@ class Delivery(Struct, frozen=True, kw_only=True):
     content: bytes | None = None
     load: Callable[[], Awaitable[bytes]] | None = None
     stream: Callable[[], AsyncIterator[bytes]] | None = None
+    exchange: Exchange = field(default_factory=Exchange)
 
     @property
     def hops(self) -> int:

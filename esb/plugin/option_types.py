@@ -59,6 +59,14 @@ class Duration(float):
         return _format_seconds(float(self))
 
 
+class DurationOrOff(Duration):
+    """A duration of something that `"0"` switches off."""
+
+    @classmethod
+    def parse(cls, value: object) -> DurationOrOff:
+        return cls(0 if value == "0" else Duration.parse(value))
+
+
 def _correct_duration(text: str) -> str:
     """The right spelling of a duration such as `5 min` or `1,5 hours`; "" when it is not known."""
     if re.fullmatch(r"\d+([.,]\d+)?", text):
@@ -248,7 +256,7 @@ _TEXT_TYPES: Final = (Expression, *QUOTING, Secret)
 
 def decode_option(kind: type, value: Any) -> Any:
     """msgspec's `dec_hook` for the option types. Raises ValueError with an example of the right spelling."""
-    if kind in (Duration, Size, Rate, Percent, Encoding):
+    if kind in (Duration, DurationOrOff, Size, Rate, Percent, Encoding):
         return kind.parse(value)
     if kind in _TEXT_TYPES:
         if not isinstance(value, str):

@@ -244,6 +244,9 @@ class RecipientList:
         data = message.body if type(message.body) is bytes else self._write_body(message)
         shared = data is message.raw or data == context.original
         body = None if shared else NewBody(data=data, size=len(data), media=message.media_type)
+        for _, earlier, _ in context.encoded_bodies.values():
+            if earlier == body:
+                body = earlier  # the store writes one object once
         context.encoded_bodies[id(message.body)] = (message.body, body, message.media_type)
         return body, message.media_type
 

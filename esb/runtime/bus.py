@@ -25,7 +25,7 @@ from esb.config.model import Config
 from esb.config.pseudonyms import build_mask, load_key
 from esb.config.sections.topics import retention_by_name
 from esb.delivery.lane import Lane
-from esb.delivery.lane_context import LaneContext, LocalOutcomes, policies_of, replies_of
+from esb.delivery.lane_context import LaneContext, LocalOutcomes, keeps_sent, policies_of, replies_of
 from esb.delivery.outbox_relay import OutboxRelay
 from esb.ingress.acceptor import IngressContext
 from esb.ingress.source_runner import SourceState, stop_sources
@@ -131,6 +131,7 @@ class Bus:
             pending_replies=self.pending_replies,
             replies=self.replies,
             policies=self.policies,
+            keeps_sent=lambda route: keeps_sent(self.config, route),
             enqueue=relay.enqueue,
             on_reply=self.staged.request_reply.on_outcome,
             mask=build_mask(config, secrets=services.secrets),

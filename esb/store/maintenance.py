@@ -15,6 +15,7 @@ from esb.store.operator import old_configs
 from esb.store.outbox.transaction import Transaction
 from esb.store.reader import Readers
 from esb.store.retention import Pruned, RetentionTimes, WaitingParents
+from esb.store.sqlite.migrations import last_row_numbers
 from esb.store.sqlite.open_checks import DATABASE_NAME, PAGE_BYTES, WAL_PAGES
 
 PRUNE_TIME_S = 60.0
@@ -23,6 +24,8 @@ RARE_INTERVAL_S = 3600.0
 """Seconds between two runs of what is seldom needed."""
 MAX_WAL_BYTES = 8 * WAL_PAGES * PAGE_BYTES
 """A WAL that has grown beyond this is emptied: some reader has kept it open for long."""
+IDLE_WAL_BYTES = 1_000_000
+"""A larger WAL is emptied when no message has arrived between two runs."""
 
 
 class RetentionRule(Protocol):
@@ -36,6 +39,9 @@ class RetentionRule(Protocol):
 
     @property
     def dead(self) -> float | None: ...
+
+    @property
+    def sent(self) -> float | None: ...
 
     @property
     def space(self) -> int | None: ...
@@ -60,17 +66,22 @@ class StoreMaintenance:
         self._run_outside = run_outside
         self._waiting_parents = WaitingParents()
         self._compacted_at = -RARE_INTERVAL_S
+        self._last_rows = (0, 0, 0)
 
     async def run(self, retains: Mapping[str, RetentionRule], now: float, space: int | None = None) -> Pruned:
         """Prunes once; returns what was removed. `space` is what the store may take, in bytes.
 
         The WAL is emptied also when pruning fails: on a full disk that is what gives room again.
         """
+        limit = MAX_WAL_BYTES
         try:
+            before, self._last_rows = self._last_rows, await self._readers.read(last_row_numbers)
+            if before == self._last_rows:
+                limit = IDLE_WAL_BYTES
             return await self._prune(retains, now, space or retention.default_space_bytes(self._folder))
         finally:
             wal = self._folder / f"{DATABASE_NAME}-wal"
-            if wal.exists() and wal.stat().st_size > MAX_WAL_BYTES:
+            if wal.exists() and wal.stat().st_size > limit:
                 await self._run_outside(retention.checkpoint_wal)
 
     async def _prune(self, retains: Mapping[str, RetentionRule], now: float, space: int) -> Pruned:
@@ -84,6 +95,7 @@ class StoreMaintenance:
         pruned = Pruned()
         for route in await self._readers.read(retention.routes_to_prune, keeps, now):
             pruned = _add_counts(pruned, await self._prune_route(route, keeps[route], now, until))
+        await self._prune_oldest_sent(keeps, space, now, until)
         pruned = _add_counts(pruned, await self._prune_oldest(list(keeps), space, now, until))
         if after != saved_times:
             await self._write(partial(retention.save_times, times=after))
@@ -102,7 +114,9 @@ class StoreMaintenance:
         return pruned
 
     async def _prune_route(self, route: str, keep: RetentionTimes, now: float, until: float) -> Pruned:
-        pruned = await self._prune_in_chunks(retention.prune_bodies, route, now - keep.body, until)
+        prune_bodies = partial(retention.prune_bodies, keep_sent=keep.sent_s > keep.body)
+        pruned = await self._prune_in_chunks(prune_bodies, route, now - keep.body, until)
+        await self._prune_in_chunks(retention.prune_sent, route, now - keep.sent_s, until)
         pruned = _add_counts(
             pruned, await self._prune_in_chunks(retention.prune_journeys, route, now - keep.journey, until)
         )
@@ -135,6 +149,16 @@ class StoreMaintenance:
         )
         return Pruned() if before is None else await self._prune_in_chunks(retention.prune_bodies, route, before, until)
 
+    async def _prune_oldest_sent(
+        self, keeps: Mapping[str, RetentionTimes], space: int, now: float, until: float
+    ) -> None:
+        """Prunes records that have outlived the bodies of their messages while the store takes more than `space`."""
+        for route, keep in keeps.items():
+            prune = partial(retention.prune_sent, route=route, before=now - keep.body, parents=self._waiting_parents)
+            while keep.sent_s > keep.body and asyncio.get_running_loop().time() < until:
+                if await self._readers.read(retention.count_used_bytes) <= space or not (await self._write(prune)).more:
+                    break
+
     async def _prune_oldest(self, routes: list[str], space: int, now: float, until: float) -> Pruned:
         """Prunes the oldest closed bodies while the store takes more than `space`, before any source is refused."""
         pruned = Pruned()
@@ -156,7 +180,8 @@ def _prune_bodies_call(route: str, before: float, parents: WaitingParents) -> Ca
 
 
 def _retention_times(rule: RetentionRule) -> RetentionTimes:
-    return RetentionTimes(float(rule.body), float(rule.journey), None if rule.dead is None else float(rule.dead))
+    dead, sent = (None if time is None else float(time) for time in (rule.dead, rule.sent))
+    return RetentionTimes(float(rule.body), float(rule.journey), dead, sent)
 
 
 def _add_counts(one: Pruned, other: Pruned) -> Pruned:

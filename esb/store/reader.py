@@ -102,6 +102,7 @@ def open_reader(folder: Path, *, seconds: float = 30.0) -> Iterator[Reader]:
     try:
         _time_limit(db, seconds)
         migrations.check_version(db, file)
+        migrations.add_stand_ins(db)
         yield Reader(db, folder)
     except sqlite3.Error as error:
         raise _as_query_error(error, file) from error

@@ -8,6 +8,7 @@ from typing import Any, Literal
 
 from msgspec import Struct
 
+from esb.message.exchange import Exchange
 from esb.plugin.remote_steps import Answer
 
 MessageOrigin = Literal["source", "part", "gathered", "replay", "route", "call", "tap", "event"]
@@ -166,6 +167,7 @@ class StoredDelivery(Struct, kw_only=True):
     batch: str = ""  # the batch it was sent in, where its target takes several at once
     is_released: bool = False  # released by a person, and not tried since
     maybe_received: bool = False  # the target may have it: no response came, or the node that sent it was lost
+    exchange: Exchange | None = None  # what the adapter has told about the attempt that is under way
 
     @property
     def is_request(self) -> bool:
@@ -231,6 +233,23 @@ class ShadowAnswer(Struct, frozen=True, kw_only=True):
     answer: DeliveryAnswer
 
 
+class SentRecord(Struct, frozen=True, array_like=True):
+    """One attempt as its target saw it, without logins and secrets. `size` is that of the body, None for a request
+    without one. `answer` is the beginning of the response, `answer_size` its whole size. `batch` is the id of the batch
+    that the body was part of. `values` are those of the target's `{CEL}` parts."""
+
+    at: float
+    address: str
+    headers: Mapping[str, str]
+    media: str
+    size: int | None
+    status: int | None
+    answer: bytes
+    answer_size: int
+    batch: str
+    values: Mapping[str, str]
+
+
 class Settlement(Struct, frozen=True, kw_only=True):
     """The outcome of an attempt, or of no attempt (expiry, discard). `state` "due" with `due` schedules a retry.
 
@@ -239,7 +258,8 @@ class Settlement(Struct, frozen=True, kw_only=True):
     delivery `decides`, else when it was the last and the message is done. `answer` is stored for a message that made a
     request. `late`: the row had returned to the outbox and may have gone to another target meanwhile; then this changes
     nothing. `leaves_batch`: the target refused this delivery and took others of its batch, so it must not count as part
-    of the batch again. `shadow_answer` is compared with the response of another target.
+    of the batch again. `shadow_answer` is compared with the response of another target. `sent` is the attempt's
+    SentRecord in MessagePack.
     """
 
     delivery: StoredDelivery
@@ -257,6 +277,7 @@ class Settlement(Struct, frozen=True, kw_only=True):
     late: bool = False
     leaves_batch: bool = False
     shadow_answer: ShadowAnswer | None = None
+    sent: bytes | None = None
 
 
 class MessageStatus(Struct, frozen=True):

@@ -45,9 +45,9 @@ ORDER BY closed_at LIMIT :limit"""
 _WITHOUT_BODY = f"""SELECT id, parts FROM message WHERE route = ? AND closed_at IS NOT NULL AND body IS NULL
 AND {_PRUNABLE}
 AND closed_at <= ? ORDER BY closed_at LIMIT ?"""
-_HELD_MESSAGES = """SELECT id, parts FROM message WHERE state IN ('quarantined', 'unmatched', 'dead')
-AND state = ? AND route = ?
-AND closed_at <= ? AND open = 0 ORDER BY id LIMIT ?"""
+_HELD_MESSAGES = """SELECT id, parts FROM message INDEXED BY message_held_age
+WHERE state IN ('quarantined', 'unmatched', 'dead') AND route = ? AND closed_at <= ? AND open = 0
+ORDER BY closed_at LIMIT ?"""
 _OLDEST_WITH_BODY = f"""SELECT min(closed_at) FROM message WHERE route = ? AND closed_at IS NOT NULL
 AND body IS NOT NULL
 AND {_PRUNABLE}"""
@@ -65,14 +65,26 @@ _IN_IDS = "(SELECT value FROM json_each(:ids))"
 _BODIES = f"""SELECT id, file FROM body WHERE id IN (SELECT body FROM message WHERE id IN {_IN_IDS} UNION
 SELECT edited FROM message WHERE id IN {_IN_IDS} UNION SELECT body FROM delivery WHERE message IN {_IN_IDS} UNION
 SELECT edited FROM delivery WHERE message IN {_IN_IDS})"""
+_SENT_OF = f"FROM sent WHERE delivery IN (SELECT id FROM delivery WHERE message IN {_IN_IDS})"
+_OLD_SENT = """SELECT s.delivery, m.id, m.body IS NULL AND m.open = 0 AND m.state <> 'dead' FROM sent s
+LEFT JOIN delivery d ON d.id = s.delivery LEFT JOIN message m ON m.id = d.message
+WHERE s.route = ? AND s.delivered_at <= ? ORDER BY s.delivered_at LIMIT ?"""
+"""Records of what was sent, each with its message and whether that needs none of its bodies any more."""
 
 
 class RetentionTimes(Struct, frozen=True):
-    """How long a route's closed messages stay, in seconds. `dead`: messages that need attention; None: for ever."""
+    """How long a route's closed messages stay, in seconds. `dead`: messages that need attention; None: for ever.
+    `sent`: what was sent; None: as long as the body."""
 
     body: float = 7 * 86400.0
     journey: float = 90 * 86400.0
     dead: float | None = None
+    sent: float | None = None
+
+    @property
+    def sent_s(self) -> float:
+        """Seconds for which the record of a delivery stays."""
+        return self.body if self.sent is None else self.sent
 
 
 _decode_times = msgspec.json.Decoder(dict[str, RetentionTimes]).decode
@@ -109,9 +121,19 @@ class WaitingParents:
         return True
 
 
-def prune_bodies(transaction: Transaction, route: str, before: float, parents: WaitingParents) -> Pruned:
+def prune_sent(transaction: Transaction, route: str, before: float, parents: WaitingParents) -> Pruned:
+    """Deletes the records of what a route delivered before this time, and bodies that were kept only for them."""
+    found = transaction.db.execute(_OLD_SENT, (route, before, CHUNK_MESSAGES)).fetchall()
+    transaction.db.execute(f"DELETE FROM sent WHERE delivery IN {_IN_IDS}", {"ids": _ids([row[0] for row in found])})
+    _delete_bodies(transaction, [message for _, message, is_bare in found if is_bare], keep_sent=True)
+    return Pruned(more=len(found) == CHUNK_MESSAGES)
+
+
+def prune_bodies(
+    transaction: Transaction, route: str, before: float, parents: WaitingParents, *, keep_sent: bool = False
+) -> Pruned:
     """Prunes the bodies of a route's messages that ended before this time; of a topic, those that every subscriber
-    has."""
+    has. With `keep_sent` what was delivered stays."""
     if route.startswith(TOPIC_PREFIX):
         consumed = topic_events.find_consumed(transaction.db, route, before, CHUNK_MESSAGES)
         _delete_bodies(transaction, consumed)
@@ -123,7 +145,7 @@ def prune_bodies(transaction: Transaction, route: str, before: float, parents: W
         for row, parts in found
         if not parts or not parents.has_parts(transaction.db, row, _PARTS_WITH_BODY, transaction.now)
     ]
-    _delete_bodies(transaction, ready)
+    _delete_bodies(transaction, ready, keep_sent=keep_sent)
     return Pruned(bodies=len(ready), more=len(found) == limit)
 
 
@@ -134,25 +156,22 @@ def prune_journeys(transaction: Transaction, route: str, before: float, parents:
     ready = [
         row for row, parts in found if not parts or not parents.has_parts(transaction.db, row, _PARTS, transaction.now)
     ]
+    if transaction.db.execute(f"SELECT 1 {_SENT_OF} LIMIT 1", {"ids": _ids(ready)}).fetchone():
+        _delete_bodies(transaction, ready)
     _delete_messages(transaction, ready)
     return Pruned(journeys=len(ready), more=len(found) == limit)
 
 
 def prune_held_messages(transaction: Transaction, route: str, before: float, parents: WaitingParents) -> Pruned:
     """Deletes dead, quarantined and unmatched messages that ended before this time. Only where `dead` is configured."""
-    gone = 0
-    for state in ("dead", "quarantined", "unmatched"):
-        found = transaction.db.execute(_HELD_MESSAGES, (state, route, before, parents.chunk_size)).fetchall()
-        ready = [
-            row
-            for row, parts in found
-            if not parts or not parents.has_parts(transaction.db, row, _PARTS, transaction.now)
-        ]
-        _release_lines(transaction, ready)
-        _delete_bodies(transaction, ready)
-        _delete_messages(transaction, ready)
-        gone += len(ready)
-    return Pruned(journeys=gone, more=gone >= CHUNK_MESSAGES)
+    found = transaction.db.execute(_HELD_MESSAGES, (route, before, parents.chunk_size)).fetchall()
+    ready = [
+        row for row, parts in found if not parts or not parents.has_parts(transaction.db, row, _PARTS, transaction.now)
+    ]
+    _release_lines(transaction, ready)
+    _delete_bodies(transaction, ready)
+    _delete_messages(transaction, ready)
+    return Pruned(journeys=len(ready), more=len(ready) >= CHUNK_MESSAGES)
 
 
 def _release_lines(transaction: Transaction, messages: Sequence[int]) -> None:
@@ -165,11 +184,15 @@ def _release_lines(transaction: Transaction, messages: Sequence[int]) -> None:
         ordering.leave_line(transaction, row, target, key)
 
 
-def _delete_bodies(transaction: Transaction, messages: Sequence[int]) -> None:
+def _delete_bodies(transaction: Transaction, messages: Sequence[int], *, keep_sent: bool = False) -> None:
     if not messages:
         return
     given = {"ids": _ids(messages)}
     bodies = transaction.db.execute(_BODIES, given).fetchall()
+    transaction.db.execute(f"DELETE {_SENT_OF}{' AND delivered_at IS NULL' if keep_sent else ''}", given)
+    if keep_sent:
+        sent = {number for (number,) in transaction.db.execute(f"SELECT body {_SENT_OF}", given)}
+        bodies = [body for body in bodies if body[0] not in sent]
     transaction.removed_files += [file for _, file in bodies if file is not None]
     transaction.db.execute(f"DELETE FROM body WHERE id IN {_IN_IDS}", {"ids": _ids([number for number, _ in bodies])})
     transaction.db.execute(f"DELETE FROM answer WHERE message IN {_IN_IDS}", given)
@@ -242,6 +265,7 @@ def routes_to_prune(db: sqlite3.Connection, times: Mapping[str, RetentionTimes],
             (full is not None and full <= now - keep.body)
             or (bare is not None and bare <= now - keep.journey)
             or keep.dead is not None
+            or db.execute(_OLD_SENT, (route, now - keep.sent_s, 1)).fetchone() is not None
         ):
             found.append(route)
     return found

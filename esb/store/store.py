@@ -245,12 +245,15 @@ class Store:
         return replace(
             message,
             body=await self._write_body(message.body),
-            deliveries=[
-                item if item.body is None else replace(item, body=await self._write_body(item.body))
-                for item in deliveries
-            ],
+            deliveries=await self._write_delivery_bodies(deliveries),
             made_messages=[await self._write_bodies(item) for item in message.made_messages],
         )
+
+    async def _write_delivery_bodies(self, deliveries: Sequence[NewDelivery]) -> list[NewDelivery]:
+        """Returns the deliveries with their large bodies in files. A body that several share is written once."""
+        bodies = {id(item.body): item.body for item in deliveries if item.body is not None}
+        written = {key: await self._write_body(body) for key, body in bodies.items()}
+        return [item if item.body is None else replace(item, body=written[id(item.body)]) for item in deliveries]
 
     def _drop_if_full(self, delivery: NewDelivery) -> NewDelivery:
         """Drops a copy beside the main flow when its target's backlog is full: a copy must not hold up the message."""
@@ -400,10 +403,7 @@ class Store:
         ):
             progress = replace(progress, made=[await self._write_bodies(item) for item in progress.made])
         if any(item.body is not None and len(item.body.data or b"") > MAX_INLINE_BYTES for item in progress.deliveries):
-            deliveries = [
-                item if item.body is None else replace(item, body=await self._write_body(item.body))
-                for item in progress.deliveries
-            ]
+            deliveries = await self._write_delivery_bodies(progress.deliveries)
             progress = replace(progress, deliveries=deliveries)
         return progress
 

@@ -20,7 +20,7 @@ from esb.store.outbox import engine_queries, idempotency, lifecycle, replies
 from esb.store.outbox.lifecycle import ConcurrentChange
 from esb.store.outbox.rows import Draft, draft_acceptance
 from esb.store.outbox.transaction import Transaction
-from esb.store.records import Settlement, SettlementResult, Stored, StoredDelivery
+from esb.store.records import Settlement, SettlementResult, Stored
 from esb.store.sqlite.connection import Connection
 from esb.store.sqlite.disk_reserve import DiskReserve
 from esb.store.sqlite.open_checks import as_store_error, primary_code
@@ -37,7 +37,6 @@ REOPEN_DELAY_S = 1.0
 LOCK_TIMEOUT_S = 10.0
 """Seconds to wait for a locked file before senders are refused."""
 
-DeliveredItem = tuple[StoredDelivery, "asyncio.Future[SettlementResult]"]
 SettlementItem = tuple[Settlement, "asyncio.Future[SettlementResult]"]
 
 
@@ -70,7 +69,7 @@ class Batch:
     def __init__(
         self,
         drafts: list[Draft],
-        delivered: list[DeliveredItem],
+        delivered: list[SettlementItem],
         settlements: list[SettlementItem],
         *,
         is_isolated: bool = False,
@@ -85,10 +84,7 @@ class Batch:
 
     def split(self) -> list[Batch]:
         """Each item as a batch of its own, outcomes first: nothing may block them."""
-        others = [
-            *((Settlement(delivery=row, state="delivered"), future) for row, future in self.delivered),
-            *self.settlements,
-        ]
+        others = [*self.delivered, *self.settlements]
         return [
             *(Batch([], [], [item], is_isolated=True) for item in others),
             *(Batch([item], [], [], is_isolated=True) for item in self.drafts),
@@ -116,7 +112,7 @@ class Writer:
         self._space = space
         self._node = node
         self._drafts: deque[Draft] = deque()
-        self._delivered: list[DeliveredItem] = []
+        self._delivered: list[SettlementItem] = []
         self._settlements: list[SettlementItem] = []
         self._jobs: list[Job[Any]] = []
         self._idle_waiter: asyncio.Future[None] | None = None
@@ -137,7 +133,7 @@ class Writer:
         if self._closing:
             future.set_exception(StoreError("the store is closed"))
         elif lifecycle.is_plain(item):
-            self._delivered.append((item.delivery, future))
+            self._delivered.append((item, future))
         else:
             self._settlements.append((item, future))
         if self._idle_waiter is not None:
@@ -254,7 +250,7 @@ class Writer:
     def _write_batch(self, transaction: Transaction, batch: Batch) -> list[SettlementResult]:
         """Writes the rows of a batch: in the connection's thread, between BEGIN and COMMIT."""
         settled = (
-            lifecycle.settle_delivered(transaction, [row for row, _ in batch.delivered]) if batch.delivered else []
+            lifecycle.settle_delivered(transaction, [item for item, _ in batch.delivered]) if batch.delivered else []
         )
         if batch.settlements:
             settled += [lifecycle.settle(transaction, item) for item, _ in batch.settlements]

@@ -12,6 +12,7 @@ from typing import Any
 from esb.clock import VirtualClock
 from esb.message.ids import new_uid
 from esb.store import Store, open_store
+from esb.store.outbox.accounting import totals_balance
 from esb.store.records import (
     Acceptance,
     AttemptRecord,
@@ -26,6 +27,13 @@ from esb.store.records import (
 
 _WAITING = """SELECT target, count(*), sum(size) FROM delivery WHERE state IN ('due', 'parked', 'forwarded')
 GROUP BY 1"""
+_KEPT_COUNTS = {
+    "SELECT * FROM held_group": """SELECT d.state, m.route, d.target, coalesce(d.fingerprint, ''), count(*)
+    FROM delivery d JOIN message m ON m.id = d.message WHERE d.state IN ('dead', 'parked') GROUP BY 1, 2, 3, 4
+    UNION ALL SELECT state, route, '', fingerprint, count(*) FROM message
+    WHERE state IN ('quarantined', 'unmatched', 'dead') AND fingerprint IS NOT NULL GROUP BY 1, 2, 3, 4""",
+    "SELECT * FROM retrying WHERE n": "SELECT target, count(*) FROM delivery WHERE state = 'due' AND attempts GROUP BY 1",
+}
 NOW = 1_750_000_000.0
 
 
@@ -109,5 +117,8 @@ async def check_books(store: Store) -> None:
         name: item for name, item in (await store.with_reader(lambda reader: reader.waiting())).items() if item[0]
     }
     assert waiting == counted
+    assert await store.query(totals_balance)
+    for kept, recount in _KEPT_COUNTS.items():
+        assert sorted(rows_of(store.folder, kept)) == sorted(rows_of(store.folder, recount))
     backlog = await store.read_backlog()
     assert {name: item[:2] for name, item in backlog.items()} == counted

@@ -27,6 +27,7 @@ class Retain:
         self.body = body
         self.journey = journey
         self.dead = dead
+        self.sent = None
         self.space = space
 
 

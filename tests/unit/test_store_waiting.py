@@ -37,6 +37,7 @@ DAY = 86400.0
 class Keep(Struct):
     body: float = 7 * DAY
     journey: float = 90 * DAY
+    sent: float | None = None
     dead: float | None = None
     space: int | None = 10**12
 

@@ -356,6 +356,7 @@ class DeliveryConsumer:
             since=delivery.since,
             shadow_answer=item.shadow_answer,
             leaves_batch=item.leaves_batch,
+            sent=item.sent,
             due=delivery.due,
         )
 

@@ -136,7 +136,7 @@ class Receipts:
         """Remembers outcomes by their sending. A delivery that was not attempted may come again."""
         for item in bundle.receipts:
             if item.counts or item.state != "due":
-                self._known[_sending_key(bundle.node, item)] = replace(item, reply=None, attempt=None)
+                self._known[_sending_key(bundle.node, item)] = replace(item, reply=None, attempt=None, sent=None)
         while len(self._known) > MAX_REMEMBERED:
             self._known.popitem(last=False)
 

@@ -134,6 +134,7 @@ class SentDeliveries:
             late=late,
             shadow_answer=receipt.shadow_answer,
             leaves_batch=receipt.leaves_batch,
+            sent=receipt.sent,
         )
         future = self._store.settle(settlement)
         future.add_done_callback(lambda done: self._on_settled(row, receipt, done))

@@ -88,6 +88,7 @@ class DeliveryReceipt(Struct, frozen=True, array_like=True):
     shadow_answer: ShadowAnswer | None = None
     leaves_batch: bool = False
     due: float = 0.0
+    sent: bytes | None = None
 
 
 class ReceiptFrame(Struct, frozen=True, array_like=True):

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from msgspec.structs import replace
+
 from esb.config.model import CaseSpec, OutcomeSpec, Place, ReplySpec, Retention, RouteSpec, SourceSpec
 from esb.config.sections import short_forms as forms
 from esb.config.sections.callable_routes import can_end_route
@@ -84,7 +86,9 @@ def _read_retention(context: ParseContext, value: Mapping[str, Any], place: Plac
             (*place, "retain"), "retain must be { ... }", 'write retain = { body = "7d", journey = "90d" }'
         )
         return context.defaults.retain
-    return values.convert(found, Retention, (*place, "retain"), context.diagnostics) or context.defaults.retain
+    retain = values.convert(found, Retention, (*place, "retain"), context.diagnostics) or context.defaults.retain
+    is_off_by_default = retain.sent is None and context.defaults.retain.sent == 0
+    return replace(retain, sent=context.defaults.retain.sent) if is_off_by_default else retain
 
 
 def _read_keys(context: ParseContext, value: Any, place: Place) -> Mapping[str, Template]:

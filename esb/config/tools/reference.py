@@ -26,6 +26,7 @@ from esb.plugin.registry import Registry, load_plugins
 
 _UNITS: Final = {
     units.Duration: "duration",
+    units.DurationOrOff: "duration",
     units.Size: "size",
     units.Rate: "rate",
     units.Percent: "percent",

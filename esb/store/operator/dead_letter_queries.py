@@ -135,8 +135,11 @@ min(m.accepted_at), max(m.accepted_at), max(m.id) FROM message m INDEXED BY mess
 
 _WITHOUT_TARGET = """SELECT target, sum(error LIKE 'no-target:%'), count(*) FROM delivery INDEXED BY delivery_held
 WHERE state IN ('dead', 'parked') AND state = 'parked' GROUP BY target"""
-_HELD_BY_ROUTE = f"""SELECT m.route, count(*) FROM message m INDEXED BY message_held {_HELD_MESSAGES}
-GROUP BY m.route"""
+_HELD_BY_ROUTE = "SELECT route, sum(n) FROM held_group WHERE state = :state AND target = '' GROUP BY route"
+_COUNTED_GROUPS = """SELECT state, route, target, fingerprint, n FROM held_group
+WHERE state IN (?, ?) AND route = coalesce(?, route) AND target = coalesce(?, target)"""
+_GROUP_END = """SELECT accepted_at, id FROM held WHERE state = ? AND route = ? AND target = ? AND fingerprint = ?
+ORDER BY accepted_at {0}, id {0} LIMIT 1"""
 
 
 def count_without_target(db: sqlite3.Connection) -> dict[str, tuple[int, int]]:
@@ -156,6 +159,32 @@ def count_held_messages(db: sqlite3.Connection) -> dict[str, dict[HeldQueue, int
 
 def group_dead_letters(db: sqlite3.Connection, box: HeldQueue, which: Selection = Selection()) -> list[DeadLetterGroup]:
     """The dead letters of a queue in groups of similar errors, the largest first."""
+    read = _read_counted_groups if which.since is None and which.until is None else _count_groups
+    db.execute("SAVEPOINT groups")  # a group and its example are read as of one moment
+    try:
+        return sorted(read(db, box, which), key=lambda group: (-group.count, group.route, group.target))
+    finally:
+        if db.in_transaction:
+            db.execute("RELEASE groups")
+
+
+def _read_counted_groups(db: sqlite3.Connection, box: HeldQueue, which: Selection) -> list[DeadLetterGroup]:
+    """The groups from their kept counts: the cost does not depend on their sizes."""
+    found: list[DeadLetterGroup] = []
+    for *key, count in db.execute(_COUNTED_GROUPS, (*QUEUE_STATES[box], which.route, which.target)).fetchall():
+        state, route, target, mark = key
+        name = f"{route}/{target}/{mark}" if target else f"{route}/{mark}"
+        if which.fingerprint in (None, name):
+            (first, _), (last, row) = (db.execute(_GROUP_END.format(way), key).fetchone() for way in ("ASC", "DESC"))
+            query = "SELECT error FROM delivery WHERE id = ?" if target else "SELECT reason FROM message WHERE id = ?"
+            (reason,) = db.execute(query, (row,)).fetchone()
+            group = (name, route, target, state, reason, count, first, last, row)
+            found.append(_group(db, "delivery" if target else "message", group))
+    return found
+
+
+def _count_groups(db: sqlite3.Connection, box: HeldQueue, which: Selection) -> list[DeadLetterGroup]:
+    """The groups of a span of time, counted row by row."""
     delivery, message = QUEUE_STATES[box]
     found: list[DeadLetterGroup] = []
     if delivery:
@@ -166,7 +195,7 @@ def group_dead_letters(db: sqlite3.Connection, box: HeldQueue, which: Selection 
         where, values = _terms(which, "m", message)
         rows = db.execute(f"{_MESSAGE_GROUPS}{where} GROUP BY 1, 2", values).fetchall()
         found += [_group(db, "message", row) for row in rows]
-    return sorted(found, key=lambda group: (-group.count, group.route, group.target))
+    return found
 
 
 def _terms(which: Selection, row: str, state: str) -> tuple[str, dict[str, Any]]:

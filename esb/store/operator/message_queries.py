@@ -328,7 +328,7 @@ def targets(db: sqlite3.Connection) -> list[TargetFigures]:
     held: dict[tuple[str, str], int] = {
         (state, name): n
         for state, name, n in db.execute(
-            "SELECT state, target, count(*) FROM delivery WHERE state IN ('dead', 'parked') GROUP BY 1, 2"
+            "SELECT state, target, sum(n) FROM held_group WHERE target <> '' GROUP BY 1, 2"
         )
     }
     delivered: dict[str, int] = dict(db.execute(TARGET_FIGURES))

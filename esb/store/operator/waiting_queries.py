@@ -45,7 +45,8 @@ def first_in_line(db: sqlite3.Connection, target: str, key: str) -> tuple[str, s
 def retrying(db: sqlite3.Connection) -> dict[str, tuple[int, AttemptRow | None]]:
     """For each target: how many deliveries have failed and are retried, and the last attempt of the newest."""
     rows = db.execute(
-        "SELECT target, count(*), max(id) FROM delivery WHERE state = 'due' AND attempts > 0 GROUP BY target"
+        "SELECT target, n, (SELECT max(id) FROM delivery INDEXED BY delivery_tried"
+        " WHERE state = 'due' AND attempts > 0 AND target = r.target) FROM retrying r WHERE n > 0"
     )
     return {
         target: (count, next(iter(message_queries.attempts(db, newest)[::-1]), None))

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 import msgspec
 
 from esb.plugin.remote_steps import Answer
-from esb.store.outbox import idempotency, ordering, replies, shadow_answers, step_requests
+from esb.store.outbox import idempotency, ordering, replies, sent_records, shadow_answers, step_requests
 from esb.store.outbox.accounting import WAITING_STATES
 from esb.store.outbox.rows import END_SEVERITY, ENDED_IN_PLANNING, STATE_BY_SEVERITY, Draft, Row, fingerprint, pack
 from esb.store.outbox.transaction import Transaction
@@ -74,13 +74,14 @@ def is_plain(item: Settlement) -> bool:
     )
 
 
-def settle_delivered(transaction: Transaction, rows: Sequence[StoredDelivery]) -> list[SettlementResult]:
+def settle_delivered(transaction: Transaction, items: Sequence[Settlement]) -> list[SettlementResult]:
     """Settles many plain deliveries at once. Raises ConcurrentChange when one of them has ended otherwise meanwhile."""
-    db = transaction.db
+    db, rows = transaction.db, [item.delivery for item in items]
     ids = _ids([row.row for row in rows])
     if db.execute(_DELIVERED, (transaction.now, ids)).rowcount != len(rows):
         raise ConcurrentChange
     record_nodes(transaction, rows)
+    sent_records.save_records(transaction, items)
     alone = [row.message for row in rows if row.is_only]
     if alone and db.execute(_DONE, (transaction.now, _ids(alone))).rowcount != len(alone):
         raise ConcurrentChange
@@ -163,6 +164,7 @@ def settle(transaction: Transaction, item: Settlement) -> SettlementResult:
     given = (after, due, item.counts, item.maybe_sent, error, item.note, mark, ended, item.leaves_batch, row.row)
     transaction.db.execute(_SETTLE, given)
     record_nodes(transaction, (row,))
+    sent_records.save_records(transaction, (item,))
     if item.attempt is not None:
         record_attempt(transaction, row.row, item.attempt)
     transaction.entries.change_state(row.target, accepted_at, size, state, after)

@@ -77,6 +77,14 @@ MIGRATIONS: tuple[str | Callable[[sqlite3.Connection], None], ...] = (
     CREATE INDEX delivery_batch ON delivery (batch, id)
         WHERE batch <> '' AND state IN ('due', 'forwarded', 'parked', 'dead');
     """,
+    """CREATE TABLE sent (
+        delivery INTEGER PRIMARY KEY ON CONFLICT REPLACE, route TEXT NOT NULL, delivered_at REAL,
+        body INTEGER NOT NULL, record BLOB NOT NULL
+    ) STRICT;
+    CREATE INDEX sent_delivered ON sent (route, delivered_at) WHERE delivered_at IS NOT NULL;
+    CREATE INDEX message_held_age ON message (route, closed_at) WHERE state IN ('quarantined', 'unmatched', 'dead');
+    """
+    + SCHEMA_FILE.with_name("kept_counts.sql").read_text(),
 )
 """MIGRATIONS[0] makes version 2 of version 1, and so on: SQL, or a function on the connection."""
 
@@ -112,6 +120,13 @@ def check_version(db: sqlite3.Connection, file: Path) -> None:
             " start the newer esb",
             code="S550",
         )
+
+
+def add_stand_ins(db: sqlite3.Connection) -> None:
+    """Lets a reading connection run today's queries on a store of an older version. The file is not changed."""
+    if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'sent'").fetchone() is None:
+        script = SCHEMA_FILE.with_name("older_store.sql").read_text()
+        db.executescript(f"PRAGMA query_only = 0; PRAGMA temp_store = MEMORY;\n{script}PRAGMA query_only = 1;")
 
 
 def migrate(db: sqlite3.Connection) -> int:

@@ -110,8 +110,14 @@ class AmqpPublisher:
     def _encode(self, delivery: Delivery, key: str, size: int, max_header: int) -> tuple[bytes, bytes]:
         """Returns the encoded content header and routing key. Raises Rejected for values that AMQP cannot carry,
         because the broker would close the connection."""
+        properties = self._properties(delivery)
+        address = f'{self._options.url} exchange "{self._options.exchange}" routing key "{key}"'
+        named = {"content_type": properties.content_type, "correlation_id": properties.correlation_id}
+        delivery.exchange.request(
+            address, {**{name: text for name, text in named.items() if text}, **properties.headers}
+        )
         try:
-            header = encode_content_header(size, self._properties(delivery))
+            header = encode_content_header(size, properties)
             encoded_key = encode_short_string("the routing key", key)
         except TooLong as error:
             raise Rejected(str(error), code="D486") from error

@@ -76,6 +76,7 @@ class CommandRunner:
         if self._context.id_header:
             environment[self._context.id_header] = delivery.id
         arguments = [values.get(f"run.{at}", text) for at, text in enumerate(options.run)]
+        delivery.exchange.request(" ".join(arguments), environment, logins=secrets)
         try:
             argv = build_argv(self._context.folder, options.run, arguments)
             result = run_program(argv, await delivery.body(), environment, self._limits)
@@ -87,6 +88,7 @@ class CommandRunner:
             reason = f"{options.run[0]}: {killed}"
             code = "D451" if killed.timed_out else None
             raise MaybeSent(reason, evidence=redact_stderr(killed.stderr, secrets), code=code) from None
+        delivery.exchange.response(result.code, result.output)
         outcome = self._classify(result.code)
         if outcome != "delivered":
             reason = (

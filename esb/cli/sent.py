@@ -1,0 +1,34 @@
+"""Prints what a delivery sent and what its target answered."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from esb.cli.output import printable
+
+
+def print_sent(delivery: Any, indent: str) -> None:
+    """Prints the last attempt of a delivery: `>` before what went out, `<` before what came back."""
+    sent = delivery.get("sent")
+    if sent is None:
+        return
+    size = "no body" if sent["size"] is None else f"{sent['size']} bytes"
+    batch = f", in batch {sent['batch']}" if sent["batch"] else ""
+    lines = [f"{'sent' if delivery['state'] == 'delivered' else 'last tried'}: {sent['address']} ({size}{batch})"]
+    lines += [f"> {name}: {value}" for name, value in sent["headers"].items()]
+    lines += _body_lines(">", sent["body"], f"esb messages show {delivery['message']} --body shows all")
+    if sent["status"] is not None or sent["answer"]:
+        lines.append("answered:" if sent["status"] is None else f"answered: {sent['status']}")
+        lines += _body_lines("<", sent["answer"], "this is its beginning")
+    for line in lines:
+        click.echo(indent + printable(line))
+
+
+def _body_lines(mark: str, body: Any, hint: str) -> list[str]:
+    if not body or not body["size"]:
+        return []
+    text = body["text"] if "text" in body else f"(base64) {body['base64']}"
+    lines = [f"{mark} {line}" for line in text.replace("\r\n", "\n").removesuffix("\n").split("\n")]
+    return [*lines, f"({body['size']} bytes; {hint})"] if body.get("cut") else lines

@@ -1,0 +1,110 @@
+"""Makes the stored record of an attempt. Logins and secrets are removed here, for good. The values of hidden fields
+stay, as they do in bodies, and are masked when they are shown."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import lru_cache
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from esb.message.exchange import Exchange
+from esb.plugin.interfaces import Reply
+from esb.redaction import HIDDEN, MIN_SECRET_CHARS, is_login_header, mask_login, spellings_of
+from esb.store.records import SentRecord, StoredDelivery
+
+MAX_ANSWER_BYTES: Final = 16_000
+"""Bytes of a response that are kept."""
+MAX_NOTE_CHARS: Final = 1024
+
+_pack = msgspec.msgpack.Encoder(enc_hook=str).encode
+
+
+class SentRecorder:
+    """Makes the record and the note of one attempt. `secrets` are the values of `[secrets]`."""
+
+    __slots__ = ("_exchange", "_headers", "_row", "_secrets")
+
+    def __init__(self, row: StoredDelivery, secrets: frozenset[str]) -> None:
+        self._row = row
+        self._exchange = exchange = row.exchange
+        self._headers: Mapping[str, str] = {}
+        if exchange is not None and exchange.headers:
+            self._headers, logins = _split_headers(exchange)
+            secrets = secrets.union(logins)
+        self._secrets = _search_terms(secrets) if secrets else ()
+
+    def without_secrets(self, text: str) -> str:
+        """The text with `***` for each secret, and with escapes for characters that cannot be stored."""
+        for secret in self._secrets:
+            text = text.replace(secret, HIDDEN)
+        return text if text.isascii() else text.encode("utf-8", "backslashreplace").decode()
+
+    def note(self, text: str) -> str:
+        """The note of a receipt. An adapter may have cut it in the middle of a secret."""
+        text = self.without_secrets(text)
+        for secret in self._secrets:
+            at = text.rfind(secret[:MIN_SECRET_CHARS])
+            if at >= 0 and secret.startswith(text[at:]):
+                text = text[:at] + HIDDEN
+        return mask_login(text[:MAX_NOTE_CHARS])
+
+    def record(self, at: float, reply: Reply | None, evidence: bytes = b"") -> bytes | None:
+        """The SentRecord in MessagePack; None when no adapter got the delivery."""
+        row, exchange = self._row, self._exchange
+        if exchange is None:
+            return None
+        status, answer = exchange.status, exchange.answer
+        if answer is None:
+            status, answer = (None, evidence) if reply is None else (reply.status, reply.body)
+        if exchange.batch or type(answer) is not bytes:
+            answer = b""  # the response to a batch is about other messages too
+        address = mask_login(exchange.address) if "@" in exchange.address else exchange.address
+        record = SentRecord(
+            at, address, self._headers, row.media, row.size if exchange.has_body else None, status,
+            answer[:MAX_ANSWER_BYTES], len(answer), exchange.batch, row.values,
+        )  # fmt: skip
+        try:
+            packed = _pack(record)
+        except UnicodeEncodeError:
+            return _pack(self._clean(record, answer))
+        if self._secrets and (len(answer) > MAX_ANSWER_BYTES or any(_raw(item) in packed for item in self._secrets)):
+            return _pack(self._clean(record, answer))
+        return packed
+
+    def _clean(self, record: SentRecord, answer: bytes) -> SentRecord:
+        """The record without secrets. The response is cut afterwards, so that no beginning of a secret is left."""
+        for secret in self._secrets:
+            answer = answer.replace(_raw(secret), HIDDEN.encode())
+        clean = self.without_secrets
+        return replace(
+            record,
+            address=clean(record.address),
+            headers={clean(name): clean(value) for name, value in record.headers.items()},
+            values={name: clean(value) for name, value in record.values.items()},
+            answer=answer[:MAX_ANSWER_BYTES],
+        )
+
+
+def _split_headers(exchange: Exchange) -> tuple[dict[str, str], list[str]]:
+    """The headers without logins, and the values of the logins without a scheme such as `Bearer`."""
+    headers, logins = {}, []
+    for name, value in exchange.headers.items():
+        if name in exchange.logins or is_login_header(name):
+            logins.append(value.split(" ", 1)[-1])
+        else:
+            headers[name] = value
+    return headers, logins
+
+
+@lru_cache(maxsize=256)
+def _search_terms(secrets: frozenset[str]) -> tuple[str, ...]:
+    """Each spelling of each secret, the longest first."""
+    terms = {text for secret in secrets if len(secret) >= MIN_SECRET_CHARS for text in spellings_of(secret)}
+    return tuple(sorted(terms, key=len, reverse=True))
+
+
+def _raw(text: str) -> bytes:
+    return text.encode("utf-8", "replace")

@@ -1,0 +1,32 @@
+"""What an adapter tells about one attempt, so that an operator can see later what was sent."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from msgspec import Struct
+
+
+class Exchange(Struct):
+    """One request and its response, filled in during the attempt. `logins` names headers that carry a login. `batch` is
+    the id of the batch that the request was made for."""
+
+    address: str = ""
+    headers: Mapping[str, str] = {}
+    logins: Collection[str] = ()
+    has_body: bool = True
+    status: int | None = None
+    answer: bytes | None = None
+    batch: str = ""
+
+    def request(
+        self, address: str, headers: Mapping[str, str] = {}, *, logins: Collection[str] = (), has_body: bool = True
+    ) -> None:
+        """Records where the delivery goes. Call it before sending, so that a failed attempt has it too. Logins and
+        secrets are removed before anything is stored."""
+        self.address, self.logins, self.has_body = str(address), tuple(logins), has_body
+        self.headers = {str(name): str(value) for name, value in headers.items()}
+
+    def response(self, status: int, body: bytes = b"") -> None:
+        """Records the response. Without this call the reply of the receipt, or the evidence of the error, is kept."""
+        self.status, self.answer = int(status), bytes(body)
