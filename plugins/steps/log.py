@@ -27,7 +27,7 @@ class LogOptions(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Log:
-    """Writes the line. Control characters are escaped, so that a message cannot forge log lines (FAULTS 86)."""
+    """Writes the line. Control characters are escaped, so that a message cannot forge log lines."""
 
     def __init__(self, text: Text, level: str) -> None:
         self._text = text

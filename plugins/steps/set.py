@@ -75,7 +75,7 @@ def header_text(name: str, value: Any) -> str:
         raise MessageError(
             f"{place} must be a text, and this is {type_name}; write string(...)", code="M285", place=place
         )
-    if any(mark in value for mark in "\r\n\0"):  # it would inject another header (FAULTS 71)
+    if any(mark in value for mark in "\r\n\0"):  # it would inject another header
         raise MessageError(f"{place} may not hold a line break or NUL", code="M285", place=place)
     return value
 
