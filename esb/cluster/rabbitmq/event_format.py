@@ -61,7 +61,7 @@ def to_message(event: BrokerEvent) -> aio_pika.Message:
 
 def header_bytes(message: aio_pika.Message) -> int:
     """The size of the encoded headers."""
-    return sum(len(f"{name}{value}".encode()) + FIELD_BYTES for name, value in message.headers.items())
+    return sum(len(f"{name}{value!s}".encode()) + FIELD_BYTES for name, value in message.headers.items())
 
 
 def to_event(message: AbstractIncomingMessage) -> BrokerEvent:

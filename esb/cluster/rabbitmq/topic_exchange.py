@@ -47,7 +47,7 @@ async def open_exchange(server: Server, number: int, topology: Topology) -> Asyn
     """The exchange that a group publishes to. Raises one of CONNECTION_ERRORS, TimeoutError."""
     async with _open_channel(server, number, f"esb {topology.group} topics") as channel:
         frame_bytes = (await channel.get_underlay_channel()).connection.connection_tune.frame_max or sys.maxsize
-        yield TopicExchange(await _declare_exchange(channel, topology), frame_bytes - RESERVED_HEADER_BYTES)
+        yield TopicExchange(channel, await _declare_exchange(channel, topology), frame_bytes - RESERVED_HEADER_BYTES)
 
 
 async def _declare_exchange(channel: AbstractChannel, topology: Topology) -> AbstractExchange:
@@ -63,7 +63,8 @@ class TopicExchange:
     than all before it is therefore published alone, so that a refusal affects no other event.
     """
 
-    def __init__(self, exchange: AbstractExchange, max_header_bytes: int) -> None:
+    def __init__(self, channel: AbstractChannel, exchange: AbstractExchange, max_header_bytes: int) -> None:
+        self._channel = channel
         self._exchange = exchange
         self._max_header_bytes = max_header_bytes
         self._confirmed_bytes = SMALL_BODY_BYTES
@@ -96,7 +97,7 @@ class TopicExchange:
             await self._send([(message, topic)])
         except aiormq.exceptions.ChannelPreconditionFailed:
             self._refused_bytes = len(message.body)
-            await _reopen(self._exchange.channel)
+            await _reopen(self._channel)
             return False
         self._confirmed_bytes = len(message.body)
         return True
