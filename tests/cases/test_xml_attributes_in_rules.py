@@ -9,6 +9,7 @@ import pytest
 from codecs_of_tests import csv_codec, xml_codec
 
 from esb import EncodeError, ExpressionError
+from esb.errors import Conflict
 from esb.expressions import Environment
 from esb.testing.harness import open_harness
 
@@ -115,8 +116,9 @@ FILES = {
 
 async def sent(steps: str) -> bytes:
     async with open_harness(CONFIG.replace("STEPS", steps), files=FILES) as bus:
-        for attribute in (' k="v"', ""):
-            await bus.send("carts", CART.replace("#", attribute))
+        await bus.send("carts", CART.replace("#", ' k="v"'))
+        with pytest.raises(Conflict, match="the key 'K7'"):
+            await bus.send("carts", CART.replace("#", ""))
         await bus.settled()
         (body,) = bus.targets["out"].bodies
         return body
