@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-import click
-
-from esb.cli.output import printable
+from esb.cli.terminal import print_line
 
 
 def print_sent(delivery: Any, indent: str) -> None:
@@ -23,7 +21,7 @@ def print_sent(delivery: Any, indent: str) -> None:
         lines.append("answered:" if sent["status"] is None else f"answered: {sent['status']}")
         lines += _body_lines("<", sent["answer"], "this is its beginning")
     for line in lines:
-        click.echo(indent + printable(line))
+        print_line(indent + line)
 
 
 def _body_lines(mark: str, body: Any, hint: str) -> list[str]:
