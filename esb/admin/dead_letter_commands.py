@@ -64,15 +64,21 @@ class DeadLetterCommands:
         self._wake_lanes = wake_lanes
 
     async def list(self, request: Mapping[str, Any]) -> Any:
-        """Dead, parked or quarantined items: groups by reason with their counts, then one row for each item."""
+        """Dead, parked or quarantined items: groups by reason with their counts, then one row for each item.
+        `answers` adds the responses of the targets."""
         kind, selection = parse_kind(request), parse_selection(request)
         groups, redactor = await self._read_groups(kind, selection), await self._redactor({}, "")
         rows = await self._access.query(
             dead_letter_queries.read_dead_letters, kind, selection, limit=parse_limit(request, 100)
         )
+        examples = [item.example for item in groups[: parse_limit(request, 100)]]
+        names = {*examples, *(item.id for item in rows)} if request.get("answers") else set()
+        answers = {name: {"answer": await self._details.read_answer(name, redactor)} for name in names}
         return {
-            "groups": [group_json(item, redactor) for item in groups],
-            "deliveries": [dead_letter_json(item, redactor) for item in rows if item.kind == "delivery"],
+            "groups": [group_json(item, redactor) | answers.get(item.example, {}) for item in groups],
+            "deliveries": [
+                dead_letter_json(item, redactor) | answers.get(item.id, {}) for item in rows if item.kind == "delivery"
+            ],
             "messages": [dead_letter_json(item, redactor) for item in rows if item.kind == "message"],
             "next": next_list_command(kind, request, [item.id for item in rows]),
         }

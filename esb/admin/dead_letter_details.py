@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from esb.admin.next_steps import dead_letter_next_step, error_class_of
 from esb.admin.redactor import Redactor
-from esb.admin.serializers import attempt_json, dead_letter_json, decode_decision, format_time
+from esb.admin.serializers import attempt_json, dead_letter_json, decode_decision, format_time, to_text
 from esb.admin.store_access import StoreAccess
 from esb.config.contracts.waivers import rule_name
 from esb.store import DeadLetterBody, DeadLetterRecord
@@ -17,6 +17,8 @@ from esb.store.operator import dead_letter_queries, message_queries
 
 PREVIEW_BYTES = 4000
 """Bytes of a body that are shown unless the whole body is requested."""
+
+MAX_ANSWER_CHARS = 200
 
 ReplayToFailure = Callable[[DeadLetterRecord, bytes], Awaitable[bytes | None]]
 """Gives the body of a message where its planning failed, from the body that it was planned with; None when that cannot
@@ -54,6 +56,16 @@ class DeadLetterDetails:
             **await _redact_versions(content, record, cut, redactor),
             **_describe_edit(edit),
         }
+
+    async def read_answer(self, name: str, redactor: Redactor) -> str:
+        """The beginning of the target's last response to a delivery, on one line; "" when there was none."""
+        record = await self._access.query(dead_letter_queries.read_details, name)
+        if record is None or not record.attempts or not (answer := record.attempts[-1].params.get("evidence")):
+            return ""
+        for body in (record.original, record.edited):  # a response may quote hidden values
+            redactor = redactor.with_body(await self._read_body(body))
+        text = " ".join(redactor.redact_text(to_text(answer)).split())
+        return text if len(text) <= MAX_ANSWER_CHARS else f"{text[:MAX_ANSWER_CHARS]}..."
 
     async def read_bodies(self, name: str) -> Sequence[bytes | None]:
         """Every version of an item's body: as received, at the failure, and edited."""

@@ -23,7 +23,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.data_quality import accept_drift, score_routes
 from esb.admin.dead_letter_commands import DeadLetterCommands
 from esb.admin.message_trace import explain_message, trace_message
-from esb.admin.request_parsing import KINDS, BadRequest, NotFound
+from esb.admin.request_parsing import KINDS, BadRequest, NotFound, check_unicode
 from esb.admin.run_test import run_test
 from esb.admin.shadow_comparison import list_comparisons, reset_comparison
 from esb.admin.topics import list_topics, replay_subscription
@@ -56,11 +56,13 @@ class Endpoint(Struct, frozen=True, kw_only=True):
     def parse(self, places: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
         """The parameters of a request by name, from path, query and body. Raises BadRequest for a value that does not
         match its schema."""
-        return {
+        request = {
             item.name: _check_value(item, places[item.place][item.name])
             for item in self.parameters
             if item.name in places[item.place] or _require(item)
         }
+        check_unicode(request)
+        return request
 
 
 def _require(item: Parameter) -> bool:
@@ -109,6 +111,21 @@ _ID: Final = Parameter("id", "path", _TEXT, True)
 def _dead_letter_handler(verb: Callable[[DeadLetterCommands, Mapping[str, Any]], Awaitable[Any]]) -> Handler:
     """A method of DeadLetterCommands as the handler of an endpoint."""
     return lambda control, request: verb(control.dead_letters, request)
+
+
+def _with_contacts(handler: Handler) -> Handler:
+    """Adds owner, contact and runbook of its route to each listed item, where the route has a contact or a runbook."""
+
+    async def handle(control: ControlBus, request: Mapping[str, Any]) -> Any:
+        response = await handler(control, request)
+        for name in ("groups", "deliveries", "messages", "letters"):
+            for item in response.get(name, ()):
+                route = control.config.routes.get(item["route"])
+                if route is not None and (route.contact or route.runbook):
+                    item.update(owner=route.owner, contact=route.contact, runbook=route.runbook)
+        return response
+
+    return handle
 
 
 def _body_parameters(**schemas: tuple[Mapping[str, Any], bool]) -> tuple[Parameter, ...]:
@@ -231,14 +248,14 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
         method="GET",
         path="/held/{kind}",
         about="Dead, parked or quarantined items by reason",
-        handler=_dead_letter_handler(DeadLetterCommands.list),
-        parameters=(_KIND, _LIMIT, *_SELECTION_PARAMETERS),
+        handler=_with_contacts(_dead_letter_handler(DeadLetterCommands.list)),
+        parameters=(_KIND, _LIMIT, *_SELECTION_PARAMETERS, Parameter("answers", "query", _WITH_BODY.schema)),
     ),
     Endpoint(
         method="GET",
         path="/held/{kind}/show",
         about="Dead, parked or quarantined items with all details, one page at a time",
-        handler=_dead_letter_handler(DeadLetterCommands.show),
+        handler=_with_contacts(_dead_letter_handler(DeadLetterCommands.show)),
         parameters=(_KIND, _LIMIT, *_SELECTION_PARAMETERS, Parameter("after", "query", _TEXT), _WITH_BODY, *_UNMASK),
     ),
     Endpoint(

@@ -104,9 +104,9 @@ def _merge_field(name: str, values: Sequence[Any]) -> Any:
     match name:
         case "disk_free":
             return min(values)
-        case "oldest" | "first":
+        case "oldest" | "first" | "started" | "next_run":
             return min((item for item in values if item), default=None)
-        case "last":
+        case "last" | "last_hour":
             return max((item for item in values if item), default=None)
         case "at":
             return ", ".join(dict.fromkeys(values))

@@ -7,6 +7,8 @@ from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
 from typing import Any
 
+import msgspec
+
 from esb.config.toml.diagnostics import suggest_word
 from esb.errors import EsbError
 from esb.store import HeldQueue, OperatorAction, Selection
@@ -109,6 +111,15 @@ def parse_limit(request: Mapping[str, Any], default: int) -> int:
     if not 1 <= limit <= 10_000:
         raise BadRequest("limit must be 1 to 10000")
     return limit
+
+
+def check_unicode(request: Mapping[str, Any]) -> None:
+    """Raises BadRequest for a text that could be neither stored nor shown, as from a terminal in Latin-1."""
+    for name, value in request.items():
+        try:
+            msgspec.json.encode(value, enc_hook=str)
+        except UnicodeEncodeError:
+            raise BadRequest(f"{name} is not UTF-8; check the encoding of the terminal or the script") from None
 
 
 def parse_time(value: Any) -> float | None:

@@ -79,6 +79,12 @@ _HALTS: Mapping[str, tuple[str, str, str]] = {
         f"fix the target, then {_RESUME}; esb does not resume it by itself",
         _RESUME,
     ),
+    "rejected": (
+        "paused by the bus: {reason}",
+        f"fix the target, then {_RESUME}; or fix the configuration and run esb waiting replay {{name}} --through now "
+        "first; without a fix the waiting deliveries are rejected too",
+        "esb dead list --target {name}",
+    ),
     "restore": ("paused: {reason}", f"esb resume bus; {_RESUME} resumes only this target", "esb resume bus"),
     "person": ("paused: {reason}", _RESUME, _RESUME),
     "window": (
@@ -119,7 +125,8 @@ _WAIT_FOR_TURN = "nothing to do: it is sent as soon as the target is free"
 
 def explain_halt(name: str, halt: Halt, accepted: float) -> WaitReason:
     """The wait reason of something that was accepted at this time, while its target is halted."""
-    why, do, command = (text.format(name=name, reason=halt.reason) for text in _HALTS[halt.kind])
+    kind = "rejected" if halt.kind == "bus" and "rejected in a row" in halt.reason else halt.kind
+    why, do, command = (text.format(name=name, reason=halt.reason) for text in _HALTS[kind])
     since = accepted if halt.since is None else halt.since
     if halt.stopped:
         do, command = f"esb run; then {do}", "esb run"

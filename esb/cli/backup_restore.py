@@ -12,6 +12,7 @@ from esb.cli.config_files import load_config
 from esb.cli.dated_backups import dated_place, delete_oldest
 from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError, print_next, print_response
+from esb.cli.terminal import print_line
 from esb.clock import SystemClock
 from esb.cluster.workers.backup import restore_all
 from esb.errors import StoreError
@@ -31,10 +32,10 @@ def backup(place: Path, keep: int | None, file: Path | None, as_json: bool) -> N
     """
     place = place if keep is None else dated_place(place, SystemClock().now())
     response = call_api(file, "POST", "/backup", {"place": str(place.absolute())})
-    print_response(response, as_json, lambda result: click.echo(f"{result['backup']}: {result['bytes']} bytes"))
+    print_response(response, as_json, lambda result: print_line(f"{result['backup']}: {result['bytes']} bytes"))
     try:
         for deleted in () if keep is None else delete_oldest(place, keep):
-            click.echo(f"deleted {deleted}", err=True)
+            print_line(f"deleted {deleted}", err=True)
     except OSError as error:
         raise CommandError(f"the backup is complete, but an old one cannot be deleted: {error}", 3) from error
     print_next(response)
@@ -66,7 +67,7 @@ def restore(place: Path, file: Path | None, as_json: bool) -> None:
 
 
 def _print_restored(restored: Restored, data: Path) -> None:
-    click.echo(f"{data}: {restored.copied}")
-    click.echo(
+    print_line(f"{data}: {restored.copied}")
+    print_line(
         "the accounting balances" if restored.balanced else ("THE ACCOUNTING DOES NOT BALANCE: esb account shows where")
     )

@@ -16,6 +16,7 @@ from esb.cli.output import CommandError
 from esb.cli.terminal import print_document, print_json, print_line, print_text
 from esb.clock import SystemClock
 from esb.config.key_files import check_key_files
+from esb.config.lint.review_days import check_review_days
 from esb.config.loader import load_with_problems
 from esb.config.locations import find_config
 from esb.config.model import Config
@@ -74,6 +75,7 @@ def check_config(file: Path, registry: Registry) -> tuple[Config | None, list[Pr
     today = datetime.fromtimestamp(SystemClock().now(), bus_time_zone(config)).date()
     opened = asyncio.run(open_components(config, registry, today))
     problems += [problem for problem in opened if (problem.file, problem.line) not in lines]
+    problems += check_review_days(config, today)
     remaining, waived = apply_waivers(problems, config, today)
     remaining.sort(key=lambda problem: (problem.file or "", problem.line or 0, problem.column or 0))
     return config, remaining, waived

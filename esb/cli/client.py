@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from esb.admin.addresses import Address, admin_addresses, format_address, short_socket_path
+from esb.admin.request_parsing import check_unicode
 from esb.cli.config_files import load_config, load_last_good
 from esb.cli.local_time import use_zone, with_local_times
 from esb.cli.output import CommandError
@@ -67,13 +68,14 @@ def call_api(
 
     Ends with 3 when the bus cannot be reached, 1 when it refuses, 2 when the request is invalid."""
     config, printed = _load_reachable_config(file)
-    use_zone(bus_time_zone(config))
+    use_zone(bus_time_zone(config), fields or {})
     request = {**dict(fields or {})}
     if method == "POST" or request.get("unmask"):
         request.setdefault("actor", _current_user())
     if request.get("unmask"):
         request["key"] = os.environ.get("ESB_KEY")
     try:
+        check_unicode(request)
         response = asyncio.run(_call(config, method, path, request, local, start_timeout))
         for line in describe_absent(with_local_times(response)) if isinstance(response, dict) else ():
             print_line(f"! {line}", err=True)

@@ -17,7 +17,7 @@ from esb.cli.options import config_option, json_option, table_options, unmask_op
 from esb.cli.output import CommandError, print_next, print_response, print_table
 from esb.cli.replay import ReplayOptions, replay_options, run_replay
 from esb.cli.selection import change_fields, read_dead_letters, require_selection, selection_fields, selection_options
-from esb.cli.status import STATE_OF_KIND
+from esb.cli.status_problems import STATE_OF_KIND, format_contacts
 from esb.cli.terminal import print_line, print_text, printable
 
 
@@ -52,17 +52,24 @@ def list_command(kind: str) -> click.Command:
     ) -> None:
         """List the items by reason, with their number. With --all, --group or IDs: one line for each item, with its
         ID."""
-        request = {"kind": kind, "limit": limit, **selection_fields(**selection)}
+        request = {"kind": kind, "limit": limit, "answers": "1", **selection_fields(**selection)}
         response = call_api(file or context.obj, "GET", "/held/{kind}", request)
         found = [*response["deliveries"], *response["messages"]]
         single = selection["names"] or selection["group"] or selection["everything"]
-        print_response(response, as_json, _print_rows if single and found else _print_groups)
-        if single and (more := sum(item["count"] for item in response["groups"])) > len(found):
-            print_line(f"{len(found)} of {more}: --limit {more} lists all", err=True)
+        groups = sorted(response["groups"], key=lambda item: -item["count"])
+        total = sum(item["count"] for item in groups) or len(found)
+        print_response(
+            {**response, "groups": groups[:limit]}, as_json, _print_rows if single and found else _print_groups
+        )
+        if single and total > len(found):
+            print_line(f"{len(found)} of {total}: --limit {total} lists all", err=True)
+        elif len(groups) > limit:
+            print_line(f"{limit} of {len(groups)} groups: --limit {len(groups)} lists all", err=True)
+        _print_contacts([*groups[:limit], *found], err=True)
         ids = [item["id"] for item in found]
         print_next({"next": next_list_command(kind, {"ids": ids} if single else request, ids)})
         if fail_if_any and found:
-            raise CommandError(f"something is {kind}", 1)
+            raise CommandError(f"{total} {'item is' if total == 1 else 'items are'} {STATE_OF_KIND[kind]}", 1)
 
     return listed
 
@@ -221,6 +228,16 @@ def _describe_none(kind: str, names: Sequence[str] | None) -> str:
     return f"{result}: esb messages show {names[0]}" if names and len(names) == 1 else result
 
 
+def _print_contacts(items: Sequence[Any], *, err: bool = False) -> None:
+    for line in dict.fromkeys(format_contacts({**item, "name": item["route"]} for item in items)):
+        print_line(line, err=err)
+
+
+def _with_answer(item: Any) -> Any:
+    """The item with the response of the target as a part of its reason."""
+    return {**item, "reason": f"{item['reason']}: {item['answer']}"} if item.get("answer") else item
+
+
 def _quote_group(item: Any) -> str:
     """The name of the item's group, quoted for a shell."""
     return shlex.quote(item["group"])
@@ -233,7 +250,7 @@ def _print_groups(response: Any) -> None:
     groups = response["groups"]
     rows = [
         [*(item[name] for name in ("count", "route", "target", "reason", "first", "example")), _quote_group(item)]
-        for item in groups
+        for item in map(_with_answer, groups)
     ]
     heads = ["count", "route", "target", "reason", "since", "example", "group"]
     if any(item["rule"] for item in groups):
@@ -246,7 +263,7 @@ def _print_rows(response: Any) -> None:
     """One line for each item; used when the selection is a group or ids, whose totals say nothing new."""
     rows = [
         [*(item[name] for name in ("id", "route", "state", "attempts", "accepted", "reason")), _quote_group(item)]
-        for item in [*response["deliveries"], *response["messages"]]
+        for item in map(_with_answer, [*response["deliveries"], *response["messages"]])
     ]
     print_table(rows, ["id", "route", "state", "attempts", "accepted", "reason", "group"])
 
@@ -266,6 +283,7 @@ def _print_dead_letter(item: Any) -> None:
     place = f" at {item['place']}" if item["place"] else ""
     code = f", {item['code']}" if item["code"] else ""
     print_line(f"failed in step: {item['step'] or 'none'}, class: {item['class'] or 'none'}{code}{place}")
+    _print_contacts([item])
     if item["note"]:
         print_line(f"note: {item['note']}")
     for error in item["errors"]:

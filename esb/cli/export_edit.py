@@ -16,7 +16,7 @@ from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option, unmask_option
 from esb.cli.output import CommandError, print_next, print_response
 from esb.cli.selection import is_single_id, read_dead_letters, require_selection, selection_options
-from esb.cli.status import STATE_OF_KIND
+from esb.cli.status_problems import STATE_OF_KIND
 from esb.cli.terminal import escape_document, print_line, print_text, printable
 
 _FORMS = ("original", "failing", "release")

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import re
 import time
+from collections.abc import Mapping
+from contextlib import suppress
 from datetime import UTC, datetime, tzinfo
 from typing import Any, Final
 
 import click
+
+from esb.cli.terminal import print_line
 
 _API_TIME: Final = re.compile(r"[12]\d{3}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}\+00:00")
 _TIME_FIELDS: Final = frozenset(
@@ -17,10 +21,19 @@ _SENDER_FIELDS: Final = frozenset(("keys", "headers", "source", "trace", "decisi
 """Parts of a response with the data of senders and targets, which is shown as it is."""
 
 
-def use_zone(zone: tzinfo) -> None:
-    """Sets the zone in which the current command prints times."""
-    if context := click.get_current_context(silent=True):
-        context.meta["esb.zone"] = zone
+def use_zone(zone: tzinfo, request: Mapping[str, Any]) -> None:
+    """Sets the zone in which the current command prints times. A time without an offset in its first request is UTC,
+    which gets a notice where the printed times differ."""
+    context = click.get_current_context(silent=True)
+    if context is None or "esb.zone" in context.meta:
+        return
+    context.meta["esb.zone"] = zone
+    for text in (str(request.get(name)) for name in ("since", "until", "at")):
+        with suppress(ValueError, OverflowError):
+            typed = datetime.fromisoformat(text)
+            local = typed.replace(tzinfo=UTC).astimezone(zone)
+            if typed.tzinfo is None and local.utcoffset():
+                print_line(f"{text} has no offset and is read as UTC: {local.isoformat()}", err=True)
 
 
 def with_local_times(response: Any) -> Any:

@@ -11,10 +11,11 @@ from typing import Any
 import click
 
 from esb.cli.client import call_api
-from esb.cli.options import config_option, json_option, unmask_option
-from esb.cli.output import print_next, print_response, print_table, printable
+from esb.cli.options import config_option, json_option, table_options, unmask_option
+from esb.cli.output import print_next, print_response, print_table
 from esb.cli.replay import replay_messages
 from esb.cli.sent import print_sent
+from esb.cli.terminal import print_line, print_text, printable
 
 MADE_WORDS = {
     "part": "part of", "gathered": "gathered from", "replay": "replay of", "route": "passed on from",
@@ -31,7 +32,7 @@ TAIL_START_COUNT = 10
 
 @click.group(invoke_without_command=True, epilog="Example: esb messages --route orders --key order=4711")
 @config_option
-@json_option
+@table_options
 @click.option("--route", help="Only this route.")
 @click.option("--state", help="Only this state: open done quarantined unmatched dropped dead expired split gathered")
 @click.option("--since", help="Only messages accepted from this time on, such as 2026-03-01T02:10:00+01:00.")
@@ -84,33 +85,33 @@ def show_message(
 
 def print_message(response: Any) -> None:
     """Prints one message with its deliveries."""
-    click.echo(f"{response['id']}  {response['route']}  {response['state']}  {printable(response['reason'])}")
+    print_line(f"{response['id']}  {response['route']}  {response['state']}  {response['reason']}")
     origin = "" if response["made"] == "source" else f", {MADE_WORDS[response['made']]} another message"
     keys = f", keys: {_format_keys(response['keys'])}" if response["keys"] else ""
-    click.echo(f"accepted {response['accepted']}, {response['size']} bytes{origin}{keys}")
+    print_line(f"accepted {response['accepted']}, {response['size']} bytes{origin}{keys}")
     if response["waits"] is not None:
-        click.echo(format_wait(response["waits"]))
+        print_line(format_wait(response["waits"]))
     if response["parts"]:
-        click.echo(f"parts: {' '.join(f'{state}={n}' for state, n in response['parts'].items())}")
+        print_line(f"parts: {' '.join(f'{state}={n}' for state, n in response['parts'].items())}")
     if response["trace"]:
-        click.echo(f"decision: {_format_decision(response['trace'])}")
+        print_line(f"decision: {_format_decision(response['trace'])}")
     print_cases(response["cases"])
     for item in response["deliveries"]:
-        click.echo(f"-> {item['id']}  {item['state']}  attempts {item['attempts']}  {printable(item['reason'])}")
+        print_line(f"-> {item['id']}  {item['state']}  attempts {item['attempts']}  {item['reason']}")
         if item["waits"] is not None:
-            click.echo(f"     {format_wait(item['waits'])}")
+            print_line(f"     {format_wait(item['waits'])}")
         for attempt in item["history"]:
             text = printable(" ".join(str(value) for value in attempt["said"].values()))
-            click.echo(
+            print_line(
                 f"     {attempt['n']}. {attempt['at']} {format_failure(attempt, item['target'])} "
                 f"{attempt['ms']} ms {text}"
             )
         if item["state"] == "delivered" and (item["history"] or item["note"]):
-            click.echo(f"     {item['attempts']}. {item['ended']} delivered {printable(item['note'][:200])}".rstrip())
+            print_line(f"     {item['attempts']}. {item['ended']} delivered {item['note'][:200]}".rstrip())
         print_sent(item, " " * 5)
     if response.get("body"):
-        click.echo("body:")
-        click.echo(response["body"].get("text") or response["body"].get("base64"))
+        print_line("body:")
+        print_text(response["body"].get("text") or response["body"].get("base64"))
 
 
 def format_wait(waits: Any) -> str:
@@ -130,14 +131,14 @@ def print_cases(cases: Sequence[Any]) -> None:
     for case in cases if len(cases) <= MAX_CASES else cases[: MAX_CASES - 1]:
         _print_case(case)
     if len(cases) > MAX_CASES:
-        click.echo(f"  ... {len(cases) - MAX_CASES} more")
+        print_line(f"  ... {len(cases) - MAX_CASES} more")
         _print_case(cases[-1])
 
 
 def _print_case(case: Any) -> None:
     leaves = [f"{leaf['text']} is {'true' if leaf['true'] else 'false'}" for leaf in case["leaves"]]
     why = f"{case['missing']} is missing" if case["missing"] else ", ".join(leaves) or "otherwise"
-    click.echo(f"  {case['case']}: {'yes' if case['true'] else 'no'}, {printable(why)}")
+    print_line(f"  {case['case']}: {'yes' if case['true'] else 'no'}, {why}")
 
 
 def _format_decision(trace: Mapping[str, Any]) -> str:
@@ -170,7 +171,7 @@ _DECISION_DETAILS = ("part", "carry", "raw_json", "leaves")
 
 @click.command(epilog="Example: esb tail --route orders --count 1")
 @config_option
-@json_option
+@table_options
 @click.option("--route", help="Only this route.")
 @click.option("--every", default=1.0, help="Seconds between two requests.")
 @click.option("--count", type=int, help="Exit after this number of messages.")
@@ -213,35 +214,35 @@ def _print_journeys(response: Any) -> None:
 
 
 def _print_journey(item: Any) -> None:
-    click.echo(f"{item['id']}  {item['route']}  {item['state']}  {printable(item['reason'])}".rstrip())
+    print_line(f"{item['id']}  {item['route']}  {item['state']}  {item['reason']}".rstrip())
     origin = f", {MADE_WORDS[item['made']]} {item['parent']}" if item["parent"] else ""
     source = f" from {printable(item['source']['name'])}" if item["source"].get("name") else ""
-    click.echo(f"{item['accepted']}  received{source} by node {item['node']}, {item['size']} bytes{origin}")
+    print_line(f"{item['accepted']}  received{source} by node {item['node']}, {item['size']} bytes{origin}")
     if item["waits"] is not None:
-        click.echo(f"   {printable(item['waits']['why'])}; to do: {printable(item['waits']['do'])}")
+        print_line(f"   {item['waits']['why']}; to do: {item['waits']['do']}")
     print_cases(item["cases"])
     for row in item["deliveries"]:
         _print_delivery(row)
         print_sent(row, " " * 3)
     if item["parts"]:
-        click.echo(f"split into parts: {' '.join(f'{state}={n}' for state, n in item['parts'].items())}")
+        print_line(f"split into parts: {' '.join(f'{state}={n}' for state, n in item['parts'].items())}")
     for child in item["handed"]:
         how = "request to" if child["made"] == "call" else "passed to"
-        click.echo(f"{child['accepted']}  {how} {child['route']}: {child['id']}  {child['state']}")
+        print_line(f"{child['accepted']}  {how} {child['route']}: {child['id']}  {child['state']}")
 
 
 def _print_delivery(row: Any) -> None:
-    click.echo(f"-> {row['id']}  {row['state']}")
+    print_line(f"-> {row['id']}  {row['state']}")
     for attempt in row["history"]:
         text = printable(" ".join(str(value) for value in attempt["said"].values()))
         attempted = f"attempt {attempt['n']} by {attempt['node']}: {format_failure(attempt, row['target'])}"
-        click.echo(f"   {attempt['at']}  {attempted} {text}")
+        print_line(f"   {attempt['at']}  {attempted} {text}")
     if row["state"] == "delivered":
-        click.echo(f"   {row['ended']}  delivered by {row['node']}")
+        print_line(f"   {row['ended']}  delivered by {row['node']}")
     elif row["waits"] is not None:
-        click.echo(f"   {printable(row['waits']['why'])}; to do: {printable(row['waits']['do'])}")
+        print_line(f"   {row['waits']['why']}; to do: {row['waits']['do']}")
     else:
-        click.echo(f"   {row['ended']}  {row['state']}: {printable(row['reason'])}")
+        print_line(f"   {row['ended']}  {row['state']}: {row['reason']}")
 
 
 messages.add_command(replay_messages)

@@ -12,9 +12,10 @@ from typing import Any
 import click
 
 from esb.cli.config_files import load_config, load_config_plugins
-from esb.cli.options import config_option, json_option
+from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import CommandError, print_paths, print_response, print_table
 from esb.cli.plugin_templates import PLUGIN_TEMPLATES
+from esb.cli.terminal import print_line
 from esb.config.locations import find_config
 from esb.config.tools.plugin_usage import PluginUsage, find_plugin_usage
 from esb.errors import ConfigError
@@ -28,7 +29,7 @@ def plugin() -> None:
 
 @plugin.command("list", epilog="Example: esb plugin list --json")
 @config_option
-@json_option
+@table_options
 def list_plugins(file: Path | None, as_json: bool) -> None:
     """List all plugins: version and plugin API, state or the reason why it is not loaded, components, the routes and
     targets that use it, file and package."""
@@ -96,13 +97,13 @@ def new(name: str, kind: str, folder: Path, as_json: bool) -> None:
         path.write_text(text.replace("NAME", name).replace("CLASS", name.title().replace("_", "")))
         path.chmod(0o644)
     print_response({"files": list(made)}, as_json, print_paths)
-    click.echo(f"next: esb plugin check {folder / name}.py", err=True)
+    print_line(f"next: esb plugin check {folder / name}.py", err=True)
 
 
 @plugin.command("check", epilog="Example: esb plugin check adapters/fax.py")
 @click.argument("path", type=click.Path(exists=True, path_type=Path))
 @click.option("--connect", is_flag=True, help="Let the plugin reach the system in its example: a target sends to it.")
-@json_option
+@table_options
 def check(path: Path, connect: bool, as_json: bool) -> None:
     """Check a plugin file against the rules for plugins. No test has to be written. Exits with 1 when a rule is
     broken."""
@@ -119,9 +120,9 @@ def check(path: Path, connect: bool, as_json: bool) -> None:
     ]
     print_response({"findings": rows}, as_json, _print_findings)
     if refused:
-        click.echo("not tried: the system in the example. With a test system there, add --connect", err=True)
+        print_line("not tried: the system in the example. With a test system there, add --connect", err=True)
     if not rows:
-        click.echo(
+        print_line(
             f"{path} has no component to check. Functions for python steps are not checked: docs/plugins.md", err=True
         )
     if not all(item.passed for item in findings):

@@ -9,14 +9,15 @@ from typing import Any
 import click
 
 from esb.cli.client import call_api
-from esb.cli.options import config_option, json_option
-from esb.cli.output import print_next, print_response, print_table, printable
+from esb.cli.options import config_option, json_option, table_options
+from esb.cli.output import print_next, print_response, print_table
+from esb.cli.terminal import print_line
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb quality --days 30")
 @click.option("--days", type=click.IntRange(1, 90), default=7, help="The number of days, including today.")
 @config_option
-@json_option
+@table_options
 @click.pass_context
 def quality(context: click.Context, days: int, file: Path | None, as_json: bool) -> None:
     """Show the data quality of each route and source: accepted, refused, quarantined (by rule), repaired and duplicate
@@ -36,7 +37,7 @@ def quality(context: click.Context, days: int, file: Path | None, as_json: bool)
 def agree(context: click.Context, route: str, file: Path | None, as_json: bool) -> None:
     """Accept the reported changes in the messages of a route as normal. They are not reported again."""
     response = call_api(file or context.obj, "POST", "/quality/agree", {"route": route})
-    print_response(response, as_json, lambda result: click.echo(f"{result['agreed']} changes accepted"))
+    print_response(response, as_json, lambda result: print_line(f"{result['agreed']} changes accepted"))
     print_next(response)
 
 
@@ -55,7 +56,7 @@ def _print_quality(response: Any) -> None:
     print_table(rows, ["route", *names[1:], "bad", "trend", "by rule"])
     for item in response["drift"]:
         for new in item["news"]:
-            click.echo(f"! {item['name']}: {printable(new['name'])}, since {new['first']}")
+            print_line(f"! {item['name']}: {new['name']}, since {new['first']}")
 
 
 def _format_rules(rules: Sequence[Mapping[str, Any]]) -> str:

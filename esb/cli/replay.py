@@ -152,6 +152,8 @@ def run_replay(
     }
     if options.diff:
         response["next"] = f"{command} --through {options.through}" if ready else "esb status"
+        if request["kind"] == "dead" and all(item.verdict == "same" for item in ready):
+            response["next"] = f"esb dead show {trials[0].id}"  # the same content would meet the same error
     elif request["kind"] == "waiting":
         response |= _replan(file, ready, options)
         response["next"] = f"esb waiting --target {request['target']}"
@@ -178,7 +180,16 @@ def _check_halts(file: Path | None, items: Sequence[DeliveryTrial]) -> None:
     for row in call_api(file, "GET", "/status", local=False)["targets"] if items else ():
         if row["name"] in selection and row["halt"] is not None:
             text = f"{row['name']} accepts nothing now, {printable(row['halt']['why'])}: nothing was sent"
-            raise CommandError(f"{text}\nnext: {row['halt']['type']}", 1)
+            raise CommandError(f"{text}\nnext: {_resume_command(row)}", 1)
+
+
+def _resume_command(target: Any) -> str:
+    """The next command for somebody who has a fix. Deliveries that wait need it too, before the target is resumed."""
+    name, halt = target["name"], target["halt"]
+    if halt["kind"] != "bus":
+        return str(halt["type"])
+    resume = f"esb resume target {name}"
+    return f"esb waiting replay {name} --through now, then {resume}" if target["waiting"] else resume
 
 
 VERDICT_WORDS = {

@@ -40,7 +40,12 @@ def send(route: str, body: Any, headers: tuple[str, ...], dry: bool, file: Path 
         print_response(response, as_json, _print_dry_run)
         raise SystemExit(0 if response["status"] < 400 and not response["held"] else 1)
     data = base64.b64encode(body.read()).decode()
-    request = {"route": route, "body": data, "headers": parse_headers(headers), "name": Path(body.name).name}
+    request = {
+        "route": route,
+        "body": data,
+        "headers": parse_headers(headers),
+        "name": click.format_filename(body.name, shorten=True),
+    }
     response = call_api(file, "POST", "/inject", request, local=False, start_timeout=START_TIMEOUT_S)
     print_response(response, as_json, _print_accepted)
     print_next(response)
@@ -61,7 +66,7 @@ def _dry_run(file: Path | None, route: str, body: Any, headers: dict[str, str]) 
     config, registry = load_config(file)
     if route not in config.routes:
         raise CommandError(f"there is no route {route}; there is {', '.join(config.routes)}", 2)
-    given = {"header": headers, "source": {"name": Path(body.name).name}}
+    given = {"header": headers, "source": {"name": click.format_filename(body.name, shorten=True)}}
     spec = TestSpec(name="dry", place=(), route=route, given=given, expect={})
     outcome = run_in_memory(dry_run_message(config, registry, spec, body.read()))
     message = None if outcome.journey is None else outcome.journey.message

@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 
 import click
 
 from esb.cli.client import call_api
+from esb.cli.local_time import format_age
 from esb.cli.options import config_option, table_options
-from esb.cli.output import CommandError, component_name, print_next, print_response, print_table
+from esb.cli.output import CommandError, is_for_person, print_next, print_response, print_table
+from esb.cli.status_problems import format_contacts, list_problems, list_troubled_routes, needs_attention, next_command
 from esb.cli.terminal import print_line, print_text
-
-STATE_OF_KIND = {"dead": "dead", "parked": "parked", "quarantine": "quarantined"}
-"""The state of an item for each kind of dead letters."""
 
 
 @click.command(epilog="Example: esb status --json")
@@ -21,7 +22,10 @@ STATE_OF_KIND = {"dead": "dead", "parked": "parked", "quarantine": "quarantined"
 @table_options
 @click.option("--html", is_flag=True, help="Print the status page as one HTML file.")
 @click.option("--running", is_flag=True, help="Exit with 3 when the bus is not running, for a health check.")
-def status(file: Path | None, as_json: bool, html: bool, running: bool) -> None:
+@click.option(
+    "--fail-if-any", is_flag=True, help="Exit with 1 when there is a problem (a line with !) or the bus is stopped."
+)
+def status(file: Path | None, as_json: bool, html: bool, running: bool, fail_if_any: bool) -> None:
     """Show routes, targets, waiting deliveries and problems."""
     response = call_api(file, "GET", "/status", local=not running)
     if html:
@@ -31,16 +35,19 @@ def status(file: Path | None, as_json: bool, html: bool, running: bool) -> None:
             kind: call_api(file, "GET", "/held/{kind}", {"kind": kind}) for kind in ("dead", "parked", "quarantine")
         }
         print_text(render_status_page(response, call_api(file, "GET", "/account"), dead_letters, inline=True))
-        return
-    print_response(response, as_json, _print_status)
-    if not response["running"]:
-        print_line("the bus is stopped; these figures are from its store", err=True)
+    else:
+        print_response(response, as_json, _print_status)
+        if not response["running"]:
+            print_line("the bus is stopped; these figures are from its store", err=True)
+    if fail_if_any and needs_attention(response):
+        raise CommandError("the bus needs attention", 1)
 
 
 def _print_status(response: Any) -> None:
     state = "running" if response["running"] else "stopped"
     print_line(f"{response['bus']}: {state}, {Path(response['table']).name} {response['hash'][:12]}")
-    _print_problems(response)
+    for line in (*list_problems(response), *format_contacts(list_troubled_routes(response))):
+        print_line(line)
     routes = [
         [
             item["name"],
@@ -60,7 +67,7 @@ def _print_status(response: Any) -> None:
             item["waiting"],
             item["parked"],
             item["dead"],
-            item["oldest"],
+            format_age(item["oldest"]) if item["oldest"] and is_for_person() else item["oldest"],
             _pause_reason(item),
         ]
         for item in response["targets"]
@@ -80,7 +87,8 @@ def _print_status(response: Any) -> None:
             print_line(f"the sources of {item['name']} are polled by {', '.join(item['polled_by'])}")
     for item in response["probes"]:
         print_line(f"probe {item['name']} {'passed' if item['ok'] else 'FAILED'} at {item['last']}")
-    print_next({"next": _next_command(response)})
+    _print_activity(response)
+    print_next({"next": next_command(response)})
 
 
 def _print_comparisons(response: Any) -> None:
@@ -104,76 +112,27 @@ def print_open_groups(response: Any) -> None:
         )
 
 
-def _print_problems(response: Any) -> None:
-    """Prints a line for each problem."""
-    paused = {f"target.{item['name']}": item["halt"] for item in response["targets"] if _is_paused_by_bus(item)}
-    for item in response["problems"]:
-        if item["component"] not in paused:
-            where = f" at {item['at']}" if item.get("at") else ""
-            name = component_name(item["component"])
-            print_line(f"! {name} is {item['state']}{where}: {item['reason']}")
-    for name, halt in paused.items():
-        print_line(f"! {name} is {halt['why']}; {_format_halt_times(halt)}{halt['do']}")
-    _print_config_mismatch(response["nodes"])
-    _print_failures(response)
-    if response["running"] and not response["accepting"]:
-        print_line("! the bus was drained and accepts no messages; restart it")
-    if response["log_lines_lost"]:
-        print_line(
-            f"! {response['log_lines_lost']} log lines were lost: the program that reads the log has ended, or "
-            f"its disk is full"
-        )
+def _print_activity(response: Any) -> None:
+    """Prints the start of the bus, and a line with the times of each route that has any."""
+    if response.get("started"):
+        print_line(f"started {_with_age(response['started'])}")
+    for item in response["routes"]:
+        if times := list(_list_route_times(item)):
+            print_line(f"route {item['name']}: {', '.join(times)}")
 
 
-def _format_halt_times(halt: Any) -> str:
-    """Since when a target is halted, and when it is tried next."""
-    times = [f"since {halt['since']}"] if halt["since"] else []
-    times += [f"next attempt at {halt['until']}"] if halt["until"] else []
-    return f"{', '.join(times)}; " if times else ""
+def _list_route_times(route: Any) -> Iterator[str]:
+    if known := [route[key] for key in ("last", "last_hour") if route.get(key)]:
+        last = max(known, key=datetime.fromisoformat)  # workers and nodes may give both
+        yield f"last message {'' if last == route['last'] else 'at or after '}{_with_age(last)}"
+    if route.get("next_run"):
+        yield f"next run {_with_age(route['next_run'])}"
+    if route.get("review_overdue"):
+        yield f"its review was due on {route['review_by']}"
 
 
-def _is_paused_by_bus(target: Any) -> bool:
-    """Whether the bus itself has paused the target."""
-    return target["halt"] is not None and target["halt"]["kind"] in ("bus", "probed")
-
-
-def _print_failures(response: Any) -> None:
-    """Prints deliveries that keep failing, and items that need attention."""
-    for item in response["targets"]:
-        if item["failing"]:
-            retrying = f"; deliveries that wait for a retry: {item['retrying']}" if item["retrying"] else ""
-            print_line(f"! target.{item['name']} fails: {item['failing']}{retrying}")
-        if item["dead"]:
-            print_line(f"! target.{item['name']} has dead letters: {item['dead']}")
-        if item["parked"]:
-            print_line(f"! target.{item['name']} has parked deliveries: {item['parked']}")
-    for item in response["held"]:
-        for kind, state in STATE_OF_KIND.items():
-            if item.get(kind):
-                state_name = "parked (unmatched)" if kind == "parked" else state
-                print_line(f"! route.{item['name']} has {state_name} messages: {item[kind]}")
-
-
-def _next_command(response: Any) -> str:
-    """The next command: for a halt that only a person can end, else for dead letters, else for failing deliveries."""
-    halts = [item["halt"] for item in response["targets"] if item["halt"] is not None]
-    resume = [halt["type"] for kind in ("restore", "bus") for halt in halts if halt["kind"] == kind]
-    kinds = [
-        kind for kind in STATE_OF_KIND if any(item.get(kind) for item in [*response["targets"], *response["held"]])
-    ]
-    failing = ["esb waiting"] if any(item["failing"] for item in response["targets"]) else []
-    return next(iter([*resume, *(f"esb {kind} list" for kind in kinds), *failing]), "esb messages")
-
-
-def _print_config_mismatch(nodes: Any) -> None:
-    """Prints which nodes run which configuration, when they differ."""
-    nodes_of_config: dict[str, list[str]] = {}
-    for item in nodes:
-        if item["table"]:
-            nodes_of_config.setdefault(item["table"][:12], []).append(item["name"])
-    if len(nodes_of_config) > 1:
-        text = "; ".join(f"{hash} on {', '.join(sorted(names))}" for hash, names in sorted(nodes_of_config.items()))
-        print_line(f"! the nodes run different configurations: {text}")
+def _with_age(moment: str) -> str:
+    return f"{moment} ({format_age(moment)})"
 
 
 def _pause_reason(item: Any) -> str:

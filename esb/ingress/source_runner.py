@@ -6,6 +6,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
+from typing import Protocol, runtime_checkable
 
 import msgspec
 from msgspec.structs import replace
@@ -34,10 +35,17 @@ MIN_RETRY_DELAY_S, MAX_RETRY_DELAY_S = 1.0, 60.0
 """Seconds before a failed source is opened again: the first delay, and the longest."""
 
 
+@runtime_checkable
+class Schedule(Protocol):
+    """A source that runs at times which it knows in advance."""
+
+    def next_instant(self, last: float, /) -> float: ...
+
+
 class SourceState(msgspec.Struct):
     """One running source. `paused` is why it may not run, `paused_until` the end of the pause (seconds since the
     epoch). `changed` is set when its state changes, `task` runs it. `is_local`: this process runs it, no other worker
-    or node. `closed_reason` is set outside its opening hours."""
+    or node. `closed_reason` is set outside its opening hours. `schedule` is set while a timer runs."""
 
     route: RouteSpec
     spec: SourceSpec
@@ -48,6 +56,7 @@ class SourceState(msgspec.Struct):
     task: asyncio.Task[None] | None = None
     is_local: bool = False
     closed_reason: str = ""
+    schedule: Schedule | None = None
 
     def set_pause(self, reason: str | None, until: float | None) -> None:
         """Pauses the source for this reason; None resumes it."""
@@ -185,7 +194,7 @@ async def _run_leased(state: SourceState, runner: SourceRunner) -> None:
         # Raised out of a task, these two would end the event loop, and the bus with it.
         raise RuntimeError(f"{type(error).__name__}: {describe(error)}") from error
     finally:
-        state.is_local = False
+        state.is_local, state.schedule = False, None
 
 
 async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share) -> None:
@@ -202,5 +211,6 @@ async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share) 
         except TimeoutError as error:
             raise EsbError(f"the source was not open within {OPEN_TIMEOUT_S:g} s") from error
         runner.services.health(state.name, "up", "")
+        state.schedule = source if isinstance(source, Schedule) and not is_foreign(source) else None
         running = source.run(runner.make_acceptor(state))
         await (runner.watchdog.guard_coroutine(f"route {state.route.name}", running) if is_foreign(source) else running)

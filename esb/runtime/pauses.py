@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import os
 from collections.abc import Callable, Mapping, Sequence
@@ -11,6 +12,7 @@ from esb.cluster.rabbitmq.control_messages import Notice
 from esb.config.model import Config, RouteSpec, TargetSpec
 from esb.delivery.flow_control import BY_TIME, Pause, PauseStore
 from esb.delivery.lane import Lane
+from esb.errors import Closing, StoreError
 from esb.ingress.source_runner import SourceState
 from esb.routing.component_services import BusServices
 from esb.store import Store
@@ -27,6 +29,15 @@ BEFORE_ALL = 1.0
 
 PauseState = tuple[str | None, float | None]
 """The reason and the end of a pause. None for a part that runs, or a pause without an end."""
+
+
+async def _wait_for_commit(writes: Sequence[object], result: str) -> None:
+    """Waits for the futures that a PauseStore has returned."""
+    try:
+        for write in filter(asyncio.isfuture, writes):
+            await asyncio.shield(write)
+    except StoreError as error:
+        raise StoreError(f"{result}, but only until the next start: {error}", code=error.code) from error
 
 
 class Pauses:
@@ -152,25 +163,35 @@ class Pauses:
         return (state.paused, state.paused_until) if said == says or (state.paused and not by_table) else (says, None)
 
     async def pause(self, scope: str, name: str, reason: str, *, until: float | None = None, by: str = "") -> None:
-        """Pauses a target or a route until `resume` or until that time."""
-        self.store.set_pause(scope, name, reason=reason, until=until, by=by)
+        """Pauses a target or a route until `resume` or until that time. Returns when the pause is on disk. Raises
+        StoreError when it is in force but not saved."""
+        write = self.store.set_pause(scope, name, reason=reason, until=until, by=by)
         if scope == "target":
             self._lanes[name].flow.stop(Pause(reason, until, None, by))
         else:
             self._set_route_pause(name, reason, until)
+        await _wait_for_commit([write], "paused")
 
     async def resume(self, scope: str, name: str, *, by: str = "") -> None:
-        """Ends a pause. Scope "clock" accepts a jump of the clock, scope "bus" ends all pauses of a restore."""
+        """Ends a pause. Scope "clock" accepts a jump of the clock, scope "bus" ends all pauses of a restore.
+        Returns and raises as `pause` does."""
+        writes = []
         if scope == "bus":
             for held in sorted(self._restored):
-                self._resume(*held, by=by, pause_store=self._store)
+                writes.append(self._resume(*held, by=by, pause_store=self._store))
                 if (notice := self.find_notice(*held)) is not None:
                     self.apply_notice(notice)
-            return
-        self._resume(scope, name, by=by, pause_store=self.store)
+        else:
+            writes.append(self._resume(scope, name, by=by, pause_store=self.store))
+        await _wait_for_commit(writes, "resumed")
 
-    def _resume(self, scope: str, name: str, *, by: str, pause_store: PauseStore) -> None:
-        pause_store.clear_pause(scope, name, by=by)
+    def refuse_after_restore(self, route: str) -> None:
+        """Raises Closing while a restore pauses the route; for a route without a source, while it pauses anything."""
+        if ("route", route) in self._restored or (self._restored and not self._config.routes[route].sources):
+            raise Closing(f"route {route} is paused after a restore and accepts nothing until esb resume bus")
+
+    def _resume(self, scope: str, name: str, *, by: str, pause_store: PauseStore) -> object:
+        write = pause_store.clear_pause(scope, name, by=by)
         self._remove_restored(scope, name)
         if scope == "target":
             if name in self._lanes:  # a restore may hold one that another table has taken away
@@ -181,6 +202,7 @@ class Pauses:
             self._services.health("clock", "up", "")
             self.clock_problem = ""
             self._suspend_expiry()
+        return write
 
     def apply_notice(self, notice: Notice) -> None:
         """Applies a pause or its end from another member, without sending it on. Pauses of a restore stay. Those of the

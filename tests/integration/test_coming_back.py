@@ -91,7 +91,7 @@ def test_a_target_that_paused_itself_says_so_wherever_one_looks_or_sends(shop: S
         (shop.folder / "erp" / name).touch()
     dead = shop.send("a", "b", "c")
     until(lambda: len(shop.json("dead", "list")["deliveries"]) == 3)
-    until(lambda: shop.told("status")[-1] == "next: esb resume target erp")
+    until(lambda: shop.told("status")[-1] == "next: esb dead list --target erp")
     (line,) = [line for line in shop.told("status") if line.startswith("! target.erp is ")]
     assert line.startswith("! target.erp is paused by the bus: 3 messages rejected in a row: ")
     assert "fix the target, then esb resume target erp" in line
@@ -99,7 +99,7 @@ def test_a_target_that_paused_itself_says_so_wherever_one_looks_or_sends(shop: S
         said = shop.told(*words)
         assert said[0] == "0 deliveries are sent now"
         assert said[1].startswith("! nothing is sent: paused by the bus: 3 messages rejected in a row: ")
-        assert said[-1] == "next: esb resume target erp"
+        assert said[-1] == "next: esb dead list --target erp"
     ended = shop.call("dead", "replay", "--target", "erp", "--through", "now")
     assert (ended.exit_code, ended.stdout) == (1, "")
     assert ended.stderr.startswith("erp accepts nothing now, paused by the bus: 3 messages rejected in a row: ")

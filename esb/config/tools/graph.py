@@ -26,7 +26,7 @@ class System(Struct, frozen=True):
     members: Sequence[str] = ()
 
 
-class RouteLinks(Struct, frozen=True):
+class RouteLinks(Struct, frozen=True, omit_defaults=True):
     """The connections of a route. `to` has targets, `route:NAME` and `topic:NAME`, each with the cases that lead there
     and the steps that send messages there."""
 
@@ -36,6 +36,9 @@ class RouteLinks(Struct, frozen=True):
     sources: Sequence[str]
     to: Mapping[str, Sequence[str]]
     contracts: Sequence[str]
+    contact: str = ""
+    runbook: str = ""
+    review_by: str = ""
 
 
 class Graph(Struct, frozen=True):
@@ -78,7 +81,17 @@ def _route_links(route: RouteSpec, config: Config, topics: Sequence[str]) -> Rou
     checks = [step for step in steps if step.component.name == "check"]
     contracts = dict.fromkeys(str(getattr(step.options, step.component.main)) for step in checks)
     sources = [end for source in route.sources for end in _source_ends(source, topics)]
-    return RouteLinks(route.name, route.about, route.owner, sources, to, tuple(contracts))
+    return RouteLinks(
+        route.name,
+        route.about,
+        route.owner,
+        sources,
+        to,
+        tuple(contracts),
+        route.contact,
+        route.runbook,
+        route.review_by,
+    )
 
 
 def _describe_end(spec: ComponentSpec) -> str:
@@ -125,7 +138,9 @@ def _dot_lines(graph: Graph) -> Iterator[str]:
         yield f"{_quote('contract', contract)} [shape = note, label = {_quote(contract)}]"
     for links in graph.routes:
         route = _quote("route", links.name)
-        yield f"{route} [shape = ellipse, label = {_quote(links.name, links.about, links.owner, separator=LINE_BREAK)}]"
+        review = links.review_by and f"review by {links.review_by}"
+        label = _quote(links.name, links.about, links.owner, links.contact, links.runbook, review, separator=LINE_BREAK)
+        yield f"{route} [shape = ellipse, label = {label}]"
         yield from (f"{_node('from', source)} -> {route}" for source in links.sources)
         yield from (f"{_quote('contract', name)} -> {route} [style = dotted]" for name in links.contracts)
         for end, cases in links.to.items():

@@ -1,0 +1,53 @@
+"""When each route had its last message."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Collection
+from contextlib import closing
+
+from msgspec import Struct
+
+from esb.store.outbox.accounting import IS_PROBE, PROBED_MESSAGES
+from esb.store.retention import HOUR_S
+
+MAX_SEARCHED_ROWS = 2000
+"""The newest messages that are searched. An index by route would slow down every commit."""
+
+_NEWEST = f"SELECT route, accepted_at, {IS_PROBE} FROM message ORDER BY id DESC LIMIT ?"
+_PROBES = f"""SELECT CAST(accepted_at / {HOUR_S} AS INTEGER), count(*) FROM message
+WHERE {IS_PROBE} AND route = ? GROUP BY 1"""
+_HOURS = f"""SELECT hour, sum(n) - (
+    SELECT total(n) FROM account p WHERE p.book = '{PROBED_MESSAGES}' AND p.name = a.name AND p.hour = a.hour
+) FROM account a WHERE book = 'messages' AND name = ? AND (entry = 'accepted' OR entry LIKE 'made %')
+GROUP BY hour ORDER BY hour DESC"""
+
+
+class LastMessage(Struct, frozen=True):
+    """The time of a message. Without `is_exact` it is the beginning of the hour or day that the accounting has."""
+
+    at: float
+    is_exact: bool
+
+
+def read_last_messages(
+    db: sqlite3.Connection, routes: Collection[str], max_rows: int = MAX_SEARCHED_ROWS
+) -> dict[str, LastMessage]:
+    """The last message of each of these routes that ever had one. Probe messages are left out."""
+    found = {route: LastMessage(at, False) for route in routes if (at := _read_last_hour(db, route)) is not None}
+    missing = set(found)
+    with closing(db.execute(_NEWEST, (max_rows,))) as rows:
+        for route, at, is_probe in rows:
+            if route in missing and not is_probe:
+                missing.remove(route)
+                if at >= found[route].at:  # else later messages are pruned already
+                    found[route] = LastMessage(at, True)
+            if not missing:
+                break
+    return found
+
+
+def _read_last_hour(db: sqlite3.Connection, route: str) -> float | None:
+    probes = dict(db.execute(_PROBES, (route,)))
+    with closing(db.execute(_HOURS, (route,))) as rows:
+        return next((hour * HOUR_S for hour, count in rows if count > probes.get(hour, 0)), None)
