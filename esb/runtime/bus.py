@@ -41,6 +41,7 @@ from esb.routing.shadow_comparison import ShadowComparer, answer_reader, compare
 from esb.routing.stateful.stage_context import StageContext
 from esb.runtime.canary_slot import CanarySlot
 from esb.runtime.drift_detector import DriftDetector
+from esb.runtime.free_memory import release_free_memory
 from esb.runtime.inbound import Inbound
 from esb.runtime.lane_manager import LaneManager, limit_backlogs
 from esb.runtime.maintenance import Job, Maintenance, check_clock
@@ -201,6 +202,7 @@ class Bus:
             "deliveries of removed targets": self._park_orphans_unless_changing,
             "the comparison of targets": self.shadow_comparer.compare,
             "canary results": self.canary.update,
+            "free memory": release_free_memory,
             "the clock": partial(check_clock, clock),
         }
         return Maintenance(clock, jobs, self._wake_idle)

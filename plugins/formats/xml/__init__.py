@@ -14,6 +14,7 @@ from typing import Any, Literal
 from esb_plugins.formats.xml.editor import Editor, OutputForm, ParsedDocument
 from esb_plugins.formats.xml.element_stream import ElementStream
 from esb_plugins.formats.xml.jsonml import JsonmlReader
+from esb_plugins.formats.xml.large_document import LARGE_BYTES
 from esb_plugins.formats.xml.origin import Loss
 from esb_plugins.formats.xml.parser import SHARED_PARSER_MAX_BYTES, Element, Parser
 from esb_plugins.formats.xml.path_types import LeafType, build_path_tree
@@ -112,6 +113,9 @@ class XmlCodec:
     def decode(self, body: bytes, /) -> Decoded:
         """Returns `{root: content}`. `memory` is the parsed document: it has what a tree cannot hold."""
         self._check_size(body)
+        if len(body) > LARGE_BYTES:
+            memory = self._memory(body)
+            return Decoded(memory.read_tree(), memory=memory, plain=True)
         root = self._parser.parse(body)
         return Decoded(self._reader.document(root), memory=self._memory(body, root), plain=True)
 

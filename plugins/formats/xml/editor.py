@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import cache, partial
 from typing import Any, Final
 
 from esb_plugins.formats.xml.jsonml import JsonmlReader
 from esb_plugins.formats.xml.kept_attributes import keep_attributes
+from esb_plugins.formats.xml.large_document import LARGE_BYTES, NeedsWholeDocument, read_in_chunks
 from esb_plugins.formats.xml.origin import LOSSES, Loss, Origin, detect_losses
 from esb_plugins.formats.xml.parser import Element, Parser, detect_encoding
 from esb_plugins.formats.xml.patch import CannotPatch, Patch, is_same
@@ -41,14 +43,18 @@ class ParsedDocument(Struct, frozen=True):
 
     def read_tree(self) -> Any:
         """The original tree, without any changes."""
+        if len(self.raw) > LARGE_BYTES and isinstance(self.reader, Reader) and not self.is_part:
+            with suppress(NeedsWholeDocument):
+                return read_in_chunks(self.parser.checked_utf8(self.raw), self.reader)
         root = self.parser.parse(self.raw) if self.root is None else self.root
         return self.reader.content(root) if self.is_part else self.reader.document(root)
 
 
-def read_origin(memory: ParsedDocument) -> Origin:
+def read_origin(memory: ParsedDocument, root: Element | None) -> Origin:
     """The namespaces of the original document. Computed only when needed: most changes add no names."""
     prefixes = memory.reader.prefixes
-    return Origin(memory.parser.parse_whole(memory.raw), TreeKeys("", prefixes), TreeKeys("@", prefixes))
+    root = memory.parser.parse_whole(memory.raw) if root is None else root
+    return Origin(root, TreeKeys("", prefixes), TreeKeys("@", prefixes))
 
 
 class OutputForm(Struct, frozen=True, kw_only=True):
@@ -77,7 +83,10 @@ class Editor:
         """The edited document, or a new one. Raises EncodeError when a new one would lose content of the original."""
         root = memory.parser.parse_whole(memory.raw)
         reader = memory.reader
-        origin = cache(partial(read_origin, memory))
+        is_large = len(memory.raw) > LARGE_BYTES
+        origin = cache(partial(read_origin, memory, root if is_large else None))
+        if is_large:
+            origin()  # before the root is changed: parsing it again would double the memory
         tree_with_root = self._with_part_name(tree, reader.elements[root.tag], memory)
         old_tree = memory.read_tree()
         if isinstance(reader, Reader):

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final
 
-from esb_plugins.formats.xml.parser import Element, parser_options, prolog_end, syntax_error
+from esb_plugins.formats.xml.parser import (
+    Element,
+    parser_options,
+    raise_fatal_error,
+    root_name,
+    syntax_error,
+)
 from esb_plugins.formats.xml.reader import Reader
 from esb_plugins.formats.xml.safe_stream import safe_chunks
 from lxml import etree
@@ -15,8 +20,6 @@ from esb import BadPart, DecodeError, Part
 
 MAX_BYTES_BEFORE_PARTS: Final = 4_000_000
 """Bytes allowed before the first part. They stay in memory for the option `carry` of the step `split`."""
-
-_ROOT: Final = re.compile(rb"<(?:[^\s<>/:]+:)?([^\s<>/:]+)[\s/>]")
 
 
 class ElementStream:
@@ -54,7 +57,7 @@ class ElementStream:
                 parser.feed(chunk)
                 byte_count += len(chunk)
                 yield from self._read_parts(parser)
-                _raise_fatal_error(parser)
+                raise_fatal_error(parser)
                 if self._outer is not None:
                     self._free_read_elements()
                 elif byte_count > MAX_BYTES_BEFORE_PARTS:
@@ -70,8 +73,7 @@ class ElementStream:
 
     def _check_root(self, start: bytes) -> None:
         """Raises DecodeError at the start when the root has another name, without reading the whole stream."""
-        match = _ROOT.match(start, prolog_end(start))
-        if match is not None and match[1].decode("utf-8", "replace") != self._keys[0].rpartition(":")[2]:
+        if root_name(start) not in ("", self._keys[0].rpartition(":")[2]):
             raise self._missing_error(0)
 
     def _missing_error(self, level: int) -> DecodeError:
@@ -136,9 +138,3 @@ class ElementStream:
             )
             if is_on_path and level == len(self._keys):
                 return
-
-
-def _raise_fatal_error(parser: Any) -> None:
-    """After an undeclared entity lxml raises nothing, and reads the next chunk as a new document."""
-    for entry in parser.feed_error_log.filter_from_fatals():
-        raise DecodeError(f"not XML: {entry.message} (line {entry.line} column {entry.column})", line=entry.line)

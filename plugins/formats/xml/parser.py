@@ -27,6 +27,7 @@ _MAX_END_BYTES: Final = 200
 """Ctrl-Z at the end of a document can be repeated, to fill up a block of 128 bytes."""
 _ENCODING_DECLARATION: Final = re.compile(rb"""<\?xml\s[^>]*?encoding\s*=\s*["']([A-Za-z][A-Za-z0-9._-]*)["']""")
 _PROLOG: Final = re.compile(rb"(?:\xef\xbb\xbf|[ \t\r\n]+|<\?.*?\?>|<!--.*?-->)*", re.DOTALL)
+_ROOT: Final = re.compile(rb"<(?:[^\s<>/:]+:)?([^\s<>/:]+)[\s/>]")
 _SKIPPED_SECTIONS: Final = re.compile(rb"<!--.*?-->|<!\[CDATA\[.*?\]\]>|<\?.*?\?>", re.DOTALL)
 _BAD_CHARACTER_ERRORS: Final = frozenset({9, 81})
 _LIMIT_ERROR: Final = 114
@@ -188,6 +189,12 @@ def prolog_end(body: bytes) -> int:
     return 0 if prolog is None else prolog.end()
 
 
+def root_name(body: bytes) -> str:
+    """The local name of the root; "" when no element follows the prolog."""
+    match = _ROOT.match(body, prolog_end(body))
+    return "" if match is None or not (name := match[1].decode("utf-8", "replace")).isprintable() else name
+
+
 def check_attribute_count(body: bytes, limit: int) -> None:
     """Raises DecodeError for an element with over `limit` attributes, before the parser creates them."""
     if _find_crowded_line(body, limit) is not None:  # it can be text in a comment
@@ -198,19 +205,15 @@ def check_attribute_count(body: bytes, limit: int) -> None:
 
 def _find_crowded_line(body: bytes, limit: int) -> int | None:
     """The line of the first element with over `limit` attributes; None when there is none."""
-    at = 0
-    for tag in body.split(b"<"):
-        if tag.count(b"=") > limit and _crowded_tag_pattern(limit).match(tag):
-            return body.count(b"\n", 0, at) + 1
-        at += len(tag) + 1
-    return None
+    match = _crowded_tag_pattern(limit).search(body)
+    return None if match is None else body.count(b"\n", 0, match.start()) + 1
 
 
 @lru_cache(maxsize=16)
 def _crowded_tag_pattern(limit: int) -> re.Pattern[bytes]:
-    """Matches a tag, without its `<`, that has over `limit` attributes."""
+    """Matches a tag that has over `limit` attributes."""
     attribute = rb"""\s++[^\s<>"'=/]++\s*+=\s*+(?:"[^"<]*+"|'[^'<]*+')"""
-    return re.compile(rb"""[^\s<>"'=/]++(?:%b){%d}""" % (attribute, limit + 1))
+    return re.compile(rb"""<[^\s<>"'=/]++(?:%b){%d}""" % (attribute, limit + 1))
 
 
 def _only_newlines(match: re.Match[bytes]) -> bytes:
@@ -235,3 +238,9 @@ def syntax_error(error: etree.XMLSyntaxError) -> DecodeError:
         code = "M214" if "depth" in message else "M215"
     column = error.position[1] if error.position else 0
     return DecodeError(f"not XML: {message} (line {line} column {column})", code=code, line=line)
+
+
+def raise_fatal_error(parser: Any) -> None:
+    """For a parser that is fed in chunks: after an undeclared entity lxml raises nothing, and begins a new document."""
+    for entry in parser.feed_error_log.filter_from_fatals():
+        raise DecodeError(f"not XML: {entry.message} (line {entry.line} column {entry.column})", line=entry.line)

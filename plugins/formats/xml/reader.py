@@ -43,7 +43,7 @@ class Reader:
         self.elements = TreeKeys("", prefixes)
         self.attributes = TreeKeys("@", prefixes)
         self.path_tree = path_tree
-        self._depth = depth
+        self.depth = depth
         self._max_attributes = max_attributes
         self._text_budget = _MAX_MIXED_CHARS
         self._hides_types = prefixes is None
@@ -56,48 +56,46 @@ class Reader:
 
     def document(self, root: Element) -> dict[str, Any]:
         """The tree of a document: `{root name: content}`."""
-        self._limit_keys()
+        self.begin_document()
         key = self.elements[root.tag]
         return {
-            key: self._read_element(
-                root, None if self.path_tree is None else self.path_tree.children.get(key), self._depth
+            key: self.read_element(
+                root, None if self.path_tree is None else self.path_tree.children.get(key), self.depth
             )
         }
 
     def content(self, element: Element) -> Any:
         """The content of an element that is a document of its own, without the name of the element."""
-        self._limit_keys()
-        return self._read_element(element, self.node_of_part(element), self._depth)
+        self.begin_document()
+        return self.read_element(element, self.node_of_part(element), self.depth)
 
     def node_of_part(self, element: Element) -> PathNode | None:
         return None if self.path_tree is None else self.path_tree.find_element(self.elements[element.tag])
 
-    def attributes_of(self, element: Element) -> dict[str, Any]:
+    def attributes_of(self, element: Element, node: PathNode | None = None) -> dict[str, Any]:
         """Only the attributes of an element."""
-        return self._read_attributes(element, element.items(), None)
+        return self._read_attributes(element, element.items(), node)
 
     def add_child(self, tree: dict[str, Any], element: Element, node: PathNode | None) -> None:
         """Adds a child element to a tree. `node` has the declared types of its parent."""
         key = self.elements[element.tag]
         below = None if node is None else node.children.get(key)
-        value = self._read_element(element, below, self._depth)
-        if key in tree:
-            _append_repeated(tree, key, value)
-        else:
-            tree[key] = [value] if below is not None and below.is_array else value
+        add_value(tree, key, self.read_element(element, below, self.depth), below)
 
-    def _limit_keys(self) -> None:
+    def begin_document(self) -> None:
+        """Resets the limits of one document."""
         self.elements = self.elements.limited()
         self.attributes = self.attributes.limited()
         self._text_budget = _MAX_MIXED_CHARS
 
-    def _read_element(self, element: Element, node: PathNode | None, depth: int) -> Any:
+    def read_element(self, element: Element, node: PathNode | None, depth: int) -> Any:
+        """The value of an element. `node` has its declared types, `depth` is the number of levels left."""
         items = element.items()
         tree = self._read_attributes(element, items, node) if items else {}
         if not len(element):
             return self._read_leaf(element, tree, node)
         if depth <= 0:
-            raise self._error(element, f"nested deeper than {self._depth} levels (option depth)", "M214")
+            raise self._error(element, f"nested deeper than {self.depth} levels (option depth)", "M214")
         keys, mixed, repeated = self.elements, False, False
         if (text := element.text) and text.strip(WHITESPACE):
             tree[TEXT_KEY] = text
@@ -108,7 +106,7 @@ class Reader:
             if below is None and not len(child) and not child.keys():
                 value: Any = child.text or ""
             else:
-                value = self._read_element(child, below, depth - 1)
+                value = self.read_element(child, below, depth - 1)
             if key not in tree:
                 tree[key] = [value] if below is not None and below.is_array else value
             else:
@@ -212,6 +210,14 @@ def _whole_text(element: Element) -> Iterator[str]:
         else:
             yield "\n"
         yield child.tail or ""
+
+
+def add_value(tree: dict[str, Any], key: str, value: Any, node: PathNode | None) -> None:
+    """Adds the value of a child element, whose declarations are in `node`."""
+    if key in tree:
+        _append_repeated(tree, key, value)
+    else:
+        tree[key] = [value] if node is not None and node.is_array else value
 
 
 def _append_repeated(tree: dict[str, Any], key: str, value: Any) -> None:

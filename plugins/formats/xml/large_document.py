@@ -1,0 +1,103 @@
+"""Reads a large document chunk by chunk. Parsed elements need four times the memory of their tree, so each is freed
+as soon as it is in the tree."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from esb_plugins.formats.xml.parser import (
+    WHITESPACE,
+    Element,
+    check_letters,
+    parser_options,
+    raise_fatal_error,
+    root_name,
+    syntax_error,
+)
+from esb_plugins.formats.xml.path_types import PathNode
+from esb_plugins.formats.xml.reader import Reader, add_value
+from esb_plugins.formats.xml.tree_keys import NIL
+from lxml import etree
+
+LARGE_BYTES: Final = 1_000_000
+CHUNK_BYTES: Final = 131_072
+
+
+class NeedsWholeDocument(Exception):
+    """A large element has content that `Reader` must see as a whole, such as text between its elements."""
+
+
+def read_in_chunks(body: bytes, reader: Reader, chunk_bytes: int = CHUNK_BYTES) -> dict[str, Any]:
+    """The same tree as `Reader.document`. `body` is from `checked_utf8`. Raises DecodeError or NeedsWholeDocument."""
+    reader.begin_document()
+    tag = f"{{*}}{root_name(body) or '*'}"
+    parser = etree.XMLPullParser(events=("start",), tag=tag, **parser_options(content_only=True))
+    root: _OpenElement | None = None
+    try:
+        for at in range(0, len(body), chunk_bytes):
+            parser.feed(body[at : at + chunk_bytes])
+            raise_fatal_error(parser)
+            for _, element in parser.read_events():
+                root = root or _OpenElement(reader, element, reader.path_tree, reader.depth)
+            if root is not None:
+                root.take_closed()
+        parser.close()
+    except etree.XMLSyntaxError as error:
+        check_letters(body)
+        raise syntax_error(error) from None
+    if root is None:
+        raise NeedsWholeDocument
+    return {root.key: root.finish()}
+
+
+class _OpenElement:
+    """An element whose end is not parsed yet, and the tree of the children that were removed from it."""
+
+    def __init__(self, reader: Reader, element: Element, parent: PathNode | None, depth: int) -> None:
+        self.element = element
+        self.key = reader.elements[element.tag]
+        self._reader = reader
+        self._node = None if parent is None else parent.children.get(self.key)
+        self._depth = depth
+        self._tree: dict[str, Any] = {}
+        self._tags: dict[str, str] = {}
+        self._last: _OpenElement | None = None
+        self._is_begun = False
+
+    def take_closed(self) -> None:
+        """Takes all children but the last one. A last child that lasts longer than a chunk is opened too."""
+        if not len(self.element):
+            return
+        self._is_begun = True
+        self._take(len(self.element) - 1)
+        if self._last is None:
+            self._last = _OpenElement(self._reader, self.element[0], self._node, self._depth - 1)
+        else:
+            self._last.take_closed()
+
+    def finish(self) -> Any:
+        """The value of the element, after its end."""
+        if not self._is_begun:
+            return self._reader.read_element(self.element, self._node, self._depth)
+        self._take(len(self.element))
+        attributes = self._reader.attributes_of(self.element, self._node)
+        if self._depth <= 0 or NIL in attributes or _has_text(self.element.text):
+            raise NeedsWholeDocument
+        return attributes | self._tree
+
+    def _take(self, count: int) -> None:
+        for child in self.element[:count]:
+            key = self._reader.elements[child.tag]
+            if _has_text(child.tail) or self._tags.setdefault(key, child.tag) != child.tag:
+                raise NeedsWholeDocument
+            node = None if self._node is None else self._node.children.get(key)
+            if self._last is None:
+                value = self._reader.read_element(child, node, self._depth - 1)
+            else:
+                value, self._last = self._last.finish(), None
+            add_value(self._tree, key, value, node)
+        del self.element[:count]
+
+
+def _has_text(text: str | None) -> bool:
+    return bool(text and text.strip(WHITESPACE))
