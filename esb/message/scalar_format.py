@@ -31,8 +31,8 @@ def spell_number(value: int | float | Decimal) -> str:
 def spell_moment(value: date | timedelta) -> str:
     """A time by RFC 3339, in UTC when it has no offset; a duration in seconds as CEL writes it: `90s`."""
     if isinstance(value, timedelta):
-        microseconds = Decimal(value // timedelta(microseconds=1))
-        seconds = f"{microseconds / 1_000_000:f}"
+        nanoseconds = Decimal(value // timedelta(microseconds=1) * 1000 + getattr(value, "nanosecond", 0))
+        seconds = f"{nanoseconds / 10**9:f}"
         return (seconds.rstrip("0").rstrip(".") if "." in seconds else seconds) + "s"
     if not isinstance(value, datetime):
         return value.isoformat()

@@ -101,7 +101,7 @@ def _format_seconds(seconds: float) -> str:
         count, remaining_ms = divmod(remaining_ms, size)
         if count:
             parts.append(f"{count}{unit}")
-    return "".join(parts)
+    return "".join(parts) or f"{seconds * 1000:.3f}ms"
 
 
 _TIME_LIMIT: Final = re.compile(r"(.+_)?timeout|expires|max_age")
@@ -160,7 +160,7 @@ class Rate(Struct, frozen=True):
 
     def __str__(self) -> str:
         unit = {1.0: "s", 60.0: "m", 3600.0: "h", 86400.0: "d"}.get(self.seconds, f"{self.seconds:g}s")
-        return f"{self.count:g}/{unit}"
+        return f"{self.count:.15g}/{unit}"
 
 
 class Percent(float):
