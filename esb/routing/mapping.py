@@ -45,6 +45,8 @@ class Field(Struct, frozen=True):
         value = self.program.evaluate(scope)
         if self.inner is None:
             return value
+        if value is None:
+            return []
         if not isinstance(value, list):
             text = "each needs a list; declare it with arrays = [...] at the read"
             raise ExpressionError(text, text=self.program.text)
@@ -274,9 +276,18 @@ def _compile_field(
         case {"text": text}:
             return Field(path, place, text)
         case {"each": each, "map": name}:
-            return Field(path, place, program=environment.compile(each), inner=partial(find_map, name))
+            return Field(path, place, program=_compile_list(each, environment), inner=partial(find_map, name))
         case _:
             return Field(path, place, value)
+
+
+def _compile_list(text: str, environment: Environment) -> Program:
+    """The expression of `each`. A field that is absent counts as an empty list."""
+    program = environment.compile(text)
+    node = program.tree
+    while isinstance(node, (Select, Index)):
+        node = node.operand
+    return environment.compile(f"default({text}\n, [])") if isinstance(node, Name) else program
 
 
 class _ElementScope(dict[str, Any]):

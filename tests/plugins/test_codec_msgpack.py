@@ -115,7 +115,7 @@ def test_a_large_list_is_not_held() -> None:
 def test_a_wrong_depth_and_a_path_to_nothing_are_told() -> None:
     with pytest.raises(OptionError):
         opened(MSGPACK, depth=0)
-    for path in ("a.b", "c", ""):
+    for path in ("a.b", "c.d", "a", ""):
         with pytest.raises(DecodeError) as raised:
             list(opened(MSGPACK).parts([b"\x81\xa1a\x01"], path))
         assert raised.value.code == "M219"

@@ -114,7 +114,7 @@ def test_a_large_list_is_not_held() -> None:
 
 
 def test_a_path_to_nothing_is_told() -> None:
-    for path in ("a.b", "c", ""):
+    for path in ("a.b", "c.d", "a", ""):
         with pytest.raises(DecodeError) as raised:
             list(opened(YAML).parts([b"a: 1"], path))
         assert raised.value.code == "M219"

@@ -13,7 +13,7 @@ from itertools import groupby
 from pathlib import Path
 from typing import Any
 
-from esb_plugins.adapters.file import archives, claimed_files, durable_files, rejected_rows
+from esb_plugins.adapters.file import archives, claimed_files, durable_files, rejected_lines, rejected_rows
 from esb_plugins.adapters.file.archives import Member, Unpack
 from esb_plugins.adapters.file.early_files import AcceptedFile, EarlyFiles, describe_grown, find_grown
 from esb_plugins.adapters.file.outcome_folders import OutcomeFolder
@@ -169,6 +169,9 @@ class Handover:
         nothing."""
         place = self._bad.path_at(item.folder, self._context.clock.now())
         place.mkdir(parents=True, exist_ok=True)
+        if rejected_lines.is_json_lines(item.name):
+            rejected_lines.write_rejected(place, item.name, rejected)
+            return
         name = durable_files.fit_name(item.name.removesuffix(".csv"), ".bad.csv")
         durable_files.write_new_file(place, name, rejected_rows.format_rejected(rejected))
 

@@ -11,9 +11,12 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any, Literal
 
 from esb_plugins.formats.json.array_items import ArrayItems, is_utf8
+from esb_plugins.formats.json.arrays import Keys, keys_of, paths_below, with_arrays
+from esb_plugins.formats.json.lines import read_lines
 from esb_plugins.formats.json.reader import Reader
 from esb_plugins.formats.json.writer import Writer
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb import BadPart, Component, Context, Decoded, DecodeError, Encoding, OptionError, Part, Size, as_declared, hook
 
@@ -28,7 +31,8 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     key that occurs twice in an object is an error; with `"last"` the last value counts. `max_number`: the most
     characters of a number, and its largest exponent. `max_size`: the largest document that is read as a whole; a
     `split` has no such limit. `nulls`: `"omit"` leaves out fields with null when writing. `indent`: spaces per level
-    when writing; 0 writes one line.
+    when writing; 0 writes one line. `many`: JSON Lines, a document in each line: `{"rows": [...]}`. `arrays`: paths
+    that are always lists.
     """
 
     format: Literal["json"] = "json"
@@ -39,6 +43,8 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     max_size: Size = Size(64_000_000)
     nulls: Literal["keep", "omit"] = "keep"
     indent: int = 0
+    many: bool = False
+    arrays: list[str] = []
 
 
 class JsonCodec:
@@ -52,19 +58,25 @@ class JsonCodec:
         self.encoding: str = options.encoding
         self._is_utf8 = is_utf8(options.encoding)
         self._item_reader = _make_reader(options, "utf-8")
-        self._encode = Writer(
-            encoding=options.encoding, nulls=options.nulls, indent=options.indent, depth=options.depth
-        ).write
+        writer = Writer(encoding=options.encoding, nulls=options.nulls, indent=options.indent, depth=options.depth)
+        self._encode = writer.write_lines if options.many else writer.write
+        self._arrays = [keys_of(path) for path in options.arrays]
+        if options.many:
+            self.media_type = "application/x-ndjson"
 
     def decode(self, body: bytes, /) -> Decoded:
         """Raises DecodeError with line, offset and field path."""
         if len(body) > self._options.max_size:
             raise DecodeError(f"a document of over {self._options.max_size} (option max_size)", code="M215", offset=0)
-        return self.decode_part(body if self._is_utf8 else b"".join(as_declared([body], self.encoding)))
+        if self._options.many:
+            return Decoded({"rows": [_tree_of(part) for part in self.parts([body], "rows")]}, plain=True)
+        tree = self._reader.read(body if self._is_utf8 else b"".join(as_declared([body], self.encoding)))
+        return Decoded(with_arrays(tree, self._arrays) if self._arrays else tree, plain=True)
 
     def decode_part(self, raw: bytes, /) -> Decoded:
         """The tree of one part, from its bytes."""
-        return Decoded(self._reader.read(raw), plain=True)
+        tree = self._reader.read(raw)
+        return Decoded(with_arrays(tree, self._arrays) if self._options.many else tree, plain=True)
 
     def encode(self, tree: Any, memory: Any = None, /) -> bytes:
         """Writes decimals with their exact digits, and keys in the order of the tree."""
@@ -76,11 +88,34 @@ class JsonCodec:
 
     def keeps(self, codec: object) -> bool:
         """Whether this codec writes the format that `codec` reads, so that unchanged bytes can be sent as they are."""
-        return isinstance(codec, JsonCodec) and codec._options.encoding == self._options.encoding
+        if not isinstance(codec, JsonCodec) or codec._arrays:
+            return False
+        return codec.encoding == self.encoding and codec._options.many == self._options.many
 
     def parts(self, chunks: Iterable[bytes], path: str, /) -> Iterator[Part | BadPart]:
-        """Yields the items of the array at `path`. "" means that the document itself is an array."""
-        return ArrayItems(self._item_reader, chunks, path, self._options.encoding).parts()
+        """Yields the items of the array at `path`, or the lines. "" means that the document itself is an array."""
+        if not self._options.many:
+            items = ArrayItems(self._item_reader, chunks, path, self.encoding, self._arrays)
+            parts, arrays = items.parts(), paths_below(self._arrays, keys_of(path))
+        elif path in ("", "rows"):
+            parts, arrays = read_lines(self._item_reader, chunks, self.encoding), self._arrays
+        else:
+            raise DecodeError(
+                'with many = true the parts are the lines; write split = "rows"', code="M219", place="body"
+            )
+        return (self._with_arrays(part, arrays) for part in parts) if arrays else parts
+
+    def _with_arrays(self, part: Part | BadPart, arrays: list[Keys]) -> Part | BadPart:
+        """The bytes of an item get the lists too: `decode_part` does not know its path."""
+        if isinstance(part, BadPart) or (tree := with_arrays(part.tree, arrays)) == part.tree:
+            return part
+        return replace(part, tree=tree, raw=part.raw if self._options.many else self._encode(tree))
+
+
+def _tree_of(part: Part | BadPart) -> Any:
+    if isinstance(part, BadPart):
+        raise part.error
+    return part.tree
 
 
 def _make_reader(options: Options, encoding: str) -> Reader:
@@ -99,6 +134,8 @@ def open_codec(options: Options, context: Context) -> AbstractAsyncContextManage
         raise OptionError("max_number", f"{options.max_number} is not between 20 and 4000")
     if not 0 <= options.indent <= 16:
         raise OptionError("indent", f"{options.indent} is not between 0 and 16")
+    if options.many and options.indent:
+        raise OptionError("indent", "with many = true each document is one line", "remove indent")
     return nullcontext(JsonCodec(options))
 
 
@@ -111,7 +148,7 @@ def esb_codecs() -> list[Component[Any]]:
             about="JSON. All digits of numbers are kept, and duplicate keys are errors",
             options=Options,
             main="format",
-            reading=frozenset({"duplicates", "max_number", "max_size"}),
+            reading=frozenset({"arrays", "duplicates", "max_number", "max_size"}),
             writing=frozenset({"nulls", "indent"}),
             open=open_codec,
             example='do = [{ read = "json", depth = 50 }, { write = "json", nulls = "omit" }]',

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import codecs
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NoReturn
 
-from esb_plugins.formats.json.reader import Reader
+from esb_plugins.formats.json.arrays import Keys, keys_of, with_arrays
+from esb_plugins.formats.json.reader import LINES_HINT, Reader
 from esb_plugins.formats.json.token_reader import TokenReader
 
 from esb import BadPart, DecodeError, Part, as_declared
@@ -21,21 +22,26 @@ class ArrayItems:
     """The items of the array at `path` in one stream. `reader` reads UTF-8, `encoding` is the encoding of the
     stream."""
 
-    def __init__(self, reader: Reader, chunks: Iterable[bytes], path: str, encoding: str) -> None:
+    def __init__(
+        self, reader: Reader, chunks: Iterable[bytes], path: str, encoding: str, arrays: Sequence[Keys]
+    ) -> None:
+        self._arrays = arrays
         chunks = as_declared(chunks, encoding)
         self._reader = reader
         self._path = path
-        self._keys = path.split(".") if path else []
+        self._keys = keys_of(path)
         self._encoding = None if is_utf8(encoding) else encoding
-        self._tokens = TokenReader(chunks if self._encoding is None else _to_utf8(chunks, encoding))
+        self._tokens = TokenReader(chunks if self._encoding is None else to_utf8(chunks, encoding))
 
     def parts(self) -> Iterator[Part | BadPart]:
         """Yields each item; an invalid one is a BadPart. Raises DecodeError when the document around them is
         invalid."""
-        self._enter_array()
-        before = self._tokens.consume()
-        outer = self._reader.read(before + b"]" + b"}" * len(self._keys))
-        for raw, line, offset in self._raw_items():
+        if not self._enter_path():
+            self._check_rest(self._tokens.consume())
+            return
+        before, closing, items = self._open_items()
+        outer = with_arrays(self._reader.read(before + closing + b"}" * len(self._keys)), self._arrays)
+        for raw, line, offset in items:
             original = raw if self._encoding is None else raw.decode("utf-8", "surrogatepass").encode(self._encoding)
             try:
                 yield Part(tree=self._reader.read(raw), raw=original, line=line, outer=outer)
@@ -43,13 +49,35 @@ class ArrayItems:
                 yield BadPart(original, shift_error(error, line - 1, offset), line)
         self._check_rest(before)
 
-    def _enter_array(self) -> None:
-        """Moves behind the `[` of the array at the path."""
-        for depth, key in enumerate(self._keys):
-            if self._tokens.next_token(MAX_OUTER_BYTES) != b"{" or not self._enter_value(key):
-                self._raise_missing(".".join(self._keys[: depth + 1]))
-        if self._tokens.next_token(MAX_OUTER_BYTES) != b"[":
-            self._raise_missing(self._path)
+    def _enter_path(self) -> bool:
+        """Moves before the value at the path. False when its last name is absent."""
+        for depth, key in enumerate(self._keys, 1):
+            if self._tokens.next_token(MAX_OUTER_BYTES) != b"{":
+                self._raise_no_array(self._keys[: depth - 1], "is no object")
+            if not self._enter_value(key):
+                if depth == len(self._keys):
+                    return False
+                self._raise_no_array(self._keys[:depth], "is missing")
+        return True
+
+    def _open_items(self) -> tuple[bytes, bytes, Iterable[tuple[bytes, int, int]]]:
+        """The document before the items, the bracket that it leaves open, and the items. Null has none."""
+        tokens = self._tokens
+        token = tokens.peek_token(MAX_OUTER_BYTES)
+        if token in (b"[", b"null"):
+            tokens.next_token(MAX_OUTER_BYTES)
+            return (tokens.consume(), b"]", self._raw_items()) if token == b"[" else (tokens.consume(), b"", ())
+        if self._keys not in self._arrays:
+            kind = "an object" if token == b"{" else "a single value"
+            self._raise_no_array(self._keys, f'is {kind}; arrays = ["{self._path}"] reads it as one item')
+        return tokens.consume() + b"[]", b"", [self._next_item()]
+
+    def _next_item(self) -> tuple[bytes, int, int]:
+        tokens = self._tokens
+        tokens.skip_space()
+        line, offset = tokens.line, tokens.offset
+        tokens.skip_value(MAX_ITEM_BYTES)
+        return tokens.consume(), line, offset
 
     def _enter_value(self, wanted: str) -> bool:
         """Moves behind `"wanted":` in the current object. False when the object does not have this key."""
@@ -64,24 +92,20 @@ class ArrayItems:
                 break
         return False
 
-    def _raise_missing(self, place: str) -> NoReturn:
+    def _raise_no_array(self, keys: Keys, fault: str) -> NoReturn:
         """Raises DecodeError for a missing array, or for invalid JSON if the document is invalid anyway."""
         if self._tokens.read_to_end(MAX_OUTER_BYTES):
             self._reader.read(self._tokens.consume())
-        if not place:
-            message = "the document is no array, and the split names no path into it"
-        else:
-            message = f'there is no array at "{self._path}": "{place}" is missing or something else'
-        raise DecodeError(message, code="M219", place=f"body.{place}" if place else "body")
+        elif not keys:
+            fault += f"; {LINES_HINT}"
+        place = ".".join(("body", *keys))
+        raise DecodeError(f"there is no array to split: {place} {fault}", code="M219", place=place)
 
     def _raw_items(self) -> Iterator[tuple[bytes, int, int]]:
         """Yields (bytes, line, offset) of each item."""
         tokens = self._tokens
         while (token := tokens.peek_token(MAX_OUTER_BYTES)) != b"]":
-            tokens.skip_space()
-            line, offset = tokens.line, tokens.offset
-            tokens.skip_value(MAX_ITEM_BYTES)
-            yield tokens.consume(), line, offset
+            yield self._next_item()
             if token := tokens.peek_token(MAX_OUTER_BYTES):
                 if token == b"]":
                     return
@@ -94,7 +118,6 @@ class ArrayItems:
     def _check_rest(self, before: bytes) -> None:
         """Raises DecodeError when the document without its items is invalid."""
         tokens = self._tokens
-        tokens.skip_space()
         line, offset = tokens.line, tokens.offset
         if not tokens.read_to_end(MAX_OUTER_BYTES):
             raise tokens.error(f"over {MAX_OUTER_BYTES // 1_000_000} MB behind the items", "M215")
@@ -120,7 +143,7 @@ def is_utf8(encoding: str) -> bool:
     return codecs.lookup(encoding).name == "utf-8"
 
 
-def _to_utf8(chunks: Iterable[bytes], encoding: str) -> Iterator[bytes]:
+def to_utf8(chunks: Iterable[bytes], encoding: str) -> Iterator[bytes]:
     """The stream, converted to UTF-8."""
     decoder = codecs.getincrementaldecoder(encoding)()
     try:

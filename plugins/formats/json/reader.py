@@ -18,6 +18,7 @@ from esb_plugins.formats.json.nesting import is_deeper
 from esb import DecodeError
 
 BOM: Final = codecs.BOM_UTF8
+LINES_HINT: Final = "for a document in each line (JSON Lines) write many = true"
 _OTHER_BOMS: Final = (codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 _MIN_INT64, _MAX_INT64 = -(2**63), 2**63 - 1
 _SAFE_DIGITS: Final = 18
@@ -124,8 +125,11 @@ class Reader:
         if isinstance(error, json.JSONDecodeError):
             line, offset, place = locate(text, error.pos)
             message = error.msg[0].lower() + error.msg[1:]
+            hint = ""
+            if message == "extra data" and error.colno == 1 and text[error.pos] in "{[":
+                hint, place = f"; {LINES_HINT}", ""
             raise DecodeError(
-                f"not JSON: {message} (line {line} column {error.colno})",
+                f"not JSON: {message} (line {line} column {error.colno}){hint}",
                 line=line, offset=offset, place=place,
             ) from None  # fmt: skip
         code = error.code if isinstance(error, _Fault) else "M212"

@@ -18,6 +18,10 @@ from esb import EncodeError, levels_of, spell_moment
 
 _encode_json: Final = msgspec.json.Encoder(decimal_format="number").encode
 _NOT_ASCII: Final = re.compile(r"[^\x00-\x7f]")
+_EXPONENT: Final = re.compile(rb"E[+-](?<=\d..)\d++(?![^,\]}])")
+_TEXT_OR_NUMBER: Final = re.compile(rb'"[^"\\]*+(?:\\.[^"\\]*+)*+"|[\d.]++(?:E[+-](\d++))?')
+MAX_ZEROS: Final = 40
+"""A decimal with a larger exponent keeps it: a few bytes must not become a thousand."""
 
 
 class Writer:
@@ -34,6 +38,16 @@ class Writer:
 
     def write(self, tree: Any, *, plain: bool = False) -> bytes:
         """The same tree gives the same bytes. `plain`: the types of the tree are known to be valid and not checked."""
+        encoded = self._write_utf8(tree, plain)
+        return encoded if self._utf8 else self._to_encoding(encoded)
+
+    def write_lines(self, tree: Any, *, plain: bool = False) -> bytes:
+        """JSON Lines: a line for each item of `{"rows": [...]}` or of a list. Any other tree is one line."""
+        rows = tree["rows"] if isinstance(tree, Mapping) and list(tree) == ["rows"] else tree
+        encoded = b"".join(self._write_utf8(row, plain) + b"\n" for row in (rows if isinstance(rows, list) else [tree]))
+        return encoded if self._utf8 else self._to_encoding(encoded)
+
+    def _write_utf8(self, tree: Any, plain: bool) -> bytes:
         try:
             levels = 0 if self._omit_nulls else self._max_depth + 1 if plain else levels_of(tree)
             if not levels:
@@ -50,9 +64,9 @@ class Writer:
         except UnicodeEncodeError as error:
             message = f"half of a surrogate pair in a text: {error.object[error.start] if error.object else ''!r}"
             raise EncodeError(message, code="M225") from None
-        if self._indent:
-            encoded = msgspec.json.format(encoded, indent=self._indent)
-        return encoded if self._utf8 else self._to_encoding(encoded)
+        if _EXPONENT.search(encoded):
+            encoded = _TEXT_OR_NUMBER.sub(_without_exponent, encoded)
+        return msgspec.json.format(encoded, indent=self._indent) if self._indent else encoded
 
     def _to_encoding(self, encoded: bytes) -> bytes:
         """Converts to the encoding of the option. Characters that it lacks become `\\u` escapes."""
@@ -91,6 +105,12 @@ class Writer:
             if item is not None or not self._omit_nulls:
                 formed[key] = self._to_json_types(item, f"{place}.{key}", depth)
         return formed
+
+
+def _without_exponent(match: re.Match[bytes]) -> bytes:
+    if match[1] is None or int(match[1]) > MAX_ZEROS:
+        return match[0]
+    return f"{Decimal(match[0].decode()):f}".encode()
 
 
 def _one_level_deeper(depth: int, place: str) -> int:

@@ -6,9 +6,10 @@ list items, are here in `MsgpackCodec`.
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Iterable, Iterator
 from contextlib import AbstractAsyncContextManager, nullcontext
-from datetime import date, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from typing import Any, Final, Literal
 
@@ -90,31 +91,39 @@ class MsgpackCodec:
             while not stream.is_at_end():
                 yield self._read_part(stream, outer)
             return
-        outer = with_location(stream, lambda: self._enter_list(stream, path.split(".") if path else []))
-        for _ in range(outer.pop("")):
+        keys = path.split(".") if path else []
+        outer, count, behind = with_location(stream, lambda: self._enter_list(stream, keys))
+        for _ in range(count):
             yield self._read_part(stream, outer)
+        for _ in range(2 * behind):
+            with_location(stream, stream.read_raw)
+        if not stream.is_at_end():
+            raise DecodeError('bytes behind the document; write many = true and split = "rows"', offset=stream.offset)
 
-    def _enter_list(self, stream: ValueStream, keys: list[str]) -> dict[str, Any]:
-        """Moves to the first item of the list. Returns the fields before the list, and the number of its items as
-        ""."""
+    def _enter_list(self, stream: ValueStream, keys: list[str]) -> tuple[dict[str, Any], int, int]:
+        """Moves to the first item of the list. Returns the fields before the list, the number of its items, and the
+        number of fields behind it. Null and an absent last name have no items."""
         before: dict[str, Any] = {}
-        outer, place = before, "body"
-        for key in keys:
+        outer, place, behind = before, "body", 0
+        for level, key in enumerate(keys, 1):
             place = f"{place}.{key}"
             kind, count = stream.read_head()
-            for _ in range(count if kind == "map" else 0):
+            for left in reversed(range(count if kind == "map" else 0)):
                 name = read_key(stream)
                 if name == key:
+                    behind += left
                     break
                 start = stream.offset
                 outer[name] = self._reader.read(stream.read_raw(), start)
             else:
+                if kind == "map" and level == len(keys):
+                    return before, 0, behind
                 raise DecodeError(f"there is nothing at {place}", code="M219", place=place)
             outer[key] = outer = {}
         kind, count = stream.read_head()
-        if kind != "list":
+        if kind != "list" and count is not None:
             raise DecodeError(f"what stands at {place} is no list", code="M219", place=place)
-        return {**before, "": count}
+        return before, count or 0, behind
 
     def _read_part(self, stream: ValueStream, outer: Any) -> Part | BadPart:
         start = stream.offset
@@ -136,7 +145,7 @@ class MsgpackCodec:
         if isinstance(value, (int, float, Decimal)):
             return self._format_number(value, place)
         if isinstance(value, datetime) and value.tzinfo is not None:
-            return value
+            return value if type(value) is datetime else _with_nanoseconds(value)
         if isinstance(value, (date, timedelta)):
             return spell_moment(value)
         raise EncodeError(f"MessagePack has no form for a {type(value).__name__}", place=place)
@@ -151,6 +160,13 @@ class MsgpackCodec:
             return f"{Decimal(value):f}"
         message = f'{value} is no double, and MessagePack has no decimals; decimals = "text" writes its digits'
         raise EncodeError(message, code="M226", place=place)
+
+
+def _with_nanoseconds(moment: datetime) -> msgspec.msgpack.Ext:
+    """The timestamp extension for a timestamp of expressions, which is more exact than a datetime."""
+    seconds = (moment - datetime.fromtimestamp(0, UTC)) // timedelta(seconds=1)
+    nanoseconds = moment.microsecond * 1000 + getattr(moment, "nanosecond", 0)
+    return msgspec.msgpack.Ext(-1, struct.pack(">Iq", nanoseconds, seconds))
 
 
 def _refuse_bytes(tree: Any) -> Any:

@@ -115,19 +115,35 @@ class YamlCodec:
         `before`."""
         depth, place = self._options.depth, "body"
         event = reader.next_event() if reader.start_document() else None
-        for wanted in keys:
+        for level, wanted in enumerate(keys, 1):
             if type(event).__name__ != "MappingStartEvent":
                 reader.refuse(f"there are no fields at {place}", "M219", place)
             while (key := reader.read_key(place)) != wanted:
                 if key is None:
-                    reader.refuse(f"there is no {wanted} at {place}", "M219", f"{place}.{wanted}")
+                    if level < len(keys):
+                        reader.refuse(f"there is no {wanted} at {place}", "M219", f"{place}.{wanted}")
+                    self._check_rest(reader, keys[:-1])
+                    return
                 before[key] = reader.read_value(reader.next_event(), f"{place}.{key}", depth)
             before[wanted] = before = {}
             event, place = reader.next_event(), f"{place}.{wanted}"
-        if type(event).__name__ != "SequenceStartEvent":
+        if type(event).__name__ == "SequenceStartEvent":
+            while type(event := reader.next_event()).__name__ != "SequenceEndEvent":
+                yield reader.line, reader.read_value(event, place, depth)
+        elif type(event).__name__ != "ScalarEvent" or reader.read_value(event, place, depth) is not None:
             reader.refuse(f"what stands at {place} is no list", "M219", place)
-        while type(event := reader.next_event()).__name__ != "SequenceEndEvent":
-            yield reader.line, reader.read_value(event, place, depth)
+        self._check_rest(reader, keys)
+
+    def _check_rest(self, reader: Reader, keys: list[str]) -> None:
+        """Reads what follows the list under these names. Raises DecodeError for a second list or document."""
+        for taken in reversed(keys):
+            while (key := reader.read_key("body")) is not None:
+                if key == taken:
+                    reader.refuse(f'the key "{key[:40]}" stands there twice', "M211")
+                reader.read_value(reader.next_event(), "body", self._options.depth)
+        reader.next_event()
+        if reader.start_document():
+            reader.refuse('several documents; write many = true and split = "rows"')
 
 
 def open_codec(options: Options, context: Context) -> AbstractAsyncContextManager[YamlCodec]:
