@@ -111,7 +111,7 @@ def print_message(response: Any) -> None:
         print_sent(item, " " * 5)
     if response.get("body"):
         print_line("body:")
-        print_text(response["body"].get("text") or response["body"].get("base64"))
+        print_text(response["body"].get("text") or response["body"].get("base64", ""))
 
 
 def format_wait(waits: Any) -> str:
