@@ -77,6 +77,24 @@ groups:
         annotations:
           summary: "{{ $labels.target }} has new parked deliveries"
           do: esb parked list
+      - alert: EsbMessagesQuarantined
+        expr: sum by (route) (esb_quarantined_messages) > 0
+        labels: {severity: warn}
+        annotations:
+          summary: "Route {{ $labels.route }} has quarantined messages"
+          do: esb quarantine list
+      - alert: EsbMessagesParked
+        expr: sum by (route) (esb_parked_messages) > 0
+        labels: {severity: warn}
+        annotations:
+          summary: "Route {{ $labels.route }} has parked messages"
+          do: esb parked list
+      - alert: EsbMessagesDead
+        expr: sum by (route) (esb_dead_messages) > 0
+        labels: {severity: warn}
+        annotations:
+          summary: "Route {{ $labels.route }} has dead messages"
+          do: esb dead list
       - alert: EsbLogLinesLost
         expr: esb_log_lines_lost > 0
         labels: {severity: warn}

@@ -3,7 +3,6 @@ tricked into are refused."""
 
 from __future__ import annotations
 
-import hmac
 import json
 import logging
 import os
@@ -15,6 +14,7 @@ from typing import Any
 
 import msgspec
 from aiohttp import web
+from aiohttp.typedefs import Handler
 
 from esb.admin.addresses import Address, admin_addresses, format_address, short_socket_path
 from esb.admin.cluster_query import SCOPE_HEADER, ClusterQuery
@@ -23,16 +23,18 @@ from esb.admin.endpoints import ENDPOINTS, Endpoint, openapi_document
 from esb.admin.metrics import Metrics
 from esb.admin.problem_responses import error_response, problem
 from esb.admin.request_parsing import KINDS, BadRequest
-from esb.admin.status_page import render_status_page
+from esb.admin.sign_in import FORM_PATHS, SignIn, session_token
+from esb.admin.status_page import RETRY_S, render_status_page, render_unavailable
 from esb.admin.store_access import writable_access
-from esb.errors import EsbError, StoreError, Unauthorized, describe
+from esb.clock import SystemClock
+from esb.errors import Busy, EsbError, StoreError, Unauthorized, describe
 from esb.runtime.bus import Bus
 
 log = logging.getLogger("esb.admin")
 
 MAX_BODY_BYTES = 64_000_000
 _SECURITY_HEADERS = {
-    "Content-Security-Policy": "default-src 'none'; style-src 'self'; base-uri 'none'; form-action 'none'",
+    "Content-Security-Policy": "default-src 'none'; style-src 'self'; base-uri 'none'; form-action 'self'",
     "X-Content-Type-Options": "nosniff",
     "Referrer-Policy": "no-referrer",
     "Cache-Control": "no-store",
@@ -56,6 +58,9 @@ class AdminApi:
 
     def build_application(self) -> web.Application:
         app = web.Application(client_max_size=MAX_BODY_BYTES, middlewares=[self._guard_request])
+        if self._key is not None:
+            SignIn(self._key, SystemClock()).add_to(app)
+        app.middlewares.append(self._check_request)
         for endpoint in ENDPOINTS:
             app.router.add_route(endpoint.method, endpoint.path, self._handler(endpoint))
         app.router.add_get("/metrics", self._serve_metrics)
@@ -66,9 +71,10 @@ class AdminApi:
 
     @web.middleware
     async def _guard_request(self, request: web.Request, handler: Any) -> web.StreamResponse:
-        """Checks key, host and content type. Every error becomes problem+json without internal details."""
+        """Checks the host. Every error becomes problem+json without internal details."""
         try:
-            self._authorize(request)
+            if self._hosts and request.host.rpartition(":")[0] not in self._hosts:
+                raise web.HTTPMisdirectedRequest
             response: web.StreamResponse = await handler(request)
         except web.HTTPException as error:
             response = json_response(error.status, problem(error.status, f"C{error.status}", error.reason))
@@ -82,17 +88,14 @@ class AdminApi:
         response.headers.update(_SECURITY_HEADERS)
         return response
 
-    def _authorize(self, request: web.Request) -> None:
-        if self._hosts and request.host.rpartition(":")[0] not in self._hosts:
-            raise web.HTTPMisdirectedRequest
-        if self._key is not None:
-            key = request.headers.get("Authorization", "").removeprefix("Bearer ")
-            if not hmac.compare_digest(key.encode(), self._key.encode()):
-                raise web.HTTPUnauthorized
+    @web.middleware
+    async def _check_request(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        """Checks the right to unmask and the content type, after the key."""
         if self._hosts and "unmask" in request.query and not self._unmask:
             raise Unauthorized("over TCP hidden values are shown only for keys of [bus] unmask", code="C710")
-        if request.method == "POST" and request.content_type != "application/json":
+        if request.method == "POST" and request.content_type != "application/json" and request.path not in FORM_PATHS:
             raise web.HTTPUnsupportedMediaType
+        return await handler(request)
 
     def _handler(self, endpoint: Endpoint) -> Any:
         async def handle(request: web.Request) -> web.Response:
@@ -116,13 +119,30 @@ class AdminApi:
         return web.Response(text=text, content_type="text/css")
 
     async def _serve_page(self, request: web.Request) -> web.Response:
-        return web.Response(text=await render_page(self._cluster.query_path), content_type="text/html")
+        return await page_response(request, self._cluster.query_path)
 
 
-async def render_page(get: Callable[[str, Mapping[str, Any]], Awaitable[Any]]) -> str:
-    """The status page. `get` gives the response to a path."""
+GetResponse = Callable[[str, Mapping[str, Any]], Awaitable[Any]]
+
+
+async def page_response(request: web.Request, get: GetResponse) -> web.Response:
+    """The status page, or 503 with a page that says why there is no status."""
+    try:
+        page = await render_page(get, signed_in=bool(session_token(request)))
+    except EsbError as error:
+        page = render_unavailable(describe(error))
+        return web.Response(status=503, text=page, content_type="text/html", headers={"Retry-After": str(RETRY_S)})
+    return web.Response(text=page, content_type="text/html")
+
+
+async def render_page(get: GetResponse, *, signed_in: bool = False) -> str:
+    """The status page. `get` gives the response to a path. Raises Busy when that is a refusal."""
     dead_letters: dict[str, Any] = {kind: await get("/held/{kind}", {"kind": kind, "limit": 50}) for kind in KINDS}
-    return render_status_page(await get("/status", {}), await get("/account", {}), dead_letters)
+    status = await get("/status", {})
+    for response in (status, *dead_letters.values()):
+        if "title" in response:
+            raise Busy(response["title"])
+    return render_status_page(status, None, dead_letters, signed_in=signed_in)
 
 
 def create_control_bus(bus: Bus) -> ControlBus:

@@ -9,6 +9,12 @@ from typing import Any
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, Summary, generate_latest
 
+from esb.admin.incidents import list_incidents
+from esb.redaction import one_line
+
+_PROBLEM_HELP = "1 for each component with a problem, as in esb status"
+SILENT_WORKER = f'# HELP esb_problem {_PROBLEM_HELP}\n# TYPE esb_problem gauge\nesb_problem{{component="worker"}} 1.0\n'
+"""Stands for the metrics of a worker that does not respond."""
 _BUCKETS_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 300, 3600)
 
 
@@ -48,6 +54,11 @@ class Metrics:
         )
         self._dead = Gauge("esb_dead_letters", "Dead deliveries", ["target"], registry=registry)
         self._parked = Gauge("esb_parked", "Parked deliveries", ["target"], registry=registry)
+        self._held = {
+            "quarantine": Gauge("esb_quarantined_messages", "Messages in quarantine", by_route, registry=registry),
+            "parked": Gauge("esb_parked_messages", "Messages that no case has matched", by_route, registry=registry),
+            "dead": Gauge("esb_dead_messages", "Messages that failed before any delivery", by_route, registry=registry),
+        }
         self._open = Gauge("esb_open_messages", "Messages with open deliveries", by_route, registry=registry)
         self._lag = Gauge(
             "esb_subscription_lag", "Unread events of a subscription", ["subscription"], registry=registry
@@ -55,9 +66,7 @@ class Metrics:
         self._repaired = Gauge("esb_repaired", "Messages with a repaired field", ["route", "field"], registry=registry)
         self._lost = Gauge("esb_log_lines_lost", "Log lines that could not be written", registry=registry)
         self._disk = Gauge("esb_disk_free_bytes", "Bytes left on the disk of the store", registry=registry)
-        self._problem = Gauge(
-            "esb_problem", "1 for each component with a problem, as in /ready", ["component"], registry=registry
-        )
+        self._problem = Gauge("esb_problem", _PROBLEM_HELP, ["component"], registry=registry)
         self._trial = Gauge("esb_canary", "1 for the state of the tested configuration", ["state"], registry=registry)
         self._tried = Gauge(
             "esb_canary_messages", "Messages that the tested configuration planned too", ["outcome"], registry=registry
@@ -109,10 +118,12 @@ class Metrics:
         self._ended.labels(route, target, state).inc()
 
     def stalled(self, name: str, seconds: float, /) -> None:
-        self._stalls.labels(name).observe(seconds)
+        self._stalls.labels(_label(name)).observe(seconds)
 
     def render(self, status: Mapping[str, Any]) -> bytes:
         """The metrics in the text format, after the gauges have been set from the status."""
+        for gauge in (self._depth, self._dead, self._parked, self._oldest, self._open):
+            gauge.clear()  # a removed route or target must not keep its last value
         for target in status["targets"]:
             name = target["name"]
             self._depth.labels(name).set(target["waiting"])
@@ -122,9 +133,7 @@ class Metrics:
             age = 0.0 if oldest is None else max(time() - datetime.fromisoformat(oldest).timestamp(), 0.0)
             self._oldest.labels(name).set(age)
         self._disk.set(status["disk_free"])
-        self._problem.clear()
-        for problem in status["problems"]:
-            self._problem.labels(problem["component"]).set(1)
+        self._set_problems(status)
         self._trial.clear()
         self._tried.clear()
         trial = status.get("canary")
@@ -150,5 +159,22 @@ class Metrics:
         for route in status["routes"]:
             self._open.labels(route["name"]).set(route["open"])
             for field, count in route.get("repaired", {}).items():
-                self._repaired.labels(route["name"], field).set(count)
+                self._repaired.labels(route["name"], _label(field)).set(count)
         return generate_latest(self._registry)
+
+    def _set_problems(self, status: Mapping[str, Any]) -> None:
+        """Each route has its gauges from the start, so that an alert sees the first message as an increase."""
+        held = {item["name"]: item for item in status.get("held", ())}
+        for kind, gauge in self._held.items():
+            gauge.clear()
+            for name in (*(route["name"] for route in status["routes"]), *held):
+                gauge.labels(name).set(held.get(name, {}).get(kind, 0))
+        self._problem.clear()
+        components = [item.component for item in list_incidents(status) if item.severity != "paused"]
+        for component in (*components, *(item["component"] for item in status["problems"])):
+            self._problem.labels(_label(component)).set(1)
+
+
+def _label(text: str) -> str:
+    """A label with escapes for invisible characters, and for those that are not UTF-8."""
+    return one_line(text, len(text))

@@ -20,8 +20,9 @@ from esb.admin.addresses import admin_addresses
 from esb.admin.backup import back_up_workers
 from esb.admin.cluster_query import SCOPE_HEADER
 from esb.admin.endpoints import ENDPOINTS, Endpoint
-from esb.admin.http_api import AdminApi, json_response, parse_request, render_page, serve_application
+from esb.admin.http_api import AdminApi, json_response, page_response, parse_request, serve_application
 from esb.admin.merge_responses import AbsentMember, MemberResponse, merge_responses
+from esb.admin.metrics import SILENT_WORKER
 from esb.admin.problem_responses import problem
 from esb.config.locations import copy_worker_snapshot
 from esb.config.model import Config
@@ -49,7 +50,7 @@ def merge_metrics(texts: Mapping[str, str]) -> str:
     for worker, text in texts.items():
         head: list[str] = []
         family = ""
-        for line in text.splitlines():
+        for line in text.split("\n"):  # a label may contain any other line separator
             if line.startswith("# "):
                 family = line.split(" ")[2]
                 head, _ = families.setdefault(family, ([], []))
@@ -219,7 +220,9 @@ class WorkersApi(AdminApi):
 
     async def _serve_metrics(self, request: web.Request) -> web.Response:
         texts = {name: await self._client.request_worker(name, "GET", "/metrics") for name in self._client.sockets}
-        body = merge_metrics({name: str(text) for name, (status, text) in texts.items() if status == 200})
+        body = merge_metrics(
+            {name: str(text) if status == 200 else SILENT_WORKER for name, (status, text) in texts.items()}
+        )
         return web.Response(text=body, headers={"Content-Type": "text/plain; version=0.0.4; charset=utf-8"})
 
     async def _serve_page(self, request: web.Request) -> web.Response:
@@ -227,7 +230,7 @@ class WorkersApi(AdminApi):
             query = urlencode({name: value for name, value in fields.items() if f"{{{name}}}" not in path})
             return (await self._client.request("GET", f"{path.format_map(fields)}?{query}"))[1]
 
-        return web.Response(text=await render_page(get), content_type="text/html")
+        return await page_response(request, get)
 
 
 def serve_workers_api(config: Config, client: WorkersClient) -> AbstractAsyncContextManager[str]:

@@ -414,7 +414,13 @@ def exported() -> dict[str, set[str]]:
     target = {"name": "t", "waiting": 1, "dead": 1, "parked": 1, "oldest": None}
     problem = {"component": "store", "state": "down", "reason": "full"}
     text = metrics.render(
-        {**WELL, "targets": [target], "problems": [problem], "nodes": [{"name": "b", "silent": True}]}
+        {
+            **WELL,
+            "routes": [{"name": "r", "open": 0}],
+            "targets": [target],
+            "problems": [problem],
+            "nodes": [{"name": "b", "silent": True}],
+        }
     )
     found = re.findall(r"^(esb_\w+)(?:\{(.*)\})? ", text.decode(), re.MULTILINE)
     return {name: set(re.findall(r'(\w+)="', labels)) for name, labels in found}
