@@ -17,6 +17,7 @@ from contextlib import contextmanager
 from typing import Any, ParamSpec, TypeVar
 
 from esb.errors import StepTimeout
+from esb.plugin.time_meter import TimeMeter
 
 log = logging.getLogger("esb.plugins")
 
@@ -41,14 +42,14 @@ def allow_waiting(seconds: float) -> Iterator[None]:
     """Extends the time limit of this thread's code by the time that it waits in the block, at most `seconds`. Without
     effect on the event loop, where no code may wait."""
     call: GuardedCall | None = getattr(_thread_state, "call", None)
-    started = time.monotonic()
+    started = 0.0 if call is None else call.meter.used_s
     if call is not None:
         call.extend(seconds)
     try:
         yield
     finally:
         if call is not None:
-            call.extend(min(0.0, time.monotonic() - started - seconds))
+            call.extend(min(0.0, call.meter.used_s - started - seconds))
 
 
 class StepStopped(StepTimeout):
@@ -59,15 +60,15 @@ class StepStopped(StepTimeout):
 
 
 class GuardedCall:
-    """One guarded call in a thread. It is interrupted at `deadline`, and the process is ended at `kill_at`."""
+    """One guarded call. It is interrupted when its meter reaches `deadline`; the process is ended at `kill_at`."""
 
-    __slots__ = ("deadline", "is_interrupted", "kill_at", "limit_s", "name", "owner")
+    __slots__ = ("deadline", "is_interrupted", "kill_at", "meter", "name", "owner")
 
     def __init__(self, owner: str, name: str, seconds: float) -> None:
         self.owner = owner
         self.name = name
-        self.limit_s = seconds
-        self.deadline = time.monotonic() + seconds
+        self.meter = TimeMeter()
+        self.deadline = seconds
         self.kill_at = self.deadline + KILL_AFTER_S
         self.is_interrupted = False
 
@@ -94,7 +95,9 @@ class Watchdog:
         self._on_stall = on_stall or (lambda name, seconds: None)
         self._on_kill = on_kill or (lambda owner, seconds: None)
         self._owner = ""
-        self._since = 0.0
+        self._interval_s = min(0.1, step_timeout / 4)
+        self._loop_call: tuple[float, GuardedCall] | None = None
+        self._overdue = 0.0  # the start of the call on the loop that must be stopped
         self._started = 0.0
         self._stop = threading.Event()
         self._main = threading.main_thread().ident
@@ -110,15 +113,15 @@ class Watchdog:
     def guard(self, owner: str, call: Callable[P, R], *arguments: P.args, **options: P.kwargs) -> R:
         """Runs a call on the event loop. Raises StepTimeout in it when it computes longer than `step_timeout`."""
         self._owner = owner
-        self._since = self._started = time.monotonic()
+        self._started = time.monotonic()
         try:
             return call(*arguments, **options)
         finally:
             self._finish(call)
 
     def _finish(self, code: Any) -> None:
-        elapsed_s = time.monotonic() - self._started
-        self._since = 0.0
+        started, self._started = self._started, 0.0
+        elapsed_s = time.monotonic() - started if started else 0.0  # an inner guarded call has reported already
         if elapsed_s > STALL_S:
             self._on_stall(getattr(code, "__qualname__", repr(code)), elapsed_s)
 
@@ -129,7 +132,7 @@ class Watchdog:
         error: BaseException | None = None
         while True:
             self._owner = owner
-            self._since = self._started = time.monotonic()
+            self._started = time.monotonic()
             try:
                 waited = coroutine.send(value) if error is None else coroutine.throw(error)
             except StopIteration as done:
@@ -196,38 +199,42 @@ class Watchdog:
                 signal.signal(signal.SIGALRM, before)
 
     def _run(self, handles: bool) -> None:
-        interval = min(0.1, self._timeout / 4)
-        while not self._stop.wait(interval):
-            now = time.monotonic()
+        while not self._stop.wait(self._interval_s):
             if handles:
-                self._check_loop(now)
-            self._check_threads(now)
+                self._check_loop()
+            self._check_threads()
 
-    def _check_loop(self, now: float) -> None:
-        since, started = self._since, self._started
-        if not since:
+    def _check_loop(self) -> None:
+        started = self._started
+        if not started:
             return
-        if now - started > self._timeout + KILL_AFTER_S:
-            self._kill_process(self._owner, "the loop", self._main or 0, now - started)
-        elif now - since > self._timeout:
+        if self._loop_call is None or self._loop_call[0] != started:
+            self._loop_call = (started, GuardedCall(self._owner, "", self._timeout))
+        if self._is_overdue(self._loop_call[1], self._main or 0, "the loop"):
+            self._overdue = started
             os.kill(os.getpid(), signal.SIGALRM)
 
-    def _check_threads(self, now: float) -> None:
+    def _check_threads(self) -> None:
         with self._lock:
             for thread, call in self._calls.items():
-                if now > call.kill_at:
-                    held_s = now - call.kill_at + KILL_AFTER_S + call.limit_s
-                    self._kill_process(call.owner, f"the thread of {call.name}", thread, held_s)
-                elif now > call.deadline:
+                if self._is_overdue(call, thread, f"the thread of {call.name}"):
                     call.is_interrupted = True
-                    call.deadline = now + self._timeout
                     ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), ctypes.py_object(StepStopped))
+
+    def _is_overdue(self, call: GuardedCall, thread: int, place: str) -> bool:
+        """Whether a call must be interrupted now. Ends the process when that has had no effect for too long."""
+        used_s = call.meter.sample(thread, self._interval_s, self._timeout)
+        if used_s > call.kill_at:
+            self._kill_process(call.owner, place, thread, used_s)
+        if used_s <= call.deadline:
+            return False
+        call.deadline = used_s + self._timeout
+        return True
 
     def _on_alarm(self, number: int, frame: object) -> None:
         """Signal handler, runs in the main thread between two bytecodes. Stops the code only if it is still guarded."""
-        since = self._since
-        if since and time.monotonic() - since > self._timeout:
-            self._since = time.monotonic()
+        if self._started and self._started == self._overdue:
+            self._overdue = 0.0
             raise StepTimeout(f"computed for longer than {self._timeout:g} s and was stopped")
 
     def _kill_process(self, owner: str, place: str, thread: int, held_s: float) -> None:
