@@ -9,13 +9,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import sqlite3
-from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from pathlib import Path
 
 from esb.clock import Clock
-from esb.errors import StoreCorrupt, StoreError
+from esb.errors import StoreCorrupt, StoreError, StoreFull
 from esb.store.backlog import Backlog, BacklogLimits, Limits
 from esb.store.backup import Restored, disk_errors, restore
 from esb.store.operator.dead_letter_queries import (
@@ -35,17 +34,19 @@ from esb.store.sqlite.disk_reserve import RESERVE_BYTES, DiskReserve
 from esb.store.sqlite.inflight_journal import InflightJournal
 from esb.store.sqlite.open_checks import (
     DATABASE_NAME,
-    as_store_error,
     check_integrity,
     check_local_disk,
     create_database,
     lock_folder,
 )
-from esb.store.startup import StartReport, begin_run, mark_clean_end
+from esb.store.startup import begin_run, mark_clean_end
 from esb.store.store import Store, StoreParts
 from esb.store.writer import Writer
 
 log = logging.getLogger("esb.store")
+
+START_BYTES = 1_000_000
+"""Free space that a start needs, about."""
 
 
 @asynccontextmanager
@@ -65,21 +66,22 @@ async def open_store(
     """
     reserve_bytes = (RESERVE_BYTES if durable else 0) if reserve is None else reserve
     async with AsyncExitStack() as stack:
-        stack.enter_context(lock_folder(folder))
+        space = DiskReserve(folder, reserve_bytes)
+        stack.enter_context(lock_folder(folder, space.make_room))
         check_local_disk(folder)
         await asyncio.to_thread(create_database, folder, node)
         with disk_errors(folder):
             journal = InflightJournal(folder / "inflight")
         stack.callback(journal.close)
         connection = Connection(folder / DATABASE_NAME, durable=durable)
-        await connection.open()
         stack.push_async_callback(connection.close)
-        start = await _check_start(connection, folder, journal, clock)
+        with _start_errors(folder, space):
+            await connection.open()
+            start = await connection.run(begin_run, folder, journal, clock, connection.numbers)
         journal.reset()
         readers = Readers(folder)
         stack.push_async_callback(readers.close)
         await readers.open()
-        space = DiskReserve(folder, reserve_bytes)
         space.prepare()
         backlog = Backlog(limits or BacklogLimits())
         backlog.reset(start.waiting)
@@ -98,11 +100,18 @@ async def open_store(
         yield store
 
 
-async def _check_start(connection: Connection, folder: Path, journal: InflightJournal, clock: Clock) -> StartReport:
+@contextmanager
+def _start_errors(folder: Path, space: DiskReserve) -> Iterator[None]:
+    """Names a full disk as the cause of a failed start. SQLite reports it as an I/O error there."""
     try:
-        return await connection.run(begin_run, folder, journal, clock, connection.numbers)
-    except sqlite3.Error as error:
-        raise as_store_error(error, folder / DATABASE_NAME) from error
+        with disk_errors(folder / DATABASE_NAME):
+            yield
+    except StoreError as error:
+        if isinstance(error, StoreCorrupt) or space.free_bytes() >= START_BYTES:
+            raise
+        raise StoreFull(
+            f"the disk of {folder} is full, and the reserve is used up: free some space and start again"
+        ) from error
 
 
 def _start_writer(writer: Writer) -> asyncio.Task[None]:

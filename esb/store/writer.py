@@ -305,6 +305,9 @@ class Writer:
         try:
             db.execute("COMMIT")
         except sqlite3.Error as error:
+            if primary_code(error) == sqlite3.SQLITE_FULL and not db.in_transaction:
+                # The last frame of the transaction was not written. Senders need not wait for a check of the file.
+                raise
             raise CommitUnknown(error) from error
         return transaction, made
 

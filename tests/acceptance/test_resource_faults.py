@@ -70,9 +70,7 @@ async def test_a_full_disk_refuses_and_resumes_by_itself_faults_36(
             for body in acknowledged:
                 assert await post(port, body) == 202
             ballast = tmp_path / "disk" / "ballast"
-            with ballast.open("wb", buffering=0) as file, pytest.raises(OSError, match="No space left"):
-                while True:
-                    file.write(bytes(65_536))
+            fill(ballast)
             statuses = set()
             for number in range(14):
                 body = f"full-{number}".encode() * 200
@@ -91,6 +89,35 @@ async def test_a_full_disk_refuses_and_resumes_by_itself_faults_36(
             assert await house.balanced()
             assert acknowledged | {b"after"} <= set(taken(tmp_path))
             assert house.stop() == 0
+
+
+def fill(ballast: Path) -> None:
+    with ballast.open("ab", buffering=0) as file, pytest.raises(OSError, match="No space left"):
+        while True:
+            file.write(bytes(65_536))
+
+
+async def test_a_bus_starts_on_a_full_disk_and_sends_what_waits_r9(tmp_path: Path) -> None:
+    with small_disk(tmp_path / "disk", "110m"):
+        port = make(tmp_path, bus='data = "disk/var"')
+        house, ballast = Small(tmp_path), tmp_path / "disk" / "ballast"
+        (tmp_path / "out").touch()
+        async with running(house, port):
+            assert await post(port, b"waits") == 202
+            assert house.stop() == 0
+        (tmp_path / "out").unlink()
+        fill(ballast)
+        with subprocess.Popen([*ESB, "run"], cwd=tmp_path) as process:
+            try:
+                await status_becomes(port, 503, b"refused")
+                await drained(house)
+            finally:
+                process.terminate()
+        assert list(taken(tmp_path)) == [b"waits"]
+        fill(ballast)
+        ended = await asyncio.to_thread(subprocess.run, [*ESB, "run"], cwd=tmp_path, capture_output=True, timeout=60)
+        assert b"S520" in ended.stderr
+        assert b"Traceback" not in ended.stderr
 
 
 class Small(House):

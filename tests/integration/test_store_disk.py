@@ -69,6 +69,7 @@ async def test_a_disk_that_is_full_for_a_while_refuses_and_then_resumes(tmp_path
     there, balanced = await kept(tmp_path)
     said = [item["said"] for item in outcomes[:-1]]
     assert "StoreFull" in said
+    assert not any("opened again" in line for line in outcomes[-1]["log"]), "senders wait for no check of the file"
     assert said[-1] == "stored"
     assert {item["uid"] for item in outcomes if item["said"] == "stored"} <= there
     assert balanced

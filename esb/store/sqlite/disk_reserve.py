@@ -33,6 +33,11 @@ class DiskReserve:
         self._checked_at = 0.0
         self.is_full = False
 
+    def make_room(self) -> None:
+        """Releases the reserve before a start on a full disk: opening the database writes to it."""
+        if self.free_bytes() < self.min_free_bytes:
+            self.release()
+
     def prepare(self) -> None:
         """Creates the reserved file, where there is room for it."""
         if not self._size:

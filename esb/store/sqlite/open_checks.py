@@ -10,7 +10,7 @@ import os
 import re
 import sqlite3
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -34,8 +34,9 @@ _MAGIC = b"SQLite format 3\0"
 
 
 @contextmanager
-def lock_folder(folder: Path) -> Iterator[None]:
-    """Locks the folder for this process. Raises StoreLocked with the process id of the holder."""
+def lock_folder(folder: Path, make_room: Callable[[], None] = lambda: None) -> Iterator[None]:
+    """Locks the folder for this process. Raises StoreLocked with the process id of the holder. `make_room` is
+    called with the lock, before anything is written."""
     try:
         folder.mkdir(parents=True, exist_ok=True, mode=0o700)
         descriptor = os.open(folder / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
@@ -48,8 +49,10 @@ def lock_folder(folder: Path) -> Iterator[None]:
         os.close(descriptor)
         raise StoreLocked(f"the store in {folder} is open in process {holder}") from error
     try:
+        make_room()
         os.ftruncate(descriptor, 0)
-        os.pwrite(descriptor, str(os.getpid()).encode(), 0)
+        with contextlib.suppress(OSError):  # on a full disk the lock works without the number
+            os.pwrite(descriptor, str(os.getpid()).encode(), 0)
         yield
     finally:
         os.close(descriptor)
