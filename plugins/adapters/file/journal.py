@@ -11,10 +11,11 @@ from urllib.parse import quote_from_bytes, unquote_to_bytes
 
 from esb_plugins.adapters.file import durable_files
 from esb_plugins.adapters.file.rolling import RolledNames
+from esb_plugins.adapters.file.written_ids import WrittenIds, index_name
 from msgspec import Struct
 
 MAX_ENTRIES = 4000
-"""Number of remembered deliveries. It exceeds the number that a lane has in flight."""
+"""Number of deliveries in the journal. Of older ones only the ids are kept, in an index."""
 
 CONFIRMED = "ok\n"
 """Written after an entry when all of its lines are in the file."""
@@ -56,6 +57,7 @@ class Journal:
         self._name = name
         self._names = names
         self._journal = folder / journal_name(name)
+        self._older = WrittenIds(folder / index_name(name))
         self._entries: dict[str, JournalEntry] = {}
         self._last_entry: JournalEntry | None = None
         self._unfinished: tuple[Path, int, int, int] | None = None
@@ -118,13 +120,15 @@ class Journal:
             _truncate(self._folder / last.file, last.start)
 
     def _compact(self) -> None:
+        if older := list(self._entries)[: -MAX_ENTRIES // 2]:
+            self._older.add(older, self._journal.stat().st_mtime)
         entries = list(self._entries.values())[-MAX_ENTRIES // 2 :]
         self._entries = {entry.delivery_id: entry for entry in entries}
         durable_files.replace_file(self._journal, "".join([*(entry.encode() for entry in entries), CONFIRMED]).encode())
 
-    def contains(self, delivery_id: str) -> bool:
-        """Whether the lines of this delivery are written."""
-        return delivery_id in self._entries
+    def contains(self, delivery_id: str, created: float = 0.0) -> bool:
+        """Whether the lines of this delivery, whose message was accepted at `created`, are written."""
+        return delivery_id in self._entries or self._older.contains(delivery_id, created)
 
     def append(self, delivery_id: str, data: bytes, *, head: int = 0, now: float = 0.0) -> JournalEntry:
         """Appends the lines of a delivery and returns when they are on disk.

@@ -128,7 +128,7 @@ class FileTarget:
         head = delivery.head or mark_length(body)
         try:
             with journal.lock():
-                if journal.contains(delivery.id):
+                if journal.contains(delivery.id, delivery.created):
                     return Receipt(note=f"{name}, written before")
                 written = journal.append(delivery.id, lines, head=head, now=self._context.clock.now())
         except HeadMismatch as error:

@@ -1,0 +1,62 @@
+"""The ids of deliveries that have left the journal of an appended file. A restored store sends them again."""
+
+from __future__ import annotations
+
+import errno
+import hashlib
+import sqlite3
+from collections.abc import Iterable, Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+MEMORY_S = 90 * 86400
+"""Seconds for which an id is remembered."""
+CLOCK_SKEW_S = 60
+"""Seconds by which the clock of the file system may be behind."""
+
+_SCHEMA = """CREATE TABLE IF NOT EXISTS written (id BLOB PRIMARY KEY, at INTEGER NOT NULL) WITHOUT ROWID;
+CREATE INDEX IF NOT EXISTS written_at ON written (at);"""
+
+
+class WrittenIds:
+    """An index on disk, created with its first id. The caller holds the lock of the journal. Raises OSError."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+
+    def add(self, ids: Iterable[str], at: float) -> None:
+        """Saves the ids of deliveries that were written up to this time, and deletes old ones."""
+        with self._open() as db:
+            db.executemany("INSERT OR REPLACE INTO written VALUES (?, ?)", [(_digest(item), int(at)) for item in ids])
+            db.execute("DELETE FROM written WHERE at < ?", (at - MEMORY_S,))
+
+    def contains(self, delivery_id: str, created: float) -> bool:
+        """Whether a delivery was written. A message that was `created` later is another one: its `once` key, from which
+        the id comes, was used again."""
+        if not self._path.exists():
+            return False
+        with self._open() as db:
+            query = "SELECT 1 FROM written WHERE id = ? AND at >= ?"
+            return db.execute(query, (_digest(delivery_id), created - CLOCK_SKEW_S)).fetchone() is not None
+
+    @contextmanager
+    def _open(self) -> Iterator[sqlite3.Connection]:
+        if self._path.is_symlink():
+            raise OSError(errno.ELOOP, f"{self._path.name} is a link")
+        try:
+            # The locks of SQLite fail on some network file systems.
+            with closing(sqlite3.connect(f"{self._path.absolute().as_uri()}?nolock=1", uri=True)) as db, db:
+                db.executescript(_SCHEMA)
+                yield db
+        except sqlite3.Error as error:
+            raise OSError(errno.EIO, f"{self._path.name}: {error}") from error
+
+
+def _digest(delivery_id: str) -> bytes:
+    return hashlib.blake2b(delivery_id.encode(), digest_size=16).digest()
+
+
+def index_name(name: str) -> str:
+    """The name of the index for a file name. A long one is hashed, because SQLite adds a suffix for its own journal."""
+    encoded = name.encode(errors="surrogateescape")
+    return f".esb-{name if len(encoded) < 200 else hashlib.sha256(encoded).hexdigest()}.ids"
