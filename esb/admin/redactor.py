@@ -18,6 +18,7 @@ from esb.auth import ApiKeyFile
 from esb.clock import SystemClock
 from esb.config.model import Config
 from esb.config.pseudonyms import build_mask
+from esb.config.sections.part_keys import part_keys
 from esb.redaction import HIDDEN, MAX_SEARCHED_BYTES, Mask, spellings_of
 from esb.store import OperatorAction
 from esb.store.operator import dead_letters
@@ -104,8 +105,11 @@ class Redactor:
     def redact_keys(self, route: str, keys: Mapping[str, str]) -> dict[str, str]:
         """Business keys. A key that is made of a hidden field is hidden too."""
         spec = self._config.routes.get(route)
-        templates = {} if spec is None else spec.keys
-        return {name: self._redact_key(name, str(templates.get(name, "")), value) for name, value in keys.items()}
+        whole, part = ({}, {}) if spec is None else (spec.keys, part_keys(spec))
+        return {
+            name: self._redact_key(name, f"{whole.get(name, '')} {part.get(name, '')}", value)
+            for name, value in keys.items()
+        }
 
     def _redact_key(self, name: str, template: str, value: str) -> str:
         field = self._mask.hidden_field_in(f"{name} {template}")

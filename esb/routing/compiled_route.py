@@ -20,6 +20,7 @@ from esb.config.model import (
     TargetSpec,
     TopicSpec,
 )
+from esb.config.sections.part_keys import part_keys, part_once
 from esb.config.sections.topics import local_subscriptions
 from esb.config.sections.unavailable import steps_before_delivery
 from esb.errors import ConfigError, OptionError, Problem
@@ -114,7 +115,8 @@ class CompiledRoute(Struct, frozen=True, kw_only=True):
     steps, of which there are `prefix_length`. `split_index`: the index of the split, None without one. `streaming`: the
     split reads the body in pieces, not as a whole. `stops`: the indexes of all staged steps. `ignores_body`: planning
     never reads the body. `blocking`: one of its steps blocks. `targets`: all targets that a message may reach. `taps`:
-    the targets of copies that steps send aside. `hide`: configured names of fields that are never shown."""
+    the targets of copies that steps send aside. `hide`: configured names of fields that are never shown.
+    `part_once`, `part_keys`: the keys of each part, as the split makes it."""
 
     spec: RouteSpec
     steps: tuple[CompiledStep, ...]
@@ -134,6 +136,8 @@ class CompiledRoute(Struct, frozen=True, kw_only=True):
     taps: Mapping[str, CompiledTarget] = {}
     hide: tuple[str, ...] = ()
     namespaces: Mapping[str, str] = {}
+    part_once: TemplateProgram | None = None
+    part_keys: Mapping[str, TemplateProgram] = {}
 
     def next_stop(self, begin: int = 0) -> int | None:
         """The first staged step from `begin` on; None when planning reaches the deliveries."""
@@ -207,6 +211,8 @@ class RouteCompiler:
             router=Router(self._environment.compile_cases([case.when for case in spec.cases]), spec.cases, spec.match),
             once=once,
             keys=keys,
+            part_once=None if (text := part_once(spec)) is None else self._environment.compile_template(text),
+            part_keys={name: self._environment.compile_template(text) for name, text in part_keys(spec).items()},
             prefix_length=once_at,
             split_index=split_at,
             stops=tuple(at for at, step in enumerate(steps) if step.kind in STAGED_KINDS[1:] or at == split_at),

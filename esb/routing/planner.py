@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from esb.config.model import OutcomeSpec
 from esb.errors import Invalid, MessageError, describe
 from esb.message.ids import derived_uid
-from esb.message.message import HOPS_HEADER, Headers, Message, MessageScope
+from esb.message.message import HOPS_HEADER, PROBE_HEADER, Headers, Message, MessageScope
 from esb.plugin.remote_steps import Answer, Question, requested_route
 from esb.redaction import MAX_SEARCHED_BYTES, Mask
 from esb.routing.compiled_route import (
@@ -25,6 +25,7 @@ from esb.routing.compiled_route import (
     CompiledTarget,
     hidden_fields,
 )
+from esb.routing.message_keys import SPLIT_HINT, content_digest, fill_business_keys, fill_key, fill_part_once
 from esb.routing.probe_mark import NOT_SENT, mark_headers
 from esb.routing.recipient_list import RecipientList
 from esb.routing.step_runner import (
@@ -40,7 +41,7 @@ from esb.routing.step_runner import (
     StepRunner,
 )
 from esb.store.outbox.rows import HELD_STATES
-from esb.store.records import MessageOrigin, MessageState, NewBody, NewDelivery, NewMessage
+from esb.store.records import BusinessKeys, MessageOrigin, MessageState, NewBody, NewDelivery, NewMessage, PartKey
 
 MAX_HOPS = 16
 """A message that was handed from route to route more often is in a loop."""
@@ -140,7 +141,7 @@ class Planner:
             DecisionLog(), message.raw, message.headers, listener or self.listener, can_reject=may_refuse
         )
         key: str | None = once
-        keys: dict[str, str] = {}
+        keys: BusinessKeys = {}
         stage = ""
         try:
             message, key, keys, stage = self._plan_prefix(message, once, context)
@@ -157,7 +158,7 @@ class Planner:
         message: Message,
         body: NewBody,
         made: MessageOrigin,
-        keys: Mapping[str, str],
+        keys: BusinessKeys,
         stage: str,
         context: PlanContext,
     ) -> NewMessage:
@@ -167,11 +168,11 @@ class Planner:
         try:
             state, reason = self._route_messages(self._run_remaining_steps(message, context), message, context)
         except PlanEnded as ending:
-            return self._record_end(message, body, made, ending, context, keys)
+            return self._record_end(message, body, made, ending, context, keys=keys)
         except Invalid as refusal:
             return self._record_rejection(message, body, made, refusal, context)
         except PLUGIN_ERRORS as error:
-            return self._record_end(message, body, made, self._steps.plugin_fault(error), context, keys)
+            return self._record_end(message, body, made, self._steps.plugin_fault(error), context, keys=keys)
         return self._record(message, body, made, state, reason, context, keys=keys)
 
     def plan_part(
@@ -185,7 +186,17 @@ class Planner:
     ) -> NewMessage:
         """Plans one part of a split message, from the step after the split."""
         assert self.route.split_index is not None and decisions.part is not None
-        place = {"parent": uid, "part": decisions.part[0], "last": last}
+        place: dict[str, Any] = {"parent": uid, "part": decisions.part[0], "last": last}
+        try:
+            if self.route.part_keys:
+                place["keys"] = fill_business_keys(self.route.part_keys, self.scope(message))
+            if self.route.part_once is not None and PROBE_HEADER not in message.headers:
+                key = fill_part_once(self.route.part_once, self.scope(message))
+                payload = content_digest(message.body, message.raw)
+                place["part_key"] = PartKey(key, payload, float(self.spec.once_for), self.spec.duplicate)
+        except MessageError as error:
+            ending = self._steps.bad_data_error(error, None)
+            return self.end_with_error(message, body, "part", decisions, ending, **place)
         return self.plan_after(message, body, "part", self.route.split_index, decisions, listener, **place)
 
     def plan_after(
@@ -193,7 +204,7 @@ class Planner:
         listener: PlanListener | None = None, **place: Any,
     ) -> NewMessage:  # fmt: skip
         """Plans from the step after index `after` to the next staged step, or to the deliveries. A rejected message is
-        quarantined, since it was accepted already. `place` is the position of a part."""
+        quarantined, since it was accepted already. `place` has the position and the keys of a part."""
         context = PlanContext(decisions, message.raw, message.headers, listener or self.listener, first_step=after + 1)
         stop = self.route.next_stop(after + 1)
         try:
@@ -305,7 +316,7 @@ class Planner:
 
     def _plan_prefix(
         self, message: Message, once: str | None, context: PlanContext
-    ) -> tuple[Message, str | None, dict[str, str], str]:
+    ) -> tuple[Message, str | None, BusinessKeys, str]:
         """Runs the leading read and check steps, computes the keys, and continues up to the first staged step, if
         any."""
         route = self.route
@@ -314,7 +325,7 @@ class Planner:
         leading = 0 if route.streaming else route.prefix_length
         message = self._steps.run(route.steps[:leading], [message], context)[0] if leading else message
         key: str | None = once
-        keys: dict[str, str] = {}
+        keys: BusinessKeys = {}
         if route.once is not None or route.keys:
             key, keys = self._compute_keys(message, once)
         if key is not None:
@@ -335,13 +346,15 @@ class Planner:
         if context.listener is not None:
             context.listener.on_stopped(step, messages[0])
 
-    def _compute_keys(self, message: Message, once: str | None) -> tuple[str | None, dict[str, str]]:
+    def _compute_keys(self, message: Message, once: str | None) -> tuple[str | None, BusinessKeys]:
         """The idempotency key and the business keys. A missing field in them is bad data."""
         scope = self.scope(message)
-        key = once if self.route.once is None else self._steps.fill_option("once", self.route.once, scope)
-        return key, {
-            name: self._steps.fill_option(f"keys.{name}", text, scope) for name, text in self.route.keys.items()
-        }
+        route, hint = self.route, "" if self.route.split_index is None else SPLIT_HINT
+        try:
+            key = once if route.once is None else str(fill_key("once", route.once, scope, hint))
+            return key, fill_business_keys(route.keys, scope, hint)
+        except MessageError as error:
+            raise self._steps.bad_data_error(error, None) from error
 
     def _run_remaining_steps(self, message: Message, context: PlanContext) -> list[Message]:
         if self.route.prefix_length == len(self.route.steps):
@@ -447,13 +460,12 @@ class Planner:
         made: MessageOrigin,
         ending: PlanEnded,
         context: PlanContext,
-        keys: Mapping[str, str] = {},
         **place: Any,
     ) -> NewMessage:
         context.deliveries.clear()
         context.handed_over.clear()
         reason = self._masked_reason(message, ending, context)
-        return self._record(message, body, made, ending.state, reason, context, keys=keys, **place)
+        return self._record(message, body, made, ending.state, reason, context, **place)
 
     def _masked_reason(self, message: Message, ending: PlanEnded, context: PlanContext) -> str:
         """The reason without hidden values. Its errors are added to the decisions."""

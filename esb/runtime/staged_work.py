@@ -27,7 +27,7 @@ class StagedWork:
         canary: CanarySlot,
         cluster: Cluster,
     ) -> None:
-        self.splitter = Splitter(context)
+        self.splitter = Splitter(context, cluster.has_shared_keys, cluster.wake_key_requests)
         notify = self.splitter.notify
         self.request_reply = RequestReply(context, notify, canary.on_answered, pending_replies, replies)
         self.aggregator = Aggregator(

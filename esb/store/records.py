@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.message.exchange import Exchange
 from esb.plugin.remote_steps import Answer
@@ -42,6 +43,35 @@ def is_slip(key: str | None) -> bool:
 DuplicatePolicy = Literal["answer", "drop", "park"]
 """What happens to a message whose idempotency key is known: its sender gets the result of the first, or it is kept as
 dropped or parked."""
+
+
+BusinessKeys = Mapping[str, str | list[str]]
+"""The values by which a message is found, by the name of the key."""
+
+
+class PartKey(Struct, frozen=True):
+    """The idempotency key of a part, with the SHA-256 of its values."""
+
+    key: str
+    payload: bytes
+    lifetime_s: float
+    duplicate: DuplicatePolicy
+
+
+class SplitFile(Struct, frozen=True, kw_only=True):
+    """A file whose split has ended. `digests` has one short digest for each part. `corrects` is the uid of an earlier
+    file that it repeats as a whole; `replaced` are the rows of the quarantined messages that it corrects."""
+
+    name: str
+    digests: bytes
+    lifetime_s: float
+    corrects: str = ""
+    replaced: Sequence[int] = ()
+
+
+def file_name(source: Mapping[str, Any]) -> str:
+    """The name of the file that a message came from, by its source fields; "" for any other message."""
+    return str(source.get("name", "")) if "path" in source and "size" in source else ""
 
 
 class NewBody(Struct, frozen=True, kw_only=True):
@@ -96,7 +126,8 @@ class NewMessage(Struct, frozen=True, kw_only=True):
     stage: str = ""
     state: MessageState = "open"
     reason: str = ""
-    keys: Mapping[str, str] = {}
+    keys: BusinessKeys = {}
+    part_key: PartKey | None = None
     trace: bytes = b""
     parent: str | None = None
     part: int | None = None
@@ -109,6 +140,10 @@ class NewMessage(Struct, frozen=True, kw_only=True):
     once_for: float = 7 * 86400.0
     answer: Answer | None = None
     duplicate: DuplicatePolicy = "answer"
+
+    def ended(self, state: MessageState, reason: str) -> NewMessage:
+        """The message in this state, without anything that its plan causes."""
+        return replace(self, state=state, reason=reason, stage="", deliveries=(), made_messages=(), answer=None)
 
 
 def has_unplanned(messages: Sequence[NewMessage]) -> bool:
@@ -351,7 +386,8 @@ class Progress(Struct, frozen=True, kw_only=True):
 
     `next_index` is the parent's position. `state` "open" goes on; any other ends the planning: "split" when parts were
     made, or the state that a plan gives. `deliveries` are its own, for a message that is planned later. `stays_open`:
-    nothing of it is left to plan, but others decide when it goes on.
+    nothing of it is left to plan, but others decide when it goes on. `keys` and `part_key` are those of a message that
+    was planned again. `shares_keys`: other nodes may own the keys of parts. `file` is set when a file's split ends.
     """
 
     message: OpenMessage
@@ -363,4 +399,10 @@ class Progress(Struct, frozen=True, kw_only=True):
     reason: str = ""
     trace: bytes | None = None
     stays_open: bool = False
+    keys: BusinessKeys = {}
+    part_key: PartKey | None = None
+    shares_keys: bool = False
+    has_part_keys: bool = False
+    table_hash: str = ""  # the configuration that planned it again, and continues at its stage
+    file: SplitFile | None = None
     answer: Answer | None = None

@@ -21,7 +21,7 @@ from esb.store.outbox.accounting import (
     add_pruned_probe,
     hour_of,
 )
-from esb.store.outbox.rows import unpack_texts
+from esb.store.outbox.rows import keyed_rows, unpack_keys
 from esb.store.outbox.transaction import Transaction
 
 _ids = msgspec.json.Encoder().encode
@@ -233,7 +233,7 @@ def _delete_messages(transaction: Transaction, messages: Sequence[int]) -> None:
     keyed = db.execute(f"SELECT id, keys FROM message WHERE id IN {_IN_IDS} AND keys IS NOT NULL", given).fetchall()
     db.executemany(
         "DELETE FROM keyed WHERE value = ? AND name = ? AND message = ?",
-        [(value, name, row) for row, keys in keyed for name, value in unpack_texts(keys).items()],
+        [entry for row, keys in keyed for entry in keyed_rows(unpack_keys(keys), row)],
     )
     db.execute(f"DELETE FROM message WHERE id IN {_IN_IDS}", given)
     _save_row_numbers(transaction)

@@ -18,6 +18,7 @@ from esb import (
     MessageError,
     OptionError,
     Program,
+    Size,
     Template,
     Text,
     hook,
@@ -40,13 +41,15 @@ class Until(Struct, frozen=True, forbid_unknown_fields=True):
 class GatherOptions(Struct, frozen=True, forbid_unknown_fields=True):
     """Messages with the same `key` are one group; `"split"` groups the parts of one message. `into` is the new body: a
     `list` of the bodies, one object with all their fields (`merge`, the last one wins), or the `last` body. A message
-    for a completed group starts a `new` group, or is parked or dropped for at least `late_for`."""
+    for a completed group starts a `new` group, or is parked or dropped for at least `late_for`. A group over
+    `max_size` is quarantined."""
 
     key: Template
     until: Until = Until()
     late: Literal["new", "park", "drop"] = "new"
     late_for: Duration = Duration(7 * 86400)
     into: Literal["list", "merge", "last"] = "list"
+    max_size: Size = Size(64_000_000)
 
 
 class Gather:
@@ -57,6 +60,8 @@ class Gather:
 
     def __init__(self, options: GatherOptions, key: Text, count: Text | None, when: Program | None) -> None:
         self.of_parts = options.key == SPLIT_PARTS
+        self.max_size = options.max_size
+        self.needs_only_last = options.into == "last"
         self._options = options
         self._key = key
         self._count = count

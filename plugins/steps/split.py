@@ -11,19 +11,21 @@ from typing import Any
 
 from msgspec import Struct
 
-from esb import Component, Context, Expression, MessageError, OptionError, Program, TreePath, hook
+from esb import Component, Context, Expression, MessageError, OptionError, Program, Template, TreePath, hook
 
 
 class SplitOptions(Struct, frozen=True, forbid_unknown_fields=True):
     """`path` is a path, not CEL: `"body.Order.Lines.Line"`, `"rows"` for CSV, `"body"` for a JSON array.
 
     `carry` are values of the whole message that every part sees as `parent.NAME`. With `whole` the entire input is read
-    before the first part is made.
+    before the first part is made. `once` and `keys` are evaluated for each part.
     """
 
     path: str
     carry: dict[str, Expression] = {}
     whole: bool = False
+    once: Template | None = None
+    keys: dict[str, Template] = {}
 
 
 class Split:

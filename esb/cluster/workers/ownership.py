@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping
 
 from esb.config.model import Config, RouteSpec, TopicSpec
 from esb.config.sections.callable_routes import has_answers_step
+from esb.config.sections.part_keys import part_once
 from esb.config.sections.stateful import is_stateful
 from esb.config.sections.unavailable import steps_before_delivery
 from esb.plugin.interfaces import Incoming
@@ -86,7 +87,7 @@ def _shared_resources(config: Config, route: RouteSpec) -> Iterator[str]:
     """The ordered targets and topics that a route's messages may reach, and the routes with idempotency keys or state
     that they may enter. With a broker the state has an owner for each key instead."""
     visited, pending, is_embedded = {route.name}, [route], config.bus.broker == "embedded"
-    if is_embedded and is_stateful(route):
+    if is_embedded and _needs_one_store(route):
         yield f"route {route.name}"
     yield from (f"route {name}" for name in _awaited_routes(config, route))
     while pending:
@@ -98,12 +99,17 @@ def _shared_resources(config: Config, route: RouteSpec) -> Iterator[str]:
             if target is not None and target.order_by is not None:
                 yield f"target {target.name}"
         for following in (config.routes[name] for name in here.next_routes if name in config.routes):
-            if following.once is not None or (is_embedded and is_stateful(following)):
+            if following.once is not None or (is_embedded and _needs_one_store(following)):
                 yield f"route {following.name}"
             yield from (f"route {name}" for name in _awaited_routes(config, following))
             if following.name not in visited:
                 visited.add(following.name)
                 pending.append(following)
+
+
+def _needs_one_store(route: RouteSpec) -> bool:
+    """Whether the route's messages depend on each other in a way that is unknown when they are accepted."""
+    return is_stateful(route) or part_once(route) is not None
 
 
 def _awaited_routes(config: Config, route: RouteSpec) -> Iterator[str]:

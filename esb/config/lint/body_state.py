@@ -201,7 +201,9 @@ class BodyFlow:
                 self._check_fields(text, ("decision", main, "when", column), body, template=False)
         if body.kind == "bytes" or body.fields is not None or body.text_format:
             for text, place in expressions_in(step):
-                self._check_text(text, place, body, template=isinstance(text, Template))
+                is_part_key = name == "split" and place[len(step.place)] in ("once", "keys")
+                seen = self._apply_step(step, body) if is_part_key else body
+                self._check_text(text, place, seen, template=isinstance(text, Template))
 
     def _check_on_bytes(self, step: StepSpec, name: str, main: Any, where: Place, *, written: bool) -> None:
         """Reports what a step cannot do with bytes, received or written."""

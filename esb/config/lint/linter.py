@@ -125,6 +125,9 @@ class Linter:
             self._check_cron(source)
         if all(source.once is not route.once for source in route.sources):
             self._check_varies("once", route.once, route.place)
+        for step in route.do:
+            if step.component.name == "split":
+                self._check_varies("once", step.options.once, step.place)
         self._check_steps(route.do)
         for case in route.cases:
             self._check_steps(case.do)

@@ -8,6 +8,7 @@ from typing import Final
 
 from esb.config.model import Config, Place, RecipientSpec, ReplySpec, RouteSpec, SourceSpec, StepSpec
 from esb.config.sections.callable_routes import has_answers_step, has_reply_step, route_paths
+from esb.config.sections.part_keys import part_once
 from esb.config.sections.stateful import first_stored_step, is_stateful, joins_parts, runs_from_store
 from esb.config.sections.unavailable import steps_before_delivery
 from esb.config.toml.diagnostics import Diagnostics
@@ -64,11 +65,12 @@ class ReplyRules:
         for source in route.sources:
             reply, place = source.reply, (*source.place, "reply")
             ordered = any(self._keeps_order(to) for to in items)
-            asks = route.once is not None and self._config.bus.broker != "embedded" and not is_stateful(route)
+            has_once = route.once is not None or part_once(route) is not None
+            asks = has_once and self._config.bus.broker != "embedded" and not is_stateful(route)
             if asks and ordered:
                 message = f"{self._prefix}a duplicate that arrives at another node is delivered again, with the same id"
                 self._diagnostics.warn(place[:-1], "W310", message, "with order_by the nodes do not ask each other")
-            elif asks and reply.kind != "stored":
+            elif asks and route.once is not None and reply.kind != "stored":
                 message = f"{self._prefix}a duplicate that arrives at another node is delivered again, with the same id"
                 self._diagnostics.warn(
                     place, "W310", message, 'with reply = "202 after stored" the other node drops it'

@@ -12,6 +12,7 @@ from esb.config.sections import short_forms as forms
 from esb.config.sections.callable_routes import can_end_route
 from esb.config.sections.case_file import read_case_file
 from esb.config.sections.parse_context import ExpressionText, ParseContext
+from esb.config.sections.part_keys import move_keys_to_split
 from esb.config.sections.section_reader import SectionReader
 from esb.config.sections.steps import read_steps
 from esb.config.sections.targets import read_recipients
@@ -39,7 +40,7 @@ def read_route(context: ParseContext, name: str, value: Mapping[str, Any]) -> Ro
     do = read_steps(context, value.get("do", []), (*place, "do"))
     if not (value.get("cases") or value.get("to") or can_end_route(do)):
         context.diagnostics.add(place, "E167", f'route "{name}" has no recipient', "write to = [...] or cases = [...]")
-    return RouteSpec(
+    route = RouteSpec(
         name=name,
         place=place,
         about=section.text("about"),
@@ -67,6 +68,7 @@ def read_route(context: ParseContext, name: str, value: Mapping[str, Any]) -> Ro
         off=section.text("off", None),
         paused=section.text("paused", None),
     )
+    return move_keys_to_split(route)
 
 
 def _read_owner(context: ParseContext, section: SectionReader, place: Place) -> str:

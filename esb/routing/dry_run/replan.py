@@ -108,7 +108,7 @@ class Replanner:
         if row.made == "gathered" and not planner.route.has_staged_step(_trace(row.trace).after):
             raise KeyError("gather")
         data = b"" if row.body is None else row.body
-        if row.body_file is not None and not planner.route.ignores_body:
+        if row.body_file is not None and (row.made in ("part", "gathered") or not planner.route.ignores_body):
             data = row.body_file.read_bytes()
         body = NewBody(data=data, size=row.size, media=row.media)
         message = stored_message(row, data)

@@ -17,6 +17,7 @@ from esb.message.message import PROBE_HEADER, Headers, Message, hops_of
 from esb.plugin.interfaces import Codec, Fold, Folded
 from esb.routing.planner import Planner
 from esb.routing.stateful.resume import (
+    UNJOINED,
     continue_after,
     decisions_of,
     end_at_stage,
@@ -328,19 +329,31 @@ class AggregationBatch:
             origin = _decode_origin(finished.group.about)
             self._made_messages.append((origin.last, self._build_message(finished, origin, values)))
 
-    def _build_message(self, finished: FinishedGroup, origin: GroupOrigin, values: Sequence[bytes]) -> NewMessage:
-        planner, stop = finished.planner, finished.stop
-        step: Fold = planner.route.steps[stop].step
+    def set_aside(self, finished: FinishedGroup, items: NewBody, error: MessageError) -> None:
+        """Ends a complete group as a quarantined message, whose body is the JSON array of its items."""
+        self._emptied_groups.append(finished.group)
+        origin = _decode_origin(finished.group.about)
+        self._made_messages.append((origin.last, self._build_unjoined(finished, origin, items, error)))
+
+    def _build_unjoined(
+        self, finished: FinishedGroup, origin: GroupOrigin, items: NewBody, error: Exception
+    ) -> NewMessage:
+        message = self._empty_message(replace(finished, details={**finished.details, UNJOINED: True}), origin)
+        decisions = DecisionLog(after=finished.planner.route.step_name(finished.stop))
+        body = replace(items, media=message.media_type)
+        return finished.planner.end_with_error(message.with_(raw=items.data or b""), body, "gathered", decisions, error)
+
+    def _empty_message(self, finished: FinishedGroup, origin: GroupOrigin) -> Message:
         details = {
             "key": finished.group.name.key,
-            "count": len(values),
+            "count": finished.group.held,
             "why": finished.why,
             "failed": [],
             **finished.details,
         }
-        message = Message(
+        return Message(
             uid=origin.uid,
-            route=planner.route.spec.name,
+            route=finished.group.name.route,
             accepted_at=self._now,
             body=None,
             raw=b"null",
@@ -352,14 +365,20 @@ class AggregationBatch:
             hops=hops_of(origin.headers),
             caller=origin.caller,
         )
+
+    def _build_message(self, finished: FinishedGroup, origin: GroupOrigin, values: Sequence[bytes]) -> NewMessage:
+        planner, stop = finished.planner, finished.stop
+        step: Fold = planner.route.steps[stop].step
+        message = self._empty_message(finished, origin)
         decisions = DecisionLog(after=planner.route.step_name(stop))
         try:
             tree = step.body([self._json.decode(value).tree for value in values])
             data = self._json.encode(tree)
+        except MemoryError:
+            raise
         except Exception as error:
             data = b"[" + b",".join(values) + b"]"
-            body = NewBody(data=data, size=len(data), media=message.media_type)
-            return planner.end_with_error(message.with_(raw=data), body, "gathered", decisions, error)
+            return self._build_unjoined(finished, origin, NewBody(data=data, size=len(data)), error)
         body = NewBody(data=data, size=len(data), media=message.media_type)
         return planner.plan_after(message.with_(body=tree, raw=data), body, "gathered", stop, decisions, self._listener)
 

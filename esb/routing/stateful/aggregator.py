@@ -23,6 +23,7 @@ from esb.routing.stateful.aggregation_state import (
     is_incomplete,
     split_uid,
 )
+from esb.routing.stateful.large_groups import LARGE_BYTES, make_group_message
 from esb.routing.stateful.resume import (
     OWNED_FOLD,
     continue_after,
@@ -102,7 +103,9 @@ class Aggregator:
         if self._store.is_clock_unconfirmed:
             # After a jump of the clock no group expires until an operator agrees.
             return self._context.clock.now() + POSTPONE_S
-        while due := await self._store.read(aggregates.read_due_groups, self._context.clock.now(), PAGE_MESSAGES):
+        while due := await self._store.read(
+            aggregates.read_due_groups, self._context.clock.now(), PAGE_MESSAGES, LARGE_BYTES
+        ):
             await self._process_isolated(due, self._end_due_groups, self._on_group_failure)
         return await self._store.read(aggregates.next_due_time)
 
@@ -172,13 +175,15 @@ class Aggregator:
         """Aggregates one page of messages in order. A message that was being processed at a crash is processed alone,
         so that it cannot affect others; after several crashes it is quarantined."""
         safe: list[OpenMessage] = []
+        size = 0
         for row in rows:
             crashes = self._context.count_crashes(row)
-            if not crashes:
+            size += row.size
+            if not crashes and size <= LARGE_BYTES:  # the trees of these messages are in memory together
                 safe.append(row)
                 continue
             await self._process_isolated(safe, self._aggregate, self._on_message_failure)
-            safe = []
+            safe, size = [], 0
             if is_poison(crashes):
                 await self._quarantine(row, await self._context.forget_crashes(row, crashes))
             else:
@@ -230,13 +235,11 @@ class Aggregator:
 
     async def _commit(self, batch: AggregationBatch) -> None:
         """Makes the messages of complete groups, then writes the whole batch in one transaction."""
-        for finished in batch.finished:
-            items = await self._store.read(aggregates.read_items, finished.group)
-            size = sum(len(item.value or b"") for item in items)
-            owner = f"route {finished.group.name.route}"
-            await self._context.watchdog.run_in_thread(owner, size, batch.make_message, finished, items)
-        changes = batch.changes()
-        deliveries = await asyncio.shield(self._store.save_aggregation(changes))
+        with ExitStack() as until_commit:
+            for finished in batch.finished:
+                await make_group_message(self._context, batch, finished, until_commit)
+            changes = batch.changes()
+            deliveries = await asyncio.shield(self._store.save_aggregation(changes))
         if deliveries:
             self._context.enqueue(deliveries)
         made = [new for _, new in changes.made]

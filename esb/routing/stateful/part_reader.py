@@ -4,18 +4,21 @@ so."""
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from esb.errors import MessageError
 from esb.message.ids import derived_uid
-from esb.message.message import BadPart, Part
+from esb.message.message import PROBE_HEADER, BadPart, Part
 from esb.plugin.interfaces import Codec
 from esb.plugin.watchdog import Watchdog
+from esb.routing.message_keys import content_digest
 from esb.routing.planner import Planner
 from esb.routing.stateful.resume import message_at_stage, part_variables, read_step, stored_message
 from esb.routing.step_runner import DecisionLog, PlanListener
-from esb.store.records import NewBody, NewMessage, OpenMessage
+from esb.store.outbox.faulty_files import DIGEST_BYTES
+from esb.store.records import NewBody, NewMessage, OpenMessage, file_name
 
 MAX_CHUNK_PARTS = 200
 """Parts of one commit."""
@@ -26,10 +29,12 @@ MAX_CHUNK_BYTES = 2_000_000
 READ_BYTES = 262_144
 """Bytes read from a body's file at a time."""
 
+MOVED_PARTS = "the edited message must begin with the parts that are made already; they are not sent again"
+
 
 class PartReader:
     """Reads and plans the parts of one message, a chunk at a time. Its methods run in threads, guarded by the
-    watchdog."""
+    watchdog. With `has_digests`, `digests` has those of the parts so far, by which a corrected file is recognised."""
 
     def __init__(
         self, planner: Planner, row: OpenMessage, json: Codec, watchdog: Watchdog, listener: PlanListener | None = None
@@ -45,6 +50,9 @@ class PartReader:
         self._parts: Iterator[tuple[Part | BadPart, bool]] = iter(())
         self._carry_cache: tuple[Any, Mapping[str, Any], bytes] | None = None
         self._raw_json = False
+        is_file = bool(file_name(row.source)) and row.made == "source" and PROBE_HEADER not in row.headers
+        self.has_digests = is_file and planner.route.part_once is None and planner.route.rejoin_index() is None
+        self.digests = bytearray()
 
     def start(self, skip: int) -> MessageError | None:
         """Opens the body and skips the parts that are made already. Returns the error of a body that cannot be used."""
@@ -63,8 +71,38 @@ class PartReader:
                 pass
         self._parts = with_last(iter(self._source()))
         for _ in range(skip):
-            next(self._parts)
-        self._index = skip
+            found = next(self._parts, None)
+            if found is None:
+                raise MessageError(MOVED_PARTS, code="M283")
+            self._count(found[0])
+
+    def _count(self, part: Part | BadPart) -> None:
+        self._index += 1
+        if self.has_digests:
+            self.digests += self._digest(part)
+
+    def _digest(self, part: Part | BadPart) -> bytes:
+        values: Any = part.raw
+        if isinstance(part, Part):
+            try:
+                values = (part.tree, self._carried_values(part)[1])
+            except MessageError:
+                values = part.tree
+        return content_digest(values, part.raw)[:DIGEST_BYTES]
+
+    def read_head(self, size: int) -> bytes:
+        """The first bytes of the body."""
+        return next(_chunks(self._row), b"")[:size]
+
+    def read_digests(self, limit: int | None = None) -> list[bytes]:
+        """Reads the body once more, after `start`. Returns the digests of its first parts, up to an error."""
+        found: list[bytes] = []
+        within, owner = self._watchdog.guard_in_thread, f"route {self._row.route}"
+        with suppress(MessageError):
+            parts = map(self._digest, within(owner, self._row.size, self._source))
+            while len(found) != limit and (digest := within(owner, self._row.size, next, parts, None)) is not None:
+                found.append(digest)
+        return found
 
     def _has_totals(self) -> bool:
         """Whether the codec must check the whole file, for example its control totals, before any part is used."""
@@ -95,7 +133,7 @@ class PartReader:
         try:
             while (found := within(owner, self._row.size, next, self._parts, None)) is not None:
                 part, last = found
-                self._index += 1
+                self._count(part)
                 made.append(within(owner, len(part.raw), self._plan, part, last))
                 size += len(part.raw)
                 if len(made) >= MAX_CHUNK_PARTS or size >= MAX_CHUNK_BYTES:

@@ -15,13 +15,17 @@ import msgspec
 
 from esb.errors import DecodeError, MessageError
 from esb.message.message import Headers, Message, hops_of
-from esb.plugin.interfaces import Codec
+from esb.plugin.interfaces import Codec, Fold
 from esb.routing.planner import Planner
 from esb.routing.step_runner import DecisionLog, PlanListener
 from esb.store.records import NewBody, NewMessage, OpenMessage, Progress
 
 OWNED_FOLD = "fold-here"
 """The stage of a message in front of an aggregating step, at the node that owns its key."""
+UNJOINED = "unjoined"
+"""Set in `source.gathered` of a message whose stored body is the array of its group's items."""
+MAX_GROUP_BYTES = 64_000_000
+"""The limit of a group whose step has no `max_size`."""
 
 _trace = msgspec.msgpack.Decoder(DecisionLog).decode
 
@@ -54,7 +58,8 @@ def message_at_start(planner: Planner, row: OpenMessage, data: bytes, json: Code
             raise bad
         return message, split_at + 1
     if row.made == "gathered":
-        return aggregated_message(message, json), find_step(planner, decisions_of(row).after) + 1
+        stop = find_step(planner, decisions_of(row).after)
+        return aggregated_message(message, planner.route.steps[stop].step, json), stop + 1
     return message, 0
 
 
@@ -79,15 +84,20 @@ def replan(
             return planner.plan_bad_part(message, body, row.parent or "", decisions, row.last, bad)
         return planner.plan_part(message, body, row.parent or "", decisions, row.last, listener)
     after = DecisionLog(after=decisions.after)
-    message = aggregated_message(stored_message(row, data), json)
-    return planner.plan_after(message, body, row.made, find_step(planner, decisions.after), after, listener)
+    message, stop = stored_message(row, data), find_step(planner, decisions.after)
+    try:
+        message = aggregated_message(message, planner.route.steps[stop].step, json)
+    except MessageError as error:
+        return planner.end_with_error(message, body, row.made, after, error)
+    return planner.plan_after(message, body, row.made, stop, after, listener)
 
 
 def to_progress(row: OpenMessage, new: NewMessage) -> Progress:
     """The progress of a stored message for the commit: its deliveries, or its next stage."""
     return Progress(
         message=row, made=new.made_messages, deliveries=new.deliveries, stage=new.stage, state=new.state,
-        reason=new.reason, trace=new.trace, answer=new.answer,
+        reason=new.reason, trace=new.trace, answer=new.answer, keys=new.keys, part_key=new.part_key,
+        table_hash=new.table_hash,
     )  # fmt: skip
 
 
@@ -147,9 +157,25 @@ def read_step(planner: Planner) -> Any:
     raise DecodeError("no read before the split defines the format of the parts", code="M219")
 
 
-def aggregated_message(message: Message, json: Codec) -> Message:
-    """An aggregated message as the next steps get it, with its tree."""
-    return message.with_(body=json.decode(message.raw).tree, codec=json, format="json")
+def aggregated_message(message: Message, step: Fold, json: Codec) -> Message:
+    """An aggregated message as the next steps get it, with its tree. Raises MessageError."""
+    if not message.source.get("gathered", {}).get(UNJOINED):
+        return message.with_(body=json.decode(message.raw).tree, codec=json, format="json")
+    if (error := group_size_error(step, len(message.raw))) is not None:
+        raise error
+    try:
+        items = msgspec.json.decode(message.raw, type=list[msgspec.Raw])
+    except msgspec.DecodeError as fault:
+        raise DecodeError(f"the body must be the JSON array of the group's messages: {fault}") from fault
+    tree = step.body([json.decode(bytes(item)).tree for item in items])
+    return message.with_(body=tree, codec=json, format="json", changed=True)
+
+
+def group_size_error(step: Fold, size: int) -> MessageError | None:
+    """The error for a group of `size` bytes that is too large for its step."""
+    limit = int(getattr(step, "max_size", MAX_GROUP_BYTES))
+    text = f"the group has {size} bytes, and max_size is {limit}; raise max_size of the step, then release it"
+    return MessageError(text, code="M345") if size > limit else None
 
 
 def stored_message(row: OpenMessage, data: bytes) -> Message:

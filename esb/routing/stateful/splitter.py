@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
+from collections.abc import Callable
 from functools import partial
 
 from msgspec.structs import replace
@@ -13,12 +14,13 @@ from msgspec.structs import replace
 from esb.errors import MessageError, StoreError, describe
 from esb.plugin.interfaces import Outcome
 from esb.routing.planner import Planner
+from esb.routing.stateful.corrected_files import Correction, find_correction
 from esb.routing.stateful.part_reader import PartReader
 from esb.routing.stateful.resume import replan, stored_message, to_progress
 from esb.routing.stateful.stage_context import StageContext, config_lost, failure_reason, is_poison
 from esb.routing.stateful.stage_loop import RETRY_DELAY_S, StageLoop
 from esb.store.cluster.cluster_keys import KEY_CONFLICT, KEY_DUPLICATE, KEY_OWNED
-from esb.store.records import NewBody, NewMessage, OpenMessage, Progress, has_unplanned
+from esb.store.records import NewBody, NewMessage, OpenMessage, Progress, SplitFile, file_name, has_unplanned
 
 log = logging.getLogger("esb.routing")
 
@@ -31,9 +33,15 @@ PAGE_MESSAGES = 16
 
 class Splitter:
     """Continues every open message whose planning is not finished. It commits a chunk of parts at a time, and processes
-    several messages at once. A message that waits for room at a target does not occupy a slot."""
+    several messages at once. A message that waits for room at a target does not occupy a slot.
 
-    def __init__(self, context: StageContext) -> None:
+    `has_shared_keys` tells whether other nodes may own the idempotency keys of a route; `request_keys` asks them."""
+
+    def __init__(
+        self, context: StageContext, has_shared_keys: Callable[[str], bool], request_keys: Callable[[], None]
+    ) -> None:
+        self._has_shared_keys = has_shared_keys
+        self._request_keys = request_keys
         self._context = context
         self._loop = StageLoop(context.clock, context.planning_wakeup, "staged messages", keeps_delay=True)
         self._planning_waiters: dict[str, list[asyncio.Future[None]]] = {}
@@ -184,34 +192,26 @@ class Splitter:
         continues there."""
         reader = PartReader(planner, row, self._context.json, self._context.watchdog)
         done = row.parts_done
-        with self._context.track(row, done):
-            fault = await asyncio.to_thread(reader.start, done)
-        if isinstance(fault, MessageError):
-            await self._end_split(planner, row, done, fault)
+        try:
+            with self._context.track(row, done):
+                if (fault := await asyncio.to_thread(reader.start, done)) is not None:
+                    raise fault
+                correction = await find_correction(self._context.store, row, reader)
+        except MessageError as unreadable:
+            await self._commit(_end_split(planner, Progress(message=row, next_index=done), unreadable))
             return
         while True:
             with self._context.track(row, done):
                 made, error, finished = await asyncio.to_thread(reader.next_chunk)
             done += len(made)
-            if error is not None:
-                await self._commit(Progress(message=row, made=made, stage=row.stage, next_index=done))
-                await self._end_split(planner, row, done, error)
+            made = correction.hold_repeats(made, planner.spec.duplicate)
+            chunk = Progress(message=row, made=made, next_index=done, has_part_keys=planner.route.part_once is not None)
+            if finished or error is not None:
+                file = _describe_file(planner, row, reader, correction)
+                await self._commit(_end_split(planner, replace(chunk, file=file), error))
                 return
-            if finished:
-                await self._commit(
-                    after_split(planner, Progress(message=row, made=made, next_index=done, state="split"))
-                )
-                return
-            await self._commit(Progress(message=row, made=made, stage=row.stage, next_index=done))
+            await self._commit(replace(chunk, stage=row.stage))
             await self._wait_for_room(planner, row.route)
-
-    async def _end_split(self, planner: Planner, row: OpenMessage, done: int, error: MessageError) -> None:
-        """Ends a message whose input is broken from here on: it is quarantined, and the parts before stay valid."""
-        place = f", stopped at {error.place}" if error.place else ""
-        reason = f"{done} parts made{place}: {error}"
-        await self._commit(
-            after_split(planner, Progress(message=row, state="quarantined", reason=reason, next_index=done))
-        )
 
     async def _wait_for_room(self, planner: Planner, route: str) -> None:
         """Waits while the backlog of a target is full, so that a split makes no more deliveries than its targets may
@@ -227,7 +227,12 @@ class Splitter:
         await self._slots.acquire()
 
     async def _commit(self, progress: Progress) -> None:
+        has_keys = progress.has_part_keys or (progress.part_key is not None and progress.message.stage == "release")
+        if has_keys and self._has_shared_keys(progress.message.route):
+            progress = replace(progress, shares_keys=True)
         rows = await asyncio.shield(self._context.store.save_progress(progress))
+        if progress.shares_keys:
+            self._request_keys()
         if rows:
             self._context.enqueue(rows)
         self._context.aggregation_wakeup.set()
@@ -236,6 +241,28 @@ class Splitter:
             [item for new in progress.made for item in ((new,) if new.made == "route" else new.made_messages)]
         ):
             self._context.planning_wakeup.set()
+
+
+def _end_split(planner: Planner, last: Progress, error: MessageError | None) -> Progress:
+    """The last chunk of a split. After an error the message is quarantined, and the parts before it stay valid."""
+    if error is None:
+        return after_split(planner, replace(last, state="split"))
+    place = f", stopped at {error.place}" if error.place else ""
+    return after_split(
+        planner, replace(last, state="quarantined", reason=f"{last.next_index} parts made{place}: {error}")
+    )
+
+
+def _describe_file(planner: Planner, row: OpenMessage, reader: PartReader, correction: Correction) -> SplitFile | None:
+    if not reader.has_digests:
+        return None
+    return SplitFile(
+        name=file_name(row.source),
+        digests=bytes(reader.digests),
+        lifetime_s=float(planner.spec.once_for),
+        corrects=correction.corrects,
+        replaced=correction.replaced,
+    )
 
 
 def after_split(planner: Planner, progress: Progress) -> Progress:

@@ -12,7 +12,7 @@ from msgspec import Struct
 from esb.store.cluster import broker_sent
 from esb.store.outbox.accounting import ROUTE_FIGURES, TARGET_FIGURES
 from esb.store.outbox.engine_queries import next_due, oldest_accepted
-from esb.store.outbox.rows import HELD_STATES, Row, unpack_texts, unpack_values
+from esb.store.outbox.rows import HELD_STATES, Row, unpack_keys, unpack_texts, unpack_values
 
 HeldQueue = Literal["dead", "parked", "quarantine"]
 """Where things wait for a person: failed deliveries, parked deliveries and messages, invalid data."""
@@ -196,7 +196,9 @@ def message_row(row: Row) -> MessageRow:
         accepted_at=row[6],
         closed_at=row[7],
         size=row[8],
-        keys=unpack_texts(row[9]),
+        keys={
+            name: value if isinstance(value, str) else ", ".join(value) for name, value in unpack_keys(row[9]).items()
+        },
         part=row[10],
         stage=row[11],
         open=row[12],

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from pathlib import Path
 from typing import NamedTuple
 
@@ -26,6 +27,7 @@ _READ_DUE = f"{_READ_GROUP} WHERE due IS NOT NULL AND due <= ? ORDER BY due LIMI
 _NEXT = "SELECT min(due) FROM state WHERE due IS NOT NULL"
 _ITEMS = """SELECT round, step, place, message, value FROM item WHERE round = ? AND step = ?
 AND place <= coalesce(?, place) ORDER BY place, message LIMIT ?"""
+_VALUES = "SELECT place, message, value FROM item WHERE round = ? AND step = ? AND value IS NOT NULL"
 _SAVE_GROUP = """INSERT OR REPLACE INTO state (route, step, key, version, round, value, due, held, since,
 table_hash, about) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"""
 _READ_OPEN = """SELECT route, step, count(*), sum(held), min(since), min(due) FROM state
@@ -152,9 +154,15 @@ def read_groups(db: sqlite3.Connection, names: Sequence[GroupKey]) -> dict[Group
     return {group.name: group for group in (_group(row) for row in found if row is not None)}
 
 
-def read_due_groups(db: sqlite3.Connection, now: float, limit: int) -> list[AggregationGroup]:
-    """Groups whose time has come, in that order."""
-    return [_group(row) for row in db.execute(_READ_DUE, (now, limit))]
+def read_due_groups(db: sqlite3.Connection, now: float, limit: int, size: int) -> list[AggregationGroup]:
+    """Groups whose time has come, in that order: `size` bytes of items at most, or one larger group."""
+    found: list[AggregationGroup] = []
+    for group in map(_group, db.execute(_READ_DUE, (now, limit)).fetchall()):
+        size -= read_size(db, group)
+        if found and size < 0:
+            break
+        found.append(group)
+    return found
 
 
 def next_due_time(db: sqlite3.Connection) -> float | None:
@@ -183,6 +191,33 @@ def read_items(
     """The items of a group, in order; up to a place where one is given."""
     rows = db.execute(_ITEMS, (group.number, group.name.step, until, limit))
     return [GroupItem(number=row[0], step=row[1], place=row[2], message=row[3], value=row[4]) for row in rows]
+
+
+def read_last_item(db: sqlite3.Connection, group: AggregationGroup) -> list[GroupItem]:
+    """The last item of a group, if it has any."""
+    rows = db.execute(f"{_VALUES} ORDER BY place DESC, message DESC LIMIT 1", (group.number, group.name.step))
+    return [
+        GroupItem(number=group.number, step=group.name.step, place=row[0], message=row[1], value=row[2]) for row in rows
+    ]
+
+
+def read_values(
+    db: sqlite3.Connection, group: AggregationGroup, after: tuple[int, int], size: int
+) -> list[tuple[int, int, bytes]]:
+    """Place, message and value of the next items of a group: `size` bytes and one item at most."""
+    query = f"{_VALUES} AND (place, message) > (?, ?) ORDER BY place, message"
+    found = []
+    with closing(db.execute(query, (group.number, group.name.step, *after))) as rows:
+        while size > 0 and (row := rows.fetchone()) is not None:
+            found.append(row)
+            size -= len(row[2])
+    return found
+
+
+def read_size(db: sqlite3.Connection, group: AggregationGroup) -> int:
+    """The bytes of a group's items."""
+    query = "SELECT total(length(value)) FROM item WHERE round = ? AND step = ?"
+    return int(db.execute(query, (group.number, group.name.step)).fetchone()[0])
 
 
 def read_stateful_steps(db: sqlite3.Connection) -> list[tuple[str, str, int]]:

@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from esb.errors import StoreError
-from esb.store.outbox import idempotency, ordering, repairs
+from esb.store.outbox import faulty_files, idempotency, ordering, part_keys, repairs
 from esb.store.outbox.accounting import WAITING_STATES
 from esb.store.outbox.rows import (
     END_SEVERITY,
@@ -21,6 +21,9 @@ from esb.store.outbox.rows import (
     add_deliveries,
     add_message,
     fingerprint,
+    keyed_rows,
+    pack,
+    unpack_keys,
 )
 from esb.store.outbox.transaction import Transaction
 from esb.store.records import NewBody, NewMessage, Progress, StoredDelivery
@@ -88,6 +91,9 @@ def commit_progress(transaction: Transaction, changes: Sequence[Progress]) -> li
     ordering.assign_places(transaction.db, drafts)
     transaction.insert(drafts, {progress.message.row: progress.message.accepted_at for progress in changes})
     transaction.db.executemany(_UPDATE, [_message_cells(transaction, chunk, notes) for chunk in chunks])
+    for progress in changes:
+        if progress.file is not None:
+            faulty_files.save_file(transaction, progress, progress.file)
     return [row for draft in drafts for row in draft.rows]
 
 
@@ -97,7 +103,9 @@ def _chunk(transaction: Transaction, progress: Progress, parent: Parent | None, 
     if parent is None:
         raise StoreError(f"message {message.uid} does not exist any more")
     _check_position(progress, parent)
+    progress = part_keys.apply_part_keys(transaction, progress)
     if message.stage == "release":
+        _save_new_plan(transaction.db, progress)
         progress, before = _skip_planned(transaction.db, progress)
         # It makes its requests again, by another configuration; finished ones with a kept answer are not repeated.
         transaction.db.execute("DELETE FROM answer WHERE message = ? AND kept IS NULL", (message.row,))
@@ -123,6 +131,8 @@ def _message_cells(transaction: Transaction, chunk: Chunk, notes: Mapping[int, s
     if after == "open" and not left:
         after = STATE_BY_SEVERITY[worst]
     reason = progress.reason or notes.get(message.row, "")
+    if progress.has_part_keys and after == "split":
+        reason = part_keys.describe_duplicates(transaction, message.row, progress.next_index)
     mark = fingerprint(reason) if progress.state in HELD_STATES else None
     made = max(parent.parts, progress.next_index)
     repairs.count_repairs(transaction.entries, message.route, message.accepted_at, progress.trace, parent.trace or b"")
@@ -134,6 +144,20 @@ def _message_cells(transaction: Transaction, chunk: Chunk, notes: Mapping[int, s
     if progress.answer is not None or over:
         transaction.reply_notices.append((message.row, progress.answer, ""))
     return progress.stage, after, reason, made, trace, left, worst, mark, closed, message.row
+
+
+def _save_new_plan(db: sqlite3.Connection, progress: Progress) -> None:
+    """Saves the business keys of a message that is planned again, and the configuration that its stage belongs to."""
+    row = progress.message.row
+    if progress.stage and progress.table_hash:
+        db.execute("UPDATE message SET table_hash = ? WHERE id = ?", (progress.table_hash, row))
+    if progress.keys:
+        before = unpack_keys(db.execute("SELECT keys FROM message WHERE id = ?", (row,)).fetchone()[0])
+        db.executemany("DELETE FROM keyed WHERE value = ? AND name = ? AND message = ?", keyed_rows(before, row))
+        db.executemany(
+            "INSERT OR IGNORE INTO keyed (value, name, message) VALUES (?, ?, ?)", keyed_rows(progress.keys, row)
+        )
+        db.execute("UPDATE message SET keys = ? WHERE id = ?", (pack(progress.keys), row))
 
 
 def _skip_planned(db: sqlite3.Connection, progress: Progress) -> tuple[Progress, list[str]]:

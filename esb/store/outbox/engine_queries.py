@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from esb.plugin.remote_steps import Answer
 from esb.store.outbox.accounting import IS_PROBE
-from esb.store.outbox.rows import Row, unpack_texts, unpack_values
+from esb.store.outbox.rows import HAS_RECIPIENTS, Row, unpack_texts, unpack_values
 from esb.store.outbox.step_requests import read_answers, read_recorded_answers, read_sender_answer
 from esb.store.outbox.transaction import read_deliveries
 from esb.store.records import MessageStatus, OpenMessage, SenderStatus, StoredDelivery, StoredPause
@@ -30,15 +30,12 @@ _STAGED = f"{_PLANNED} WHERE m.stage <> '' AND m.stage GLOB ? AND m.id > ? ORDER
 _SOME = f"{_PLANNED} WHERE m.id IN (SELECT value FROM json_each(?)) ORDER BY m.id DESC"
 _NEWEST = f"""SELECT id, route, accepted_at FROM message WHERE made = 'source'
 AND NOT ({IS_PROBE}) ORDER BY id DESC LIMIT ?"""
-_HAS_RECIPIENTS = """(EXISTS (SELECT 1 FROM delivery d WHERE d.message = m.id AND d.nr < 1000)
-OR EXISTS (SELECT 1 FROM message h WHERE h.parent = m.id AND h.made IN ('route', 'event')))"""
-"""Somebody has the message or will get it: sending it anew would send it twice."""
 _REJECTED = f"""SELECT m.id, m.trace, b.data, b.file, m.reason FROM message p JOIN message m ON m.parent = p.id
 LEFT JOIN body b ON b.id = m.body WHERE p.uid = ? AND m.made = 'part' AND m.state = 'quarantined'
-AND NOT {_HAS_RECIPIENTS}
+AND NOT {HAS_RECIPIENTS}
 ORDER BY m.part"""
 _HOW_MANY = f"""SELECT count(*) FROM message p JOIN message m ON m.parent = p.id WHERE p.uid = ?
-AND m.made = 'part' AND m.state = 'quarantined' AND NOT {_HAS_RECIPIENTS}"""
+AND m.made = 'part' AND m.state = 'quarantined' AND NOT {HAS_RECIPIENTS}"""
 _OLDEST = """SELECT min(at) FROM (
 SELECT m.accepted_at AS at FROM (SELECT message FROM delivery WHERE target = :t AND state = 'due' AND due IS NOT NULL
 ORDER BY due, id LIMIT 1) d JOIN message m ON m.id = d.message UNION ALL
@@ -157,7 +154,7 @@ def _open_message(row: Row, answers: Mapping[int, Mapping[str, Answer]], path: C
 def message_state(db: sqlite3.Connection, uid: str) -> MessageStatus | None:
     """The state of a message; None when it is not known (any more)."""
     found = db.execute(
-        f"SELECT state, reason, stage, parts, {_HAS_RECIPIENTS} FROM message m WHERE uid = ?", (uid,)
+        f"SELECT state, reason, stage, parts, {HAS_RECIPIENTS} FROM message m WHERE uid = ?", (uid,)
     ).fetchone()
     if found is None:
         return None

@@ -9,13 +9,13 @@ from esb.errors import Conflict
 from esb.message.ids import derived_uid
 from esb.store.outbox.rows import HELD_STATES, Draft, fingerprint
 from esb.store.outbox.transaction import Transaction
-from esb.store.records import Acceptance, Stored
+from esb.store.records import Acceptance, MessageState, Stored
 
 SOURCE_ID_SCOPE = "claim"
 SOURCE_ID_LIFETIME_S = 90 * 86400.0
 """Seconds for which a source message id is kept at least: a source may be stopped for long before it acknowledges."""
 
-DUPLICATE_STATES: Mapping[str, str] = {"drop": "dropped", "park": "unmatched"}
+DUPLICATE_STATES: Mapping[str, MessageState] = {"drop": "dropped", "park": "unmatched"}
 """The state of a duplicate that is kept."""
 
 _FIND = """SELECT l.sha256, l.message, coalesce(m.state, l.state), l.answer_body, l.expires, coalesce(m.id, 0)
@@ -194,7 +194,7 @@ def register_handovers(transaction: Transaction, drafts: Sequence[Draft]) -> Map
                     transaction, item, place, state, f"{kind}: message {found[1]} had the key {once.key!r:.80} first"
                 )
                 continue
-            transaction.db.execute(_WRITE, (*name, once.payload, uid, transaction.now + once.lifetime_s))
+            save_key(transaction, name, once.payload, uid, once.lifetime_s)
     return notes
 
 
@@ -258,6 +258,11 @@ def _set_uid(item: Draft, place: int, uid: str) -> None:
     for delivery in item.rows:
         if delivery.message == row:
             delivery.uid = uid
+
+
+def save_key(transaction: Transaction, name: ScopedKey, payload: bytes, uid: str, lifetime_s: float) -> None:
+    """Gives a key to the message with this uid."""
+    transaction.db.execute(_WRITE, (*name, payload, uid, transaction.now + lifetime_s))
 
 
 def save_reply(transaction: Transaction, uid: str, data: bytes) -> None:

@@ -15,6 +15,7 @@ from msgspec import Struct
 from esb.plugin.remote_steps import Answer, requested_route
 from esb.store.records import (
     Acceptance,
+    BusinessKeys,
     DuplicatePolicy,
     NewBody,
     NewDelivery,
@@ -29,6 +30,7 @@ Row = tuple[Any, ...]
 pack = msgspec.msgpack.Encoder(enc_hook=str).encode
 _unpack = msgspec.msgpack.Decoder(dict[str, Any]).decode
 _texts = msgspec.msgpack.Decoder(dict[str, str]).decode
+_keys = msgspec.msgpack.Decoder(dict[str, str | list[str]]).decode
 
 END_SEVERITY = {"superseded": 1, "dropped": 2, "delivered": 3, "expired": 4, "dead": 5}
 """How severe the end of a delivery is. The most severe of a message's deliveries decides the message's own end."""
@@ -41,6 +43,9 @@ RELEASED_NOTE = "released"
 """The note of a delivery that a person has released, until it is tried."""
 MAYBE_SENT_NOTE = "may have been sent"
 """The note of a delivery that its target may have: the last attempt got no response, or its node was lost."""
+HAS_RECIPIENTS = """(EXISTS (SELECT 1 FROM delivery d WHERE d.message = m.id AND d.nr < 1000)
+OR EXISTS (SELECT 1 FROM message h WHERE h.parent = m.id AND h.made IN ('route', 'event')))"""
+"""Somebody has the message or will get it: sending it anew would send it twice."""
 ENDED_IN_PLANNING = "fingerprint IS NOT NULL"
 """True for a message that ended in planning, not because one of its deliveries is dead."""
 
@@ -166,7 +171,7 @@ def add_message(
         )
     )  # fmt: skip
     if new.keys:
-        draft.business_keys = [*(draft.business_keys or ()), *((value, name, row) for name, value in new.keys.items())]
+        draft.business_keys = [*(draft.business_keys or ()), *keyed_rows(new.keys, row)]
     if new.answer is not None or new.made in ("call", "gathered", "route"):
         draft.reply_notices = [*(draft.reply_notices or ()), (row, new.answer, "")]
     for made in new.made_messages:
@@ -292,8 +297,20 @@ def read_params(params: bytes | None) -> DeliveryParams:
 
 
 def unpack_texts(packed: bytes | None) -> dict[str, str]:
-    """Decodes the headers or keys of a message."""
+    """Decodes the headers of a message."""
     return {} if packed is None else _texts(packed)
+
+
+def unpack_keys(packed: bytes | None) -> BusinessKeys:
+    """Decodes the business keys of a message."""
+    return {} if packed is None else _keys(packed)
+
+
+def keyed_rows(keys: BusinessKeys, message: int) -> list[tuple[str, str, int]]:
+    """The rows of the table `keyed`: one for each value, and for each item of a list."""
+    return [
+        (item, name, message) for name, value in keys.items() for item in ([value] if isinstance(value, str) else value)
+    ]
 
 
 def unpack_values(packed: bytes | None) -> dict[str, Any]:

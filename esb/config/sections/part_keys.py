@@ -1,0 +1,74 @@
+"""`once` and `keys` for each part of a split. They stand beside the split; those of the route move there when only a
+part can have their fields."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+
+from msgspec.structs import replace
+
+from esb.config.model import RouteSpec, StepSpec
+from esb.plugin.option_types import Template
+
+_PLACEHOLDER = re.compile(r"\{[^{}]*\}")
+_BODY_FIELD = re.compile(r"""(?<![\w."'])body(?:\.(\w+)\b(?!\()|\[\s*["'](.*?)["'])""")
+_PART_VARIABLE = re.compile(r"""(?<![\w."'])(?:part|parent)[.\[]""")
+_ROW_FORMATS = ("csv", "fixed", "copybook")
+
+
+def part_once(route: RouteSpec) -> Template | None:
+    """The idempotency key of each part."""
+    split = _find_split(route)
+    return None if split is None else split.options.once
+
+
+def part_keys(route: RouteSpec) -> Mapping[str, Template]:
+    """The business keys of each part."""
+    split = _find_split(route)
+    return {} if split is None else split.options.keys
+
+
+def _find_split(route: RouteSpec) -> StepSpec | None:
+    return next((step for step in route.do if step.component.name == "split"), None)
+
+
+def move_keys_to_split(route: RouteSpec) -> RouteSpec:
+    """The route with the keys that read fields of a part beside its split."""
+    split = _find_split(route)
+    if split is None:
+        return route
+    options = split.options
+    fields = _fields_of_whole(route.do[: route.do.index(split)], options.path)
+    moved = {name: text for name, text in route.keys.items() if _reads_part(text, fields)}
+    options = replace(options, keys={**moved, **options.keys})
+    if route.once is not None and options.once is None and _reads_part(route.once, fields):
+        options, route = replace(options, once=route.once), replace(route, once=None)
+    return replace(
+        route,
+        do=tuple(replace(split, options=options) if step is split else step for step in route.do),
+        keys={name: text for name, text in route.keys.items() if name not in moved},
+    )
+
+
+def _fields_of_whole(before: Sequence[StepSpec], path: str) -> set[str] | None:
+    """The top fields of the whole message, by the steps before the split and its path; None when it can have any."""
+    read = next((step for step in before if step.component.name == "read"), None)
+    if read is None:
+        return set()
+    format = getattr(read.options, read.component.main)
+    if format in _ROW_FORMATS or (format == "avro" and read.options.codec_options.get("framing", "file") == "file"):
+        return {"rows"}
+    if any(step.component.name not in ("read", "check") for step in before):
+        return None
+    if format == "xml":
+        return set(path.split(".")[1:2]) or None
+    return set() if path == "body" else None
+
+
+def _reads_part(text: str, fields_of_whole: set[str] | None) -> bool:
+    code = " ".join(_PLACEHOLDER.findall(text))
+    fields = {dotted or quoted for dotted, quoted in _BODY_FIELD.findall(code)}
+    if not fields:
+        return _PART_VARIABLE.search(code) is not None and "body" not in code
+    return fields_of_whole is not None and fields.isdisjoint(fields_of_whole)

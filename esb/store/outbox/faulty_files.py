@@ -1,0 +1,119 @@
+"""Remembers the rows of files that had a fault, so that the corrected file is recognised when it arrives."""
+
+from __future__ import annotations
+
+import re
+import sqlite3
+from collections.abc import Collection
+
+import msgspec
+from msgspec import Struct
+
+from esb.store.outbox.part_keys import change_held
+from esb.store.outbox.rows import HAS_RECIPIENTS, pack, unpack_values
+from esb.store.outbox.transaction import Transaction
+from esb.store.records import Progress, SplitFile
+
+DIGEST_BYTES = 8
+"""Length of the digest of one row."""
+MAX_COMPARED_FILES = 8
+"""Earlier files that a new one is compared with: the newest that have one of its first rows or reasons."""
+
+_BAD = f"""SELECT part, id, reason, trace FROM message m WHERE parent = ? AND made = 'part' AND +state = 'quarantined'
+AND NOT {HAS_RECIPIENTS} ORDER BY part"""
+# The key begins with the digest of the first good row. `sha256` has the line and reason of the first bad row.
+_SAVE = "INSERT OR IGNORE INTO ledger (scope, key, sha256, message, answer_body, expires) VALUES (?, ?, ?, ?, ?, ?)"
+_BY_ROW = """SELECT l.message FROM json_each(?) j CROSS JOIN ledger l ON l.scope = ? AND l.key > j.value || '/'
+AND l.key < j.value || '0' WHERE l.expires > ? ORDER BY l.expires DESC LIMIT ?"""
+_BY_REASON = """SELECT message FROM ledger WHERE instr(?, sha256) AND scope = ? AND expires > ?
+ORDER BY expires DESC LIMIT ?"""
+_READ = "SELECT answer_body FROM ledger WHERE message = ?"
+_HANDLED = """SELECT id FROM message WHERE id IN (SELECT value FROM json_each(?))
+AND state NOT IN ('quarantined', 'dropped')"""
+
+
+class FaultyFile(Struct, frozen=True):
+    """A file with bad rows, or one whose split ended early (`is_cut_off`). `bad` has the row in the store of each bad
+    part, by its number. `handled` are those rows, and the file's own, that somebody has corrected since then."""
+
+    uid: str
+    row: int
+    name: str
+    digests: bytes
+    bad: dict[int, int]
+    is_cut_off: bool
+    handled: frozenset[int] = frozenset()
+
+
+def split_digests(digests: bytes) -> list[bytes]:
+    """The digest of each row."""
+    return [digests[at : at + DIGEST_BYTES] for at in range(0, len(digests), DIGEST_BYTES)]
+
+
+def _letters(text: bytes) -> bytes:
+    """The ASCII letters and digits of a text: they are the same in any encoding and quoting."""
+    return re.sub(rb"[^A-Za-z0-9]", b"", text)
+
+
+def _returned_text(reason: str, trace: bytes) -> bytes:
+    """The line and the reason that stand behind a row when it is returned to its sender."""
+    line = unpack_values(trace)["part"][3] or ""
+    return _letters(f"{line}{reason[:100]}".encode("ascii", "replace").partition(b"?")[0])
+
+
+def _entry_name(name: str) -> str:
+    """The ledger's name for a route or a message. It differs from the uid, whose entries get the sender's reply."""
+    return f"faulty:{name}"
+
+
+def save_file(transaction: Transaction, progress: Progress, file: SplitFile) -> None:
+    """Parks the quarantined messages that this file corrects, and remembers the file if it has faults itself."""
+    db, message = transaction.db, progress.message
+    for row in file.replaced:
+        change_held(transaction, row, "unmatched", f"corrected by the file {file.name!r}: discard it")
+    if file.corrects:
+        db.execute("DELETE FROM ledger WHERE message = ?", (_entry_name(file.corrects),))
+    bad = {row[0]: row[1] for row in db.execute(_BAD, (message.row,))}
+    is_cut_off = progress.state == "quarantined"
+    if not file.digests or not (bad or is_cut_off):
+        return
+    scope, entry, expires = _entry_name(message.route), _entry_name(message.uid), transaction.now + file.lifetime_s
+    first = next((item for part, item in enumerate(split_digests(file.digests), 1) if part not in bad), b"")
+    faulty = FaultyFile(message.uid, message.row, file.name, file.digests, bad, is_cut_off)
+    returned = _returned_text(*db.execute(f"{_BAD} LIMIT 1", (message.row,)).fetchone()[2:]) if bad else None
+    db.execute(_SAVE, (scope, f"{first.hex()}/{message.uid}", returned, entry, pack(faulty), expires))
+
+
+def has_files(db: sqlite3.Connection, route: str) -> bool:
+    """Whether any faulty file of this route is remembered."""
+    return db.execute("SELECT 1 FROM ledger WHERE scope = ? LIMIT 1", (_entry_name(route),)).fetchone() is not None
+
+
+def read_file(db: sqlite3.Connection, uid: str) -> FaultyFile | None:
+    """The faulty file with this uid; None when it is not remembered."""
+    return _read_entry(db, _entry_name(uid))
+
+
+def find_by_rows(db: sqlite3.Connection, route: str, digests: Collection[bytes], now: float) -> list[FaultyFile]:
+    """The newest faulty files whose first good row is one of these."""
+    return _find(db, _BY_ROW, msgspec.json.encode({item.hex() for item in digests}).decode(), route, now)
+
+
+def find_by_reason(db: sqlite3.Connection, route: str, head: bytes, now: float) -> list[FaultyFile]:
+    """The newest faulty files whose first returned row has its line and reason in this beginning of a file."""
+    letters = _letters(head)
+    return _find(db, _BY_REASON, letters, route, now) if b"reason" in letters else []
+
+
+def _find(db: sqlite3.Connection, query: str, wanted: str | bytes, route: str, now: float) -> list[FaultyFile]:
+    found = db.execute(query, (wanted, _entry_name(route), now, MAX_COMPARED_FILES))
+    return [file for (entry,) in found.fetchall() if (file := _read_entry(db, entry)) is not None]
+
+
+def _read_entry(db: sqlite3.Connection, entry: str) -> FaultyFile | None:
+    found = db.execute(_READ, (entry,)).fetchone()
+    if found is None:
+        return None
+    file = msgspec.msgpack.decode(found[0], type=FaultyFile)
+    rows = msgspec.json.encode([*file.bad.values(), *([file.row] if file.is_cut_off else [])]).decode()
+    return msgspec.structs.replace(file, handled=frozenset(row for (row,) in db.execute(_HANDLED, (rows,))))
