@@ -6,8 +6,9 @@ import hashlib
 import re
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from string import punctuation
 from typing import Any, Final
-from urllib.parse import urljoin
+from urllib.parse import quote, urljoin
 
 from esb_plugins.adapters.http.address import split_url
 from esb_plugins.adapters.http.connection import Response
@@ -27,7 +28,8 @@ class Progress(Struct, frozen=True):
     items. It is part of the source message ids, so that an equal item of a later page is a new message; only if the
     state is computed from the items, it is the same one. `first` and `begun` are the values of `count` and `state` at
     the beginning of this poll. `tagged` is the address of a poll that had one page, which was accepted completely, and
-    `tag` is the ETag of that page. `last_page` has the digests of the items of the last page, if pages are counted.
+    `tag` is the ETag of that page. `last_page` has the digests of the items of the last page, if pages are counted,
+    and `last_url` its address. `reset` is id and time of the last reset by an operator.
     """
 
     count: int = 0
@@ -38,11 +40,13 @@ class Progress(Struct, frozen=True):
     tagged: str = ""
     tag: str = ""
     last_page: tuple[str, ...] = ()
+    last_url: str = ""
+    reset: tuple[str, int] = ("", 0)
 
     def restarted(self) -> Progress:
         """Returns the position at the beginning of this poll. Items that were accepted already are recognised by their
         ids."""
-        return Progress(count=self.first, state=self.begun)
+        return Progress(count=self.first, state=self.begun, reset=self.reset)
 
 
 def next_link(header: str) -> str | None:
@@ -61,8 +65,8 @@ def next_address(url: str, address: Any) -> str:
         return ""
     if not isinstance(address, str):
         raise Rejected(f"the next page is {type(address).__name__}, not an address", code="D445")
-    joined = urljoin(url, address)
     try:
+        joined = quote(urljoin(url, address.strip()), safe=punctuation)
         current, (next_origin, path) = split_url(url)[0], split_url(joined)
     except ValueError as error:
         raise Rejected(f"the next page cannot be called: {error}", code="D445") from error

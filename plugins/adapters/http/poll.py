@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import Final
 
 from esb_plugins.adapters.http.client import Client, ClientSettings, post_form
 from esb_plugins.adapters.http.poll_options import HttpPoll, check_options
+from esb_plugins.adapters.http.poll_position import describe_position
 from esb_plugins.adapters.http.poller import HttpPoller
 
 from esb import Component, Context
@@ -19,7 +21,8 @@ async def open_source(options: HttpPoll, context: Context) -> AsyncIterator[Http
     ca, cert, key = (
         None if path is None else str(context.folder / path) for path in (options.ca, options.cert, options.key)
     )
-    async with Client(ClientSettings(ca=ca, cert=cert, key=key, proxy=options.proxy)) as client:
+    login = None if options.proxy_login is None else partial(context.secret, options.proxy_login)
+    async with Client(ClientSettings(ca=ca, cert=cert, key=key, proxy=options.proxy, proxy_login=login)) as client:
         if context.auth is not None:
             context.auth.use(post_form)
         yield HttpPoller(options, context, client)
@@ -33,6 +36,7 @@ POLL: Final = Component(
     main="poll",
     open=open_source,
     check=check_options,
+    position=describe_position,
     placement="one node",
     example="""
 esb = 1

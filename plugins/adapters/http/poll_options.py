@@ -9,7 +9,7 @@ from esb_plugins.adapters.http.address import parse_origin
 from esb_plugins.adapters.http.page_numbers import page_number
 from msgspec import Struct
 
-from esb import Expression, HeaderTemplate, OptionError, Size, UrlTemplate
+from esb import Expression, HeaderTemplate, OptionError, Secret, Size, UrlTemplate
 
 _GET_URL: Final = re.compile(r"GET +(https?://[^/?#{}\s]+[^\s]*)", re.IGNORECASE)
 
@@ -19,7 +19,8 @@ class HttpPoll(Struct, frozen=True, forbid_unknown_fields=True):
     response is one message. `next` gives the URL of the next page (`Link` reads it from that header); `page` names a
     query parameter that counts up until a page is empty: from the number in the URL, or from `first`, by `step`
     (`"items"`: by the number of items of a page). `state` is computed after each page and saved with its last
-    item; `start` has the first values. `pages` limits one poll."""
+    item; `start` has the first values. `pages` limits one poll. `end` are the statuses of a page behind the last
+    one."""
 
     poll: UrlTemplate
     headers: dict[str, HeaderTemplate] = {}
@@ -28,6 +29,7 @@ class HttpPoll(Struct, frozen=True, forbid_unknown_fields=True):
     page: str | None = None
     first: int | None = None
     step: int | Literal["items"] | None = None
+    end: tuple[int, ...] | None = None
     state: dict[str, Expression] = {}
     start: dict[str, str | int | float | bool] = {}
     pages: int = 1000
@@ -36,6 +38,7 @@ class HttpPoll(Struct, frozen=True, forbid_unknown_fields=True):
     cert: str | None = None
     key: str | None = None
     proxy: str | None = None
+    proxy_login: Secret | None = None
 
 
 def check_options(options: HttpPoll) -> None:
@@ -52,6 +55,8 @@ def check_options(options: HttpPoll) -> None:
     if options.page is not None and options.items is None:
         raise OptionError("page", "page needs items", "write items = 'body.data'")
     _check_numbers(options)
+    if any(not 400 <= status <= 599 for status in options.end or ()):
+        raise OptionError("end", "end lists statuses from 400 to 599", "write end = [404]")
     if options.pages < 1:
         raise OptionError("pages", "pages must be 1 or more")
 

@@ -35,6 +35,17 @@ def state_after(
     return state
 
 
+def went_back(state: Mapping[str, Any], begun: Mapping[str, Any]) -> list[str]:
+    """Returns the names of the values that are lower than at the beginning of the poll."""
+    return [name for name, value in state.items() if (rank := _rank(value)) and _is_lower(rank, _rank(begun.get(name)))]
+
+
+def kind_of(value: Any) -> str:
+    """Returns "number", "time" or ""."""
+    rank = _rank(value)
+    return "" if rank is None else rank[0]
+
+
 def _values(program: Program, scope: Mapping[str, Any], items: Sequence[Any]) -> list[Any]:
     """Returns the value of each item that has the field. Raises MissingField if none has it."""
     values = []

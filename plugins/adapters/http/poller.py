@@ -22,8 +22,9 @@ from esb_plugins.adapters.http.paging import (
     without_blanks,
 )
 from esb_plugins.adapters.http.poll_options import HttpPoll
-from esb_plugins.adapters.http.poll_state import state_after, uses_item
-from msgspec import Struct, convert, to_builtins
+from esb_plugins.adapters.http.poll_position import read_progress
+from esb_plugins.adapters.http.poll_state import state_after, uses_item, went_back
+from msgspec import Struct, to_builtins
 from msgspec.structs import replace
 
 from esb import (
@@ -81,12 +82,12 @@ class HttpPoller:
         self._has_positions = self._items is not None and any(uses_item(program) for program in self._state.values())
         self._codecs = {name: context.codec(name) for name in ("json", "xml")}
         self._progress = Progress(state=options.start)
-        self._has_warned = False
+        self._has_warned = self._has_gone_back = False
+        self._end = options.end if options.end is not None else () if self._numbers is None else END_STATUSES
 
     async def run(self, accept: Accept) -> None:
-        checkpoint = await self._context.checkpoint()
-        if checkpoint is not None:
-            self._progress = convert(self._codecs["json"].decode(checkpoint).tree, Progress)
+        checkpoint, reset = await self._context.checkpoint(), await self._context.checkpoint("reset")
+        self._progress = read_progress(self._options, checkpoint, reset)
         while True:
             pause = self._context.every or 60.0
             try:
@@ -101,12 +102,10 @@ class HttpPoller:
     async def _poll(self, accept: Accept) -> None:
         """Reads all pages, beginning where the last poll was interrupted."""
         scope: dict[str, Any] = {"state": dict(self._progress.state)}
-        if not self._progress.url:
-            position = self._progress
-            self._progress = replace(position, first=position.count, begun=position.state, last_page=())
+        pages = self._begin_poll()
         url = self._progress.url or self._first_url(scope)
         seen = {url}
-        for _ in range(self._options.pages):
+        for _ in range(pages):
             response = await self._fetch_page(url, scope)
             if response is None:
                 return
@@ -118,7 +117,7 @@ class HttpPoller:
             # The ETag of a first page does not cover the following pages.
             tagged, tag = ("", "") if next_url or len(seen) > 1 else (url, response.headers.get("etag", ""))
             last_page = () if self._numbers is None else page.digests
-            progress = replace(self._progress, url=next_url, tagged=tagged, tag=tag, last_page=last_page)
+            progress = replace(self._progress, url=next_url, tagged=tagged, tag=tag, last_page=last_page, last_url=url)
             if page.items:
                 state = state_after(self._state, scope, page.items, progress.begun)
                 progress = replace(progress, count=progress.count + 1, state=state)
@@ -126,6 +125,7 @@ class HttpPoller:
                 position = progress if page.problem is None else progress.restarted()
                 await self._accept_all(accept, self._messages(page, url, response, progress.count, position))
                 scope["state"] = state
+                self._warn_of_going_back(progress)
             if page.problem is not None:
                 self._progress = progress.restarted()
                 raise page.problem
@@ -136,9 +136,25 @@ class HttpPoller:
             url = next_url
         log.warning("%s: more than %d pages; the next round goes on", self._context.name, self._options.pages)
 
+    def _begin_poll(self) -> int:
+        """Sets the position at which a poll begins. Returns how many pages it may request."""
+        position = self._progress
+        if not position.url:
+            self._progress = replace(position, first=position.count, begun=position.state, last_page=())
+        elif self._numbers is not None and self._has_positions and position.last_url:
+            # The last page may have got more items. The state of a later page would pass over them.
+            self._progress = replace(position, url=position.last_url, last_page=())
+            return self._options.pages + 1
+        return self._options.pages
+
+    def _warn_of_going_back(self, progress: Progress) -> None:
+        if not self._has_gone_back and (names := went_back(progress.state, progress.begun)):
+            self._has_gone_back = True
+            log.warning("%s: state.%s went back: the API gave only older items", self._context.name, names[0])
+
     async def _fetch_page(self, url: str, scope: Mapping[str, Any]) -> Response | None:
-        """Requests a page. Returns None if it has not changed, or if it is behind the last page that is counted. If
-        another page is refused, its address may have expired: the poll then restarts at the first page, so that none is
+        """Requests a page. Returns None if it has not changed, or if it is behind the last page. If another
+        page is refused, its address may have expired: the poll then restarts at the first page, so that none is
         omitted."""
         try:
             response = await self._request_page(url, scope, conditional=not self._progress.url)
@@ -169,9 +185,12 @@ class HttpPoller:
         )
         if response.status == 304:
             return None
-        if self._numbers is not None and self._progress.url and response.status in END_STATUSES:
+        if self._progress.url and response.status in self._end:
             log.info("%s: answered %d behind the last page: %s", self._context.name, response.status, url[:200])
             return None
+        if self._progress.url and response.status in END_STATUSES:
+            advice = f"if the API answers so behind its last page, write end = [{response.status}]"
+            raise Rejected(f"answered {response.status} for the next page; {advice}", evidence=response.body[:4096])
         outcome = classify(response.status)
         if outcome != "delivered":
             if outcome == "auth" and auth is not None:
