@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import deque
 from collections.abc import Callable, Sequence
 from datetime import UTC, tzinfo
 from typing import Protocol
@@ -18,8 +19,10 @@ from esb.config.policies.retry import Failure, RetryPolicy
 log = logging.getLogger("esb.delivery")
 
 REFUSED_LOGINS_LIMIT = 3
-"""After this many refused logins, for different messages and without a success between them, the target is paused: more
-could lock the account."""
+"""After this many refused logins without a success between them the target is paused: more could lock the account."""
+
+MAX_SUSPECTS = 100
+"""Remembered messages whose login was refused before a success."""
 
 FAILURES_BEFORE_WARNING = 3
 """After this many failures in a row, status and log say that the target fails."""
@@ -80,7 +83,8 @@ class FlowControl:
         self._health = health
         self._resumed = asyncio.Event()
         self._probe_ready = False
-        self._refused_logins: set[str] = set()
+        self._refused_logins: deque[str] = deque(maxlen=REFUSED_LOGINS_LIMIT)
+        self._suspects: deque[str] = deque(maxlen=MAX_SUSPECTS)
         self._rejected_in_a_row = self._failed_in_a_row = 0
         self._last_failure = ""
         self._pauses: list[tuple[float, float | None]] = []
@@ -229,6 +233,8 @@ class FlowControl:
 
     def record_success(self) -> None:
         """Counts a successful delivery. One that was a probe ends the pause."""
+        if self._refused_logins:
+            self._suspects.extend(set(self._refused_logins).difference(self._suspects))
         if self.pause is not None and self.pause.probe is not None:
             log.info("target %s works again: resumed", self._name)
             self.resume()
@@ -247,13 +253,14 @@ class FlowControl:
         return f"{self._failed_in_a_row} failures in a row: {self._last_failure}"
 
     def record_refused_login(self, uid: str, probe: float, reason: str) -> None:
-        """Counts a refused login, and pauses the target when several messages had one. `probe` is the interval of
-        probes in seconds."""
-        self._refused_logins.add(uid)
+        """Counts a refused login, and pauses the target after several. `probe` is the interval of probes in seconds.
+
+        A message that was refused before the last success counts once: the login works for others.
+        """
+        if uid not in self._suspects or uid not in self._refused_logins:
+            self._refused_logins.append(uid)
         if len(self._refused_logins) >= REFUSED_LOGINS_LIMIT:
-            self._pause_and_store(
-                f"login refused: {reason}", f"login refused for {REFUSED_LOGINS_LIMIT} messages", probe
-            )
+            self._pause_and_store(f"login refused: {reason}", f"login refused {REFUSED_LOGINS_LIMIT} times", probe)
 
     def record_failure(self, failure: Failure, policy: RetryPolicy) -> None:
         """Counts a failure that the target may have caused. `in_a_row` permanent failures pause it for an operator; the

@@ -2,7 +2,7 @@
 
 A lane is put together from parts that do one thing each: `grouping` (which deliveries go out together), `sender` (where
 they go), `failure_policy` (what follows from a failure), `outcomes` (what is written to the store), `flow_control`
-(pauses, opening hours, rate).
+(pauses, opening hours, rate), `outage` (retries during and after an outage).
 """
 
 from __future__ import annotations
@@ -101,6 +101,7 @@ class Lane:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self.queue.run(), name=f"window {self.name}")
             tasks.create_task(self._apply_opening_hours(), name=f"hours {self.name}")
+            tasks.create_task(self.outcomes.outage.run(), name=f"outage {self.name}")
             for number in range(workers):
                 tasks.create_task(self._work(), name=f"lane {self.name} {number}")
 

@@ -14,6 +14,7 @@ from esb.delivery.flow_control import FlowControl
 from esb.delivery.grouping import Grouping, SingleDeliveries
 from esb.delivery.lane import Lane
 from esb.delivery.lane_context import DeliveryQueue, LaneContext
+from esb.delivery.outage import OutageMonitor
 from esb.delivery.outcomes import OutcomeWriter
 from esb.delivery.sender import DirectSender, Sender
 from esb.delivery.target_group import TargetGroup
@@ -56,5 +57,6 @@ def make_lane(
             queue, sender, connection, builder, results,
             spec=spec.batch, target=spec.name, flow=flow, clock=context.clock, store=context.store,
         )  # fmt: skip
-    outcomes = OutcomeWriter(settings, policy, flow, queue, context)
+    outage = OutageMonitor(settings, queue, context, may_defer=has_journal and key_owner is None)
+    outcomes = OutcomeWriter(settings, policy, flow, queue, context, outage)
     return Lane(settings, connection, flow, grouping, outcomes, context)

@@ -16,6 +16,7 @@ from esb.delivery.delivery_builder import NeedsAttention
 from esb.delivery.failure_policy import FailurePolicy, LaneSettings
 from esb.delivery.flow_control import FlowControl
 from esb.delivery.lane_context import DeliveryCounters, DeliveryQueue, LaneContext
+from esb.delivery.outage import OutageMonitor
 from esb.delivery.sender import NotAttempted
 from esb.delivery.sent_record import SentRecorder
 from esb.errors import DeliveryError, StoreError, describe
@@ -26,6 +27,7 @@ from esb.redaction import MAX_SEARCHED_BYTES, Mask
 from esb.routing.probe_mark import is_marked
 from esb.routing.reply_correlation import delivered_reply, encode_reply, failed_reply, reply_spec_for
 from esb.routing.shadow_comparison import answer_to_compare
+from esb.store.outbox.early_retries import CIRCUIT_OPEN, RETRY_AFTER
 from esb.store.records import AttemptRecord, Settlement, SettlementResult, StoredDelivery
 
 log = logging.getLogger("esb.delivery")
@@ -65,7 +67,9 @@ class OutcomeWriter:
         flow: FlowControl,
         queue: DeliveryQueue,
         context: LaneContext,
+        outage: OutageMonitor,
     ) -> None:
+        self.outage = outage
         self.policy = policy
         self.last: asyncio.Future[SettlementResult] | None = None
         self.on_idle: Callable[[], None] = lambda: None
@@ -111,6 +115,7 @@ class OutcomeWriter:
         context = self._context
         self._flow.record_success()
         ended = context.clock.now()
+        self.outage.record_answer(ended)
         self._counters(row).delivered(row.route, row.target, ended - started, ended - row.accepted_at)
         spec = None if row.is_request else reply_spec_for(context.replies, row)
         reply = None if spec is None else delivered_reply(spec, row.uid, receipt)
@@ -159,6 +164,13 @@ class OutcomeWriter:
         age = 0.0 if self._settings.expiry_suspended else self.policy.age(row.since or row.accepted_at, now)
         history = History(batch.id or row.id, row.attempts + 1, age)
         disposition = self.policy.decide(row, failure, history, now, counts=batch.counts)
+        self.outage.record_failure(row, history.id, failure, now)
+        later = self.outage.deferred_until(row, failure, age, now)
+        if later is not None and isinstance(disposition, RetryAt) and disposition.at > now:
+            disposition = RetryAt(max(disposition.at, later))
+            attempt = replace(attempt, params={**attempt.params, CIRCUIT_OPEN: True})
+        elif failure.after is not None:
+            attempt = replace(attempt, params={**attempt.params, RETRY_AFTER: True})
         evidence = error.evidence if isinstance(error, DeliveryError) else b""
         sent = recorder.record(started, None, evidence) if self._context.keeps_sent(row.route) else None
         self._apply(row, failure, disposition, self.policy.complete(row, attempt), batch, sent)
@@ -220,7 +232,8 @@ class OutcomeWriter:
                 outcome = self._final(row, "parked", reason, attempt, None)
             case PauseTarget(at=at, probe=probe, reason=reason):
                 outcome = Settlement(delivery=row, state="due", due=at, attempt=attempt, reason=failure.code)
-                self._flow.record_refused_login(batch.id or row.uid, probe, reason)
+                if batch.counts:
+                    self._flow.record_refused_login(batch.id or row.uid, probe, reason)
         self.settle(replace(outcome, leaves_batch=batch.apart, sent=sent), reply)
 
     def _final(

@@ -312,7 +312,7 @@ def _is_lane_idle(lane: Lane) -> bool:
     """Whether the lane reads nothing, and every delivery that it has read is in progress or waits for the end of a
     pause."""
     window = lane.queue
-    reading = isinstance(window, PrefetchWindow) and window.reading
+    reading = (isinstance(window, PrefetchWindow) and window.reading) or lane.outcomes.outage.is_reading
     return not reading and (lane.flow.pause is not None or window.in_memory <= lane.waiting_for_batch)
 
 

@@ -15,27 +15,32 @@ MAX_FAILURES: Final = 10_000
 OPEN_REASON: Final = "circuit open after "
 """The reason of a pause by a circuit breaker begins with this."""
 _WITHIN: Final = re.compile(r"(\d+) failures in (\S+)")
-_HINT: Final = 'write 5 for 5 failures in a row, or "10 failures in 1m"'
+_HINT: Final = 'write 5 for 5 failures in a row, or "10 failures in 1m", or "never"'
 
 
 class OpenAfter(Struct, frozen=True):
-    """A number of failures within a time, successes between them allowed; without a time, failures in a row."""
+    """A number of failures within a time, successes between them allowed; without a time, failures in a row. With 0
+    failures the target has no circuit breaker."""
 
     failures: int
     within: Duration | None = None
 
     @classmethod
     def parse(cls, value: object) -> OpenAfter:
-        """Reads `5` or `"10 failures in 1m"`. Raises ValueError, whose text shows the right spelling."""
+        """Reads `5`, `"10 failures in 1m"` or `"never"`. Raises ValueError, whose text shows the right spelling."""
+        if value == "never":
+            return cls(0)
         match = _WITHIN.fullmatch(value.strip()) if isinstance(value, str) else None
         count = int(match[1]) if match is not None else value
         if type(count) is not int:
             raise ValueError(f"{value!r:.40} is not a number of failures; {_HINT}")
         if not 1 <= count <= MAX_FAILURES:
-            raise ValueError(f"{count} failures; write a number from 1 to {MAX_FAILURES}")
+            raise ValueError(f'{count} failures; write a number from 1 to {MAX_FAILURES}, or "never"')
         return cls(count, None if match is None else Duration.parse(match[2]))
 
     def __str__(self) -> str:
+        if not self.failures:
+            return "never"
         return f"{self.failures} failures in {'a row' if self.within is None else self.within}"
 
 
@@ -50,7 +55,7 @@ class CircuitBreaker:
         """Counts a failure. Returns whether it opens the circuit."""
         self._failures.append(now)
         rule = self._rule
-        if rule is None or len(self._failures) < rule.failures:
+        if rule is None or not rule.failures or len(self._failures) < rule.failures:
             return False
         return rule.within is None or now - self._failures[0] <= rule.within
 

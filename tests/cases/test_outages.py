@@ -1,0 +1,132 @@
+"""After an outage nothing waits for its own clock, and bad messages do not stop a target that works."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from esb import Delivery
+from esb.admin.control_bus import ControlBus
+from esb.admin.store_access import writable_access
+from esb.config.loader import load
+from esb.plugin.registry import load_plugins
+from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
+
+
+def table(target: str = "", retry: str = "") -> str:
+    return f"""
+esb = 1
+[defaults]
+owner = "tests@example.org"
+[retry.patient]
+transient = {{ {retry} jitter = "0%" }}
+[target.erp]
+memory = "erp"
+{target}
+[route.r]
+from = {{ memory = "in" }}
+to = ["erp"]
+"""
+
+
+async def failing(bus: Harness) -> str:
+    status = await ControlBus(bus.bus.config, writable_access(bus.bus.store), bus.bus).status({})
+    return str(status["targets"][0]["failing"])
+
+
+async def send(bus: Harness, count: int, body: str = "order") -> None:
+    for _ in range(count):
+        await bus.send("r", body)
+    await bus.settled()
+
+
+@pytest.mark.parametrize("answer", ["down", "500", "503", "timeout"])
+async def test_a_target_that_is_down_is_spared_and_gets_all_when_it_is_back(answer: str) -> None:
+    async with open_harness(table()) as bus:
+        erp = bus.targets["erp"]
+        erp.answer(f"{answer} for 144s")
+        await send(bus, 30)
+        await bus.advance(143)
+        assert len(erp.received) < 60
+        assert "circuit open" in await failing(bus)
+        await bus.advance(13)
+        assert len(erp.taken) == 30
+        assert await failing(bus) == ""
+
+
+async def test_without_a_circuit_breaker_the_first_success_brings_the_others_paced() -> None:
+    async with open_harness(table('open_after = "never"')) as bus:
+        erp = bus.targets["erp"]
+        erp.answer("down for 144s")
+        await send(bus, 30)
+        await bus.advance(144)
+        assert len(erp.received) == 30 * 7
+        await send(bus, 1)
+        assert len(erp.taken) == 11
+        await bus.advance(1)
+        assert len(erp.taken) == 31
+
+
+async def test_bad_messages_hold_up_no_good_one_and_are_not_retried_at_each_success() -> None:
+    def choosy(delivery: Delivery) -> str:
+        return "500" if delivery.content == b"bad" else "ok"
+
+    async with open_harness(table()) as bus:
+        erp = bus.targets["erp"]
+        erp.answer(*[choosy] * 1000)
+        await send(bus, 12, "bad")
+        for number in range(1, 21):
+            await bus.advance(15)
+            await send(bus, 1)
+            assert len(erp.taken) == number
+        assert len(erp.received) < 20 + 12 * 10
+
+
+async def test_the_time_that_a_target_asked_for_is_kept() -> None:
+    async with open_harness(table()) as bus:
+        erp = bus.targets["erp"]
+        erp.answer("429 Retry-After=200", "down for 20s")
+        await send(bus, 13)
+        await bus.advance(199)
+        assert len(erp.taken) == 12
+        await bus.advance(2)
+        assert len(erp.taken) == 13
+
+
+@pytest.mark.parametrize("retry", ["attempts = 3,", 'max_age = "5s",'])
+async def test_the_limits_of_a_retry_policy_keep_their_meaning(retry: str) -> None:
+    async with open_harness(table(retry=retry)) as bus:
+        bus.targets["erp"].answer("down for 1h")
+        await send(bus, 12)
+        assert await bus.run_until_done(7)
+        assert len(bus.targets["erp"].received) == 36
+
+
+async def test_probes_go_on_after_a_restart(tmp_path: Path) -> None:
+    registry = load_plugins()
+    config = load(write_config(tmp_path, table(), {}), registry)
+    async with open_config_harness(config, registry, tmp_path) as bus:
+        bus.targets["erp"].answer("down for 20s")
+        await send(bus, 12)
+        await bus.advance(20)
+    async with open_config_harness(config, registry, tmp_path, clock=bus.clock, doubles=bus.targets) as bus:
+        await bus.advance(12)
+        assert len(bus.targets["erp"].taken) == 12
+
+
+async def test_three_refused_logins_of_one_message_pause_the_target_r17() -> None:
+    async with open_harness(table(retry='cap = "2s",')) as bus:
+        bus.targets["erp"].answer("401 for 1m")
+        await send(bus, 1)
+        await bus.advance(41)
+        assert len(bus.targets["erp"].received) == 3
+        assert bus.bus.services.healths["target.erp"].state == "down"
+
+
+async def test_a_message_that_is_refused_while_others_are_taken_pauses_nothing_r17() -> None:
+    async with open_harness(table()) as bus:
+        bus.targets["erp"].answer("401", "ok", "401 for 1h")
+        await send(bus, 2)
+        await bus.advance(100)
+        assert bus.bus.outbound.lanes["erp"].flow.pause is None
