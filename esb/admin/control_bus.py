@@ -42,7 +42,7 @@ from esb.redaction import mask
 from esb.routing.content_router import Router
 from esb.routing.shadow_comparison import compared_targets
 from esb.runtime.bus import Bus
-from esb.runtime.target_probe import probe_target
+from esb.runtime.target_probe import diagnose_target
 from esb.store import DeadLetterRecord, OperatorAction
 from esb.store.operator import dead_letter_queries, dead_letters, message_queries, waiting_queries
 from esb.store.outbox import accounting, engine_queries, repairs, sent_records, shadow_answers
@@ -275,6 +275,8 @@ class ControlBus:
         error = "" if lane is None else mask(lane.flow.failure_summary)
         if not error and last is not None:
             error = f"{last.code} {last_error_text(last)}"
+        if error and lane is not None and lane.outcomes.outage.is_open:
+            error += " (circuit open)"
         return {"retrying": count, "failing": "" if paused else error}
 
     async def check_accounting(self, request: Mapping[str, Any]) -> Any:
@@ -460,10 +462,12 @@ class ControlBus:
         return describe_backup(folder)
 
     async def probe(self, request: Mapping[str, Any]) -> Any:
-        """Connects to a target and logs in; sends nothing."""
+        """Connects to a target and logs in; sends no message."""
         bus, name = self.require_bus(), check_name("target", request["target"], self.config.targets)
         spec = self.config.targets[name]
-        reachable, text = await probe_target(spec, bus.services)
+        _, last = (await self.query(waiting_queries.retrying)).get(name, (0, None))
+        last_error = "" if last is None else f"{last.code} {last_error_text(last)}"
+        reachable, text = await diagnose_target(spec, bus.services, last_error)
         return {"target": name, "ok": reachable, "said": text}
 
     async def inject(self, request: Mapping[str, Any]) -> Any:

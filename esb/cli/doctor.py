@@ -182,7 +182,17 @@ def _check_bus(config: Config) -> list[dict[str, str]]:
     findings += [
         _check_target(config, name) for name, spec in config.targets.items() if spec.component.probe is not None
     ]
-    return findings or [_finding("bus", True, "ready")]
+    return merge_findings(findings) or [_finding("bus", True, "ready")]
+
+
+def merge_findings(findings: list[dict[str, str]]) -> list[dict[str, str]]:
+    """Joins the problems of a target with the result of its probe. A target that has a problem is bad."""
+    probes = {item["what"].replace(" ", ".", 1): item for item in findings if item["what"].startswith("target ")}
+    others = [item for item in findings if not item["what"].startswith("target ")]
+    for item in others:
+        if (probe := probes.get(item["what"])) is not None:
+            probes[item["what"]] = _finding(probe["what"], False, f"{item['said']}; {probe['said']}")
+    return [*(item for item in others if item["what"] not in probes), *probes.values()]
 
 
 def _check_node(item: Any, table: str) -> dict[str, str]:

@@ -102,10 +102,11 @@ def drain(file: Path | None, as_json: bool) -> None:
 @config_option
 @json_option
 def probe(target: str, file: Path | None, as_json: bool) -> None:
-    """Connect to a target and log in, without sending anything. Exits with 1 when the target cannot be reached."""
+    """Connect to a target and log in, without sending a message. An HTTP target gets a HEAD request (OPTIONS if it is
+    called with GET). Exits with 1 when the target does not answer, refuses the login, or fails."""
     response = call_api(file, "POST", "/probe", {"target": target}, local=False)
     print_response(
         response, as_json, lambda result: print_line(f"{result['target']}: {printable(str(result['said']))}")
     )
     if response["ok"] is False:
-        raise CommandError(f"{target} cannot be reached", 1)
+        raise CommandError(f"{target} cannot be reached, or does not work", 1)

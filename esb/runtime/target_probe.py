@@ -7,6 +7,7 @@ from typing import Final
 
 from esb.config.model import Config, TargetSpec
 from esb.config.tools.hot_reload_rules import targets_to_open
+from esb.delivery.outage import NOT_CONNECTED
 from esb.errors import EsbError, describe
 from esb.plugin.registry import Registry
 from esb.routing.component_services import BusServices
@@ -30,10 +31,28 @@ async def probe_target(spec: TargetSpec, services: BusServices) -> tuple[bool | 
     try:
         async with asyncio.timeout(PROBE_TIMEOUT_S):
             return True, await probe(spec.options, services.context(spec, f"target.{spec.name}"))
-    except TimeoutError:
-        return False, f"no response within {PROBE_TIMEOUT_S:.0f} s"
     except (Exception, SystemExit, KeyboardInterrupt, GeneratorExit) as error:
-        return False, describe(error)
+        return False, _describe_failure(error)
+
+
+async def diagnose_target(spec: TargetSpec, services: BusServices, last_error: str) -> tuple[bool | None, str]:
+    """The same for an operator. `last_error` is code and text of a delivery that waits for a retry. It decides where
+    the response proves no more than a connection."""
+    ping = spec.component.ping
+    if ping is None or spec.component.probe is None:
+        return await probe_target(spec, services)
+    try:
+        async with asyncio.timeout(PROBE_TIMEOUT_S):
+            is_proof, said = await ping(spec.options, services.context(spec, f"target.{spec.name}"))
+    except (Exception, SystemExit, KeyboardInterrupt, GeneratorExit) as error:
+        return False, _describe_failure(error)
+    if not last_error or last_error.startswith(NOT_CONNECTED):
+        return True, said
+    return is_proof, f"{said}; a waiting delivery failed with {last_error}; esb now {spec.name} retries it"
+
+
+def _describe_failure(error: BaseException) -> str:
+    return f"no response within {PROBE_TIMEOUT_S:.0f} s" if isinstance(error, TimeoutError) else describe(error)
 
 
 async def probe_new_targets(bus: Bus, config: Config, registry: Registry) -> None:

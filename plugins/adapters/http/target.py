@@ -12,7 +12,7 @@ from typing import Final
 from esb_plugins.adapters.http.address import parse_origin
 from esb_plugins.adapters.http.body import MAX_INLINE_BYTES, peek
 from esb_plugins.adapters.http.client import Client, ClientSettings, post_form
-from esb_plugins.adapters.http.outcome import OutcomeClass, OutcomeClassifier
+from esb_plugins.adapters.http.outcome import OutcomeClass, OutcomeClassifier, classify, delivery_error
 from esb_plugins.adapters.http.request_type import type_of_body
 from msgspec import Struct
 
@@ -34,6 +34,8 @@ from esb import (
 
 MAX_IN_PROGRESS_ATTEMPTS: Final = 8
 """Up to this attempt a 409 to a repeated Idempotency-Key means "in progress". Some targets mean a refusal by it."""
+
+PING_TIMEOUT_S: Final = 10.0
 
 _DOT_SEGMENT: Final = re.compile(r"/\.\.?(?=[/?#]|$)")
 _METHOD_AND_URL: Final = re.compile(r"([A-Z]+) +(\S.*)", re.DOTALL)
@@ -143,6 +145,30 @@ class HttpCaller:
             await self._context.auth.headers()
         return f"{root[0]} takes connections"
 
+    async def ping(self) -> tuple[bool, str]:
+        """Sends a request without effect, with the login, to the part of the URL that no message changes. Returns
+        whether it was accepted, and a description. Raises DeliveryError when any delivery would fail so."""
+        own_method, url = split_call(self._options.http)
+        root = _ROOT.match(url)
+        if root is None or "{" in root[0]:
+            return False, await self.check_connection()
+        if "{" in url:
+            fixed = url.partition("{")[0]
+            url = fixed[: max(map(fixed.rfind, "?&" if "?" in fixed else "/")) + 1].rstrip("?&")
+        method = "OPTIONS" if own_method in ("GET", "HEAD") else "HEAD"  # a server runs its GET for a HEAD
+        headers = {name: str(text) for name, text in self._options.headers.items() if "{" not in text}
+        if (auth := self._context.auth) is not None:
+            await self._log_in(auth, headers)
+        response = await self._client.send(method, url, headers, seconds=min(self._seconds, PING_TIMEOUT_S))
+        outcome = classify(response.status, self._options.auth_status)
+        if outcome not in ("delivered", "permanent") and response.status != 501:
+            if outcome == "auth" and auth is not None:
+                auth.refused()
+            raise delivery_error(response, outcome, self._context.clock.now())
+        said = f"{root[0]} takes connections, and answered {response.status} to {method}"
+        is_proof = outcome == "delivered" and method == "HEAD"
+        return is_proof, said if is_proof else f"{said}, which does not test the login"
+
 
 def split_call(text: str) -> tuple[str, str]:
     """Splits `POST https://...` into method and URL. Raises Rejected when the filled template is something else."""
@@ -235,6 +261,12 @@ async def probe(options: HttpTarget, context: Context) -> str:
         return await target.check_connection()
 
 
+async def ping(options: HttpTarget, context: Context) -> tuple[bool, str]:
+    """Asks the target without a message, see `HttpCaller.ping`."""
+    async with open_target(options, context) as target:
+        return await target.ping()
+
+
 TARGET: Final = Component(
     kind="target",
     name="http",
@@ -245,6 +277,7 @@ TARGET: Final = Component(
     idempotent="by id",
     harmless=lambda options: options.http.partition(" ")[0] in _REPEATABLE,
     probe=probe,
+    ping=ping,
     check=check_options,
     example="""
 esb = 1
