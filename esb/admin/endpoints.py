@@ -26,6 +26,7 @@ from esb.admin.message_trace import explain_message, trace_message
 from esb.admin.request_parsing import KINDS, BadRequest, NotFound, check_unicode
 from esb.admin.run_test import run_test
 from esb.admin.shadow_comparison import list_comparisons, reset_comparison
+from esb.admin.sources import list_sources, reset_source
 from esb.admin.topics import list_topics, replay_subscription
 
 Handler = Callable[[ControlBus, Mapping[str, Any]], Awaitable[Any]]
@@ -229,6 +230,14 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
         handler=ControlBus.list_waiting,
         parameters=(Parameter("target", "query", _TEXT), Parameter("route", "query", _TEXT), _LIMIT),
     ),
+    Endpoint(method="GET", path="/sources", about="The positions of sources that poll", handler=list_sources),
+    Endpoint(
+        method="POST",
+        path="/sources/reset",
+        about="Lets a source begin at its start, or at other values; an id makes it one reset for all workers",
+        handler=reset_source,
+        parameters=_body_parameters(name=(_TEXT, True), values=(_TEXT_MAP, False), id=(_TEXT, False), **_ACTOR_FIELDS),
+    ),
     Endpoint(method="GET", path="/topics", about="Topics and their subscriptions", handler=list_topics),
     Endpoint(
         method="POST",
@@ -365,7 +374,7 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
     Endpoint(
         method="POST",
         path="/probe",
-        about="Connects to a target and logs in, without sending anything",
+        about="Connects to a target and logs in, without sending a message",
         handler=ControlBus.probe,
         is_local=True,
         parameters=_body_parameters(target=(_TEXT, True)),

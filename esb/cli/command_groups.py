@@ -14,7 +14,19 @@ GROUPS: Final = {
     ),
     "Monitoring": (
         "They send a request to the admin address of the running bus, or read the store of a stopped one.",
-        ("status", "account", "quality", "messages", "trace", "tail", "waiting", "topics", "compare", "nodes"),
+        (
+            "status",
+            "account",
+            "quality",
+            "messages",
+            "trace",
+            "tail",
+            "waiting",
+            "sources",
+            "topics",
+            "compare",
+            "nodes",
+        ),
     ),
     "The running configuration": (
         "`esb plan` shows what a change does, `esb apply` makes the change while the bus runs.",

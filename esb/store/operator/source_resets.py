@@ -1,0 +1,21 @@
+"""The latest reset of each source by an operator. It is a checkpoint of its own, which the source applies when it
+opens, so that no message in progress can overwrite it."""
+
+from __future__ import annotations
+
+import sqlite3
+
+from esb.store.outbox.engine_queries import checkpoint
+from esb.store.outbox.transaction import Transaction
+
+
+def save_reset(transaction: Transaction, source: str, reset: bytes) -> None:
+    """Saves a reset in the place of an earlier one."""
+    transaction.db.execute(
+        "INSERT OR REPLACE INTO cursor (source, name, value) VALUES (?, 'reset', ?)", (source, reset)
+    )
+
+
+def read_reset(db: sqlite3.Connection, source: str) -> bytes | None:
+    """The latest reset, also if the source has applied it."""
+    return checkpoint(db, source, "reset")
