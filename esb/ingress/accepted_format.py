@@ -32,16 +32,23 @@ class RouteFormat:
 def accepted_format(route: CompiledRoute) -> AcceptedFormat:
     """The accepted format of a compiled route. Only steps that every message passes, before anything is made of it,
     define it."""
-    media, contract = "", None
+    media, contract, follows_charset = "", None, False
     for step in route.steps:
         if contract is not None or step.condition is not None or step.kind not in ("read", "check"):
             break
         if step.kind == "read":
-            media = step.step.codec.media_type
+            media, follows_charset = step.step.codec.media_type, step.step.follows_charset
         elif (step.bad or route.spec.bad).kind != "note":
             contract = step.step.contract
     answered = any(source.reply.kind == "from" for source in route.spec.sources)
     if contract is None:
-        return AcceptedFormat(media_type=media, answered=answered)
+        return AcceptedFormat(media_type=media, answered=answered, follows_charset=follows_charset)
     schema, schemas = export_contract(contract) if _TREE_MEDIA_TYPES in media else ({}, {})
-    return AcceptedFormat(media_type=media, contract=contract.name, schema=schema, schemas=schemas, answered=answered)
+    return AcceptedFormat(
+        media_type=media,
+        contract=contract.name,
+        schema=schema,
+        schemas=schemas,
+        answered=answered,
+        follows_charset=follows_charset,
+    )

@@ -8,6 +8,7 @@ from typing import Any, Final, Protocol, runtime_checkable
 from msgspec import Struct
 
 from esb.errors import DecodeError
+from esb.message.content_type import ContentType
 from esb.message.message import Message
 
 UNDO_PREFIX = "undo "
@@ -91,11 +92,12 @@ class Answer(Struct, frozen=True, kw_only=True):
 
     def tree(self, codec: Callable[[str], Any]) -> Any:
         """The reply's body: a tree for JSON and XML, else the text. Raises DecodeError."""
-        name = next((name for name in ("json", "xml") if name in self.media_type), "")
-        if name:
-            return codec(name).decode(self.body).tree
+        media = ContentType.parse(self.media_type)
+        body = media.to_utf_8(self.body)
+        if media.format == "xml" or "json" in media.name:
+            return codec("xml" if media.format == "xml" else "json").decode(body).tree
         try:
-            return self.body.decode()
+            return body.decode()
         except UnicodeDecodeError as error:
             raise DecodeError(
                 f"a response of type {self.media_type or 'unknown'} is not a text", code="M355"

@@ -13,6 +13,7 @@ import msgspec
 
 from esb.config.model import Config
 from esb.errors import MessageError
+from esb.message.content_type import ContentType
 from esb.message.diff import TreeReader, changed_values, describe_changes
 from esb.plugin.interfaces import Receipt
 from esb.redaction import Mask
@@ -136,7 +137,8 @@ def answer_reader(codec: Callable[[str, Mapping[str, Any]], Any]) -> TreeReader:
 
     def read(body: bytes, media: str) -> Any:
         try:
-            return codec("xml" if "xml" in media else "json", {}).decode(body).tree
+            declared = ContentType.parse(media)
+            return codec("xml" if declared.format == "xml" else "json", {}).decode(declared.to_utf_8(body)).tree
         except MessageError:
             return None
 

@@ -9,7 +9,7 @@ from typing import Any, Final, Protocol
 
 from msgspec import Struct
 
-from esb import Codec, Component, Context, Invalid, Message, Problem, hook
+from esb import Codec, Component, ContentType, Context, Invalid, Message, Problem, hook
 
 log = logging.getLogger("esb.steps")
 _FORMATS: Final = ("json", "xml", "csv")
@@ -66,7 +66,8 @@ class Check:
         format = next((name for name in _FORMATS if name in message.media_type), "json")
         if message.tree is not None and (format == "csv" or format not in message.media_type):
             return message.with_(body=message.tree, tree=None)
-        return message.with_(body=self._codecs[format].decode(message.body).tree, format=format, tree=None)
+        body = ContentType.parse(message.media_type).to_utf_8(message.body)
+        return message.with_(body=self._codecs[format].decode(body).tree, format=format, tree=None)
 
     def _summary(self, contract: str, problems: Sequence[Problem]) -> str:
         first = problems[0]

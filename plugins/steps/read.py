@@ -8,7 +8,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from esb import Codec, Component, Context, Message, MessageError, hook
+from esb import Codec, Component, ContentType, Context, Message, MessageError, hook
 
 
 class ReadOptions(Struct, frozen=True, forbid_unknown_fields=True):
@@ -19,11 +19,16 @@ class ReadOptions(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Read:
-    """Decodes the body. `codec` and `format` are public: a split uses them to read a large body part by part."""
+    """Decodes the body. `codec` and `format` are public: a split uses them to read a large body part by part.
 
-    def __init__(self, format: str, codec: Codec) -> None:
+    `follows_charset`: the charset in the media type of a message counts, because the step names no encoding.
+    """
+
+    def __init__(self, format: str, codec: Codec, *, has_encoding: bool = False) -> None:
         self.format = format
         self.codec = codec
+        media = ContentType.parse(codec.media_type)
+        self.follows_charset = not has_encoding and (bool(media.format) or "json" in media.name)
 
     def apply(self, message: Message) -> Sequence[Message]:
         body = message.body
@@ -34,7 +39,13 @@ class Read:
                 code="M281",
                 place="body",
             )
-        decoded = self.codec.decode(body)
+        media, text = message.media_type, body
+        if self.follows_charset and ";" in media:
+            text = ContentType.parse(media).to_utf_8(body)
+            # Later steps parse the bytes of an unchanged document again. A CSV tree lacks the lines that were skipped.
+            if self.format != "csv" and text != body:
+                body, media = text, ContentType.parse(media).without_charset + "; charset=utf-8"
+        decoded = self.codec.decode(text)
         return (
             message.with_(
                 body=decoded.tree,
@@ -44,14 +55,15 @@ class Read:
                 memory=decoded.memory,
                 plain=decoded.plain,
                 source={**message.source, **decoded.about} if decoded.about else message.source,
-                media_type=message.media_type or self.codec.media_type,
+                media_type=media or self.codec.media_type,
                 changed=body is not message.raw and body != message.raw,
             ),
         )
 
 
 def _open(options: ReadOptions, context: Context) -> AbstractAsyncContextManager[Read]:
-    return nullcontext(Read(options.format, context.codec(options.format, options.codec_options)))
+    codec = context.codec(options.format, options.codec_options)
+    return nullcontext(Read(options.format, codec, has_encoding="encoding" in options.codec_options))
 
 
 @hook

@@ -8,7 +8,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from esb import Codec, Component, Context, HeadedCodec, Message, MessageError, hook
+from esb import Codec, Component, ContentType, Context, HeadedCodec, Message, MessageError, hook
 
 
 class WriteOptions(Struct, frozen=True, forbid_unknown_fields=True):
@@ -37,7 +37,13 @@ class Write:
                 place="body",
             )
         is_same_format = message.format == self.format
-        if is_same_format and not message.changed and self._plain and self._can_reuse(message.codec):
+        if (
+            is_same_format
+            and not message.changed
+            and self._plain
+            and self._can_reuse(message.codec)
+            and not _needs_charset(message)
+        ):
             # Clients often send JSON with the media type of a form. The target gets the right one.
             known = self.format in message.media_type.lower()
             media_type = message.media_type if known else self.codec.media_type
@@ -54,6 +60,14 @@ class Write:
         that it writes differ from the format that was read."""
         keeps: Callable[[Codec], bool] | None = getattr(self.codec, "keeps", None)
         return keeps is None or keeps(read)
+
+
+def _needs_charset(message: Message) -> bool:
+    """Whether the original bytes can be read only with the charset of their media type."""
+    try:
+        return ContentType.parse(message.media_type).to_utf_8(message.raw) != message.raw
+    except MessageError:
+        return False  # they were read in the encoding of the read step
 
 
 def _open(options: WriteOptions, context: Context) -> AbstractAsyncContextManager[Write]:

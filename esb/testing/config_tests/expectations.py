@@ -14,6 +14,7 @@ import msgspec
 from esb.config.model import Config, ScenarioSpec
 from esb.config.pseudonyms import build_mask
 from esb.errors import MessageError
+from esb.message.content_type import ContentType
 from esb.message.message import Headers, Message
 from esb.plugin.option_types import Duration
 from esb.redaction import MAX_SEARCHED_BYTES
@@ -197,10 +198,10 @@ def _parse_json(body: bytes) -> Any:
 
 def decode_body(services: BusServices, body: bytes, media: str = "") -> Any:
     """A body as a tree, by its media type or its first character; the bytes where no codec can read it."""
-    name = next((word for word in ("json", "xml", "csv") if word in media.partition(";")[0]), "")
+    name = next((word for word in ("json", "xml", "csv") if word in ContentType.parse(media).name), "")
     name = name or ("xml" if body.lstrip().startswith(b"<") else "json")
     try:
-        return services.codec(name, {}).decode(body).tree
+        return services.codec(name, {}).decode(ContentType.parse(media).to_utf_8(body)).tree
     except MessageError:
         return body
 

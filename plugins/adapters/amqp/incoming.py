@@ -12,7 +12,7 @@ import msgspec
 from esb_plugins.adapters.amqp.client import ReceivedMessage
 from esb_plugins.adapters.amqp.properties import Properties
 
-from esb import Incoming, one_line
+from esb import ContentType, Incoming, one_line
 
 log = logging.getLogger("esb.amqp")
 
@@ -48,8 +48,17 @@ def to_incoming(queue: str, message: ReceivedMessage, *, can_reject: bool = True
         },
         claim=claim,
         can_reject=can_reject,
-        media_type=properties.content_type if _MEDIA_TYPE.fullmatch(properties.content_type) else "",
+        media_type=media_type_of(properties),
     )
+
+
+def media_type_of(properties: Properties) -> str:
+    """Returns the content type. Some libraries, such as Spring, name its charset in `content_encoding`."""
+    media = properties.content_type if _MEDIA_TYPE.fullmatch(properties.content_type) else ""
+    joined = f"{media}; charset={properties.content_encoding}"
+    if ContentType.parse(media).charset or ContentType.parse(joined).encoding in ("", "utf-8"):
+        return media
+    return joined if _MEDIA_TYPE.fullmatch(joined) else media
 
 
 def _headers(queue: str, properties: Properties) -> dict[str, str]:

@@ -3,7 +3,6 @@ a name from an archive never becomes a path."""
 
 from __future__ import annotations
 
-import gzip
 import hashlib
 import re
 import shutil
@@ -13,12 +12,13 @@ import tarfile
 import zipfile
 import zlib
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import IO, Final, Literal, Protocol, cast
 
 from msgspec import Struct
 
-from esb import MessageError, Size
+from esb import Decompressor, MessageError, Size, file_of
 
 ArchiveKind = Literal["zip", "tar", "tar.gz", "gz"]
 
@@ -38,7 +38,7 @@ _ZIP_ENTRY_BYTES: Final = 400
 """Allowed average size of an entry in the zip directory: 46 bytes, plus name, extra field and comment."""
 _DRIVE_LETTER: Final = re.compile(r"[A-Za-z]:")
 _READ_ERRORS: Final = (
-    zipfile.BadZipFile, tarfile.TarError, gzip.BadGzipFile, zlib.error, EOFError, NotImplementedError, RuntimeError,
+    zipfile.BadZipFile, tarfile.TarError, zlib.error, EOFError, NotImplementedError, RuntimeError,
     struct.error, UnicodeError, ValueError, OverflowError,
 )  # fmt: skip
 """Exceptions that the readers raise for a damaged or truncated archive."""
@@ -106,13 +106,19 @@ def _extract(path: Path, name: str, scratch: Path, extraction: _Extraction) -> I
             yield from _extract_tar(path, scratch, extraction)
         case "tar.gz":
             inner = scratch / "tar"
-            with gzip.open(path) as packed:
+            with _open_gzip(path) as packed:
                 _write_counted(packed, inner, extraction.tar_byte_counter())
             yield from _extract_tar(inner, scratch, extraction)
             inner.unlink()
         case _:
-            with gzip.open(path) as packed:
+            with _open_gzip(path) as packed:
                 yield extraction.extract(packed, name[: -len(".gz")], scratch)
+
+
+@contextmanager
+def _open_gzip(path: Path) -> Iterator[Readable]:
+    with path.open("rb") as file:
+        yield file_of(Decompressor("gzip").unpack(iter(lambda: file.read(65_536), b"")))
 
 
 class _Extraction:

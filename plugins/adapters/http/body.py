@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import zlib
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing
 from typing import Final
@@ -12,14 +11,13 @@ from aiohttp import web
 from esb_plugins.adapters.http.problems import BodyBroken, RequestRefused
 from msgspec import Struct
 
+from esb import Decompressor
+
 MAX_INLINE_BYTES: Final = 65_536
 """Smaller bodies are passed on as bytes, larger ones as a stream."""
 
 MIN_BYTES_PER_S: Final = 10_000
 """Rate at which a slow sender may go on after the body timeout."""
-
-_WINDOW_BITS: Final = {"gzip": 31, "x-gzip": 31, "deflate": 15}
-_CHUNK_BYTES: Final = 262_144
 
 
 class BodyLimits(Struct, frozen=True):
@@ -29,42 +27,12 @@ class BodyLimits(Struct, frozen=True):
     seconds: float
 
 
-class Decompressor:
-    """Decompresses gzip and zlib data incrementally. Raises RequestRefused for damaged data."""
-
-    def __init__(self, encoding: str) -> None:
-        self._window = _WINDOW_BITS[encoding]
-        self._stream = zlib.decompressobj(self._window)
-        self._begun = False
-
-    def feed(self, data: bytes, remaining: int) -> list[bytes]:
-        """Decompresses `data`. Stops soon after `remaining` bytes, as a protection against decompression bombs."""
-        chunks: list[bytes] = []
-        while data and remaining >= 0:
-            if self._stream.eof:
-                self._stream = zlib.decompressobj(self._window)
-            self._begun = True
-            try:
-                chunk = self._stream.decompress(data, min(_CHUNK_BYTES, remaining + 1))
-            except zlib.error as error:
-                raise RequestRefused("A316", "the body is not the gzip or deflate that its header promises") from error
-            data = self._stream.unconsumed_tail or self._stream.unused_data
-            remaining -= len(chunk)
-            chunks.append(chunk)
-        return chunks
-
-    def end(self) -> None:
-        """Raises RequestRefused when the compressed data is incomplete."""
-        if self._begun and not self._stream.eof:
-            raise RequestRefused("A316", "the packed body ends too early")
-
-
 def make_decompressor(request: web.BaseRequest) -> Decompressor | None:
     """Returns the decompressor for the Content-Encoding, or None. Raises RequestRefused for an unknown encoding."""
     encoding = request.headers.get("Content-Encoding")
     if encoding is None or encoding.strip().lower() in ("", "identity"):
         return None
-    if encoding.strip().lower() not in _WINDOW_BITS:
+    if encoding.strip().lower() not in Decompressor.CODINGS:
         raise RequestRefused(
             "A315", "the body's Content-Encoding is unknown", headers={"Accept-Encoding": "gzip, deflate"}
         )
@@ -160,20 +128,20 @@ async def _read_pieces(
     loop = asyncio.get_running_loop()
     started = loop.time()
     received = size = 0
-    while True:
-        timeout = started + limits.seconds + received / MIN_BYTES_PER_S - loop.time()
-        data = await _read_piece(request, timeout)
-        if not data:
-            break
-        received += len(data)
-        for piece in [data] if decompressor is None else decompressor.feed(data, limits.size - size):
-            size += len(piece)
-            if size > limits.size:
+    try:
+        while data := await _read_piece(request, started + limits.seconds + received / MIN_BYTES_PER_S - loop.time()):
+            received += len(data)
+            if received > limits.size:
                 raise RequestRefused("A313", f"at most {limits.size} bytes are taken")
-            if piece:
+            for piece in [data] if decompressor is None else decompressor.feed(data):
+                size += len(piece)
+                if size > limits.size:
+                    raise RequestRefused("A313", f"at most {limits.size} bytes are taken")
                 yield piece
-    if decompressor is not None:
-        decompressor.end()
+        if decompressor is not None:
+            decompressor.end()
+    except ValueError as error:
+        raise RequestRefused("A316", f"the body does not fit its Content-Encoding: {error}") from error
 
 
 async def _read_piece(request: web.BaseRequest, timeout: float) -> bytes:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import re
 from base64 import b64encode
 from collections.abc import Iterator, Mapping
@@ -15,6 +14,8 @@ from urllib.parse import parse_qsl
 from esb_plugins.adapters.http.options import MULTIPART, URLENCODED
 from esb_plugins.adapters.http.problems import RequestRefused
 from msgspec import Struct
+
+from esb import ContentType
 
 MAX_FIELDS: Final = 1000
 _TREE_BEGINS: Final[Mapping[str, tuple[bytes, ...]]] = {"json": (b"{", b"[", b'"'), "xml": (b"<",)}
@@ -33,7 +34,7 @@ class FormField(Struct, frozen=True):
 
 def form_type(content_type: str) -> str:
     """Returns URLENCODED or MULTIPART for a form, else ""."""
-    media = content_type.partition(";")[0].strip().lower()
+    media = ContentType.parse(content_type).name
     return media if media in (URLENCODED, MULTIPART) else ""
 
 
@@ -44,7 +45,7 @@ def check_no_form(form: str, begin: bytes, accepted: str) -> None:
     URLENCODED. A body that is JSON, XML, or has line ends is none. But `curl --data` removes the line ends of a file,
     and then rows are lost.
     """
-    media = accepted.partition(";")[0].strip()
+    media = ContentType.parse(accepted).name
     if not media:
         return
     if form == URLENCODED:
@@ -67,7 +68,10 @@ def read_fields(content_type: str, body: bytes) -> dict[str, Any]:
     for field in _read_form(content_type, body):
         value: Any
         if field.file is None:
-            value = _decode(field.content, _charset(content_type))
+            value = _decode(
+                field.content,
+                ContentType.parse(field.media_type).encoding or ContentType.parse(content_type).encoding or "utf-8",
+            )
         else:
             value = {"name": field.file, "type": field.media_type, "content": b64encode(field.content).decode()}
         earlier = fields.get(field.name)
@@ -132,14 +136,6 @@ def _read_part(part: bytes) -> FormField:
 
 def _parse_headers(text: str) -> Headers:
     return HeaderParser().parsestr(text)
-
-
-def _charset(content_type: str) -> str:
-    charset = _parse_headers(f"Content-Type: {content_type}").get_param("charset")
-    try:
-        return codecs.lookup(str(charset)).name
-    except LookupError:
-        return "utf-8"
 
 
 def _decode(text: bytes, charset: str) -> str:

@@ -8,7 +8,7 @@ from typing import Any, Final
 from esb_plugins.adapters.http.options import MULTIPART, URLENCODED, HttpSource
 from esb_plugins.adapters.http.router import Pattern
 
-from esb import Context
+from esb import ContentType, Context
 
 OPENAPI_PATH: Final = "/openapi.json"
 _BODILESS: Final = frozenset({"GET", "HEAD"})
@@ -94,7 +94,7 @@ class RouteDescription:
 
     def _body(self) -> dict[str, Any]:
         accepted = self._context.taken()
-        media = accepted.media_type.partition(";")[0].strip() or "*/*"
+        media = ContentType.parse(accepted.media_type).name or "*/*"
         description = {"description": f"Keeps the contract {accepted.contract}"} if accepted.contract else {}
         names = {None: (media,), "fields": (URLENCODED, MULTIPART), "file": (media, MULTIPART)}[self._options.form]
         schemas = {name: {"schema": {} if name == MULTIPART else accepted.schema} for name in names}

@@ -11,7 +11,7 @@ from aiohttp import web
 from esb_plugins.adapters.http.header_syntax import CONTROL_CHARACTER
 from esb_plugins.adapters.http.problems import RequestRefused
 
-from esb import Reply
+from esb import ContentType, Reply
 
 
 def lowercase_headers(request: web.BaseRequest) -> dict[str, str]:
@@ -64,20 +64,12 @@ def idempotency_key(request: web.BaseRequest, headers: Mapping[str, str]) -> str
     return key
 
 
-def check_charset(media: str, wanted: str | None) -> None:
-    """Raises RequestRefused when the Content-Type has an unknown charset, or another one than the route reads."""
-    if "charset" not in media.lower():
-        return
-    for part in media.split(";")[1:]:
-        name, _, value = part.strip().partition("=")
-        if name.strip().lower() != "charset":
-            continue
-        try:
-            charset = codecs.lookup(value.strip().strip('"')).name
-        except LookupError as error:
-            raise RequestRefused("A315", "the Content-Type's charset is unknown") from error
-        if wanted is not None and charset not in (codecs.lookup(wanted).name, "ascii"):
-            raise RequestRefused("A315", f"this route reads {wanted}")
+def check_charset(media: ContentType, wanted: str | None) -> None:
+    """Raises RequestRefused when a charset is unknown, or another one than the route reads."""
+    if not media.encoding:
+        raise RequestRefused("A315", "the Content-Type's charset is unknown")
+    if wanted is not None and media.encoding not in (codecs.lookup(wanted).name, "ascii"):
+        raise RequestRefused("A315", f"this route reads {wanted}")
 
 
 def check_transfer_coding(headers: Mapping[str, str]) -> None:

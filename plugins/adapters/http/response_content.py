@@ -10,20 +10,17 @@ from typing import Any, Final
 import msgspec
 from esb_plugins.adapters.http.connection import Response
 
-from esb import Codec
+from esb import Codec, ContentType, DecodeError
 
-_CHARSET: Final = re.compile(r';\s*charset\s*=\s*"?([^\s";]+)', re.IGNORECASE)
 _VAGUE_TYPES: Final = ("", "text/plain", "text/html", "application/octet-stream", "binary/octet-stream")
 """Types that small servers send with every response, whatever it contains."""
 _BEGIN_OF_JSON: Final = re.compile(rb"(?:\xef\xbb\xbf)?\s*[{\[]")
-_DECLARED_ENCODING: Final = re.compile(rb"^(?:\xef\xbb\xbf)?<\?xml[^>]*\sencoding\s*=")
-_UTF_8: Final = frozenset({"utf-8", "utf8", "us-ascii", "ascii"})
 
 
 def media_type_of(response: Response) -> str:
     """Returns the Content-Type of a response, or `application/json` for a JSON object or list that is called text."""
     declared = response.headers.get("content-type", "")
-    if declared.partition(";")[0].strip().lower() not in _VAGUE_TYPES or not _BEGIN_OF_JSON.match(response.body):
+    if ContentType.parse(declared).name not in _VAGUE_TYPES or not _BEGIN_OF_JSON.match(response.body):
         return declared
     try:
         msgspec.json.decode(to_utf_8(response), type=msgspec.Raw)
@@ -34,8 +31,8 @@ def media_type_of(response: Response) -> str:
 
 def format_of(media: str) -> str:
     """Returns "json" or "xml" for a media type of these formats, else ""."""
-    name = media.partition(";")[0].strip().lower()
-    return next((format for format in ("json", "xml") if name.endswith((f"/{format}", f"+{format}"))), "")
+    format = ContentType.parse(media).format
+    return format if format in ("json", "xml") else ""
 
 
 def parse_body(response: Response, media: str, codecs: Mapping[str, Codec]) -> Any:
@@ -47,12 +44,9 @@ def parse_body(response: Response, media: str, codecs: Mapping[str, Codec]) -> A
 
 
 def to_utf_8(response: Response) -> bytes:
-    """Returns the body in UTF-8, if its Content-Type has another charset that is known. An XML declaration with an
-    encoding takes precedence."""
-    charset = _CHARSET.search(response.headers.get("content-type", ""))
-    if charset is None or charset[1].lower() in _UTF_8 or _DECLARED_ENCODING.match(response.body):
-        return response.body
+    """Returns the body so that a codec reads it in the charset of its header. A body that is not in this charset stays
+    as it is, and the codec reports it."""
     try:
-        return response.body.decode(charset[1]).encode()
-    except (LookupError, ValueError):
+        return ContentType.parse(response.headers.get("content-type", "")).to_utf_8(response.body)
+    except DecodeError:
         return response.body

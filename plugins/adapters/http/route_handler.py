@@ -32,6 +32,7 @@ from esb import (
     Auth,
     Busy,
     Closing,
+    ContentType,
     Context,
     EsbError,
     Incoming,
@@ -158,7 +159,9 @@ class RouteHandler:
         caller = self._caller(headers)
         key = idempotency_key(request, headers)
         media = headers.get("content-type", "")
-        check_charset(media, self._options.charset or self._context.encoding)
+        if (declared := ContentType.parse(media)).charset:
+            is_converted = self._context.taken().follows_charset and not declared.is_wide
+            check_charset(declared, self._options.charset or (None if is_converted else self._context.encoding))
         check_transfer_coding(headers)
         about = {
             "path": parameters,
@@ -235,11 +238,13 @@ class RouteHandler:
 
 def _reply_as_json(answer: Answer) -> Any:
     """Returns the stored reply as a part of a JSON document."""
-    if "json" in answer.media_type:
-        with suppress(msgspec.DecodeError, UnicodeDecodeError):
-            msgspec.json.decode(answer.body)
-            return msgspec.Raw(answer.body)  # Raw keeps the numbers as they were written
-    return answer.body.decode("utf-8", "replace")
+    media, body = ContentType.parse(answer.media_type), answer.body
+    with suppress(EsbError, msgspec.DecodeError, UnicodeDecodeError):
+        body = media.to_utf_8(body)
+        if media.format == "json":
+            msgspec.json.decode(body)
+            return msgspec.Raw(body)  # Raw keeps the numbers as they were written
+    return body.decode("utf-8", "replace")
 
 
 def connection_of(request: web.BaseRequest) -> ServerConnection:
