@@ -29,6 +29,7 @@ from esb.admin.request_parsing import (
     parse_limit,
     parse_time,
 )
+from esb.admin.route_activity import read_activity
 from esb.admin.sent_view import describe_sent
 from esb.admin.serializers import body_json, decode_decision, format_time, message_json, to_plain
 from esb.admin.store_access import StoreAccess
@@ -156,11 +157,13 @@ class ControlBus:
         retries = await self.query(waiting_queries.retrying)
         halts, repaired = await self.backlog.read_halts(), await self.query(repairs.read_counts)
         overdue = await overdue_problems(self.config, self.query, self.current_time)
+        activity = await read_activity(self.config, self.query, self.bus, self.current_time)
         running = self.bus is not None
         problems = [*self._problems(), *dead_node_problems(self.bus)] if running else []
         return {
             "bus": self.config.bus.name,
             "running": running,
+            "started": None if self.bus is None else format_time(self.bus.started),
             "accepting": self.bus is not None and self.bus.accepting,
             "table": str(self.config.file),
             "hash": self.config.hash,
@@ -179,7 +182,11 @@ class ControlBus:
             "disk_free": shutil.disk_usage(self.config.data_folder).free,
             "probes": self._probe_results(),
             "routes": [
-                {**self._route_status(name, totals.get(name), pauses), "repaired": repaired.get(name, {})}
+                {
+                    **self._route_status(name, totals.get(name), pauses),
+                    **activity.get(name, {}),
+                    "repaired": repaired.get(name, {}),
+                }
                 for name in self.config.routes
             ],
             "targets": [
@@ -473,6 +480,7 @@ class ControlBus:
     async def inject(self, request: Mapping[str, Any]) -> Any:
         """Hands a message to a route as its source would."""
         bus, route = self.require_bus(), check_name("route", request["route"], self.config.routes)
+        bus.pauses.refuse_after_restore(route)
         headers = {str(name): str(value) for name, value in dict(request.get("headers") or {}).items()}
         body = base64.b64decode(str(request.get("body", "")))
         about = {"name": str(request.get("name", "")), "path": {}, "query": {}}

@@ -9,13 +9,14 @@ from uuid import uuid4
 import click
 
 from esb.cli.client import call_api
-from esb.cli.options import config_option, json_option
-from esb.cli.output import print_next, print_response, print_table, printable
+from esb.cli.options import config_option, json_option, table_options
+from esb.cli.output import print_next, print_response, print_table
+from esb.cli.terminal import print_line, printable
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb sources")
 @config_option
-@json_option
+@table_options
 @click.pass_context
 def sources(context: click.Context, file: Path | None, as_json: bool) -> None:
     """Show the saved position of each source that polls an API."""
@@ -29,7 +30,7 @@ def _print_sources(response: Any) -> None:
     if rows:
         print_table(rows, ["source", "kind", "position"])
     else:
-        click.echo("no source polls an API")
+        print_line("no source polls an API")
 
 
 @sources.command("reset", epilog="Example: esb sources reset orders --set since=2026-03-01")
@@ -49,5 +50,5 @@ def reset_source(
     values = {key.strip(): value.strip() for key, _, value in (pair.partition("=") for pair in pairs)}
     request = {"name": name, "values": values, "id": uuid4().hex, "reason": reason}
     response = call_api(file or context.obj, "POST", "/sources/reset", request)
-    print_response(response, as_json, lambda said: click.echo(printable(f"{said['reset']} is at {said['position']}")))
+    print_response(response, as_json, lambda said: print_line(printable(f"{said['reset']} is at {said['position']}")))
     print_next(response)
