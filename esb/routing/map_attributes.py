@@ -24,7 +24,7 @@ def with_attribute_defaults(
     for index, step in enumerate(steps):
         if step.component.name == "map" and getattr(step.options, "attributes", True) is None:
             recipients = [*to, *(item for case in cases for item in case.to)]
-            reached = [targets[item.target] for item in recipients if item.target in targets]
+            reached = [targets[item.target] for item in recipients if item.target and item.target in targets]
             later = list(steps[index + 1 :])
             if len(reached) == len(recipients):  # another route may write any format
                 later += [item for case in cases for item in case.do]

@@ -40,13 +40,14 @@ class Split:
     def items(self, tree: Any, format: str = "") -> list[Any]:
         """Returns the parts of a tree in memory.
 
-        In XML an element that occurs once is a list of one, and an absent one is an empty list, as in streaming. Raises
-        MessageError when the path is missing or is not a list.
+        Null and an absent last name are an empty list. In XML an element that occurs once is a list of one. Raises
+        MessageError when another name of the path is missing, or the value is not a list.
         """
         if type(tree) is bytes:
             raise MessageError("split: the body has not been read; add a read before it", code="M280", place="body")
-        if self.path == "rows" and isinstance(tree, dict) and "rows" in tree:
-            tree = tree["rows"]
+        if isinstance(tree, dict) and "rows" in tree:
+            is_only_rows = not self.path and len(tree) == 1 and format != "xml"
+            tree = tree["rows"] if self.path == "rows" or is_only_rows else tree
         return _items_at(tree, "body", self._keys, format == "xml")
 
 
@@ -54,16 +55,20 @@ def _items_at(tree: Any, place: str, keys: tuple[str, ...], xml: bool) -> list[A
     if not keys:
         if isinstance(tree, list):
             return tree
-        if xml and tree is not None:
+        if tree is None:
+            return []
+        if xml:
             return [tree]
         raise MessageError(f"split: {place} is no list", code="M283", place=place)
     key, rest = keys[0], keys[1:]
     if xml and isinstance(tree, list):
         return [item for branch in tree for item in _items_at(branch, place, keys, xml)]
+    if xml and not rest and (tree is None or (isinstance(tree, str) and not tree.strip())):
+        return []
     if not isinstance(tree, dict):
         raise MessageError(f"split: {place} has no fields, so no {key}", code="M283", place=place)
     if key not in tree:
-        if xml and not rest:
+        if not rest:
             return []
         raise MessageError(f"split: {place}.{key} is missing", code="M283", place=f"{place}.{key}")
     return _items_at(tree[key], f"{place}.{key}", rest, xml)
