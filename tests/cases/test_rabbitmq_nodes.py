@@ -57,6 +57,7 @@ async def test_a_cancelled_consumer_counts_as_a_lost_queue_only_when_the_queue_i
         async with checking:
             await restore(*arguments)
 
+    monkeypatch.setattr("esb.cluster.rabbitmq.queues.IDENTITY_INTERVAL_S", 0.5)
     monkeypatch.setattr(DeclaredQueues, "restore_missing", restore_in_turn)
     async with node(tmp_path, broker.url, PLAIN, name) as one, channel(broker) as other:
         member: Any = one.bus.cluster.node

@@ -150,6 +150,10 @@ class Consumers:
             return True
         return False
 
+    async def restart(self, queue: str) -> None:
+        """Ends the consumer of a queue, so that `start_missing` starts another."""
+        await self._close(self.by_queue[queue])
+
     async def start_missing(self) -> None:
         """Starts every wanted consumer that does not run."""
         now = asyncio.get_running_loop().time()

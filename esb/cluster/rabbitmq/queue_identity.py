@@ -47,7 +47,7 @@ class QueueIdentity:
         self._checked.discard(queue)
 
     def suspect(self, queue: str) -> None:
-        """Notes that a queue has lost its consumer. The broker does not say whether the queue was deleted."""
+        """Notes that a queue may have been deleted. The broker does not say why it cancels a consumer."""
         if self._holds_deliveries(queue):
             self._suspects.add(queue)
 

@@ -3,6 +3,7 @@ gone."""
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Callable, Sequence
 
@@ -17,6 +18,10 @@ from esb.cluster.rabbitmq.topology import Topology
 from esb.errors import StoreError, describe
 
 log = logging.getLogger("esb.cluster")
+
+IDENTITY_INTERVAL_S = 60.0
+"""Seconds between two checks of whether a consumed queue is still the same. RabbitMQ 3.10 may not tell a consumer that
+its queue was deleted when the queue is declared again at once (tested)."""
 
 
 class DeclaredQueues:
@@ -42,10 +47,12 @@ class DeclaredQueues:
         self._channel: AbstractChannel | None = None
         self.refused: dict[str, str] = {}
         self.lost_count = 0
+        self._identity_due = 0.0
 
     async def on_connected(self, publishing: AbstractConnection, other: AbstractConnection) -> None:
         """Declares every queue with its arguments. A queue that exists with other arguments affects itself alone."""
         self._connection, self._channel = other, None
+        self._identity_due = asyncio.get_running_loop().time() + IDENTITY_INTERVAL_S
         await self._identity.on_connected(publishing)
         queues = self._all()
         missing = [queue for queue in queues if await self._count_consumers(queue) is None]
@@ -90,11 +97,23 @@ class DeclaredQueues:
                 await self._declare(queue)
             if await consumers.check(queue, count):
                 self._identity.suspect(queue)
-        for queue in await self._identity.check_suspects([queue for queue in queues if queue not in missing]):
-            log.error("queue %s was deleted and created again by another node", queue)
-            missing.append(queue)
+        missing += await self._find_replaced([queue for queue in queues if queue not in missing], consumers)
         self.lost_count += len(set(missing))
         await self._resend_lost(queues, missing)
+
+    async def _find_replaced(self, queues: Sequence[str], consumers: Consumers) -> Sequence[str]:
+        """The queues that another node declared again while this one consumed them. Their consumers start again."""
+        now = asyncio.get_running_loop().time()
+        if now >= self._identity_due:
+            self._identity_due = now + IDENTITY_INTERVAL_S
+            for consumer in consumers.by_queue.values():
+                if consumer.is_consuming:
+                    self._identity.suspect(consumer.queue)
+        replaced = await self._identity.check_suspects([queue for queue in queues if self.is_usable(queue)])
+        for queue in replaced:
+            log.error("queue %s was deleted and created again by another node", queue)
+            await consumers.restart(queue)
+        return replaced
 
     async def _resend_lost(self, queues: Sequence[str], missing: Sequence[str]) -> None:
         """Reports the missing queues and those that another node declared again meanwhile, so that their deliveries are
