@@ -130,4 +130,4 @@ def policies_of(config: Config) -> dict[str, RetryPolicy]:
 
 def keeps_sent(config: Config, route: str) -> bool:
     """Whether the deliveries of a route keep what they sent."""
-    return config.routes.get(route, config.defaults).retain.sent != 0
+    return config.routes.get(route, config.defaults).retain.sent != 0.0

@@ -89,7 +89,7 @@ def _read_retention(context: ParseContext, value: Mapping[str, Any], place: Plac
         )
         return context.defaults.retain
     retain = values.convert(found, Retention, (*place, "retain"), context.diagnostics) or context.defaults.retain
-    is_off_by_default = retain.sent is None and context.defaults.retain.sent == 0
+    is_off_by_default = retain.sent is None and context.defaults.retain.sent == 0.0
     return replace(retain, sent=context.defaults.retain.sent) if is_off_by_default else retain
 
 

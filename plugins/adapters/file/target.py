@@ -53,6 +53,7 @@ class FileTarget:
         name = delivery.values["name"]
         if not name or _NOT_IN_NAME.search(name) or name.startswith((".", "-")) or len(os.fsencode(name)) > 255:
             raise Rejected(f"{name[:40]!r} cannot be a file's name", code="D470")
+        self._record_file(delivery, name)
         try:
             if self._options.append:
                 return await asyncio.shield(self._append_exclusively(name, await delivery.body(), delivery))
@@ -63,6 +64,11 @@ class FileTarget:
             raise Rejected(f"{name} already exists", code="D471") from error
         except OSError as error:
             raise Unavailable(f"{name} cannot be written: {error.strerror or error}", code="D472") from error
+
+    def _record_file(self, delivery: Delivery, name: str) -> str:
+        """Records the file as the address of the delivery, and returns its name."""
+        delivery.exchange.request(f"{self._folder}/{name}")
+        return name
 
     async def _append_exclusively(self, name: str, body: bytes, delivery: Delivery) -> Receipt:
         """Appends one delivery at a time. The caller shields this call, because a thread continues after the delivery's
@@ -110,12 +116,13 @@ class FileTarget:
         if self._options.exists == "error" or delivery.maybe_sent:
             written = durable_files.find_copy(part, self._folder, name, number=number)
             if written is not None:
-                return Receipt(note=written)
+                return Receipt(note=self._record_file(delivery, written))
         if self._options.exists == "replace":
             part.rename(self._folder / name)
             durable_files.sync_folder(self._folder)
             return Receipt(note=name)
-        return Receipt(note=durable_files.link_file(part, self._folder, name, number=number).name)
+        linked = durable_files.link_file(part, self._folder, name, number=number)
+        return Receipt(note=self._record_file(delivery, linked.name))
 
     def _append(self, name: str, body: bytes, delivery: Delivery) -> Receipt:
         """Appends the lines of a delivery exactly once. The journal records them first, so that after a crash
@@ -134,7 +141,7 @@ class FileTarget:
         except HeadMismatch as error:
             reason = f"{error.file} begins with another header than this message"
             raise Rejected(reason, code="D473") from error
-        return Receipt(note=f"{written.file} at {written.start}")
+        return Receipt(note=f"{self._record_file(delivery, written.file)} at {written.start}")
 
     def _journal(self, name: str) -> Journal:
         journal = self._journals.get(name)

@@ -94,8 +94,10 @@ class HttpCaller:
         headers = self._headers(delivery, method)
         seconds = self._seconds
         auth = self._context.auth
+        logins: tuple[str, ...] = ()
         if auth is not None:
-            seconds -= await self._log_in(auth, headers)
+            logins, took = await self._log_in(auth, headers)
+            seconds -= took
         body: bytes | AsyncIterator[bytes] = b""
         size = 0
         if method not in _BODILESS:
@@ -105,7 +107,9 @@ class HttpCaller:
                 begin, body = await peek(body)
                 media = type_of_body(begin)
                 headers |= {"Content-Type": media} if media else {}
+        delivery.exchange.request(f"{method} {url}", headers, logins=logins, has_body=method not in _BODILESS)
         response = await self._client.send(method, url, headers, body, size=size, seconds=seconds, limit=self._limit)
+        delivery.exchange.response(response.status, response.body)
         repeats_key = self._sends_key and delivery.maybe_sent and delivery.attempt <= MAX_IN_PROGRESS_ATTEMPTS
         return self._classifier.check_response(response, auth, repeats_key=repeats_key)
 
@@ -124,15 +128,16 @@ class HttpCaller:
             headers["esb-probe"] = delivery.probe
         return headers
 
-    async def _log_in(self, auth: Auth, headers: dict[str, str]) -> float:
-        """Adds the authentication headers, which replace configured ones of the same name. Returns the duration in
-        seconds."""
+    async def _log_in(self, auth: Auth, headers: dict[str, str]) -> tuple[tuple[str, ...], float]:
+        """Adds the authentication headers, which replace configured ones of the same name. Returns their names, and
+        the duration in seconds."""
         loop = asyncio.get_running_loop()
         begun = loop.time()
-        for name, value in (await auth.headers()).items():
+        logins = await auth.headers()
+        for name, value in logins.items():
             headers.pop(self._configured_names.get(name.lower(), ""), None)
             headers[name] = value
-        return loop.time() - begun
+        return tuple(logins), loop.time() - begun
 
     async def check_connection(self) -> str:
         """Connects and logs in. Returns a description of the result. Raises DeliveryError."""
