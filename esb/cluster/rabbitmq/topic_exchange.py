@@ -39,7 +39,7 @@ RESERVED_HEADER_BYTES = 1024
 MAX_BINDING_HASHES = 2
 """Number of `#` in a binding key that RabbitMQ 4.3 allows."""
 REBIND_INTERVAL_S = 10.0
-"""Seconds without an event after which a queue is checked and bound again: nobody is told of a deleted binding."""
+"""Seconds without an event after which a queue is bound again: no consumer is told when its binding is deleted."""
 
 
 @asynccontextmanager
@@ -137,15 +137,9 @@ async def open_subscription(
             exchange = await _declare_exchange(channel, Topology(bus))
             await declared.bind(exchange, binding_key(pattern), timeout=CONNECT_TIMEOUT_S)
 
-        async def check() -> None:
-            found = await channel.declare_queue(queue, passive=True, timeout=CONNECT_TIMEOUT_S)
-            if not found.declaration_result.consumer_count:
-                raise ConnectionError("the queue has lost its consumer")
-            await bind()
-
         await bind()
         await channel.set_qos(prefetch_count=PREFETCH_EVENTS, timeout=CONNECT_TIMEOUT_S)
-        queue_events = SubscriptionEvents(pattern, check, is_new=is_new)
+        queue_events = SubscriptionEvents(pattern, bind, is_new=is_new)
         await watch_consumer(channel, queue_events.end)
         await declared.consume(queue_events.add, timeout=CONNECT_TIMEOUT_S)
         yield queue_events
@@ -187,10 +181,10 @@ async def open_counter(
 class SubscriptionEvents:
     """The events that were received and not acknowledged yet. `is_new`: the queue did not exist before."""
 
-    def __init__(self, pattern: str, check: Callable[[], Awaitable[None]], *, is_new: bool) -> None:
+    def __init__(self, pattern: str, bind: Callable[[], Awaitable[None]], *, is_new: bool) -> None:
         self.is_new = is_new
         self._pattern = pattern
-        self._check = check
+        self._bind = bind
         self._received: asyncio.Queue[AbstractIncomingMessage | None] = asyncio.Queue()
         self._last: AbstractIncomingMessage | None = None
 
@@ -219,7 +213,7 @@ class SubscriptionEvents:
             with suppress(TimeoutError):
                 async with asyncio.timeout(REBIND_INTERVAL_S):
                     return await self._received.get()
-            await self._check()
+            await self._bind()
 
     async def acknowledge(self) -> None:
         """Removes the events that `next` returned from the queue."""
