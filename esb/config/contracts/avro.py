@@ -148,7 +148,7 @@ def _parse_size(schema: Mapping[str, Any]) -> int:
 
 def _type_schema(type_: AvroType) -> dict[str, Any]:
     if type_.logical:
-        return {"type": ["number", "string"]}
+        return {"type": ["number", "string", *(["object"] if type_.size == 12 else [])]}  # 12 bytes: a duration
     match type_.kind:
         case "named":
             return {"$ref": f"#/$defs/{type_.name}"}

@@ -30,13 +30,13 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 def open_codec(options: Options, context: Context) -> AbstractAsyncContextManager[Codec]:
     from esb_plugins.formats.avro.codec import AvroCodec
-    from esb_plugins.formats.avro.schemas import InvalidSchema, parse_schema
+    from esb_plugins.formats.avro.schemas import InvalidSchema, parse_reading_schema, parse_schema
 
     def numbered(number: int) -> Any:
         """The schema with this number, from a file that `esb schemas` has fetched: reading waits for no network."""
         name = f"{options.registry}/{number}.avsc"
         try:
-            return parse_schema(context.resource(name).read_bytes())
+            return parse_reading_schema(context.resource(name).read_bytes())
         except (OptionError, OSError) as error:
             message = f"there is no {name} for schema {number}; esb schemas fetches it"
             raise DecodeError(message, code="M390", offset=1) from error

@@ -9,7 +9,7 @@ from typing import Any, Final, Literal
 import fastavro
 import msgspec
 from esb_plugins.formats.avro.container import Container, write_container
-from esb_plugins.formats.avro.schemas import fingerprint_of
+from esb_plugins.formats.avro.schemas import fingerprint_of, parse_reading_schema
 from esb_plugins.formats.avro.values import ValueConverter, to_plain_tree
 
 from esb import Decoded, DecodeError, EncodeError, Part, file_of, rows_of
@@ -43,6 +43,7 @@ class AvroCodec:
         self._max_size = max_size
         self._converter = None if schema is None else ValueConverter(schema)
         self._schema_json = b"" if schema is None else _schema_to_json(schema)
+        self._reading_schema = None if schema is None else parse_reading_schema(self._schema_json)
         self._prefix = _SINGLE_OBJECT_MARK + fingerprint_of(schema) if framing == "object" else prefix
 
     def decode(self, body: bytes, /) -> Decoded:
@@ -57,12 +58,12 @@ class AvroCodec:
             return Decoded(self._read_one(body, 5, self._load_numbered_schema(int.from_bytes(body[1:5], "big"))))
         if not body.startswith(self._prefix):
             raise DecodeError("it names another schema than the step does", code="M390", offset=0)
-        return Decoded(self._read_one(body, len(self._prefix), self._schema))
+        return Decoded(self._read_one(body, len(self._prefix), self._reading_schema))
 
     def _read_one(self, body: bytes, start: int, schema: Any) -> Any:
         file = BytesIO(body)
         file.seek(start)
-        tree = read_record(file, schema, self._schema or schema, 0, "")
+        tree = read_record(file, schema, self._reading_schema or schema, 0, "")
         if file.tell() != len(body):
             raise DecodeError(f"bytes behind the record (byte {file.tell()})", offset=file.tell())
         return tree
@@ -106,7 +107,7 @@ class AvroCodec:
         """Yields every record. `with_raw`: each part has its own file as `raw`, with the schema of the original
         file."""
         container = Container(file_of(chunks))
-        reader_schema = self._schema or container.schema
+        reader_schema = self._reading_schema or container.reading_schema
         schema_json = _schema_to_json(container.schema)
         outer: dict[str, Any] = {"rows": []}
         number = 0
@@ -115,7 +116,7 @@ class AvroCodec:
             for _ in range(count):
                 number += 1
                 start = file.tell()
-                tree = read_record(file, container.schema, reader_schema, offset, f"record {number}: ")
+                tree = read_record(file, container.reading_schema, reader_schema, offset, f"record {number}: ")
                 raw = _file_of_one_record(container.schema, schema_json, data[start : file.tell()]) if with_raw else b""
                 yield Part(tree=tree, raw=raw, outer=outer)
             if file.tell() != len(data):

@@ -11,7 +11,7 @@ from io import BytesIO
 from typing import IO, Any, Final, NoReturn, Protocol, cast
 
 import fastavro
-from esb_plugins.formats.avro.schemas import InvalidSchema, parse_schema
+from esb_plugins.formats.avro.schemas import InvalidSchema, parse_reading_schema, parse_schema
 
 from esb import DecodeError
 
@@ -37,6 +37,7 @@ class Container:
         try:
             meta: Any = fastavro.schemaless_reader(cast("IO[bytes]", self), _META_SCHEMA, None)
             self.schema = parse_schema(meta["avro.schema"])
+            self.reading_schema = parse_reading_schema(meta["avro.schema"])
         except InvalidSchema as error:
             self._refuse(str(error), code="M390")
         except Exception as error:  # the library raises many kinds of errors for invalid bytes

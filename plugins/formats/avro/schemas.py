@@ -8,6 +8,7 @@ from typing import Any, Final
 
 import fastavro
 import msgspec
+from esb_plugins.formats.avro.logical_types import read_default, with_own_readers
 from fastavro.schema import fingerprint, to_parsing_canonical_form
 
 MAX_SCHEMA_DEPTH: Final = 60
@@ -33,11 +34,34 @@ def parse_schema(text: bytes) -> Any:
     try:
         schema = msgspec.json.decode(text)
         _SizeChecker().min_size(schema, "", MAX_SCHEMA_DEPTH)
-        return fastavro.parse_schema(schema)
+        return _keep_empty_namespaces(fastavro.parse_schema(schema))
     except InvalidSchema:
         raise
     except Exception as error:  # the library raises many kinds of errors for an invalid schema
         raise InvalidSchema(f"no Avro schema: {type(error).__name__}: {str(error)[:200]}") from error
+
+
+@lru_cache(maxsize=64)
+def parse_reading_schema(text: bytes) -> Any:
+    """The schema with which values are read exactly. It must not be written to a file. Raises InvalidSchema."""
+    parse_schema(text)
+    named: dict[str, Any] = {}
+    schema = fastavro.parse_schema(with_own_readers(msgspec.json.decode(text)), named)
+    for record in named.values():
+        for field in record.get("fields", ()):
+            if "default" in field:
+                field["default"] = read_default(field["default"], field["type"], named)
+    return schema
+
+
+def _keep_empty_namespaces(schema: Any) -> Any:
+    """The library drops `"namespace": ""`. In a written file the type would then have the namespace around it."""
+    named = named_types(schema)
+    if any("." in name for name in named):
+        for name, one in named.items():
+            if "." not in name:
+                one["namespace"] = ""
+    return schema
 
 
 def fingerprint_of(schema: Any) -> bytes:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import struct
 from collections.abc import Callable, Mapping
 from datetime import UTC, date, datetime, time, timedelta
@@ -10,13 +11,20 @@ from math import isfinite
 from typing import Any, Final, NoReturn
 from uuid import UUID
 
+from esb_plugins.formats.avro.logical_types import (
+    DURATION_BYTES,
+    DURATION_FIELDS,
+    EPOCH,
+    read_default,
+    shortest_single,
+    to_single,
+)
 from esb_plugins.formats.avro.schemas import named_types, type_name
 
 from esb import EncodeError, spell_moment
 
-_MICROSECONDS_PER_TICK: Final = {"millis": 1000, "micros": 1, "nanos": 1}
-"""Microseconds of one tick by its unit. Nanoseconds are computed as microseconds and multiplied by 1000."""
-_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_NANOSECONDS_PER_TICK: Final = {"millis": 1_000_000, "micros": 1000, "nanos": 1}
+_FRACTION: Final = re.compile(r"(\d\d:?\d\d:?\d\d)?[.,](\d+)")
 
 
 def to_plain_tree(value: Any) -> Any:
@@ -60,6 +68,8 @@ class ValueConverter:
             kind = type_name(schema)
         if kind in self._converters:
             return self._converters[kind](value, schema, place)
+        if kind == "string" and isinstance(schema, dict) and schema.get("logicalType") == "uuid":
+            _to_uuid(value, place)
         wanted = {"null": type(None), "boolean": bool, "string": str}[kind]
         return value if isinstance(value, wanted) else _refuse(f"a {kind}", value, place)
 
@@ -71,7 +81,9 @@ class ValueConverter:
             name = field["name"]
             if name in value:
                 converted[name] = self._value(value[name], field["type"], f"{place}.{name}")
-            elif "default" not in field:
+            elif "default" in field:
+                converted[name] = read_default(field["default"], field["type"], self._named_types, is_logical=False)
+            else:
                 raise EncodeError(
                     "the field is missing, and the schema has no default for it", code="M228", place=f"{place}.{name}"
                 )
@@ -127,9 +139,9 @@ class ValueConverter:
         if isinstance(value, bool) or not isinstance(value, (int, float, Decimal)) or not Decimal(value).is_finite():
             _refuse("a number", value, place)
         number = float(value)
-        short = type_name(schema) == "float" and abs(number) < 3e38
-        single = struct.unpack("f", struct.pack("f", number))[0] if short else number
-        if Decimal(repr(single)) != value and not (short and Decimal(f"{single:.6g}") == value) and single != value:
+        stored = to_single(number) if type_name(schema) == "float" else number
+        shown = shortest_single(stored) if type_name(schema) == "float" else number
+        if value not in (stored, Decimal(repr(stored)), Decimal(repr(shown))):
             raise EncodeError(f"{value} is no {type_name(schema)}, only nearly", code="M226", place=place)
         return number
 
@@ -139,9 +151,34 @@ class ValueConverter:
                 _refuse("a number", value, place)
             return _to_scale(Decimal(value), schema, place)
         size = schema["size"] if type_name(schema) == "fixed" else None
+        if size and not isinstance(value, bytes):
+            if (schema.get("logicalType"), size) == ("uuid", 16):
+                return _to_uuid(value, place).bytes
+            if (schema.get("logicalType"), size) == ("duration", 12):
+                return _to_duration(value, place)
         if not isinstance(value, bytes) or (size is not None and len(value) != size):
             _refuse("bytes" if size is None else f"{size} bytes", value, place)
         return value
+
+
+def _to_uuid(value: Any, place: str) -> UUID:
+    try:
+        return UUID(value if isinstance(value, str) else "")
+    except ValueError:
+        _refuse("a UUID", value, place)
+
+
+def _to_duration(value: Any, place: str) -> bytes:
+    """The bytes of an object with months, days and milliseconds, or of a duration of an expression."""
+    counts: list[Any] = []
+    if isinstance(value, timedelta) and not value.microseconds % 1000:
+        counts = [0, value.days, value.seconds * 1000 + value.microseconds // 1000]
+    elif isinstance(value, Mapping) and set(value) <= set(DURATION_FIELDS):
+        counts = [value.get(name, 0) for name in DURATION_FIELDS]
+    try:
+        return DURATION_BYTES.pack(*counts)
+    except struct.error:
+        _refuse("an object with whole months, days and milliseconds from 0", value, place)
 
 
 def _to_scale(value: Decimal, schema: Any, place: str) -> Decimal:
@@ -164,10 +201,12 @@ def _to_ticks(value: Any, logical: str, place: str) -> int:
     kind, _, unit = logical.rpartition("-")
     try:
         if logical == "date":
-            return (date.fromisoformat(value) if isinstance(value, str) else value).toordinal() - _EPOCH.toordinal()
+            return (date.fromisoformat(value) if isinstance(value, str) else value).toordinal() - EPOCH.toordinal()
         day = value if isinstance(value, date) else None
         if kind == "time" and isinstance(value, str):
             clock = time.fromisoformat(value)
+            if clock.tzinfo is not None:
+                _refuse("a time without an offset", value, place)
             since = timedelta(
                 hours=clock.hour, minutes=clock.minute, seconds=clock.second, microseconds=clock.microsecond
             )
@@ -175,13 +214,25 @@ def _to_ticks(value: Any, logical: str, place: str) -> int:
             at = day if isinstance(day, datetime) else datetime.fromisoformat(value)
             if (at.tzinfo is None) != kind.startswith("local"):
                 _refuse("a moment with its offset" if at.tzinfo is None else "a moment without an offset", value, place)
-            since = at.replace(tzinfo=at.tzinfo or UTC) - _EPOCH
-        ticks, rest = divmod(since // timedelta(microseconds=1), _MICROSECONDS_PER_TICK[unit])
+            since = at.replace(tzinfo=at.tzinfo or UTC) - EPOCH
+        nanoseconds = since // timedelta(microseconds=1) * 1000 + _nanoseconds_of(value)
+        ticks, rest = divmod(nanoseconds, _NANOSECONDS_PER_TICK[unit])
     except (ValueError, TypeError, KeyError):
         _refuse(f"a {logical}", value, place)
     if rest:
         raise EncodeError(f"{value} is finer than {unit}", code="M389", place=place)
-    return ticks * 1000 if unit == "nanos" else ticks
+    return ticks
+
+
+def _nanoseconds_of(value: Any) -> int:
+    """The nanoseconds after the last microsecond, which Python drops. Raises ValueError for finer digits, and for
+    `19.30`, which Python reads as 19:00:00.3."""
+    found = _FRACTION.search(value if isinstance(value, str) else spell_moment(value))
+    if found is None:
+        return 0
+    if not found[1] or found[2][9:].strip("0"):
+        raise ValueError
+    return int(found[2][6:9].ljust(3, "0"))
 
 
 def _refuse(wanted: str, value: Any, place: str) -> NoReturn:
