@@ -33,6 +33,8 @@ from esb.message.content_type import ContentType
 from esb.message.csv_reader import CsvDialect, CsvReader, CsvRecord
 from esb.message.element_text import element_text
 from esb.message.encoding import as_declared
+from esb.message.file_signatures import refuse_other_format
+from esb.message.line_encoding import LineEncoding
 from esb.message.message import BadPart, Copy, Decoded, Delivery, Headers, Message, Part, Told
 from esb.message.scalar_format import spell_moment, spell_number
 from esb.message.tree import levels_of, rows_of, spell_tree
@@ -124,6 +126,7 @@ __all__ = [
     "Incoming",
     "Inner",
     "Invalid",
+    "LineEncoding",
     "Mark",
     "MaybeSent",
     "Message",
@@ -173,6 +176,7 @@ __all__ = [
     "is_secret",
     "levels_of",
     "one_line",
+    "refuse_other_format",
     "rows_of",
     "shown",
     "spell_moment",

@@ -15,6 +15,7 @@ import re
 import sys
 from collections import deque
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from functools import lru_cache
 from itertools import chain, islice
 from typing import Any, Final, NamedTuple
@@ -22,13 +23,15 @@ from typing import Any, Final, NamedTuple
 from msgspec import Struct
 
 from esb.errors import DecodeError
+from esb.message.csv_formulas import guard_formulas, unguard_formulas
 from esb.message.csv_recovery import LOOKAHEAD_LINES, ends_with_first_line
-from esb.message.encoding import find_misread_utf8
+from esb.message.line_encoding import LineEncoding
 
 csv.field_size_limit(2**31 - 1)
 """Removes the limit of the module `csv`: 128 kB a field, for the whole process. `max_length` is the limit instead."""
 
 _USUAL_DELIMITERS: Final = (";", "\t", ",", "|")
+_ADDED_CELLS: Final = re.compile(r'([^\w" ]) ?(\d+)\1 ?("(?:[^"]|"")*+"|(?:(?!\1)[^"])*+)\Z')
 _TEXT_FORMULA: Final = re.compile(r'="((?:[^"]|"")*)"')
 """A text as programs write it for spreadsheets, which would remove the zeros of `00123` otherwise."""
 
@@ -57,6 +60,22 @@ class CsvDialect(NamedTuple):
         special = (self.delimiter, self.quote, self.escape, "\r", "\n", "\ufeff", "\x1a")
         is_special = any(mark and mark in text for mark in special) or text != text.strip()
         return not is_special and text != null and not (comment and text.startswith(comment))
+
+    def guard_formulas(self, text: str) -> str:
+        """The text of a rejected row with an apostrophe before each cell that a spreadsheet would run."""
+        return guard_formulas(text, self.delimiter)
+
+    def unguard_formulas(self, text: str) -> str:
+        """Undoes `guard_formulas`."""
+        return unguard_formulas(text, self.delimiter)
+
+    @staticmethod
+    def without_reason(text: str) -> str:
+        """A line of `NAME.bad.csv` as it was before it was rejected, without its line end. It need not be valid CSV."""
+        text = text.rstrip("\r\n")
+        found = _ADDED_CELLS.search(text)
+        is_added = found is not None and f"line {found[2]}" in found[3]
+        return unguard_formulas(text[: found.start()], found[1]) if found and is_added else text
 
     @staticmethod
     def find_delimiter(text: str) -> str:
@@ -111,7 +130,8 @@ class CsvReader:
     Lines that begin with `comment` are skipped. Raises DecodeError for bytes that are not in the encoding, for NUL
     characters, and for a record of over `max_length` characters. A byte order mark before a record is removed: files
     that were put together have several.
-    `text_formulas`: a cell `="00123"` is the text `00123`.
+    `text_formulas`: a cell `="00123"` is the text `00123`. `by_line`: the chunks are a whole file, and a wrong byte
+    is the fault of its record. The text of that record keeps the byte ("surrogateescape").
 
     `width` is the number of columns. Once it is set, the rows after one with wrong quotes can be read.
     """
@@ -125,24 +145,32 @@ class CsvReader:
         comment: str = "",
         max_length: int = sys.maxsize,
         text_formulas: bool = True,
+        by_line: bool = False,
     ) -> None:
         self.line = 0
         self._text_formulas = text_formulas
         self._dialect = dialect
         self._comment = comment
-        self._encoding = encoding
+        self._letters = LineEncoding(encoding)
+        self._by_line = by_line
         self._max_length = max_length
-        self._stream = _decode_lines(chunks, encoding, max_length)
+        errors = "surrogateescape" if by_line and not encoding.startswith(("utf-16", "utf-32")) else "strict"
+        self._stream = _decode_lines(self._letters.watch(chunks) if by_line else chunks, encoding, errors, max_length)
         self._lines: Iterator[str] = self._stream
         self._lines_again: deque[str] = deque()
         self.width = 0
         self._record_lines: list[str] = []
 
-    def skip_lines(self, count: int) -> None:
-        """Skips lines with any content. Must be called before the first record is read."""
-        for _ in range(count):
-            next(self._lines, None)
-            self.line += 1
+    def skip_lines(self, count: int) -> list[CsvRecord]:
+        """Skips lines with any content, and returns the last ones as far as they are records. Must be called before the
+        first record is read."""
+        last = deque(enumerate(islice(self._lines, count), 1), LOOKAHEAD_LINES)
+        self.line += count
+        records = []
+        for line, text in last:
+            with suppress(csv.Error):
+                records.append(CsvRecord(next(_open_parser([text], self._dialect)), text, line))
+        return records
 
     def __iter__(self) -> Iterator[CsvRecord]:
         parser = self._open_parser()
@@ -168,7 +196,7 @@ class CsvReader:
             count = len(lines)
             text = lines[0] if count == 1 else "".join(lines)
             lines.clear()
-            if not text.isascii() and (fault := self._find_misread_line(text, self.line - count + 1)):
+            if (not text.isascii() or "\0" in text) and (fault := self._find_misread_line(text, self.line - count + 1)):
                 yield CsvRecord([], text, self.line - count + 1, fault, code="M213")
                 continue
             if '="' in text and self._text_formulas:
@@ -194,7 +222,7 @@ class CsvReader:
                 line = line.lstrip("\ufeff")
             if comment and not lines and line.startswith(comment):
                 continue
-            if "\0" in line:
+            if "\0" in line and not (self._by_line and self.width and self.line > 1):
                 message = f'a NUL character (line {self.line}); is it UTF-16? then declare encoding = "utf-16"'
                 raise DecodeError(message, code="M213", line=self.line)
             length = length + len(line) if lines else len(line)
@@ -208,11 +236,12 @@ class CsvReader:
             yield line
 
     def _find_misread_line(self, text: str, start: int) -> str:
-        """The fault of a record with a line that is UTF-8, though a single-byte encoding is declared; else ""."""
+        """The fault of a record with a line that is not in the encoding; else ""."""
         for number, line in enumerate(text.split("\n"), start):
-            if reason := find_misread_utf8(line, self._encoding):
-                message = f"line {number} is utf-8, and {self._encoding} is declared: {reason}"
-                return f"{message}; save the whole file in one encoding"
+            if "\0" in line:
+                return f"a NUL character (line {number})"
+            if line and (fault := self._letters.find_fault(line, number)):
+                return fault
         return ""
 
     def _ends_with_first_line(self) -> bool | None:
@@ -277,9 +306,9 @@ def _without_formula(cell: str) -> str:
     return cell if found is None else found[1].replace('""', '"')
 
 
-def _decode_lines(chunks: Iterable[bytes], encoding: str, max_length: int) -> Iterator[str]:
+def _decode_lines(chunks: Iterable[bytes], encoding: str, errors: str, max_length: int) -> Iterator[str]:
     r"""Yields the physical lines with their ends (`\n`, `\r\n` or `\r`). Decodes chunk by chunk."""
-    decoder = codecs.getincrementaldecoder(encoding)()
+    decoder = codecs.getincrementaldecoder(encoding)(errors)
     unfinished, line, offset, is_ascii = "", 1, 0, True
     for chunk in _with_end(chunks):
         try:

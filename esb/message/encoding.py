@@ -11,6 +11,7 @@ from typing import Final
 
 from esb.errors import DecodeError
 from esb.message.encoding_advice import advise_encoding, is_plausible
+from esb.message.file_signatures import SIGNATURE_BYTES, refuse_other_format
 
 _BYTE_ORDER_MARKS: Final = {
     codecs.BOM_UTF32_LE: "utf-32",  # before the mark of UTF-16, which is a prefix of it
@@ -32,6 +33,7 @@ _WIDE_END_MARKS: Final[Mapping[bytes | str, bytes]] = {
 """Ctrl-Z in UTF-16, by byte order mark and by encoding."""
 _BLANKS_AT_END: Final = b"\x1a\r\n \0"
 _MAX_END_BYTES: Final = 65_536
+_CONTROL_CHARACTER: Final = re.compile("[\x80-\x9f]")
 _CONTROL_BYTES: Final = bytes(range(0x80, 0xA0))
 """Bytes that are invisible control characters in ISO-8859, and letters in the encodings of Windows."""
 _WINDOWS_ENCODINGS: Final = {
@@ -41,17 +43,18 @@ _WINDOWS_ENCODINGS: Final = {
 """The encoding of Windows that is often called by the name of one of ISO-8859."""
 
 
-def as_declared(chunks: Iterable[bytes], encoding: str) -> Iterator[bytes]:
+def as_declared(chunks: Iterable[bytes], encoding: str, *, by_line: bool = False) -> Iterator[bytes]:
     """The same bytes without the byte order mark that the decoder would leave in the text, and without a Ctrl-Z at the
     end.
 
     Raises DecodeError when the bytes are certainly in another encoding: decoding them as declared would give wrong text
-    without an error.
+    without an error. Also when they are no text at all. `by_line`: the caller finds the faults of single lines.
     """
     stream = iter(filter(None, chunks))
-    start, needed = b"", _WIDE_SAMPLE_BYTES if encoding.startswith(_WIDE_ENCODINGS) else 4
+    start, needed = b"", _WIDE_SAMPLE_BYTES if encoding.startswith(_WIDE_ENCODINGS) else SIGNATURE_BYTES
     while len(start) < needed and (chunk := next(stream, None)) is not None:
         start += chunk
+    refuse_other_format(start)
     mark = next((mark for mark in _BYTE_ORDER_MARKS if start.startswith(mark)), b"")
     if mark:
         decoded_mark = mark.decode(encoding, "replace")
@@ -66,11 +69,11 @@ def as_declared(chunks: Iterable[bytes], encoding: str) -> Iterator[bytes]:
         whole = _without_wide_end_mark(whole, wide_mark)
     elif _is_single_byte(encoding) or encoding.startswith("utf-8"):
         whole = _without_end_mark(whole)
-    if encoding in _WINDOWS_ENCODINGS:
+    if encoding in _WINDOWS_ENCODINGS and not by_line:
         whole = _reject_control_bytes(whole, encoding)
-    if encoding == "utf-8" and not mark:
+    if encoding == "utf-8" and not mark and not by_line:
         whole = _reject_single_byte(whole)
-    yield from whole if mark or not _is_single_byte(encoding) else _reject_utf8(whole, encoding)
+    yield from whole if mark or not _is_single_byte(encoding) else _reject_utf8(whole, encoding, by_line)
 
 
 def _without_end_mark(chunks: Iterable[bytes]) -> Iterator[bytes]:
@@ -124,20 +127,22 @@ def _reject_control_bytes(chunks: Iterable[bytes], encoding: str) -> Iterator[by
     for chunk in chunks:
         if len(chunk.translate(None, _CONTROL_BYTES)) < len(chunk):
             at = next(at for at, byte in enumerate(chunk) if byte in _CONTROL_BYTES)
-            right = f"windows-{_WINDOWS_ENCODINGS[encoding]}"
-            reason = f'"{chunk[at : at + 1].decode(right, "replace")}" would be read as an invisible character'
-            raise _wrong_encoding(right, encoding, line + chunk.count(b"\n", 0, at), reason)
+            raise _invisible_letter(chunk[at : at + 1], encoding, line + chunk.count(b"\n", 0, at))
         line += chunk.count(b"\n")
         yield chunk
 
 
-def _reject_utf8(chunks: Iterable[bytes], encoding: str) -> Iterator[bytes]:
+def _reject_utf8(chunks: Iterable[bytes], encoding: str, by_line: bool) -> Iterator[bytes]:
     """Passes on chunks in a single-byte encoding. Raises DecodeError when they are UTF-8.
 
     The first chunk with a non-ASCII character decides: text in a single-byte encoding is hardly ever valid UTF-8.
     """
     stream, decoder, line = iter(chunks), codecs.getincrementaldecoder("utf-8")(), 1
     for chunk in stream:
+        if by_line and not chunk.isascii() and _is_fault_of_lines(chunk, encoding, is_first=line == 1):
+            line += chunk.count(b"\n")
+            yield chunk
+            continue
         try:
             text = decoder.decode(chunk)
         except UnicodeDecodeError as error:
@@ -147,7 +152,7 @@ def _reject_utf8(chunks: Iterable[bytes], encoding: str) -> Iterator[bytes]:
                 raise DecodeError(message, code="M213", line=line) from None
             yield chunk
             break
-        for match in _NON_ASCII.finditer(text):
+        for match in _NON_ASCII.finditer("" if by_line and line > 1 else text):
             if match[0].encode(encoding, "ignore"):
                 reason = f'"{match[0]}" would be read as "{match[0].encode().decode(encoding, "replace")}"'
                 raise _wrong_encoding("utf-8", encoding, line + text.count("\n", 0, match.start()), reason)
@@ -158,7 +163,31 @@ def _reject_utf8(chunks: Iterable[bytes], encoding: str) -> Iterator[bytes]:
     yield from stream
 
 
-def find_misread_utf8(line: str, encoding: str) -> str:
+def _is_fault_of_lines(chunk: bytes, encoding: str, *, is_first: bool) -> bool:
+    """Whether the check of each line finds what is wrong with a chunk. Several such lines at the beginning of a file
+    are a fault of the whole file."""
+    texts = [line.decode(encoding, "replace") for line in chunk.splitlines() if not line.isascii()]
+    are_found = all("\ufffd" in text or _find_misread_utf8(text, encoding) for text in texts)
+    return are_found and (len(texts) == 1 or not is_first)
+
+
+def find_misread_line(text: str, encoding: str, line: int) -> str:
+    """What is wrong with a line that was decoded without an error, but is in another encoding; else ""."""
+    if reason := _find_misread_utf8(text, encoding):
+        return f"line {line} is utf-8, and {encoding} is declared: {reason}; save the whole file in one encoding"
+    if encoding in _WINDOWS_ENCODINGS and (found := _CONTROL_CHARACTER.search(text)):
+        return str(_invisible_letter(found[0].encode(encoding), encoding, line))
+    return ""
+
+
+def _invisible_letter(byte: bytes, encoding: str, line: int) -> DecodeError:
+    right = f"windows-{_WINDOWS_ENCODINGS[encoding]}"
+    return _wrong_encoding(
+        right, encoding, line, f'"{byte.decode(right, "replace")}" would be read as an invisible character'
+    )
+
+
+def _find_misread_utf8(line: str, encoding: str) -> str:
     """What is wrong with a line that was decoded from a single-byte encoding, but is UTF-8; else "".
 
     Documents that were put together can have lines of both kinds."""

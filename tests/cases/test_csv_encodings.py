@@ -13,8 +13,11 @@ MIXED = "id,name\n1,Müller\n".encode() + "2,René\n3,Smith\n".encode("cp1252")
 @pytest.mark.parametrize("size", [1, 7, 1000])
 def test_windows_1252_is_not_advised_for_a_file_with_utf8_letters(size: int) -> None:
     with pytest.raises(DecodeError, match="line 3 .*letters of two encodings") as caught:
-        list(csv_codec().parts(cut(MIXED, size), "rows"))
-    assert "windows-1252" not in str(caught.value)
+        csv_codec().decode(MIXED)
+    [bad] = [part for part in csv_codec().parts(cut(MIXED, size), "rows") if isinstance(part, BadPart)]
+    assert bad.line == 3
+    assert "letters of two encodings" in str(bad.error)
+    assert "windows-1252" not in f"{caught.value} {bad.error}"
 
 
 def test_windows_1252_is_advised_for_a_file_that_is_in_it() -> None:

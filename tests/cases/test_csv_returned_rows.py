@@ -5,13 +5,19 @@ from __future__ import annotations
 import codecs
 import csv
 import io
+import re
+from pathlib import Path
 from typing import Any
 
 import pytest
-from codecs_of_tests import csv_codec
+from codecs_of_tests import csv_codec, opened
 from esb_plugins.adapters.file.rejected_rows import format_rejected
+from esb_plugins.formats import csv as csv_format
+from esb_plugins.formats import fixed
+from hypothesis import given, settings
+from hypothesis import strategies as st
 
-from esb import BadPart, Part
+from esb import BadPart, DecodeError, Part
 
 
 def returned(body: bytes, **options: Any) -> bytes:
@@ -67,3 +73,80 @@ def test_each_reason_names_its_line(reason: str) -> None:
     assert csv_codec().decode(body.replace(b"id,", b"id,n,").replace(b"\n1", b"\n1,2")).tree == {
         "rows": [{"id": "1", "n": "2"}]
     }
+
+
+def all_returned(body: bytes, **options: Any) -> bytes:
+    """The file that comes back when a step rejects each row."""
+    return format_rejected([(part.line, part.raw, "=no ü") for part in csv_codec(**options).parts([body], "rows")])
+
+
+def rows_of_parts(body: bytes, **options: Any) -> list[Any]:
+    codec = csv_codec(**options)
+    parts: list[Any] = list(codec.parts([body], "rows"))
+    assert [codec.decode_part(part.raw).tree for part in parts] == [part.tree for part in parts]
+    return [part.tree for part in parts]
+
+
+@settings(derandomize=True, deadline=None, max_examples=150)
+@given(st.lists(st.text("=+-@' ,;\"\n\tA1", max_size=5), min_size=2, max_size=2))
+def test_a_returned_file_has_no_formula_and_comes_back_with_its_true_values(values: list[str]) -> None:
+    body = csv_codec().encode({"=a": values[0], "b": values[1], "c": "-1.5"})
+    bad = all_returned(body)
+    cells = [cell for row in csv.reader(io.StringIO(bad.decode(), newline="")) for cell in row]
+    assert "-1.5" in cells
+    assert not [cell for cell in cells if re.match(r'(?!=".*"$)[=+@-].*[Aan]', cell, re.DOTALL)]
+    assert rows_of_parts(bad) == rows_of_parts(saved_by_a_spreadsheet(bad)) == rows_of_parts(body)
+
+
+@pytest.mark.parametrize(
+    ("text", "options"),
+    [
+        ("Title\nH,1\na,b\n1,x\n2,y\nEnd\n", {"skip_first": 1, "head": 1, "foot": 1}),
+        ("x;x;x\n1,5;2,5;=3\n4,5;5,5;y\n", {"skip_first": 1, "header": False, "columns": [*"abc"], "delimiter": ";"}),
+        ("a,line,reason\n1,2,=x\n", {}),
+        ("a,b\r1,x\r2,y\r", {}),
+        ('"a,b,c";d\n1;2\n', {"delimiter": ";"}),
+        ('size 5",b\n1,2\n', {}),
+        ("a^b\n1^=2\n", {"delimiter": "^"}),
+        ("a\n1\n2,5\n", {"delimiter": ";"}),
+        ("a, b\n1, =2\n", {}),
+        ("a,b\nr,1,2\n", {"row_names": "row"}),
+        ("a,b\n1,x\n", {"encoding": "cp1252"}),
+        ("a,b\n1,ü\n", {"encoding": "utf-16-le"}),
+        ("a,b\n1,ü\n", {"encoding": "utf-16"}),
+    ],
+)
+def test_returned_rows_are_read_with_the_options_of_their_route(text: str, options: dict[str, Any]) -> None:
+    body = text.encode(options.get("encoding", "utf-8"))
+    assert rows_of_parts(all_returned(body, **options), **options) == rows_of_parts(body, **options)
+
+
+def test_the_added_columns_repeat_no_name() -> None:
+    assert all_returned(b"Line,a,reason_2\n1,2,3\n").startswith(b"Line,a,reason_2,line_3,reason_3\n")
+
+
+@pytest.mark.parametrize(("delimiter", "encoding"), [(";", "utf-8-sig"), ("\t", "utf-16"), (",", "utf-8-sig")])
+def test_a_spreadsheet_can_change_the_delimiter_and_the_encoding(delimiter: str, encoding: str) -> None:
+    body = 'no|name|line|reason\r\n1|"Jäger, K."|2|why (line 2)\r\n'.replace("|", delimiter).encode(encoding)
+    assert rows_of_parts(body, encoding="cp1252") == [{"no": "1", "name": "Jäger, K."}]
+
+
+def test_a_decimal_mark_that_a_spreadsheet_can_have_changed_is_not_guessed() -> None:
+    with pytest.raises(DecodeError, match="decimal mark"):
+        csv_codec(decimal=".").decode(b"no;price;line;reason\n1;1,234;2;why (line 2)\n")
+
+
+def test_control_totals_apply_to_returned_rows_only_when_they_are_there() -> None:
+    codec = opened(csv_format.esb_codecs()[0], foot=1, count="2")
+    bad = all_returned(b"a,b\n1,x\n")
+    assert codec.decode(bad).tree == {"rows": [{"a": "1", "b": "x"}]}
+    with pytest.raises(DecodeError, match="control total"):
+        codec.decode(bad + b"End,2\n")
+
+
+def test_returned_lines_of_fixed_width_are_read(tmp_path: Path) -> None:
+    (tmp_path / "a.toml").write_text('field = [{ name = "a", width = 6 }, { name = "n", width = 1, type = "int" }]')
+    codec = opened(fixed.esb_codecs()[0], tmp_path, layout="a.toml")
+    [part] = codec.parts([b"=A,-B ?\n"], "rows")
+    [again] = codec.parts([format_rejected([(1, part.raw, str(part.error))]).replace(b"?", b"7")], "rows")
+    assert (again.tree, again.raw) == ({"a": "=A,-B", "n": 7}, b"=A,-B 7")

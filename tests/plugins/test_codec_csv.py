@@ -181,7 +181,7 @@ def test_a_ragged_or_badly_quoted_row_is_bad_alone(size: int) -> None:
         (b'a,b\n1,2\n3,"4\n', 1, "M210"),
         (b'a,b\n1,2\n3,"4\n5"x,6\n7,8\n', 1, "M210"),
         (b"a,a\n1,2\n", 0, "M211"),
-        (b"a,b\n1,2\n\xff", 1, "M213"),
+        (b"a,\xff\n1,2\n", 0, "M213"),
     ],
 )
 def test_where_rows_can_no_longer_be_told_apart_the_stream_ends(body: bytes, made: int, code: str) -> None:

@@ -15,6 +15,7 @@ from esb.config.toml.diagnostics import Diagnostics, suggest_name
 from esb.errors import DecodeError, Problem
 from esb.message.csv_reader import CsvDialect, CsvReader, CsvRecord
 from esb.message.encoding import as_declared
+from esb.message.file_signatures import refuse_other_format
 
 LOOKUPS_FOLDER: Final = "lookups"
 """The folder of such files, beside the main file. They are part of the configuration's hash, and are saved with it."""
@@ -41,11 +42,11 @@ class CsvFile:
         self._delimiter = delimiter
         self._dialect = CsvDialect(delimiter, skip_spaces=True)
         self._decimal_mark = mark
-        self._unnamed_count = 0
         self._read(path.read_bytes())
 
     def _read(self, data: bytes) -> None:
         """Reads the header, and every row that is as long as the header."""
+        refuse_other_format(data)
         if b"\0" in data:  # UTF-16, some of which would decode as UTF-8
             line = data.count(b"\n", 0, data.index(b"\0")) + 1
             raise DecodeError("a NUL character", code="M213", line=line)
@@ -59,6 +60,8 @@ class CsvFile:
                 continue
             if not self.columns:
                 self._read_header(record)
+                if not all(self.columns):  # a title: each row would be reported too
+                    break
             elif not self.delimiter_hint:
                 self._add_row(record)
         if not self.columns:
@@ -78,7 +81,6 @@ class CsvFile:
     def _read_header(self, record: CsvRecord) -> None:
         width = max(record.named_width(), 2)  # one name and empty cells are a title: column 2 is reported
         self.columns = tuple([cell.strip() for cell in record.cells[:width]])
-        self._unnamed_count = len(record.cells) - len(self.columns)
         for index, name in enumerate(self.columns):
             if not name or name in self.columns[:index]:
                 message = f'two columns are named "{name}"' if name else "a column has no name"
@@ -87,7 +89,7 @@ class CsvFile:
 
     def _add_row(self, record: CsvRecord) -> None:
         cells, width = record.cells, len(self.columns)
-        if len(cells) - width == self._unnamed_count and not any(cells[width:]):
+        if not "".join(cells[width:]).strip():
             del cells[width:]
         if tuple([cell.strip() for cell in cells]) == self.columns:
             return
@@ -159,6 +161,9 @@ def read_csv_file(
     try:
         return CsvFile(path, delimiter, diagnostics, mark)
     except DecodeError as error:
+        if error.code != "M213":
+            diagnostics.add(place, "E350", f"{LOOKUPS_FOLDER}/{name}: {error}")
+            return None
         message = f"{LOOKUPS_FOLDER}/{name} is not UTF-8 in line {error.line}"
         found = "utf-16" if b"\0" in path.read_bytes() else "windows-1252"
         diagnostics.add(

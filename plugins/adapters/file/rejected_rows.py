@@ -5,10 +5,13 @@ from __future__ import annotations
 import codecs
 import re
 from collections.abc import Sequence
+from itertools import count
 
 from esb import CsvDialect
 
-DELIMITERS = ";\t|,"
+DELIMITERS = "\t;|,^~\x01\x1f"
+_QUOTED = r'(?<!\w)"(?:[^"]|"")*+"'
+_FIRST_RECORD = re.compile(rf"((?:{_QUOTED}|[^\r\n])*+)(?:\r\n?|\n)")
 _BYTE_ORDER_MARKS = ((codecs.BOM_UTF8, "utf-8-sig"), (codecs.BOM_UTF16_LE, "utf-16"), (codecs.BOM_UTF16_BE, "utf-16"))
 
 
@@ -19,25 +22,32 @@ def format_rejected(rejected: Sequence[tuple[int | None, bytes, str]]) -> bytes:
     Rows are not parsed, so their errors are preserved. The encoding is kept: UTF-8, or the one of a byte order mark.
     Bytes in any other encoding are copied unchanged, and the reason is written in ASCII. The delimiter is the one that
     the header uses most. A row with too few cells gets empty ones, so that line and reason are below their names.
-    The reason names the line: the codec `csv` recognises both columns by it when the corrected file comes back.
+    The reason names the line: the codec `csv` recognises both columns by it when the corrected file comes back. It
+    then also removes the apostrophe that is put before each formula.
     """
     encoding = _detect_encoding([raw for _, raw, _ in rejected])
-    lines: list[str] = []
-    delimiter = space = ""
-    width = 0
-    for line, raw, reason in rejected:
-        head, row = _split_document(raw.decode(encoding))
-        delimiter = delimiter or _detect_delimiter(head or row)
-        if head and not lines:
-            space = " " if CsvDialect(delimiter).has_spaces(head) else ""
-            width = len(CsvDialect(delimiter).split_raw(head))
-            lines.append(f"{delimiter}{space}".join([head, "line", "reason"]))
-        row += delimiter * (width - len(CsvDialect(delimiter).split_raw(row)))
-        if line is not None and not re.search(rf"\bline {line}\b", reason):
-            reason = f"{reason} (line {line})"
-        text = reason if encoding != "latin-1" else reason.encode("ascii", "backslashreplace").decode()
-        lines.append(f"{delimiter}{space}".join([row, "" if line is None else str(line), _quote_cell(text, delimiter)]))
-    return "".join(f"{line}\n" for line in lines).encode(encoding)
+    documents = [_split_document(raw.decode(encoding, "surrogateescape")) for _, raw, _ in rejected]
+    head, first_row = documents[0]
+    delimiter = _detect_delimiter(head, first_row)
+    dialect = CsvDialect(delimiter)
+    separator = f"{delimiter} " if dialect.has_spaces(head) else delimiter
+    dialect = dialect._replace(skip_spaces=separator != delimiter)
+    names = dialect.split_raw(head)
+    lines = [separator.join([dialect.guard_formulas(head), *_added_names(names)])] if head else []
+    for (line, _, reason), (_, row) in zip(rejected, documents, strict=True):
+        cells = dialect.guard_formulas(row) + delimiter * (len(names) - len(dialect.split_raw(row)))
+        text = reason if line is None or re.search(rf"\bline {line}\b", reason) else f"{reason} (line {line})"
+        text = text if encoding != "latin-1" else text.encode("ascii", "backslashreplace").decode()
+        text = dialect.guard_formulas(_quote_cell(text, delimiter))
+        lines.append(separator.join([cells, "" if line is None else str(line), text]))
+    return "".join(f"{line}\n" for line in lines).encode(encoding, "surrogateescape")
+
+
+def _added_names(names: Sequence[str]) -> list[str]:
+    """Returns `line` and `reason`, with a number if the file has such a column itself."""
+    taken = {name.strip(' "').lower() for name in names}
+    endings = (f"_{number}" if number > 1 else "" for number in count(1))
+    return next(pair for end in endings if taken.isdisjoint(pair := [f"line{end}", f"reason{end}"]))
 
 
 def _detect_encoding(raws: Sequence[bytes]) -> str:
@@ -48,25 +58,29 @@ def _detect_encoding(raws: Sequence[bytes]) -> str:
     for mark, name in _BYTE_ORDER_MARKS:
         if any(raw.startswith(mark) for raw in raws):
             return name
+    for name in ("utf-16-le", "utf-16-be"):
+        if all(
+            len(raw) % 2 == 0
+            and 4 * raw.count(0) > len(raw)
+            and "\n" in raw.decode(name, "replace")
+            and "\ufffd" not in raw.decode(name, "replace")
+            for raw in raws
+        ):
+            return name
     try:
         for raw in raws:
             raw.decode("utf-8")
     except UnicodeDecodeError:
         return "latin-1"
-    return "utf-8" if all(raw.isascii() for raw in raws) else "utf-8-sig"
+    return "latin-1" if all(raw.isascii() for raw in raws) else "utf-8-sig"
 
 
 def _split_document(text: str) -> tuple[str, str]:
     """Splits a document into header and row. The header is "" if there is only a row. Quoted line breaks are
     ignored."""
     text = text.rstrip("\r\n")
-    quoted = False
-    for at, letter in enumerate(text):
-        if letter == '"':
-            quoted = not quoted
-        elif letter == "\n" and not quoted:
-            return text[:at].rstrip("\r"), text[at + 1 :]
-    return "", text
+    found = _FIRST_RECORD.match(text)
+    return (found[1], text[found.end() :]) if found else ("", text)
 
 
 def _quote_cell(text: str, delimiter: str) -> str:
@@ -76,7 +90,9 @@ def _quote_cell(text: str, delimiter: str) -> str:
     return text
 
 
-def _detect_delimiter(text: str) -> str:
-    """Returns the separator that the first line uses most, or a comma."""
-    line = text.split("\n", 1)[0]
-    return max(DELIMITERS, key=lambda mark: (line.count(mark), mark == ","))
+def _detect_delimiter(head: str, row: str) -> str:
+    """Returns the separator that the header uses most outside of quotes, or a comma. Without a header a comma counts
+    less: numbers have it too."""
+    line = re.sub(_QUOTED, "", head or row)
+    found = [mark for mark in DELIMITERS if mark in line] or [","]
+    return max(found, key=lambda mark: (mark in row, line.count(mark))) if head else found[0]

@@ -12,7 +12,8 @@ from decimal import Decimal
 from typing import Any, Final, Literal
 from zoneinfo import ZoneInfo
 
-from esb_plugins.formats.csv.row_reader import BadRow, ReadOptions, Row, RowReader
+from esb_plugins.formats.csv.read_options import ReadOptions
+from esb_plugins.formats.csv.row_reader import BadRow, Row, RowReader
 from esb_plugins.formats.csv.writer import WriteOptions, Writer
 from msgspec import Struct
 
@@ -54,7 +55,7 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     `source.head`. The last `foot` records go to `source.foot`. `blank`: what happens to blank lines. `short`: what
     happens to rows whose last cells are missing. `count` and `sum` are control totals (CEL over `source`): the expected
     number of rows and sums of columns. `max_row`: the most characters of a record. `max_size`: the largest document
-    that is read as a whole.
+    that is read as a whole. `row_names`: the name of a first column that the header does not name.
 
     Writing: `header = "once"` is for a target that appends: the header is written at the beginning of each new file
     only. `newline`: the line end. `unmappable`: what happens to characters that the encoding does not have. `dates`
@@ -73,6 +74,7 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     encoding: Encoding = Encoding("utf-8")
     header: bool | Literal["once"] = True
     columns: list[str] = []
+    row_names: str = ""
     skip_first: int = 0
     head: int = 0
     foot: int = 0
@@ -116,6 +118,8 @@ class CsvCodec:
             encoding=options.encoding,
             header=bool(options.header),
             columns=tuple(options.columns),
+            row_names=options.row_names,
+            has_totals=self.whole,
             skip_first=options.skip_first,
             head=options.head,
             foot=options.foot,
@@ -191,11 +195,11 @@ class CsvCodec:
         """Yields each row; an invalid one is a BadPart. Raises DecodeError at the end when a control total differs."""
         if path not in ("rows", ""):
             raise DecodeError(f'CSV has only "rows" to split, not "{path}"', code="M219", place=f"body.{path}")
-        reader = RowReader(self._read_options, chunks)
+        reader = RowReader(self._read_options, chunks, by_line=True)
         outer: dict[str, Any] = {"rows": []}
         about = {"head": reader.head}
         for row in reader.rows():
-            raw = (reader.header_text + row.text).encode(self._options.encoding)
+            raw = (reader.header_text + row.text).encode(self._options.encoding, "surrogateescape")
             if isinstance(row, BadRow):
                 yield BadPart(raw, row.error, row.line)
             else:
@@ -204,7 +208,7 @@ class CsvCodec:
 
     def _check_totals(self, reader: RowReader, about: Mapping[str, Any]) -> None:
         """Raises DecodeError when a control total differs from the rows."""
-        if not self.whole:
+        if not self.whole or reader.lacks_totals:
             return
         message = Message(
             uid="", route="", accepted_at=0.0, body={}, raw=b"", headers=Headers(), source=about, codec=self
@@ -246,6 +250,8 @@ def open_codec(options: Options, context: Context) -> AbstractAsyncContextManage
             raise OptionError(name, "must be 0 or more")
     if not options.header and not options.columns:
         raise OptionError("header", "without a header the columns must be named", 'write columns = ["id", "name"]')
+    if options.row_names and not options.header:
+        raise OptionError("row_names", "without a header, columns names the first column too", "remove row_names")
     if len(set(options.columns)) < len(options.columns) or not all(name.strip() for name in options.columns):
         raise OptionError("columns", "a column has no name, or two have the same")
     for name in ("sum", "types"):
@@ -279,7 +285,19 @@ def esb_codecs() -> list[Component[Any]]:
             options=Options,
             main="format",
             reading=frozenset(
-                {"skip_first", "head", "foot", "blank", "short", "count", "sum", "types", "max_row", "max_size"}
+                {
+                    "row_names",
+                    "skip_first",
+                    "head",
+                    "foot",
+                    "blank",
+                    "short",
+                    "count",
+                    "sum",
+                    "types",
+                    "max_row",
+                    "max_size",
+                }
             ),
             writing=frozenset({"newline", "unmappable", "dates"}),
             open=open_codec,

@@ -1,38 +1,119 @@
-"""Recognises the columns `line` and `reason`, which the file adapter adds to rejected rows (`NAME.bad.csv`). People
-correct such a file and put it back as it is."""
+"""Reads rejected rows (`NAME.bad.csv`) that people have corrected and put back as they are.
+
+The file adapter has added the columns `line` and `reason`, and an apostrophe before each formula. The title, the head
+and the foot of the first file are missing. A spreadsheet can have changed the delimiter and the encoding.
+"""
 
 from __future__ import annotations
 
+import codecs
 import re
 from collections.abc import Sequence
+from itertools import islice
 from typing import Final
 
-from esb import CsvDialect, CsvRecord
+from esb_plugins.formats.csv.read_options import SAMPLE_ROWS, ReadOptions
+from msgspec.structs import replace
 
-ADDED_COLUMNS: Final = ["line", "reason"]
+from esb import CsvDialect, CsvReader, CsvRecord
+
+SAMPLE_BYTES: Final = 65_536
+_ADDED_NAMES: Final = re.compile(r"line(_\d+|)\nreason\1")
+_HEADER_END: Final = re.compile(r'([^\w" ]) ?"?line(?:_\d+)?"?\1 ?"?reason')
+_ROW_END: Final = re.compile(r'([^\w" ])"?(\d+)"?\1.{0,2000}?\bline \2\b')
+_NUMBER_WITH_MARK: Final = re.compile(r"[+-]?[\d.,]*([.,])\d+")
+_BYTE_ORDER_MARKS: Final = {codecs.BOM_UTF8: "utf-8", codecs.BOM_UTF16_LE: "utf-16", codecs.BOM_UTF16_BE: "utf-16"}
+
+
+def find_returned_form(start: bytes, options: ReadOptions) -> ReadOptions | None:
+    """The options that read a returned file with this beginning; None for any other file."""
+    encoding = next((name for mark, name in _BYTE_ORDER_MARKS.items() if start.startswith(mark)), options.encoding)
+    text = start[:SAMPLE_BYTES].decode(encoding, "replace").replace("\0", "")
+    if "line" not in text:
+        return None
+    found = (_HEADER_END if options.header else _ROW_END).search(text)
+    if found is None or found[1] in f"\r\n{options.dialect.quote}{options.dialect.escape}":
+        return None
+    dialect = options.dialect._replace(delimiter=found[1])
+    records = islice(CsvReader([text.encode()], dialect._replace(skip_spaces=True)), SAMPLE_ROWS)
+    first = [record for record in records if not record.is_blank(found[1]) and not record.is_separator_line(found[1])]
+    if options.header:
+        is_returned = bool(first and find_added_columns(first[0], options.columns, first[1:]))
+    else:
+        is_returned = bool(first) and _is_returned_row(first[0], len(options.columns))
+    return replace(options, dialect=dialect, encoding=encoding, skip_first=0, head=0) if is_returned else None
+
+
+def _is_returned_row(record: CsvRecord, width: int) -> bool:
+    at = _find_reason(record.cells)
+    return at > 0 and (at + 2 != width or "cells, but there are" in record.text)
 
 
 def find_added_columns(header: CsvRecord, declared: Sequence[str], first: Sequence[CsvRecord]) -> int:
     """The index of the column `line` that was added to a file; 0 when none was.
 
-    Such columns can also be the file's own. They are added ones if the `declared` columns are all others, or if one of
-    the first rows has a reason that names its line."""
+    Such columns can also be the file's own. They are added ones if the `declared` columns lack them, or if one of the
+    first rows has a reason that names its line."""
     names = [cell.strip() for cell in header.cells[: header.named_width()]]
-    if names[-2:] != ADDED_COLUMNS or len(names) < 3:
+    if len(names) < 3 or not _ADDED_NAMES.fullmatch("\n".join(names[-2:])):
         return 0
-    is_added = set(names[:-2]) == set(declared) if declared else any(_find_reason(record.cells) for record in first)
+    has_reason = any(_ROW_END.search(row.text) if row.fault else _find_reason(row.cells) for row in first)
+    is_added = len(names) == len(declared) + 2 if declared else has_reason
     return len(names) - 2 if is_added else 0
 
 
-def without_added_columns(record: CsvRecord, at: int, dialect: CsvDialect) -> CsvRecord:
-    """The record without its line and its reason. In a row with too many cells they are behind their columns."""
-    if record.fault or len(record.cells) <= at:
-        return record
+def has_added_cells(record: CsvRecord, at: int) -> bool:
+    """Whether a record still has its line or its reason, so that it is not a foot."""
+    return bool(record.fault or record.named_width() > at or _find_reason(record.cells))
+
+
+def restore(record: CsvRecord, at: int, saved: CsvDialect, options: ReadOptions) -> CsvRecord:
+    """The record as the first file would have it. In a row with too many cells, line and reason are behind their
+    columns."""
+    if record.fault:
+        return _check_letters(replace(record, text=f"{CsvDialect.without_reason(record.text)}\n"), options.encoding)
     start = _find_reason(record.cells) or at
-    cells, raw = record.cells, dialect.split_raw(record.text)
-    end = record.text[len(record.text.rstrip("\r\n")) :]
-    text = dialect.delimiter.join(raw[:start] + raw[start + 2 :]) + end
-    return CsvRecord(cells[:start] + cells[start + 2 :], text, record.line)
+    raw = [saved.unguard_formulas(cell) for cell in saved.split_raw(record.text)]
+    del raw[start : start + 2]
+    dialect, fault = saved._replace(delimiter=options.dialect.delimiter), ""
+    if dialect != saved and at == 1:  # a single column has not shown the delimiter of its file
+        raw = [saved.delimiter.join(raw)]
+    elif dialect != saved:
+        raw = [_quote(cell, dialect) for cell in raw]
+        fault = _find_changed_mark(record.cells[:start], options, record.line)
+    text = dialect.delimiter.join(raw) + record.text[len(record.text.rstrip("\r\n")) :]
+    if fault:
+        return _check_letters(CsvRecord([], text, record.line, fault, code="M293"), options.encoding)
+    read = next(iter(CsvReader([text.encode() or b"\n"], dialect, text_formulas=options.text_formulas)))
+    return _check_letters(replace(read, line=record.line, is_open=False), options.encoding)
+
+
+def _quote(cell: str, dialect: CsvDialect) -> str:
+    quote = dialect.quote
+    is_safe = dialect.delimiter not in cell or cell.lstrip(" ").startswith(quote)
+    return cell if is_safe else f"{quote}{cell.replace(quote, quote * 2)}{quote}"
+
+
+def _find_changed_mark(cells: Sequence[str], options: ReadOptions, line: int) -> str:
+    """The fault of a row with a number in the spelling of another country; else ""."""
+    delimiter = options.dialect.delimiter
+    mark = options.decimal or ("," if delimiter == ";" else ".")
+    for index, cell in enumerate(cells, 1):
+        if (found := _NUMBER_WITH_MARK.fullmatch(cell.strip())) and found[1] != mark and cell.count(found[1]) == 1:
+            return (
+                f"line {line} was not saved with {delimiter!r} as delimiter; check the decimal mark in column {index}"
+            )
+    return ""
+
+
+def _check_letters(record: CsvRecord, encoding: str) -> CsvRecord:
+    """The record, or a faulty one if it has a letter that the encoding of the route lacks."""
+    try:
+        record.text.encode(encoding, "surrogateescape")
+    except UnicodeEncodeError as error:
+        fault = f"U+{ord(record.text[error.start]):04X} on line {record.line} is not in {encoding}"
+        return CsvRecord([], record.text.encode(encoding, "replace").decode(encoding), record.line, fault, code="M213")
+    return record
 
 
 def _find_reason(cells: Sequence[str]) -> int:

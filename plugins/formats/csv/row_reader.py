@@ -2,44 +2,17 @@
 
 from __future__ import annotations
 
-from collections import Counter, deque
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections import deque
+from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal
 from itertools import chain, islice
-from typing import Any, Final
+from typing import Any
 
-from esb_plugins.formats.csv.returned_rows import find_added_columns, without_added_columns
+from esb_plugins.formats.csv import header, returned_rows
+from esb_plugins.formats.csv.read_options import SAMPLE_ROWS, ReadOptions
 from msgspec import Struct
 
-from esb import CellType, CsvDialect, CsvReader, CsvRecord, DecodeError, Mark, as_declared, cell_number, cell_value
-
-_TITLE_SAMPLE_ROWS: Final = 20
-"""Records that are compared with the header to recognise a title above it, or columns of rejected rows."""
-_MAX_SHOWN_CHARS: Final = 40
-"""Characters of a cell that an error message shows."""
-
-
-class ReadOptions(Struct, frozen=True, kw_only=True):
-    """The form of the input, from the options of the step `read`. `sums` are the columns that are added up."""
-
-    dialect: CsvDialect = CsvDialect()
-    encoding: str = "utf-8"
-    header: bool = True
-    columns: tuple[str, ...] = ()
-    skip_first: int = 0
-    head: int = 0
-    foot: int = 0
-    comment: str = ""
-    skip_blank: bool = True
-    pad: bool = False
-    null: str | None = None
-    decimal: Mark = ""
-    types: Mapping[str, CellType] = {}
-    booleans: Mapping[str, bool] = {}
-    max_row: int = 4_000_000
-    sums: tuple[str, ...] = ()
-    text_formulas: bool = True
-    spaces_as_header: bool = False
+from esb import CsvDialect, CsvReader, CsvRecord, DecodeError, as_declared, cell_number, cell_value
 
 
 class Row(Struct, frozen=True):
@@ -61,18 +34,30 @@ class BadRow(Struct, frozen=True):
 class RowReader:
     """The rows of one stream. `head`, `columns`, `header_text` and `foot` are set once `rows` has passed them.
 
-    `is_part`: the stream is one part, which has a header and a row, but no lines to skip, head or foot.
+    `is_part`: the stream is one part, which has a header and a row, but no lines to skip, head or foot. `by_line`: a
+    wrong byte is the fault of its row.
     """
 
-    def __init__(self, options: ReadOptions, chunks: Iterable[bytes], *, is_part: bool = False) -> None:
+    def __init__(
+        self, options: ReadOptions, chunks: Iterable[bytes], *, is_part: bool = False, by_line: bool = False
+    ) -> None:
         self._options = options
         self._is_part = is_part
         self._dialect = options.dialect
-        stream = chunks if is_part else as_declared(chunks, options.encoding)
+        returned = None
+        if not is_part:
+            start, chunks = _peek_bytes(chunks)
+            returned = returned_rows.find_returned_form(start, options)
+        self._saved = saved = returned or options
+        self._added_at = len(options.columns) if returned and not options.header else 0
+        self._last_returned_line = 0
+        self._above: list[CsvRecord] = []
+        self._has_row_names = False
         self._reader = CsvReader(
-            stream,
-            options.dialect,
-            encoding=options.encoding,
+            chunks if is_part or by_line else as_declared(chunks, saved.encoding),
+            saved.dialect,
+            encoding=saved.encoding,
+            by_line=by_line,
             comment=options.comment,
             max_length=options.max_row,
             text_formulas=options.text_formulas,
@@ -89,105 +74,124 @@ class RowReader:
         self.sums = dict.fromkeys(options.sums, Decimal(0))
         self.first_fault: DecodeError | None = None
 
+    @property
+    def lacks_totals(self) -> bool:
+        """Whether these are returned rows, without the head and the foot of their first file."""
+        return bool(self._added_at) and not self.head and not self.foot
+
     def rows(self) -> Iterator[Row | BadRow]:
         """Yields every row between head and foot."""
         options = self._options
-        records = self._records()
-        if options.header:
-            records = self._read_header(records)
-            records = records if self._is_part or len(self.columns) > 1 else self._check_title(records)
-        waiting: deque[CsvRecord | BadRow] = deque()
+        records = self._read_header(self._records()) if options.header else self._without_header(self._records())
+        waiting: deque[CsvRecord] = deque()
         foot_size = 0 if self._is_part else options.foot
         for record in records:
+            if record.is_open:
+                raise _record_error(record)
             waiting.append(record)
-            if len(waiting) > foot_size:
+            while len(waiting) > foot_size or (waiting and record.line <= self._last_returned_line):
                 row = self._make_row(waiting.popleft())
                 if isinstance(row, BadRow):
                     self.first_fault = self.first_fault or row.error
                 yield row
         self.foot = [_checked_cells(record) for record in waiting]
+        if waiting and not self.row_count and not options.has_totals:
+            header.check_foot_is_no_row(waiting[0], len(self.columns))
 
-    def _records(self) -> Iterator[CsvRecord | BadRow]:
-        """The records after the head. Blank ones are skipped or invalid, as the options say. Raises DecodeError when
-        wrong quotes leave the end of a record unknown."""
-        options = self._options
+    def _records(self) -> Iterator[CsvRecord]:
+        """The records after the head. Blank ones are skipped or faulty, as the options say."""
+        options = self._saved
         delimiter = options.dialect.delimiter
-        if not self._is_part:
-            self._reader.skip_lines(options.skip_first)
         records = iter(self._reader)
         if not self._is_part:
+            self._above = self._reader.skip_lines(options.skip_first)
             records = _without_separator_line(records, delimiter)
-            self.head += [_checked_cells(record) for record in islice(records, options.head)]
+            for record in islice(records, options.head):
+                self.head.append(_checked_cells(record))
+                self._above.append(record)
         for record in records:
-            if record.fault:
-                if record.is_open:
-                    raise _record_error(record)
-                yield BadRow(_record_error(record), record.text, record.line)
-            elif record.text.rstrip("\r\n") == self._repeated_header:
+            if record.text.rstrip("\r\n") == self._repeated_header:
                 continue  # files were put together
-            elif not record.is_blank(delimiter):
+            if record.fault or not record.is_blank(delimiter):
                 yield record
             elif not options.skip_blank:
-                error = DecodeError(f"line {record.line} is blank", code="M217", line=record.line)
-                yield BadRow(error, record.text, record.line)
+                yield CsvRecord([], record.text, record.line, f"line {record.line} is blank", code="M217")
 
-    def _read_header(self, records: Iterator[CsvRecord | BadRow]) -> Iterator[CsvRecord | BadRow]:
+    def _without_header(self, records: Iterator[CsvRecord]) -> Iterator[CsvRecord]:
+        if self._added_at:
+            return map(self._restore, records)
+        first, records = _peek(records, 1)
+        if self._above and not self.head:
+            header.check_skipped_is_no_row(self._above[-1], len(self.columns), first)
+        return records
+
+    def _read_header(self, records: Iterator[CsvRecord]) -> Iterator[CsvRecord]:
         """Sets the columns. Returns the records after the header."""
-        record = next(records, None)
+        options, record = self._options, self._take_header(records)
+        if self._is_part:
+            self._set_columns(record)
+            return records
+        first, records = _peek(records, SAMPLE_ROWS)
+        self._added_at = returned_rows.find_added_columns(record, options.columns, first)
+        if self._added_at:
+            record = self._restore(record)
+            first, records = _peek(map(self._restore, records), SAMPLE_ROWS)
+        elif not (options.columns or options.types or options.sums):
+            header.check_header_is_no_row(record, self._above, first)
+        self._set_columns(record, () if self._added_at else first)
+        is_plain = not options.row_names and not self._unnamed_count
+        self._has_row_names = is_plain and header.has_row_names(len(self.columns), first)
+        return records
+
+    def _take_header(self, records: Iterator[CsvRecord]) -> CsvRecord:
+        """The first record. It shows how the others are written."""
+        options, record = self._saved, next(records, None)
         if record is None:
             raise DecodeError("there is no header line", code="M218", line=self._reader.line or 1)
-        if isinstance(record, BadRow):
-            raise record.error
-        if self._options.spaces_as_header and self._dialect.has_spaces(record.text):
+        header.check_markup(record)
+        _checked_cells(record)
+        if options.spaces_as_header and options.dialect.has_spaces(record.text):
             record = self._reader.skip_spaces(record)
             self._dialect = self._dialect._replace(skip_spaces=True)
-        self._reader.width = len(record.cells)
-        if not self._is_part and record.cells[-1:] and "reason" in record.text:
-            record, records = self._drop_added_columns(record, records)
-        unquoted = _unquoted_cells(record.text, self._dialect)
-        names = [name.strip() if unquoted[at] else name for at, name in enumerate(record.cells)]
+        self._reader.width = len(record.cells) + self._lacks_first_name(record)
+        if any(
+            options.dialect.is_plain(name, options.null, options.comment)
+            for name in _names_of(record, self._saved_dialect)
+            if name
+        ):
+            self._repeated_header = record.text.rstrip("\r\n")
+        return record
+
+    @property
+    def _saved_dialect(self) -> CsvDialect:
+        """The dialect of the stream. Only a returned file can have another delimiter than the declared one."""
+        return self._dialect._replace(delimiter=self._saved.dialect.delimiter)
+
+    def _restore(self, record: CsvRecord) -> CsvRecord:
+        if returned_rows.has_added_cells(record, self._added_at):
+            self._last_returned_line = record.line
+        return returned_rows.restore(record, self._added_at, self._saved_dialect, self._options)
+
+    def _lacks_first_name(self, record: CsvRecord) -> bool:
+        return bool(self._options.row_names and record.cells[0].strip())
+
+    def _set_columns(self, record: CsvRecord, first: Sequence[CsvRecord] = ()) -> None:
+        options = self._options
+        if self._lacks_first_name(record):  # rejected rows need a header of their own width
+            text = f"{self._dialect.delimiter}{' ' * self._dialect.skip_spaces}{record.text}"
+            record = CsvRecord(["", *record.cells], text, record.line)
+        names = _names_of(record, self._dialect)
         self._check_delimiter(names, record)
+        if len(names) == 1:
+            header.check_title(names[0], first)
         width = record.named_width()
         if width > 1:  # a single name is a title
             names = names[:width]
         self._unnamed_count = len(record.cells) - len(names)
-        for index, name in enumerate(names, 1):
-            if not name.strip():
-                message = f"column {index} has no name in the header (line {record.line})"
-                if sum(map(bool, names)) == 1:
-                    message += f"; is it a title? lines above the header are passed over by skip_first = {record.line}"
-                raise DecodeError(message, code="M218", line=record.line)
-        duplicates = [name for name, times in Counter(names).items() if times > 1]
-        if duplicates:
-            message = f"the header names {_quote_names(duplicates)} twice (line {record.line})"
-            raise DecodeError(message, code="M211", line=record.line)
-        self._check_declared_columns(names, record.line)
-        if missing := [name for name in self._options.types if name not in names]:
-            message = f"the header (line {record.line}) lacks {_quote_names(missing)}, of which types tells"
-            raise DecodeError(message, code="M218", line=record.line)
+        names[0] = options.row_names or names[0]
+        header.check_names(names, record, options, skips_spaces=self._dialect != options.dialect)
         self.columns = names
         self.header_text = record.text
-        options = self._options
-        if any(options.dialect.is_plain(name, options.null, options.comment) for name in names):
-            self._repeated_header = record.text.rstrip("\r\n")
-        return records
-
-    def _drop_added_columns(
-        self, header: CsvRecord, records: Iterator[CsvRecord | BadRow]
-    ) -> tuple[CsvRecord, Iterator[CsvRecord | BadRow]]:
-        """The header and the records without the columns that were added to rejected rows."""
-        first = list(islice(records, _TITLE_SAMPLE_ROWS))
-        records = chain(first, records)
-        readable = [record for record in first if isinstance(record, CsvRecord)]
-        at = find_added_columns(header, self._options.columns, readable)
-        if not at:
-            return header, records
-        dialect = self._dialect
-        others = (
-            without_added_columns(record, at, dialect) if isinstance(record, CsvRecord) else record
-            for record in records
-        )
-        return without_added_columns(header, at, dialect), others
 
     def _check_delimiter(self, names: Sequence[str], record: CsvRecord) -> None:
         """Raises DecodeError when the header is one cell that contains another usual delimiter. Every row would be one
@@ -201,33 +205,10 @@ class RowReader:
             message = f'the header (line {record.line}) is one column, {names[0][:80]!r}; write delimiter = "{shown}"'
             raise DecodeError(message, code="M218", line=record.line)
 
-    def _check_title(self, records: Iterator[CsvRecord | BadRow]) -> Iterator[CsvRecord | BadRow]:
-        """Returns the same records. Raises DecodeError when the header is one column and most of the first records have
-        more cells: it is a title above the header, and rows of one cell would be accepted."""
-        first = list(islice(records, _TITLE_SAMPLE_ROWS))
-        wide = [record for record in first if isinstance(record, CsvRecord) and len(record.cells) > 1]
-        if 2 * len(wide) > len(first):
-            line, cells = wide[0].line, len(wide[0].cells)
-            message = f"the header is one column, {self.columns[0][:_MAX_SHOWN_CHARS]!r}, and line {line} has {cells}"
-            message += f"; do their names stand there? then write skip_first = {line - 1}"
-            raise DecodeError(message, code="M218", line=line)
-        return chain(first, records)
-
-    def _check_declared_columns(self, names: Sequence[str], line: int) -> None:
-        """Raises DecodeError unless the header has exactly the declared columns, in any order."""
-        declared = self._options.columns
-        if declared and set(declared) != set(names):
-            missing = [name for name in declared if name not in names]
-            unexpected = [name for name in names if name not in declared]
-            faults = [f"lacks {_quote_names(missing)}"] if missing else []
-            faults += [f"has {_quote_names(unexpected)} besides"] if unexpected else []
-            message = f"the header (line {line}) is not as declared in columns: it {' and '.join(faults)}"
-            raise DecodeError(message, code="M218", line=line)
-
-    def _make_row(self, record: CsvRecord | BadRow) -> Row | BadRow:
+    def _make_row(self, record: CsvRecord) -> Row | BadRow:
         self.row_count += 1
-        if isinstance(record, BadRow):
-            return record
+        if record.fault:
+            return BadRow(_record_error(record), record.text, record.line)
         cells, columns = record.cells, self.columns
         if self._late_quote in record.text and (message := _late_quote_fault(record, self._dialect)):
             return BadRow(DecodeError(message, code="M210", line=record.line), record.text, record.line)
@@ -261,6 +242,8 @@ class RowReader:
             is_cut_off = not record.text.endswith(("\n", "\r"))
             hint = '; if last cells can be missing, write short = "pad"'
             return "" if self._options.pad and not is_cut_off else fault if self._options.pad else fault + hint
+        if self._has_row_names:
+            return f"{fault}; {header.ROW_NAMES_HINT}"
         at = next((at for at in range(len(columns), len(cells)) if cells[at].strip()), None)
         if at is not None and len(cells) == len(columns) + self._unnamed_count:
             return f"line {record.line} has a value in column {at + 1}, which has no name"
@@ -274,7 +257,7 @@ class RowReader:
             except ValueError as error:
                 raise _type_error(column, line, str(error)) from None
             if number is None:
-                raise _type_error(column, line, f"is no number to add up: {repr(text)[:_MAX_SHOWN_CHARS]}")
+                raise _type_error(column, line, f"is no number to add up: {repr(text)[: header.MAX_SHOWN_CHARS]}")
             self.sums[column] += number
 
     def _convert_types(self, values: dict[str, Any], line: int) -> None:
@@ -321,16 +304,40 @@ def _late_quote_fault(record: CsvRecord, dialect: CsvDialect) -> str:
     return ""
 
 
-def _checked_cells(record: CsvRecord | BadRow) -> list[str]:
-    if isinstance(record, BadRow):
-        raise record.error
+def _checked_cells(record: CsvRecord) -> list[str]:
     if record.fault:
         raise _record_error(record)
     return record.cells
 
 
-def _quote_names(names: Sequence[str]) -> str:
-    return ", ".join(f'"{name[:_MAX_SHOWN_CHARS]}"' for name in names[:5]) + (" ..." if len(names) > 5 else "")
+def _peek_bytes(chunks: Iterable[bytes]) -> tuple[bytes, Iterator[bytes]]:
+    """The beginning of a stream, and the whole stream."""
+    stream, first, size = iter(chunks), [], 0
+    while size < returned_rows.SAMPLE_BYTES and (chunk := next(stream, None)) is not None:
+        first.append(chunk)
+        size += len(chunk)
+    return b"".join(first), chain(first, stream)
+
+
+def _peek(records: Iterator[CsvRecord], count: int) -> tuple[list[CsvRecord], Iterator[CsvRecord]]:
+    """The first records, and all records. An error is raised after the records before it."""
+    first: list[CsvRecord] = []
+    try:
+        first.extend(islice(records, count))
+    except DecodeError as error:
+        return first, _until_error(first, error)
+    return first, chain(first, records)
+
+
+def _until_error(records: Sequence[CsvRecord], error: DecodeError) -> Iterator[CsvRecord]:
+    yield from records
+    raise error
+
+
+def _names_of(record: CsvRecord, dialect: CsvDialect) -> list[str]:
+    """The cells of a header. Spaces belong to a name only within quotes."""
+    unquoted = _unquoted_cells(record.text, dialect)
+    return [name.strip() if unquoted[at] else name for at, name in enumerate(_checked_cells(record))] or [""]
 
 
 def _unquoted_cells(text: str, dialect: CsvDialect) -> list[bool]:

@@ -55,16 +55,20 @@ class Writer:
         columns = self._columns_of(rows, known_columns)
         lines = [self._format_row(row, columns, number) for number, row in enumerate(rows)]
         if self._options.header:
-            header = self._join_cells(columns, HEADER_PLACE)
+            names = self._header_cells(columns)
+            header = self._join_cells(names, HEADER_PLACE)
             if header in lines:
-                lines = [self._differ_from_header(line, columns) if line == header else line for line in lines]
+                lines = [self._differ_from_header(line, names) if line == header else line for line in lines]
             lines.insert(0, header)
         return self._encode("".join(lines), columns, rows)
 
     def head(self, tree: Any) -> bytes:
         """The header line at the beginning of `write(tree)`."""
         columns = self._columns_of(rows_of(tree, "CSV"))
-        return self._encode(self._join_cells(columns, HEADER_PLACE), columns, ())
+        return self._encode(self._join_cells(self._header_cells(columns), HEADER_PLACE), columns, ())
+
+    def _header_cells(self, columns: Sequence[str]) -> list[str]:
+        return [self._cell_text(name, HEADER_PLACE) or "" for name in columns]
 
     def _columns_of(self, rows: Sequence[Mapping[str, Any]], known: Sequence[str] = ()) -> Sequence[str]:
         columns = self._options.columns or _columns_of_first_row(rows) or known

@@ -20,10 +20,12 @@ from esb import (
     BadPart,
     Component,
     Context,
+    CsvDialect,
     Decoded,
     DecodeError,
     EncodeError,
     Encoding,
+    LineEncoding,
     OptionError,
     Part,
     Size,
@@ -66,12 +68,18 @@ class FixedCodec:
         """Returns `{"rows": [...]}`. Each row is an object with the names of the layout."""
         if len(body) > self._options.max_size:
             raise DecodeError(f"a document of over {self._options.max_size} (option max_size)", code="M215", line=1)
-        lines = read_records(as_declared([body], self.encoding), self._form, self._width)
-        return Decoded({"rows": [self._read_row(raw, line) for line, raw in lines]})
+        letters = LineEncoding(self.encoding)
+        lines = self._read_records(letters.watch(as_declared([body], self.encoding)))
+        return Decoded({"rows": [self._read_row(raw, line, letters) for line, raw in lines]})
 
     def decode_part(self, raw: bytes, /) -> Decoded:
         """The row of one line."""
-        return Decoded(next(self._read_row(row, line) for line, row in read_records([raw], self._form, self._width)))
+        return Decoded(
+            next(
+                self._read_row(row, line, LineEncoding(self.encoding))
+                for line, row in read_records([raw], self._form, self._width)
+            )
+        )
 
     def encode(self, tree: Any, memory: Any = None, /) -> bytes:
         """Writes `{"rows": [...]}`, a list of rows or one row."""
@@ -95,14 +103,26 @@ class FixedCodec:
         if path not in ("rows", ""):
             raise DecodeError(f'there are only "rows" to split, not "{path}"', code="M219", place=f"body.{path}")
         outer: dict[str, Any] = {"rows": []}
-        for line, raw in read_records(as_declared(chunks, self.encoding), self._form, self._width):
+        letters = LineEncoding(self.encoding)
+        for line, raw in self._read_records(letters.watch(chunks)):
             try:
-                yield Part(tree=self._read_row(raw, line), raw=raw, line=line, outer=outer)
+                yield Part(tree=self._read_row(raw, line, letters), raw=raw, line=line, outer=outer)
             except DecodeError as error:
                 yield BadPart(raw, error, line)
 
-    def _read_row(self, raw: bytes, line: int) -> dict[str, Any]:
-        text = self._form.decode(raw, line)
+    def _read_records(self, chunks: Iterable[bytes]) -> Iterator[tuple[int, bytes]]:
+        """The numbered records. A rejected line that comes back loses the line number and the reason behind it."""
+        widths = {record.width for record in self._records.values()}
+        for line, raw in read_records(chunks, self._form, self._width):
+            if len(raw) in widths:
+                yield line, raw
+            elif b"line " in raw:
+                yield line, CsvDialect.without_reason(raw.decode("latin-1")).encode("latin-1")
+            elif raw.strip():
+                yield line, raw
+
+    def _read_row(self, raw: bytes, line: int, letters: LineEncoding) -> dict[str, Any]:
+        text = self._form.decode(raw, line, letters)
         if self._options.count is None and len(raw) > len(text):
             self._refuse_width_in_bytes(raw, text, line)
         return read_line(text, line, self._records, self._form, self._options.short == "pad")

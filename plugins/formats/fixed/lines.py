@@ -52,6 +52,9 @@ def _parse_field(text: str, field: Field, line: int) -> Any:
         return value
     if not text.strip():
         return None
+    if len(text) < field.width and field.is_right_aligned and text[0] == "0" and text[1:2].isdigit():
+        message = f"line {line} ends within the number {field.name}"
+        raise DecodeError(message, code="M388", line=line, place=f"body.{field.name}")
     match = _NUMBER.fullmatch(text.strip() if field.fill_character in "0 " else value.strip())
     if match is None or (match[1] and match[4]) or (match[3] and (field.type == "int" or field.places is not None)):
         message = f"line {line}: {field.name} must be a {'whole number' if field.type == 'int' else 'number'}"

@@ -3,13 +3,14 @@ spoils only its own record."""
 
 from __future__ import annotations
 
+from codecs import BOM_UTF8
 from collections.abc import Iterable, Iterator
 from io import TextIOWrapper
 from typing import Final
 
 from msgspec import Struct
 
-from esb import DecodeError, file_of
+from esb import DecodeError, LineEncoding, file_of
 
 _MAX_LINE_BYTES: Final = 1_000_000
 
@@ -41,15 +42,14 @@ class TextForm(Struct, frozen=True):
         """The bytes of some units. Raises UnicodeEncodeError."""
         return units.encode("latin-1" if self.counts_bytes else self.encoding)
 
-    def decode(self, raw: bytes, line: int) -> str:
+    def decode(self, raw: bytes, line: int, letters: LineEncoding) -> str:
         """The units of a record. Raises DecodeError for bytes that are not in the encoding."""
         try:
-            text = raw.decode(self.encoding)
-        except UnicodeError as error:
-            at = error.start + 1 if isinstance(error, UnicodeDecodeError) else 1
-            hint = '; from Windows? then write encoding = "windows-1252"' if self.encoding == "utf-8" else ""
-            message = f"line {line} is not {self.encoding} (byte {at} of the line){hint}"
-            raise DecodeError(message, code="M213", line=line) from None
+            text = raw.decode(self.encoding, "surrogateescape")
+        except UnicodeError:
+            raise DecodeError(f"line {line} is not {self.encoding}", code="M213", line=line) from None
+        if not text.isascii() and (fault := letters.find_fault(text, line)):
+            raise DecodeError(fault, code="M213", line=line)
         return raw.decode("latin-1") if self.counts_bytes else text
 
 
@@ -58,7 +58,7 @@ def read_records(chunks: Iterable[bytes], form: TextForm, width: int | None) -> 
 
     Raises DecodeError for an endless line, and for wrong bytes where the end of a record is only known after decoding.
     """
-    if width is None and "\n".encode(form.encoding) == b"\n":
+    if width is None and b"\n".decode(form.encoding, "replace") == "\n":
         yield from _read_lines(chunks)
     elif width is not None and (form.counts_bytes or len("ä".encode(form.encoding, "replace")) == 1):
         file, number = file_of(chunks), 0
@@ -70,12 +70,12 @@ def read_records(chunks: Iterable[bytes], form: TextForm, width: int | None) -> 
 
 
 def _read_lines(chunks: Iterable[bytes]) -> Iterator[tuple[int, bytes]]:
-    file, number = file_of(chunks), 0
-    while raw := file.readline(_MAX_LINE_BYTES + 1):
+    file, number = TextIOWrapper(file_of(chunks), "latin-1"), 0  # one character for each byte, and any line end
+    while text := file.readline(_MAX_LINE_BYTES + 1):
         number += 1
-        if len(raw) > _MAX_LINE_BYTES:
+        if len(text) > _MAX_LINE_BYTES:
             raise _endless_line(number)
-        raw = raw.removesuffix(b"\n").removesuffix(b"\r")
+        raw = text.removesuffix("\n").encode("latin-1").removeprefix(BOM_UTF8)
         if raw:
             yield number, raw
 

@@ -1,0 +1,134 @@
+"""Judges the header of a CSV file, and the lines that options cut off. Each check raises DecodeError."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections import Counter
+from collections.abc import Sequence
+from itertools import count
+from typing import Final
+
+from esb_plugins.formats.csv.read_options import ReadOptions
+
+from esb import CsvRecord, DecodeError
+
+MAX_SHOWN_CHARS: Final = 40
+"""Characters of a cell that an error message shows."""
+ROW_NAMES_HINT: Final = 'if the first cell is the name of the row, write row_names = "row"'
+_MAX_ADVISED_COLUMNS: Final = 1000
+_VALUE: Final = re.compile(r"\s*[+-]?\d[\d\s.,:/'+TZ-]*")
+"""A number, a date or a time. Columns seldom have such names."""
+_MARKUP: Final = re.compile(r"\s*<(\?xml|!doctype|html|table)\b", re.IGNORECASE)
+
+
+def check_names(names: Sequence[str], header: CsvRecord, options: ReadOptions, *, skips_spaces: bool) -> None:
+    """Each column has a name of its own, and the names are those that the options declare."""
+    line = header.line
+    nameless = [index for index, name in enumerate(names, 1) if not name.strip()]
+    duplicates = [name for name, times in Counter(names).items() if times > 1]
+    if nameless or duplicates:
+        message = f"the header names {_quote_names(duplicates)} twice (line {line})"
+        advice = _advise_columns(names, header, options, skips_spaces)
+        if nameless:
+            message = f"column {nameless[0]} has no name in the header (line {line})"
+        if nameless == [1]:
+            advice = f"{ROW_NAMES_HINT}; else {advice}"
+        elif len(names) - len(nameless) == 1:
+            advice = f"is it a title? lines above the header are passed over by skip_first = {line}"
+        raise DecodeError(f"{message}; {advice}", code="M218" if nameless else "M211", line=line)
+    if options.columns and set(options.columns) != set(names):
+        missing = [name for name in options.columns if name not in names]
+        unexpected = [name for name in names if name not in options.columns]
+        faults = [f"lacks {_quote_names(missing)}"] if missing else []
+        faults += [f"has {_quote_names(unexpected)} besides"] if unexpected else []
+        raise _error(f"the header (line {line}) is not as declared in columns: it {' and '.join(faults)}", line)
+    if missing := [name for name in options.types if name not in names]:
+        raise _error(f"the header (line {line}) lacks {_quote_names(missing)}, of which types tells", line)
+
+
+def _advise_columns(names: Sequence[str], header: CsvRecord, options: ReadOptions, skips_spaces: bool) -> str:
+    """The options that replace this header by different names."""
+    taken = set(names)
+    columns: list[str] = []
+    for index, given in enumerate(names[:_MAX_ADVISED_COLUMNS], 1):
+        name = given
+        if not given.strip() or given in columns:
+            stem, first = (given, 2) if given.strip() else ("column", index)
+            name = next(f"{stem}_{number}" for number in count(first) if f"{stem}_{number}" not in taken)
+        taken.add(name)
+        columns.append(name)
+    last_line = header.line + len(re.findall(r"\r\n|\r|\n", header.text.rstrip("\r\n")))
+    skip = f"head = {options.head + 1}" if options.head else f"skip_first = {last_line}"
+    spaces = ', spaces = "skip"' if skips_spaces else ""
+    return f"write header = false, {skip}{spaces}, columns = {json.dumps(columns, ensure_ascii=False)}"
+
+
+def check_markup(header: CsvRecord) -> None:
+    """The file is not a web page, which some programs save as a spreadsheet."""
+    if _MARKUP.match(header.text):
+        raise _error("this is HTML or XML: save it as CSV", header.line)
+
+
+def check_title(name: str, first: Sequence[CsvRecord]) -> None:
+    """A header of one column is a title when most of the first records have more cells."""
+    wide = [record for record in first if len(record.cells) > 1]
+    if 2 * len(wide) > len(first):
+        line, cells = wide[0].line, len(wide[0].cells)
+        message = f"the header is one column, {name[:MAX_SHOWN_CHARS]!r}, and line {line} has {cells}"
+        raise _error(f"{message}; do their names stand there? then write skip_first = {line - 1}", line)
+
+
+def check_header_is_no_row(header: CsvRecord, above: Sequence[CsvRecord], first: Sequence[CsvRecord]) -> None:
+    """When a file lacks its title or its header, a row stands in the place of the header and would be lost."""
+    has_value = any(_value_places(header))
+    hint = "if it is the header, list its names in columns"
+    for record in above:
+        names = [cell.strip() for cell in record.cells[: record.named_width()]]
+        fits = header.named_width() <= len(names) <= len(header.cells)
+        if not fits or not all(names) or len(set(names)) < len(names) or any(_value_places(record)):
+            continue
+        is_above_values = header.named_width() == len(names) and any(any(_value_places(row)) for row in first[:1])
+        if has_value or (len(names) > 1 and not is_above_values):
+            message = (
+                f"line {record.line} looks like the header, but skip_first or head cuts it off: is the title missing?"
+            )
+            raise _error(f"{message} Line {header.line} would be lost as a row; {hint}", record.line)
+    if has_value and not first:
+        raise _error(
+            f"there are no rows, and line {header.line} looks like one: is the header missing? {hint}", header.line
+        )
+
+
+def check_skipped_is_no_row(skipped: CsvRecord, width: int, first: Sequence[CsvRecord]) -> None:
+    """In a file without a header, the last skipped line does not have numbers in the same columns as the first row."""
+    places = _value_places(skipped)
+    if len(places) == width and any(places) and (not first or places == _value_places(first[0])):
+        message = f"line {skipped.line} looks like a row, but skip_first cuts it off: is a line missing above it?"
+        raise _error(f"{message} If it is no row, write head instead of skip_first", skipped.line)
+
+
+def check_foot_is_no_row(foot: CsvRecord, width: int) -> None:
+    """The foot of a file without rows is not its only row. A true foot has empty cells, or totals of zero."""
+    is_empty = [not cell.strip(" 0.,") for cell in foot.cells]
+    if len(foot.cells) == width and not any(is_empty) and any(_value_places(foot)):
+        message = f"there are no rows, and line {foot.line} looks like one, but foot cuts it off: is the foot missing?"
+        raise _error(f"{message} If it is the foot, check it with count", foot.line)
+
+
+def has_row_names(width: int, first: Sequence[CsvRecord]) -> bool:
+    """Whether each of the first records has one cell more than the header, and most of them a value in it."""
+    is_wider = all(len(record.cells) == width + 1 for record in first)
+    return is_wider and 2 * sum(bool(record.cells[-1].strip()) for record in first) > len(first)
+
+
+def _value_places(record: CsvRecord) -> list[bool]:
+    return [_VALUE.fullmatch(cell) is not None for cell in record.cells]
+
+
+def _quote_names(names: Sequence[str]) -> str:
+    return ", ".join(f'"{name[:MAX_SHOWN_CHARS]}"' for name in names[:5]) + (" ..." if len(names) > 5 else "")
+
+
+def _error(message: str, line: int) -> DecodeError:
+    return DecodeError(message, code="M218", line=line)

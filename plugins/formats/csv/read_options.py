@@ -1,0 +1,38 @@
+"""The options with which CSV is read."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from msgspec import Struct
+
+from esb import CellType, CsvDialect, Mark
+
+SAMPLE_ROWS: Final = 20
+"""Records that are compared with the header before the first row is read."""
+
+
+class ReadOptions(Struct, frozen=True, kw_only=True):
+    """The form of the input, from the options of the step `read`. `sums` are the columns that are added up."""
+
+    dialect: CsvDialect = CsvDialect()
+    encoding: str = "utf-8"
+    header: bool = True
+    columns: tuple[str, ...] = ()
+    row_names: str = ""
+    skip_first: int = 0
+    head: int = 0
+    foot: int = 0
+    comment: str = ""
+    skip_blank: bool = True
+    pad: bool = False
+    null: str | None = None
+    decimal: Mark = ""
+    types: Mapping[str, CellType] = {}
+    booleans: Mapping[str, bool] = {}
+    max_row: int = 4_000_000
+    sums: tuple[str, ...] = ()
+    has_totals: bool = False
+    text_formulas: bool = True
+    spaces_as_header: bool = False
