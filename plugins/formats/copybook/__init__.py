@@ -8,26 +8,33 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from contextlib import AbstractAsyncContextManager, nullcontext
+from pathlib import Path
 from typing import Any, Final, Literal
 
-from esb_plugins.formats.copybook.layout import InvalidCopybook, Item, parse_copybook
-from esb_plugins.formats.copybook.numbers import NumberFormat
+from esb_plugins.formats.copybook.layout import Item, all_items, check_names, parse_copybook
+from esb_plugins.formats.copybook.lines import line_end_pattern, split_lines
+from esb_plugins.formats.copybook.numbers import NumberFormat, Signs
 from esb_plugins.formats.copybook.records import RecordFormat
+from esb_plugins.formats.copybook.statements import InvalidCopybook
 from msgspec import Struct
 
 from esb import (
     BadPart,
     Component,
     Context,
+    CsvDialect,
     Decoded,
     DecodeError,
+    EncodeError,
     Encoding,
     Expression,
+    LineEncoding,
     OptionError,
     Part,
     Size,
     file_of,
     hook,
+    refuse_other_format,
     rows_of,
 )
 
@@ -41,7 +48,8 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     records are separated: by length, by line ends, or by a record descriptor word before each. `when`: which item of a
     redefined place applies, as CEL over the record so far; default: the first. `names`: as in the copybook, or
     `ORDER-ID` as `order_id`. `order`: the byte order of binary numbers. `blanks`: the value of a zoned number that has
-    only blanks."""
+    only blanks. `signs`: how a sign over a digit is written in ASCII. `short`: what happens to a line without its
+    blanks at the end."""
 
     format: Literal["copybook"] = "copybook"
     layout: str
@@ -52,6 +60,8 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     names: Literal["copybook", "lower"] = "copybook"
     order: Literal["big", "little"] = "big"
     blanks: Literal["error", "null"] = "error"
+    signs: Signs = "letters"
+    short: Literal["error", "pad"] = "error"
     max_size: Size = Size(64_000_000)
 
 
@@ -66,6 +76,9 @@ class CopybookCodec:
         self._records = records
         self._line_end = "\n".encode(options.encoding)
         self._end_mark = "\x1a".encode(options.encoding)
+        self._line_ends = line_end_pattern(options.encoding)
+        self._is_text = not any(item.kind in ("packed", "binary") for item in all_items(record))
+        self._has_lines = self._is_text and options.ends == "line"
         self.encoding: str = options.encoding
 
     def decode(self, body: bytes, /) -> Decoded:
@@ -76,15 +89,23 @@ class CopybookCodec:
 
     def decode_part(self, raw: bytes, /) -> Decoded:
         """The tree of one record."""
-        return Decoded(_checked(next(iter(self.parts([raw], "rows")))).tree)
+        parts = self._read_lines([raw], LineEncoding(self.encoding)) if self._has_lines else self._read_records([raw])
+        return Decoded(_checked(next(parts)).tree)
 
     def encode(self, tree: Any, memory: Any = None, /) -> bytes:
         """Writes `{"rows": [...]}`, a list of records or one record."""
         rows = rows_of(tree, "a copybook")
-        return b"".join(self._add_frame(self._records.write(row, f"body.rows[{at}]")) for at, row in enumerate(rows))
+        return b"".join(self._write_record(row, f"body.rows[{at}]") for at, row in enumerate(rows))
 
-    def _add_frame(self, record: bytes) -> bytes:
+    def _write_record(self, row: Any, place: str) -> bytes:
+        record = self._records.write(row, place)
+        if self._has_lines and (self._line_ends.search(record) or record.endswith(b"\r")):
+            raise EncodeError("a line break in a field", code="M225", place=place)
         if self._options.ends == "rdw":
+            if len(record) + 4 > 0xFFFF:
+                raise EncodeError(
+                    f"{len(record)} bytes are too many for a record descriptor word", code="M389", place=place
+                )
             return (len(record) + 4).to_bytes(2, "big") + b"\0\0" + record
         return record + self._line_end if self._options.ends == "line" else record
 
@@ -96,8 +117,43 @@ class CopybookCodec:
         """Yields each record. An invalid record is a BadPart when its length is known, else it ends the stream."""
         if path not in ("rows", ""):
             raise DecodeError(f'there are only "rows" to split, not "{path}"', code="M219", place=f"body.{path}")
+        letters = LineEncoding(self.encoding)
+        yield from self._read_lines(letters.watch(chunks), letters) if self._has_lines else self._read_records(chunks)
+
+    def _read_lines(self, chunks: Iterable[bytes], letters: LineEncoding) -> Iterator[Part | BadPart]:
+        outer: dict[str, Any] = {"rows": []}
+        offset = 0
+        for line, (text, end) in enumerate(split_lines(chunks, self._line_ends, _MAX_RECORD_BYTES + 1), 1):
+            content = text.rstrip(self._end_mark)
+            if len(content) > self._record.size and b"line " in content:  # a rejected line that comes back
+                content = CsvDialect.without_reason(content.decode("latin-1")).encode("latin-1")
+            try:
+                if fault := letters.find_fault(content.decode(self.encoding, "surrogateescape"), line):
+                    yield BadPart(content + end, DecodeError(fault, code="M213", line=line, offset=offset), line)
+                elif content.strip() or len(content) == self._record.size:
+                    tree = self._read_line(content, line, offset, has_end=bool(end))
+                    yield Part(tree=tree, raw=content + end, line=line, outer=outer)
+            except DecodeError as error:
+                yield BadPart(content + end, error, line)
+            offset += len(text) + len(end)
+
+    def _read_line(self, content: bytes, line: int, offset: int, *, has_end: bool) -> dict[str, Any]:
+        """The record of a line. A last line without its end is never filled up: the file can be cut off there."""
+        pad = self._options.short == "pad" and has_end
+        length = self._record.size
+        if pad or len(content) >= length or self._record.has_variable_length:
+            tree, length = self._records.read(content.ljust(length * pad, " ".encode(self.encoding)), offset)
+            if len(content) <= length:
+                return tree
+        hint = '; if blanks at its end can be missing, write short = "pad"' if len(content) < length and has_end else ""
+        message = f"line {line} has {len(content)} bytes, the record {length}{hint}"
+        raise DecodeError(message, code="M387", line=line, offset=offset)
+
+    def _read_records(self, chunks: Iterable[bytes]) -> Iterator[Part | BadPart]:
         file, max_length = file_of(chunks), self._record.size + 8
         data, at, offset = file.read(max(_CHUNK_BYTES, max_length)), 0, 0
+        if self._is_text and self._options.ends == "length":
+            refuse_other_format(data)
         outer: dict[str, Any] = {"rows": []}
         while at < len(data) and not self._is_rest(data, at, max_length):
             start, fault = at, None
@@ -140,6 +196,14 @@ class CopybookCodec:
 
     def _skip_line_end(self, data: bytes, at: int, offset: int) -> int:
         """The position after the line end, if records have one. Raises DecodeError when it is missing."""
+        if (
+            self._is_text
+            and self._options.ends == "length"
+            and self._line_ends.match(data, at)
+            and not self._is_rest(data, at, self._record.size + 8)
+        ):
+            message = f'a line end behind the record (byte {offset + at}); write ends = "line"'
+            raise DecodeError(message, code="M387", offset=offset + at)
         if self._options.ends != "line" or at == len(data) or data.startswith(self._end_mark, at):
             return at
         for end in (self._line_end, b"\r\n", b"\x15"):
@@ -158,13 +222,24 @@ def _to_snake_case(name: str) -> str:
     return name.lower().replace("-", "_")
 
 
+def _read_layout(path: Path) -> str:
+    """The text of a copybook. Its comments are often in an old encoding; its names are ASCII then."""
+    raw = path.read_bytes()
+    try:
+        return raw.decode("utf-16" if raw.startswith((b"\xff\xfe", b"\xfe\xff")) else "utf-8-sig")
+    except UnicodeError:
+        return raw.decode("ascii", "replace")
+
+
 def open_codec(options: Options, context: Context) -> AbstractAsyncContextManager[CopybookCodec]:
     path = context.resource(options.layout)
     try:
-        layouts = parse_copybook(path.read_text("utf-8-sig"))
-    except (InvalidCopybook, UnicodeError) as error:
+        layouts = parse_copybook(_read_layout(path))
+        selected = [item for item in layouts if item.name == (options.record.upper() or item.name)]
+        for record in selected:
+            check_names(record)
+    except InvalidCopybook as error:
         raise OptionError("layout", f"{path.name}: {error}", code="E385") from error
-    selected = [item for item in layouts if item.name == (options.record.upper() or item.name)]
     if len(selected) != 1:
         names = ", ".join(item.name for item in layouts)
         raise OptionError(
@@ -175,23 +250,16 @@ def open_codec(options: Options, context: Context) -> AbstractAsyncContextManage
     if len(" ".encode(options.encoding)) != 1:
         raise OptionError("encoding", f"{options.encoding} has no character in one byte", 'write for example "cp037"')
     when = {name.upper(): context.expression(text) for name, text in options.when.items()}
-    redefining = {other.name for other in _all_items(selected[0]) if other.redefines}
+    redefining = {name for other in all_items(selected[0]) if other.redefines for name in (other.name, *other.names)}
     if not set(when) <= redefining:
         known = ", ".join(sorted(redefining)) or "none"
         raise OptionError(
             "when", f"{min(set(when) - redefining)} redefines nothing", f"those that do: {known}", code="E385"
         )
-    numbers = NumberFormat(options.encoding, options.order)
+    numbers = NumberFormat(options.encoding, options.order, options.signs)
     format_name = _to_snake_case if options.names == "lower" else str
     records = RecordFormat(selected[0], options.encoding, numbers, when, format_name, options.blanks == "null")
     return nullcontext(CopybookCodec(options, selected[0], records))
-
-
-def _all_items(item: Item) -> Iterator[Item]:
-    yield item
-    for child in item.children:
-        for one in (child, *child.redefinitions):
-            yield from _all_items(one)
 
 
 @hook
@@ -203,7 +271,8 @@ def esb_codecs() -> list[Component[Any]]:
             about="COBOL records, described by their copybook, in EBCDIC or another encoding",
             options=Options,
             main="format",
-            reading=frozenset({"max_size", "when"}),
+            reading=frozenset({"max_size", "when", "short"}),
+            writing=frozenset({"signs"}),
             open=open_codec,
             example='do = [{ read = "copybook", layout = "maps/order.cpy", encoding = "cp500" }, { write = "json" }]',
         )

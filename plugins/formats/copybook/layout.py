@@ -3,31 +3,21 @@
 from __future__ import annotations
 
 import re
+from collections import Counter, deque
 from collections.abc import Iterator, Sequence
-from typing import Any, Final, Literal
+from itertools import pairwise
+from typing import Final, Literal
 
+from esb_plugins.formats.copybook.clauses import FILLER, Clauses, parse_clauses
+from esb_plugins.formats.copybook.statements import InvalidCopybook, split_statements
 from msgspec import Struct
 from msgspec.structs import replace
 
-_FIXED_FORM: Final = re.compile(r"[0-9 ]{6}([ */Dd-])")
-_TOKEN: Final = re.compile(r"'[^']*'\.?|\"[^\"]*\"\.?|[^\s'\"]+")
 _REPETITION: Final = re.compile(r"(.)\((\d+)\)")
+_NAME: Final = re.compile(r"(?!(THRU|THROUGH|WHEN|FALSE|ZERO\w*|SPACES?|(LOW|HIGH)-VALUES?)$)[A-Z][\w-]*")
 _NUMERIC: Final = re.compile(r"(S?)(9*)(?:V(9*))?", re.ASCII)
-_USAGES: Final = {
-    "DISPLAY": "display", "COMP": "binary", "COMPUTATIONAL": "binary", "COMP-4": "binary", "COMPUTATIONAL-4": "binary",
-    "COMP-5": "binary", "COMPUTATIONAL-5": "binary", "BINARY": "binary", "COMP-3": "packed",
-    "COMPUTATIONAL-3": "packed", "PACKED-DECIMAL": "packed",
-}  # fmt: skip
-_IGNORED_WORDS: Final = frozenset((
-    "USAGE", "IS", "ARE", "TIMES", "ASCENDING", "DESCENDING", "KEY", "INDEXED", "BY", "BLANK", "WHEN", "ZERO", "ZEROS",
-    "ZEROES", "RIGHT", "CHARACTER", "ON", "SIGN",
-))  # fmt: skip
 
 Kind = Literal["group", "text", "zoned", "packed", "binary"]
-
-
-class InvalidCopybook(ValueError):
-    """The copybook cannot be parsed. The text names the line or the item."""
 
 
 class Item(Struct, frozen=True, kw_only=True):
@@ -36,11 +26,13 @@ class Item(Struct, frozen=True, kw_only=True):
     `size` is in bytes, for one occurrence. `min_count` and `max_count` are the limits of OCCURS, None without OCCURS.
     `count_item` names the item that holds the actual count. `redefinitions` are the items that redefine this one, in
     the same bytes. `decimals` are the digits after the implied decimal point. `sign_first`: the sign is at the first
-    digit instead of the last. `separate_sign`: the sign has a byte of its own.
+    digit instead of the last. `separate_sign`: the sign has a byte of its own. `count_groups` qualify
+    `count_item`, the innermost first. `names` are the fields that the item adds to its group: its name, or for a FILLER
+    the names below it.
     """
 
-    level: int
     name: str
+    names: tuple[str, ...] = ()
     kind: Kind = "group"
     size: int = 0
     digits: int = 0
@@ -52,6 +44,8 @@ class Item(Struct, frozen=True, kw_only=True):
     min_count: int | None = None
     max_count: int | None = None
     count_item: str = ""
+    count_groups: tuple[str, ...] = ()
+    blank_when_zero: bool = False
     redefines: str = ""
     children: tuple[Item, ...] = ()
     redefinitions: tuple[Item, ...] = ()
@@ -72,89 +66,92 @@ class Item(Struct, frozen=True, kw_only=True):
         return bool(self.count_item) or any(child.has_variable_length for child in self.children)
 
 
+class _Statement(Struct, frozen=True):
+    line: int
+    level: int
+    clauses: Clauses
+
+
 def parse_copybook(text: str) -> list[Item]:
     """The records of a copybook. A copybook that begins below level 01 is one record. Raises InvalidCopybook."""
-    items = [_parse_item(line, tokens) for line, tokens in _split_statements(text) if tokens[0] != "88"]
-    if not items:
+    parsed = (_parse_statement(line, words) for line, words in split_statements(text))
+    statements = deque(statement for statement in parsed if statement.level != 88)
+    if not statements:
         raise InvalidCopybook("it describes nothing")
-    if items[0].level != 1:
-        items.insert(0, Item(level=1, name="RECORD"))
+    if statements[0].level != 1:
+        statements.appendleft(_Statement(1, 1, Clauses(name="RECORD")))
     records: list[Item] = []
-    while items:
-        if items[0].level != 1:
-            raise InvalidCopybook(f"{items[0].name} of level {items[0].level} stands beside the record")
-        records.append(_nest_children(items))
+    while statements:
+        item = _nest_children(statements, Clauses(name=""))
+        records.append(item if item.kind == "group" else Item(name=item.name, size=item.total_size, children=(item,)))
     return records
 
 
-def _split_statements(text: str) -> Iterator[tuple[int, list[str]]]:
-    """Yields (line, words) for each statement, which a full stop ends."""
-    words: list[str] = []
-    first_line = 0
-    for line, text_line in enumerate(text.splitlines(), 1):
-        form = _FIXED_FORM.match(text_line)
-        if (form and form[1] in "*/") or text_line.lstrip().startswith("*"):
-            continue
-        for token in _TOKEN.findall(text_line[7:72] if form else text_line):
-            first_line = first_line if words else line
-            if token.rstrip(".") or not words:
-                words.append(token.rstrip(".") if token.endswith(".") else token)
-            if token.endswith("."):
-                yield first_line, words
-                words = []
-    if words:
-        raise InvalidCopybook(f"line {first_line}: {' '.join(words)[:40]} has no full stop")
+def all_items(item: Item) -> Iterator[Item]:
+    """Yields an item and all below it, in the order of the copybook."""
+    yield item
+    for child in item.children:
+        for one in (child, *child.redefinitions):
+            yield from all_items(one)
 
 
-def _parse_item(line: int, tokens: Sequence[str]) -> Item:
-    """The item that a statement describes, without its children."""
-    words = [token if token[0] in "'\"" else token.upper() for token in tokens]
-    if not words[0].isdigit() or not (1 <= int(words[0]) <= 49):
+def check_names(record: Item) -> None:
+    """Raises InvalidCopybook when one field would replace another one, or when a count is not in the record."""
+    before: set[str] = set()
+    for item in all_items(record):
+        if item.count_item and item.count_item not in before:
+            raise InvalidCopybook(f"{item.name} depends on {item.count_item}, which does not stand before it")
+        before.add(item.name)
+        for name, count in Counter(_names_below(item.children)).items():
+            if count > 1:
+                raise InvalidCopybook(f"two items are named {name} in {item.name}; rename one, or call it FILLER")
+
+
+def _names_below(children: Sequence[Item]) -> Iterator[str]:
+    for child in children:
+        yield from dict.fromkeys(name for one in (child, *child.redefinitions) for name in one.names)
+
+
+def _parse_statement(line: int, words: Sequence[str]) -> _Statement:
+    if words[0] == "88":
+        if any(level.isdigit() and _NAME.fullmatch(name) for level, name in pairwise(words[1:])) or "PIC" in words:
+            raise InvalidCopybook(f"line {line}: {words[1]} has no full stop")
+        return _Statement(line, 88, Clauses(name=""))
+    if not words[0].isdecimal() or not (1 <= int(words[0]) <= 49):
         raise InvalidCopybook(f"line {line}: {words[0]} is no level from 01 to 49 (COPY, 66 and 77 are not read)")
-    named = len(words) > 1 and words[1] not in {"PIC", "PICTURE", "REDEFINES", "OCCURS", "VALUE", "USAGE", *_USAGES}
-    name = words[1] if named else "FILLER"
     try:
-        return _parse_clauses(Item(level=int(words[0]), name=name), iter(words[1 + named :]))
-    except (StopIteration, ValueError) as error:
-        message = str(error) or "a clause is not complete"
-        raise InvalidCopybook(f"line {line}: {name}: {message}") from None
+        return _Statement(line, int(words[0]), parse_clauses(words[1:]))
+    except ValueError as error:
+        raise InvalidCopybook(f"line {line}: {error}") from None
 
 
-def _parse_clauses(item: Item, words: Iterator[str]) -> Item:
-    picture = usage = ""
-    fields: dict[str, Any] = {}
-    for word in words:
-        if word in ("PIC", "PICTURE"):
-            picture = next(words)
-            picture = next(words) if picture == "IS" else picture
-        elif word == "REDEFINES":
-            fields["redefines"] = next(words)
-        elif word == "OCCURS":
-            fields["min_count"] = fields["max_count"] = int(next(words))
-        elif word == "TO":
-            fields["max_count"] = int(next(words))
-        elif word == "DEPENDING":
-            following = next(words)
-            fields["count_item"] = next(words) if following == "ON" else following
-        elif word in ("LEADING", "TRAILING"):
-            fields["sign_first"] = word == "LEADING"
-        elif word == "SEPARATE":
-            fields["separate_sign"] = "leading" if fields.get("sign_first") else "trailing"
-        elif word in ("JUST", "JUSTIFIED"):
-            fields["right_aligned"] = True
-        elif word in ("VALUE", "VALUES"):
-            if next(words) in ("IS", "ARE"):
-                next(words)
-        elif word in _USAGES:
-            usage = _USAGES[word]
-        elif word not in _IGNORED_WORDS and "min_count" not in fields:  # the names of keys and indexes follow OCCURS
-            raise ValueError(f"{word} is not read")
-    item = replace(item, **fields)
-    if picture:
-        return _apply_picture(item, picture, usage)
-    if usage not in ("", "display"):
-        raise ValueError("a usage without a picture is not read; write it at the items themselves")
-    return item
+def _inherit(clauses: Clauses, group: Clauses) -> Clauses:
+    """The USAGE of a group applies to the items below it, and its SIGN to those that have a sign."""
+    if not (clauses.sign or clauses.separate) and clauses.picture[:1] in ("", "S"):
+        clauses = replace(clauses, sign=group.sign, separate=group.separate)
+    return replace(clauses, usage=clauses.usage or group.usage)
+
+
+def _make_item(clauses: Clauses) -> Item:
+    """The item that a statement describes, without its children. Raises ValueError."""
+    count_item, *count_groups = clauses.depending.split()[::2] or [""]
+    item = Item(
+        name=clauses.name,
+        names=() if clauses.name == FILLER else (clauses.name,),
+        redefines=clauses.redefines,
+        count_item=count_item,
+        count_groups=tuple(count_groups),
+        sign_first=clauses.sign == "LEADING",
+        separate_sign="" if not clauses.separate else "leading" if clauses.sign == "LEADING" else "trailing",
+        right_aligned=bool(clauses.justified),
+        blank_when_zero=bool(clauses.blank),
+    )
+    if clauses.max_count or count_item:
+        low, high = int(clauses.min_count or 0), int(clauses.max_count or 0)
+        if high < max(low, 1):
+            raise ValueError(f"OCCURS needs a limit of at least {max(low, 1)}")
+        item = replace(item, min_count=low if count_item else high, max_count=high)
+    return _apply_picture(item, clauses.picture, clauses.usage) if clauses.picture else item
 
 
 def _apply_picture(item: Item, picture: str, usage: str) -> Item:
@@ -166,7 +163,7 @@ def _apply_picture(item: Item, picture: str, usage: str) -> Item:
     if number is None or not (number[2] or number[3]):
         if usage not in ("", "display"):
             raise ValueError(f"PIC {picture} is no number, and {usage} takes one")
-        if not set(symbols) <= set("XAB90Z*,.+-$/CDR"):
+        if not symbols or not set(symbols) <= set("XAB90Z*,.+-$/CDR"):
             raise ValueError(f"PIC {picture} is not read")
         return replace(item, kind="text", size=len(symbols))
     digits, signed = len(number[2]) + len(number[3] or ""), bool(number[1])
@@ -182,12 +179,17 @@ def _apply_picture(item: Item, picture: str, usage: str) -> Item:
     return replace(numeric, kind="zoned", size=digits + bool(item.separate_sign))
 
 
-def _nest_children(items: list[Item]) -> Item:
-    """Removes the first item and its children from the list. Returns the item with its children."""
-    item = items.pop(0)
+def _nest_children(statements: deque[_Statement], group: Clauses) -> Item:
+    """Removes the first statement and those below it. Returns their item with its children."""
+    statement = statements.popleft()
+    clauses = _inherit(statement.clauses, group)
+    try:
+        item = _make_item(clauses)
+    except ValueError as error:
+        raise InvalidCopybook(f"line {statement.line}: {clauses.name}: {error}") from None
     children: list[Item] = []
-    while items and items[0].level > item.level:
-        child = _nest_children(items)
+    while statements and statements[0].level > statement.level:
+        child = _nest_children(statements, clauses)
         if child.redefines:
             _add_redefinition(children, child)
         else:
@@ -198,7 +200,8 @@ def _nest_children(items: list[Item]) -> Item:
         return item
     if not children:
         raise InvalidCopybook(f"{item.name} has no picture and nothing under it")
-    return replace(item, children=tuple(children), size=sum(child.shared_size for child in children))
+    names = item.names or tuple(_names_below(children))
+    return replace(item, names=names, children=tuple(children), size=sum(child.shared_size for child in children))
 
 
 def _add_redefinition(children: list[Item], child: Item) -> None:

@@ -13,6 +13,7 @@ _MICRO_FOCUS: Final = "pqrstuvwxy"
 _MINUS: Final = frozenset((0xB, 0xD))
 
 ByteOrder = Literal["big", "little"]
+Signs = Literal["letters", "ascii"]
 
 
 class InvalidNumber(ValueError):
@@ -22,7 +23,8 @@ class InvalidNumber(ValueError):
 class NumberFormat:
     """Reads and writes the numbers of one code page. `order` is the byte order of binary numbers."""
 
-    def __init__(self, encoding: str, order: ByteOrder) -> None:
+    def __init__(self, encoding: str, order: ByteOrder, signs: Signs) -> None:
+        self._positive, self._negative = (_POSITIVE, _NEGATIVE) if signs == "letters" else ("0123456789", _MICRO_FOCUS)
         self._encoding = encoding
         self._ebcdic = "0".encode(encoding) == b"\xf0"
         self._order: ByteOrder = order
@@ -55,7 +57,9 @@ class NumberFormat:
         else:
             letters = next((row for row in (_POSITIVE, _NEGATIVE, _MICRO_FOCUS) if text[at] in row), "0123456789")
             negative, digit = letters in (_NEGATIVE, _MICRO_FOCUS), str(letters.find(text[at]))
-        return negative and item.signed, _checked_digits(text[:at] + digit + text[at + 1 :])
+        if negative and not item.signed:
+            raise InvalidNumber("it is negative, and the picture has no S")
+        return negative, _checked_digits(text[:at] + digit + text[at + 1 :])
 
     def write(self, value: Any, item: Item) -> bytes:
         """The bytes of a value. Raises InvalidNumber when it is not a number, or does not fit without loss."""
@@ -76,7 +80,7 @@ class NumberFormat:
         if not item.signed:
             return digits.encode(self._encoding)
         at = 0 if item.sign_first else len(digits) - 1
-        marked = (_NEGATIVE if negative else _POSITIVE)[int(digits[at])]
+        marked = (self._negative if negative else self._positive)[int(digits[at])]
         if not self._ebcdic:
             return (digits[:at] + marked + digits[at + 1 :]).encode(self._encoding)
         encoded = bytearray(digits.encode(self._encoding))
@@ -99,7 +103,9 @@ def _checked_digits(text: str) -> str:
 
 def _picture_digits(value: Decimal, item: Item) -> str:
     """All digits of the picture, without the decimal point. Raises InvalidNumber when the value does not fit."""
-    whole, _, fraction = f"{abs(value):f}".partition(".")
+    if value and abs(value.adjusted()) > 1000:
+        raise InvalidNumber(f"over 1000 digits, and the picture has {item.digits}")
+    whole, _, fraction = f"{value.copy_abs():f}".partition(".")
     fraction = fraction.rstrip("0")
     if len(fraction) > item.decimals:
         raise InvalidNumber(f"more than {item.decimals} decimal places, and none is cut off")

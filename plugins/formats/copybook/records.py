@@ -3,15 +3,21 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from decimal import Decimal
+from functools import reduce
 from typing import Any, Final, NoReturn
 
+from esb_plugins.formats.copybook.clauses import FILLER
 from esb_plugins.formats.copybook.layout import Item
 from esb_plugins.formats.copybook.numbers import InvalidNumber, NumberFormat
 
 from esb import DecodeError, EncodeError, Program
 
 _CONTROL_CHARACTER: Final = re.compile("[\x80-\x9f]")
+
+_Groups = tuple[Mapping[str, Any], ...]
+"""The row, and the groups in it down to the current one."""
 
 
 class RecordFormat:
@@ -43,21 +49,50 @@ class RecordFormat:
         """The first row in the data, and its length in bytes. `offset` is the position of the data in the whole
         body."""
         row: dict[str, Any] = {}
-        return row, self._read_group(self._record, data, 0, row, _Position(row, row, offset, "body"))
+        return row, self._read_group(self._record, data, 0, row, _Position((row,), offset, "body"))
 
     def _read_group(self, group: Item, data: bytes, at: int, fields: dict[str, Any], place: _Position) -> int:
         for item in group.children:
-            selected = next((other for other in item.redefinitions if self._is_selected(other, place)), item)
+            selected = self._select(item, place) if item.redefinitions else item
             end = self._read_item(selected, data, at, fields, place)
             at = at + item.shared_size if item.redefinitions else end
         return at
 
-    def _is_selected(self, item: Item, place: _Position) -> bool:
-        program = self._conditions.get(item.name)
-        return program is not None and program.evaluate({"body": place.row, "item": place.group}) is True
+    def _select(self, item: Item, place: _Position) -> Item:
+        """The redefinition whose condition is true, else the first item of the place that has a name."""
+        scope = {"body": place.groups[0], "item": place.groups[-1]}
+        for other in item.redefinitions:
+            for name in dict.fromkeys((other.name, *other.names)):
+                if name in self._conditions and self._conditions[name].evaluate(scope) is True:
+                    return other
+        free = (one for one in item.redefinitions if one.names and self._conditions.keys().isdisjoint(one.names))
+        return item if item.names else next(free, item)
+
+    def _read_filler(self, item: Item, data: bytes, at: int, fields: dict[str, Any], place: _Position) -> int:
+        """Adds the named fields below a FILLER to the group around it. With OCCURS each of them is a list."""
+        count = 1 if item.max_count is None else self._count_occurrences(item, at, place)
+        if item.kind != "group":
+            if at + count * item.size > len(data):
+                raise place.for_field(FILLER).error("the record ends in the middle of a field", at, "M387")
+            return at + count * item.size
+        if item.max_count is None:
+            return self._read_group(item, data, at, fields, place)
+        occurrences = []
+        for _ in range(count):
+            occurrence, at = self._read_value(item, data, at, place)
+            occurrences.append(occurrence)
+        for name in map(self._format_name, item.names):
+            if not occurrences or any(name in one for one in occurrences):
+                fields[name] = [one.get(name) for one in occurrences]
+        return at
 
     def _read_item(self, item: Item, data: bytes, at: int, fields: dict[str, Any], place: _Position) -> int:
+        if item.name == FILLER:
+            return self._read_filler(item, data, at, fields, place)
         name = self._format_name(item.name)
+        if item.max_count is None and item.kind == "group":
+            inner = fields[name] = {}  # conditions and counts can name the fields of a group that is not complete
+            return self._read_group(item, data, at, inner, place.for_field(name).for_group(inner))
         if item.max_count is None:
             value, end = self._read_value(item, data, at, place.for_field(name))
         else:
@@ -65,19 +100,24 @@ class RecordFormat:
             for index in range(self._count_occurrences(item, at, place.for_field(name))):
                 occurrence, end = self._read_value(item, data, end, place.for_field(f"{name}[{index}]"))
                 value.append(occurrence)
-        if item.name != "FILLER":
-            fields[name] = value
+        fields[name] = value
         return end
 
     def _count_occurrences(self, item: Item, at: int, place: _Position) -> int:
         """How often an item occurs. With OCCURS DEPENDING ON, another item holds the count."""
         if not item.count_item:
             return item.max_count or 0
-        count = _find_value(place.row, self._format_name(item.count_item))
+        count = self._find_count(item, place.groups)
         if not isinstance(count, int) or not (item.min_count or 0) <= count <= (item.max_count or 0):
             message = f"{item.count_item} is {count}, and {item.name} occurs {item.min_count} to {item.max_count} times"
             raise place.error(message, at, "M387")
         return count
+
+    def _find_count(self, item: Item, groups: _Groups) -> Any:
+        """The value that OCCURS depends on, from the nearest group that has it; None when there is none."""
+        path = [name for name in (*reversed(item.count_groups), item.count_item) if name != self._record.name]
+        found = (reduce(_find_value, map(self._format_name, path), group) for group in reversed(groups))
+        return next((count for count in found if count is not None), None)
 
     def _read_value(self, item: Item, data: bytes, at: int, place: _Position) -> tuple[Any, int]:
         if item.kind == "group":
@@ -99,68 +139,95 @@ class RecordFormat:
             return (text.lstrip(" ") if item.right_aligned else text.rstrip(" ")), end
         if self._blank_is_null and item.kind == "zoned" and raw == self._space * item.size:
             return None, end
+        if item.blank_when_zero and raw == self._space * item.size:
+            raw = self._numbers.write(0, item)
         try:
             return self._numbers.read(raw, item), end
-        except ValueError:
-            raise place.error(f"no {item.kind} number: {raw.hex()[:40]}", at, "M388") from None
+        except ValueError as error:
+            reason = f"; {error}" if isinstance(error, InvalidNumber) and error.args else ""
+            raise place.error(f"no {item.kind} number: {raw.hex()[:40]}{reason}", at, "M388") from None
 
     def write(self, row: Mapping[str, Any], place: str) -> bytes:
         """The bytes of a row. Raises EncodeError for a field that is missing, unknown or does not fit."""
         record = bytearray()
-        self._write_group(self._record, row, record, place, row)
+        self._write_group(self._record, row, record, place, ())
         return bytes(record)
 
-    def _write_group(self, group: Item, row: Any, record: bytearray, place: str, root: Mapping[str, Any]) -> None:
+    def _write_group(self, group: Item, row: Any, record: bytearray, place: str, groups: _Groups) -> None:
         if not isinstance(row, Mapping):
             _refuse("an object belongs here", place)
-        known = set()
+        known: set[str] = set()
+        groups = (*groups, row)
         for item in group.children:
-            given = [
-                one
-                for one in (item, *item.redefinitions)
-                if self._format_name(one.name) in row and one.name != "FILLER"
-            ]
-            known |= {self._format_name(one.name) for one in given}
-            if len(given) > 1:
-                _refuse(f"{' and '.join(one.name for one in given)} share one place", place)
+            given = self._find_given(item, row, place) if item.redefinitions else item
+            known.update(map(self._format_name, given.names))
             start = len(record)
-            self._write_item(given[0] if given else item, row, record, place, root)
+            (self._write_filler if given.name == FILLER else self._write_item)(given, row, record, place, groups)
             if item.redefinitions:
                 record += self._space * (start + item.shared_size - len(record))
-        unexpected = next((key for key in row if key not in known), None)
+        unexpected = next(
+            (key for key in row if key not in known and not (group.name == FILLER and row[key] is None)), None
+        )
         if unexpected is not None:
             _refuse(f"the copybook has no {unexpected!r:.40} here", place, "M228")
 
-    def _write_item(
-        self, item: Item, row: Mapping[str, Any], record: bytearray, place: str, root: Mapping[str, Any]
-    ) -> None:
+    def _find_given(self, item: Item, row: Mapping[str, Any], place: str) -> Item:
+        """The item of a redefined place whose fields the row has. A field with a value goes before one with null."""
+        items = (item, *item.redefinitions)
+        names = [name for one in items for name in one.names if self._format_name(name) in row]
+        names = [name for name in names if row[self._format_name(name)] is not None] or names[:1]
+        given = next((one for one in items if set(names) <= set(one.names)), None)
+        return given or _refuse(f"{' and '.join(names)} share one place", place)
+
+    def _write_filler(self, item: Item, row: Mapping[str, Any], record: bytearray, place: str, groups: _Groups) -> None:
+        fields = {name: row[name] for name in map(self._format_name, item.names) if name in row}
+        occurrences: Sequence[Mapping[str, Any]] = [fields]
+        if item.max_count is not None:
+            for name, values in fields.items():
+                self._check_list(item, values, f"{place}.{name}", groups)
+            count = self._count_to_write(item, place, groups)
+            occurrences = [{name: values[at] for name, values in fields.items()} for at in range(count)]
+        for occurrence in occurrences:
+            if item.kind == "group":
+                self._write_group(item, occurrence, record, place, groups)
+            else:
+                record += self._space * item.size
+
+    def _count_to_write(self, item: Item, place: str, groups: _Groups) -> int:
+        count = self._find_count(item, groups) if item.count_item else item.max_count
+        if not isinstance(count, (int, Decimal)) or not (item.min_count or 0) <= count <= (item.max_count or 0):
+            _refuse(
+                f"{item.count_item} is {count}, and {item.name} occurs {item.min_count} to {item.max_count} times",
+                place,
+            )
+        return int(count)
+
+    def _check_list(self, item: Item, values: Any, place: str, groups: _Groups) -> None:
+        count = self._count_to_write(item, place, groups)
+        if not isinstance(values, list) or len(values) != count:
+            _refuse(f"a list of {count} belongs here", place)
+
+    def _write_item(self, item: Item, row: Mapping[str, Any], record: bytearray, place: str, groups: _Groups) -> None:
         name = self._format_name(item.name)
         place = f"{place}.{name}"
-        if item.name == "FILLER":
-            record += self._space * item.total_size
-            return
         if name not in row:
             _refuse("the field is missing, and the copybook has it", place, "M228")
         if item.max_count is None:
-            self._write_value(item, row[name], record, place, root)
+            self._write_value(item, row[name], record, place, groups)
             return
         values = row[name]
-        count = _find_value(root, self._format_name(item.count_item)) if item.count_item else item.max_count
-        if (
-            not isinstance(values, list)
-            or len(values) != count
-            or not (item.min_count or 0) <= len(values) <= item.max_count
-        ):
-            _refuse(f"a list of {count} belongs here, {item.min_count} to {item.max_count} at all", place)
+        self._check_list(item, values, place, groups)
         for index, value in enumerate(values):
-            self._write_value(item, value, record, f"{place}[{index}]", root)
+            self._write_value(item, value, record, f"{place}[{index}]", groups)
 
-    def _write_value(self, item: Item, value: Any, record: bytearray, place: str, root: Mapping[str, Any]) -> None:
+    def _write_value(self, item: Item, value: Any, record: bytearray, place: str, groups: _Groups) -> None:
         if item.kind == "group":
-            self._write_group(item, value, record, place, root)
+            self._write_group(item, value, record, place, groups)
         elif item.kind == "text":
             record += self._encode_text(item, value, place)
-        elif value is None and self._blank_is_null and item.kind == "zoned":
+        elif (value is None and self._blank_is_null and item.kind == "zoned") or (
+            item.blank_when_zero and value == 0 and not self._blank_is_null
+        ):
             record += self._space * item.size
         else:
             try:
@@ -183,17 +250,16 @@ class RecordFormat:
 class _Position:
     """The position while reading: the row and the group read so far, and the field path for errors."""
 
-    def __init__(self, row: dict[str, Any], group: dict[str, Any], offset: int, path: str) -> None:
-        self.row = row
-        self.group = group
+    def __init__(self, groups: _Groups, offset: int, path: str) -> None:
+        self.groups = groups
         self.offset = offset
         self.path = path
 
     def for_field(self, name: str) -> _Position:
-        return _Position(self.row, self.group, self.offset, f"{self.path}.{name}")
+        return _Position(self.groups, self.offset, f"{self.path}.{name}")
 
     def for_group(self, group: dict[str, Any]) -> _Position:
-        return _Position(self.row, group, self.offset, self.path)
+        return _Position((*self.groups, group), self.offset, self.path)
 
     def error(self, message: str, at: int, code: str) -> DecodeError:
         where = self.offset + at
