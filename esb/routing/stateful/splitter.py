@@ -206,6 +206,8 @@ class Splitter:
             done += len(made)
             made = correction.hold_repeats(made, planner.spec.duplicate)
             chunk = Progress(message=row, made=made, next_index=done, has_part_keys=planner.route.part_once is not None)
+            if finished and not done:
+                log.warning("route %s, message %s: the split found no parts", row.route, row.uid)
             if finished or error is not None:
                 file = _describe_file(planner, row, reader, correction)
                 await self._commit(_end_split(planner, replace(chunk, file=file), error))

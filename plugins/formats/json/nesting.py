@@ -17,7 +17,7 @@ def is_deeper(body: bytes, depth: int) -> bool:
     if b"\\" in body:
         for escape in _ESCAPES:
             body = body.replace(escape, b"")
-    structure = body.translate(None, _OTHER_BYTES)
+    structure = body.translate(None, _OTHER_BYTES).replace(b'""', b"")  # joining takes 80 bytes for each text left
     brackets = b"".join(structure.split(b'"')[::2]).translate(_CURLY_TO_SQUARE)
     for _ in range(depth):
         remaining = brackets.replace(b"[]", b"")  # removes the innermost level
