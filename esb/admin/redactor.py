@@ -26,6 +26,7 @@ from esb.store.operator import dead_letters
 MAX_HEADER_CHARS: Final = 200
 """Characters of a header that are shown."""
 WITHHELD: Final = "(may repeat hidden values; esb messages show ID --unmask REASON shows it)"
+_BATCH_NOTE: Final = re.compile(r"\d+ in batch [^\s:]+")
 _READABLE_FORMATS: Final = ("json", "xml", "csv", "html", "x-www-form-urlencoded")
 """Media types of bodies in which a field can be found by its name."""
 
@@ -73,7 +74,9 @@ class Redactor:
         return re.sub(values, lambda found: self._placeholders[found[0]], text) if values else text
 
     def redact_note(self, text: str) -> str:
-        """What a target said about a message."""
+        """What a target said about a message. The response to a batch may have hidden values of the other messages."""
+        if self._config.field_classes and not self.unmasked and (batch := _BATCH_NOTE.match(text)):
+            return batch[0]
         if not self.knows_hidden_values and text and not (len(text) == 3 and text.isdigit()):
             return WITHHELD
         return self._hide_placeholders(self._mask.body(text))

@@ -124,6 +124,19 @@ async def test_a_batch_tells_its_request_but_nothing_of_other_messages(tmp_path:
     assert (sent["status"], sent["answer"], sent["batch"][-4:]) == (207, None, ".erp")
 
 
+async def test_the_note_of_a_batch_shows_no_hidden_value_of_another_message(tmp_path: Path) -> None:
+    (tmp_path / "contracts").mkdir()
+    (tmp_path / "contracts" / "order@1.toml").write_text(
+        '[field]\nid = { type = "text" }\ncustomer = { class = "pii" }'
+    )
+    async with peer(answer(200, "Samsa is new")) as erp:
+        target = f'http = "POST {erp.url()}"\nbatch = {{ count = 2, wait = "1m" }}'
+        async with open_bus(tmp_path, target, steps='{ check = "order@1" }') as bus:
+            uid, _ = await send(bus), await send(bus, ORDER.replace("Huber", "Samsa"))
+            assert "Samsa" not in str(await delivery_of(bus, uid))
+            assert "Samsa" in (await delivery_of(bus, uid, unmask="a complaint"))["note"]
+
+
 async def test_a_file_is_told_by_the_name_that_it_got(tmp_path: Path) -> None:
     async with open_bus(tmp_path, 'file = "out"\nname = "o.json"\nexists = "number"') as bus:
         addresses = {(await delivery_of(bus, await send(bus)))["sent"]["address"] for _ in range(2)}

@@ -32,6 +32,7 @@ DAY = 86400.0
 
 class Retain:
     body = 1 * DAY
+    sent = None
     journey = 3 * DAY
     dead = None
     space = None
