@@ -36,7 +36,7 @@ from esb.message.encoding import as_declared
 from esb.message.file_signatures import refuse_other_format
 from esb.message.line_encoding import LineEncoding
 from esb.message.message import BadPart, Copy, Decoded, Delivery, Headers, Message, Part, Told
-from esb.message.scalar_format import spell_moment, spell_number
+from esb.message.scalar_format import read_moment, spell_moment, spell_number
 from esb.message.tree import levels_of, rows_of, spell_tree
 from esb.message.tree_path import TreePath
 from esb.message.xml_doctype import split_doctype
@@ -176,6 +176,7 @@ __all__ = [
     "is_secret",
     "levels_of",
     "one_line",
+    "read_moment",
     "refuse_other_format",
     "rows_of",
     "shown",

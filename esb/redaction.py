@@ -10,6 +10,7 @@ import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import lru_cache
+from itertools import islice, pairwise
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import parse_qsl, quote, quote_plus, urlsplit, urlunsplit
@@ -65,6 +66,8 @@ MIN_SECRET_CHARS: Final = 6
 MAX_SEARCHED_BYTES: Final = 64_000
 """Bytes of a body that are searched for hidden values which an error text may repeat."""
 _MIN_VALUE_CHARS: Final = 3
+_LINE: Final = re.compile(r"[^\r\n\ufeff]+")
+_MAX_TITLE_LINES: Final = 10
 _MAX_CACHED_NAMES: Final = 4096
 """Field names that are cached. The limit keeps a sender that invents names from filling the memory."""
 
@@ -242,12 +245,17 @@ class Mask:
         return Mask(self._hide, self._secrets, self.alias, values)
 
     def body(self, text: str) -> str:
-        """A masked body. The first line of a CSV body names the fields."""
-        return self.text(self._mask_csv(text) if self.csv_delimiter(text) else text)
+        """A masked body. The header of a CSV body names the fields; a title can stand above it."""
+        for line in islice(_LINE.finditer(text), _MAX_TITLE_LINES):
+            if self.csv_delimiter(line[0]):
+                return self.text(text[: line.start()] + self._mask_csv(text[line.start() :]))
+            if any(mark in line[0] for mark in "{[<"):
+                break
+        return self.text(text)
 
     def csv_delimiter(self, text: str) -> str:
         """The delimiter of a CSV text whose first line names a hidden field; "" for any other text."""
-        head = text.partition("\n")[0].rstrip("\r")
+        head = text.partition("\n")[0].partition("\r")[0].lstrip("\ufeff")
         delimiter = max(";,\t|", key=head.count)
         names = [name.strip().strip('"') for name in head.split(delimiter)]
         plain = len(names) > 1 and not any(set(name) & set("{}[]<>:=") for name in names)
@@ -273,14 +281,18 @@ class Mask:
         delimiter = self.csv_delimiter(text)
         lines = csv.reader(io.StringIO(text, newline=""), delimiter=delimiter)
         names = next(lines)
-        hidden = [self.hides(name.strip()) for name in names]
+        hidden = [at for at, name in enumerate(names) if self.hides(name.strip().strip('"'))]
         out = io.StringIO(newline="")
         writer = csv.writer(out, delimiter=delimiter, lineterminator="\r\n" if "\r\n" in text else "\n")
         writer.writerow(names)
         for line in lines:
-            writer.writerow(
-                self.alias(names[at], cell) if at < len(names) and hidden[at] else cell for at, cell in enumerate(line)
-            )
+            extra = max(len(line) - len(names), 0) if line and line[-1] else 0  # a hidden value can have moved so far
+            places = {
+                at: names[start]
+                for start, end in pairwise([*hidden, len(line)])
+                for at in range(start, min(start + extra + 1, end))
+            }
+            writer.writerow(self.alias(places[at], cell) if at in places else cell for at, cell in enumerate(line))
         return out.getvalue()
 
     def _mask_fields(self, text: str) -> str:

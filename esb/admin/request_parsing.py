@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
-from datetime import UTC, datetime
+from datetime import UTC
 from typing import Any
 
 import msgspec
 
 from esb.config.toml.diagnostics import suggest_word
 from esb.errors import EsbError
+from esb.message.scalar_format import read_moment
 from esb.store import HeldQueue, OperatorAction, Selection
 from esb.store.operator.message_queries import QUEUE_STATES
 
@@ -133,7 +134,7 @@ def parse_time(value: Any) -> float | None:
             return float(text)
         if _TIME.fullmatch(text) is None:
             raise ValueError
-        moment = datetime.fromisoformat(text)
+        moment = read_moment(text)
         return (moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp()
     except (ValueError, OverflowError):
         raise BadRequest(

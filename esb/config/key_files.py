@@ -11,6 +11,7 @@ from msgspec import Struct
 
 from esb.config.model import Config
 from esb.errors import Problem
+from esb.message.scalar_format import read_moment
 from esb.redaction import shown
 
 
@@ -73,7 +74,7 @@ def parse_expiry(text: str) -> float:
     """Seconds since the epoch for a date or a date and time, in UTC without an offset. A date means the end of that
     day. Raises ValueError."""
     try:
-        parsed = datetime.fromisoformat(text)
+        parsed = read_moment(text)
     except ValueError:
         raise ValueError(f"{shown(text)} is not a date; write {_suggest_date(text)}") from None
     parsed = parsed if parsed.tzinfo is not None else parsed.replace(tzinfo=UTC)

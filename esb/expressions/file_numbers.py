@@ -1,18 +1,56 @@
-"""decimal() and double() for the texts of a file: they read a number as the file means it, or refuse it."""
+"""Reads the numbers of a file as the file means them, or refuses them: for `types`, decimal() and double()."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from decimal import Decimal
-from typing import Any, Final
+from decimal import Decimal, InvalidOperation
+from typing import Any, Final, Literal
 
+from esb.errors import ExpressionError
 from esb.expressions.cleansing import decimal
 from esb.expressions.conversions import to_decimal, to_double
 from esb.expressions.operators import UnreadableValue
 
-_THOUSANDS_OR_FRACTION: Final = re.compile(r"\s*[+-]?[1-9]\d{0,2}(\.\d{3})+\s*")
-"""Numbers such as 1.234, which mean thousands in some countries and a fraction in others."""
+Mark = Literal["", ".", ","]
+"""The decimal mark. "" means that none is declared: a point, unless it could also separate thousands."""
+_MAX_DIGITS: Final = 1000
+"""Digits that a number may have when it is written out."""
+_THOUSANDS_OR_FRACTION: Final = re.compile(r"[+-]?[1-9]\d{0,2}(\.\d{3})+-?")
+"""Numbers such as 1.234, which mean thousands in some countries and a fraction in others. 0.125 is clear."""
+_SCIENTIFIC: Final = re.compile(r"[+-]?\d+(,\d+)?[eE][+-]?\d+")
+_MINUS_AT_END: Final = re.compile(r"\d+(\.\d+)?-")
+
+
+def cell_number(text: str, mark: Mark = "", delimiter: str = ",") -> Decimal | None:
+    """The number that a text stands for; None when it is not a number.
+
+    Raises ValueError when the decimal mark is unclear: a file with semicolons between its cells probably comes from a
+    country with a decimal comma.
+    """
+    text = text.replace("\u2212", "-")
+    if not mark and delimiter != "," and _THOUSANDS_OR_FRACTION.fullmatch(text):
+        whole = text.replace(".", "")
+        raise ValueError(f'"{text}" can be {whole} or a number with a fraction; write decimal = "," or "."')
+    if mark != "," or _SCIENTIFIC.fullmatch(text):
+        number = _plain_number(text.replace(",", ".") if mark == "," else text)
+        if number is not None:
+            return number
+    if not mark:
+        return _plain_number(f"-{text[:-1]}") if _MINUS_AT_END.fullmatch(text) else None
+    try:
+        return decimal(text, mark)
+    except ExpressionError:
+        return None
+
+
+def _plain_number(text: str) -> Decimal | None:
+    """The number of a text with a decimal point and without separators of thousands."""
+    try:
+        value = Decimal(text)
+    except InvalidOperation:
+        return None
+    return value if "_" not in text and value.is_finite() and abs(value.adjusted()) < _MAX_DIGITS else None
 
 
 def decimal_of_file(scope: Any, value: Any, mark: Any = None) -> Decimal:
@@ -26,17 +64,14 @@ def double_of_file(scope: Any, value: Any) -> float:
 
 
 def _read(scope: Any, text: str, convert: Callable[[str], Any]) -> Any:
-    if "." in text and _THOUSANDS_OR_FRACTION.fullmatch(text):
-        mark = getattr(scope, "decimal_mark", "")
-        if mark == "?":
-            whole = text.strip().replace(".", "")
-            reason = f'can be {whole} or a number with a fraction; write decimal = "," or "." in the read step'
-            raise UnreadableValue(text, reason)
-        return decimal(text, ",") if mark == "," else convert(text)
-    try:
+    """Reads as `cell_number` does. A text that is no number of the file can be a literal of the expression."""
+    mark: Any = getattr(scope, "decimal_mark", "")
+    if not mark:
         return convert(text)
-    except UnreadableValue:
-        mark = getattr(scope, "decimal_mark", "")
-        if mark not in (",", "."):
-            raise
-        return decimal(text, mark)
+    try:
+        number = cell_number(text.strip(), "" if mark == "?" else mark, ";")
+    except ValueError:
+        whole = text.strip().replace(".", "")
+        reason = f'can be {whole} or a number with a fraction; write decimal = "," or "." in the read step'
+        raise UnreadableValue(text, reason) from None
+    return convert(text if number is None else str(number))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from math import isfinite
@@ -9,6 +10,8 @@ from typing import Final
 
 MAX_EXPONENT: Final = 10_000
 """Decimals are written without an exponent; one that would need more zeros than this is refused."""
+_MISREAD_TIME: Final = re.compile(r"\d{4}-?\d\d-?\d\d([+-]\d\d:?\d\d$|.\d\d(:?\d\d)?[.,])")
+"""Python reads `19.30` as 19:00:00.3, and the offset of a date as its time."""
 
 
 def spell_number(value: int | float | Decimal) -> str:
@@ -38,3 +41,10 @@ def spell_moment(value: date | timedelta) -> str:
         return value.isoformat()
     moment = value if value.tzinfo is not None else value.replace(tzinfo=UTC)
     return moment.isoformat().replace("+00:00", "Z")
+
+
+def read_moment(text: str) -> datetime:
+    """A date, or a date with a time, by ISO 8601. It has an offset only if the text has one. Raises ValueError."""
+    if _MISREAD_TIME.match(text):
+        raise ValueError(f"{text!r:.40} is not a time; write for example 2026-03-01T19:30:00+01:00")
+    return datetime.fromisoformat(text)

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager
-from datetime import UTC, datetime
+from datetime import UTC
 from typing import Any
 
 from msgspec import Struct
 
-from esb import Accept, Component, Context, Incoming, OptionError, hook
+from esb import Accept, Component, Context, Incoming, OptionError, hook, read_moment
 
 RETRY_DELAY_S = 1.0
 """Wait before events that were refused are submitted again."""
@@ -29,7 +29,7 @@ class TopicOptions(Struct, frozen=True, forbid_unknown_fields=True):
         """The start position; a time is given as seconds since the epoch. Raises ValueError."""
         if self.start in ("new", "earliest"):
             return self.start
-        moment = datetime.fromisoformat(self.start)
+        moment = read_moment(self.start)
         return (moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp()
 
 

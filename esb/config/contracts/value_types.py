@@ -10,6 +10,8 @@ from typing import Any, Final, Literal
 
 from msgspec import Struct
 
+from esb.message.scalar_format import read_moment
+
 Kind = Literal["text", "int", "decimal", "boolean", "date", "timestamp", "list", "map"]
 Reader = Callable[[Any], Any]
 """Returns a value in the form in which this type is compared. Raises ValueError for a value of another type."""
@@ -54,7 +56,7 @@ def _date(value: Any) -> Any:
 
 
 def _timestamp(value: Any) -> Any:
-    timestamp = value if isinstance(value, datetime) else datetime.fromisoformat(_text(value))
+    timestamp = value if isinstance(value, datetime) else read_moment(_text(value))
     if timestamp.tzinfo is None:
         raise ValueError
     return timestamp

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any, Literal
+from zoneinfo import ZoneInfo
 
 from msgspec import Struct
 
@@ -54,7 +55,17 @@ def open_codec(options: Options, context: Context) -> AbstractAsyncContextManage
             prefix = b"\0" + int(path.stem).to_bytes(4, "big")
     elif options.framing in ("record", "object"):
         raise OptionError("framing", "a single record does not contain its schema", "add schema", code="E386")
-    return nullcontext(AvroCodec(schema, options.framing, options.packing, int(options.max_size), prefix, numbered))
+    return nullcontext(
+        AvroCodec(
+            schema,
+            options.framing,
+            options.packing,
+            int(options.max_size),
+            prefix,
+            numbered,
+            zone=ZoneInfo(context.time_zone),
+        )
+    )
 
 
 @hook

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from datetime import tzinfo
 from io import BytesIO
 from typing import Any, Final, Literal
 
@@ -35,13 +36,15 @@ class AvroCodec:
         max_size: int,
         prefix: bytes = b"",
         load_numbered_schema: Callable[[int], Any] = int,
+        *,
+        zone: tzinfo,
     ) -> None:
         self._load_numbered_schema = load_numbered_schema
         self._schema = schema
         self._framing = framing
         self._packing = packing
         self._max_size = max_size
-        self._converter = None if schema is None else ValueConverter(schema)
+        self._converter = None if schema is None else ValueConverter(schema, zone)
         self._schema_json = b"" if schema is None else _schema_to_json(schema)
         self._reading_schema = None if schema is None else parse_reading_schema(self._schema_json)
         self._prefix = _SINGLE_OBJECT_MARK + fingerprint_of(schema) if framing == "object" else prefix

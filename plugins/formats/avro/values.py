@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 import struct
 from collections.abc import Callable, Mapping
-from datetime import UTC, date, datetime, time, timedelta
+from contextlib import suppress
+from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from decimal import Decimal
 from math import isfinite
 from typing import Any, Final, NoReturn
@@ -21,7 +22,7 @@ from esb_plugins.formats.avro.logical_types import (
 )
 from esb_plugins.formats.avro.schemas import named_types, type_name
 
-from esb import EncodeError, spell_moment
+from esb import EncodeError, read_moment, spell_moment
 
 _NANOSECONDS_PER_TICK: Final = {"millis": 1_000_000, "micros": 1000, "nanos": 1}
 _FRACTION: Final = re.compile(r"(\d\d:?\d\d:?\d\d)?[.,](\d+)")
@@ -48,7 +49,8 @@ def to_plain_tree(value: Any) -> Any:
 class ValueConverter:
     """Converts trees to the values that the library writes with one schema. Raises EncodeError with the field path."""
 
-    def __init__(self, schema: Any) -> None:
+    def __init__(self, schema: Any, zone: tzinfo) -> None:
+        self._zone = zone
         self._schema = schema
         self._named_types = named_types(schema)
         self._converters: Mapping[str, Callable[[Any, Any, str], Any]] = {
@@ -128,6 +130,9 @@ class ValueConverter:
 
     def _int(self, value: Any, schema: Any, place: str) -> int:
         logical = schema.get("logicalType", "") if isinstance(schema, dict) else ""
+        if logical == "date" and isinstance(value, datetime) and value.tzinfo is not None:
+            with suppress(OverflowError):  # the first and the last day keep their own zone
+                value = value.astimezone(self._zone)
         if logical and isinstance(value, (str, date)):
             value = _to_ticks(value, logical, place)
         bits = 31 if type_name(schema) == "int" else 63
@@ -211,7 +216,7 @@ def _to_ticks(value: Any, logical: str, place: str) -> int:
                 hours=clock.hour, minutes=clock.minute, seconds=clock.second, microseconds=clock.microsecond
             )
         else:
-            at = day if isinstance(day, datetime) else datetime.fromisoformat(value)
+            at = day if isinstance(day, datetime) else read_moment(value)
             if (at.tzinfo is None) != kind.startswith("local"):
                 _refuse("a moment with its offset" if at.tzinfo is None else "a moment without an offset", value, place)
             since = at.replace(tzinfo=at.tzinfo or UTC) - EPOCH

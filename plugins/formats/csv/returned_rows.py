@@ -32,7 +32,7 @@ def find_returned_form(start: bytes, options: ReadOptions) -> ReadOptions | None
     if "line" not in text:
         return None
     found = (_HEADER_END if options.header else _ROW_END).search(text)
-    if found is None or found[1] in f"\r\n{options.dialect.quote}{options.dialect.escape}":
+    if found is None or found[1] not in f",;\t|{options.dialect.delimiter}":
         return None
     dialect = options.dialect._replace(delimiter=found[1])
     records = islice(CsvReader([text.encode()], dialect._replace(skip_spaces=True)), SAMPLE_ROWS)
@@ -46,7 +46,7 @@ def find_returned_form(start: bytes, options: ReadOptions) -> ReadOptions | None
 
 def _is_returned_row(record: CsvRecord, width: int) -> bool:
     at = _find_reason(record.cells)
-    return at > 0 and (at + 2 != width or "cells, but there are" in record.text)
+    return at > 0 and (at >= width or "cells, but there are" in record.text)
 
 
 def find_added_columns(header: CsvRecord, declared: Sequence[str], first: Sequence[CsvRecord]) -> int:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from datetime import date, datetime, timedelta, tzinfo
 from decimal import Decimal
 from typing import Any, Final, Literal
@@ -175,9 +176,7 @@ class Writer:
             except ValueError as error:
                 raise EncodeError(str(error), code="M226", place=place) from None
         if isinstance(value, date) and self._options.dates is not None:
-            if isinstance(value, datetime) and value.tzinfo is not None and self._options.zone is not None:
-                return value.astimezone(self._options.zone).strftime(self._options.dates)
-            return value.strftime(self._options.dates)
+            return _format_date(value, self._options.dates, self._options.zone)
         if isinstance(value, (date, timedelta)):
             return spell_moment(value)
         if isinstance(value, (Mapping, list, tuple)):
@@ -212,6 +211,14 @@ class Writer:
             )
             message = f'U+{ord(letter):04X} is not in {encoding}; write unmappable = "replace" to give it up'
             raise EncodeError(message, code="M225", place=place) from None
+
+
+def _format_date(value: date, form: str, zone: tzinfo | None) -> str:
+    """Systems use the years 1 and 9999 for "no date". C writes the first as `1`, and a zone can be beyond both."""
+    if isinstance(value, datetime) and value.tzinfo is not None and zone is not None:
+        with suppress(OverflowError):
+            value = value.astimezone(zone)
+    return value.strftime("%%".join(part.replace("%Y", f"{value.year:04}") for part in form.split("%%")))
 
 
 def _columns_of_first_row(rows: Sequence[Mapping[str, Any]]) -> tuple[str, ...]:
