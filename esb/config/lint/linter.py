@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from esb.config.lint.body_state import BodyFlow
+from esb.config.lint.conflict_status import check_conflict_status
 from esb.config.lint.dead_cases import CaseReachability
 from esb.config.lint.duplicate_targets import check_duplicate_targets
 from esb.config.lint.exclusive_claims import ExclusiveClaims, check_ports
@@ -106,6 +107,7 @@ class Linter:
         check_slip_stops(self._config, self._diagnostics)
         check_batches(self._config, self._diagnostics, self._expressions)
         check_send_times(self._config, self._diagnostics)
+        check_conflict_status(self._config, self._diagnostics)
         check_topics(self._config, self._diagnostics)
         check_unused(self._config, self._diagnostics)
 
