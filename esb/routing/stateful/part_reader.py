@@ -9,8 +9,9 @@ from pathlib import Path
 from typing import Any
 
 from esb.errors import MessageError
+from esb.message.content_type import ContentType
 from esb.message.ids import derived_uid
-from esb.message.message import PROBE_HEADER, BadPart, Part
+from esb.message.message import PROBE_HEADER, BadPart, Message, Part
 from esb.plugin.interfaces import Codec
 from esb.plugin.watchdog import Watchdog
 from esb.routing.message_keys import content_digest
@@ -114,13 +115,17 @@ class PartReader:
         if route.streaming:
             read = read_step(self._planner)
             self._message = self._message.with_(format=read.format, codec=read.codec)
-            parts: Iterable[Part | BadPart] = read.codec.parts(_chunks(self._row), self._split.path)
+            chunks: Iterable[bytes] = _chunks(self._row)
+            if read.follows_charset:
+                chunks = ContentType.parse(self._row.media).chunks_to_utf_8(lambda: _chunks(self._row))
+                self._message = _without_charset(self._message)
+            parts: Iterable[Part | BadPart] = read.codec.parts(chunks, self._split.path)
             return parts
         if self._row.body is None and self._row.body_file is not None:
             data = self._row.body_file.read_bytes()
             self._message = self._message.with_(body=data, raw=data)
         before = message_at_stage(self._planner, self._row, self._message.raw, self._json)
-        self._message = before
+        self._message = _without_charset(before)
         items = self._split.items(before.body, before.format)
         self._raw_json = True
         return [Part(tree=item, raw=self._json.encode(item), outer=before.body, count=len(items)) for item in items]
@@ -176,6 +181,12 @@ class PartReader:
             values = {name: program.evaluate(seen) for name, program in self._split.carry.items()}
             self._carry_cache = (part.outer, values, self._json.encode(values))
         return self._carry_cache[1], self._carry_cache[2]
+
+
+def _without_charset(message: Message) -> Message:
+    """The parts of a message do not keep its charset, unless that is UTF-8."""
+    media = ContentType.parse(message.media_type)
+    return message if media.encoding == "utf-8" else message.with_(media_type=media.without_charset)
 
 
 def with_last(items: Iterator[Part | BadPart]) -> Iterator[tuple[Part | BadPart, bool]]:
