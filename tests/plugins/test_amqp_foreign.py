@@ -8,7 +8,7 @@ from uuid import uuid4
 
 import aio_pika
 import pytest
-from amqp_bus import entry, long, publish, running, send_raw, short, source, until, waiting
+from amqp_bus import channel, entry, long, publish, running, send_raw, short, source, until, waiting
 from rabbit import Rabbit
 
 CONTENT_TYPE, HEADERS, CORRELATION, MESSAGE_ID, TIMESTAMP = 0x8000, 0x2000, 0x0400, 0x0080, 0x0040
@@ -55,8 +55,13 @@ async def test_a_routing_key_in_latin_1_is_shown_and_holds_up_nobody_faults_34(
 ) -> None:
     bound = ', declare = true, exchange = "amq.topic", bindings = ["#"]'
     text = source(broker, queue, bound, "once = '{source.routing_key}'\n")
-    async with running(tmp_path, text) as (bus, doubles):
-        await until(lambda: "route.in" in bus.services.healths)
+    await publish(broker, queue)
+    async with running(tmp_path, text) as (_, doubles), channel(broker) as made:
+
+        async def is_consumed() -> bool:
+            return bool((await made.declare_queue(queue, passive=True)).declaration_result.consumer_count)
+
+        await until(is_consumed)
         for _ in range(2):
             await send_raw(broker, queue, 0, b"", b"foreign", exchange=b"amq.topic", key=b"caf\xe9")
         await send_raw(broker, queue, 0, b"", b"next", exchange=b"amq.topic", key=b"caf\xe8")
