@@ -49,11 +49,11 @@ async def release(bus: Harness, letter: Any, body: bytes) -> None:
     ("read", "broken", "whole"),
     [
         (LINES, '{"lines": [{"n": "1"}, {"n": "2"}, {"n": "3', '{"lines": [{"n": "1"}, {"n": "2"}, {"n": "3"}]}'),
-        (LINES, '{"lines": "none"}', '{"lines": [{"n": "1"}, {"n": "2"}, {"n": "3"}]}'),
+        (LINES, '{"lines": null}', '{"lines": [{"n": "1"}, {"n": "2"}, {"n": "3"}]}'),
         (LINES, '{"lines": {"n": "1"}}', '{"lines": [{"n": "1"}, {"n": "2"}, {"n": "3"}]}'),
         (ROWS, 'n\n1\n2\n"3\n', "n\n1\n2\n3\n"),
     ],
-    ids=["cut off", "a text", "one line", "csv"],
+    ids=["cut off", "null", "one line", "csv"],
 )
 async def test_a_corrected_message_is_gathered_once_with_all_its_parts(read: str, broken: str, whole: str) -> None:
     async with open_harness(CONFIG.replace("READ", read)) as bus:

@@ -121,6 +121,8 @@ def _format_text(value: Any, place: str) -> str:
     if isinstance(value, str):
         if "\n" in value or "\r" in value:
             raise EncodeError("a line break in a field", code="M225", place=place)
+        if "\x1a" in value:
+            raise EncodeError("Ctrl-Z in a field: readers take it for the end of the file", code="M225", place=place)
         return value
     try:
         return spell_number(value) if isinstance(value, (int, float, Decimal)) else spell_moment(value)
