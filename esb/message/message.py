@@ -58,11 +58,13 @@ class Part(Struct, frozen=True):
 
 
 class BadPart(Struct, frozen=True):
-    """A part that cannot be read, although the parts after it can. `raw` is its document, as in `Part`."""
+    """A part that cannot be read, although the parts after it can. `raw` is its document, as in `Part`. `tree` has
+    its fields if only a value is invalid; its keys are taken from them."""
 
     raw: bytes
     error: Exception
     line: int | None = None
+    tree: Any = None
 
 
 HOPS_HEADER = "esb-hops"

@@ -4,6 +4,7 @@ same code."""
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar
 from zoneinfo import ZoneInfo
@@ -188,16 +189,20 @@ class Planner:
         assert self.route.split_index is not None and decisions.part is not None
         place: dict[str, Any] = {"parent": uid, "part": decisions.part[0], "last": last}
         try:
-            if self.route.part_keys:
-                place["keys"] = fill_business_keys(self.route.part_keys, self.scope(message))
-            if self.route.part_once is not None and PROBE_HEADER not in message.headers:
-                key = fill_part_once(self.route.part_once, self.scope(message))
-                payload = content_digest(message.body, message.raw)
-                place["part_key"] = PartKey(key, payload, float(self.spec.once_for), self.spec.duplicate)
+            self._add_part_keys(message, place)
         except MessageError as error:
             ending = self._steps.bad_data_error(error, None)
             return self.end_with_error(message, body, "part", decisions, ending, **place)
         return self.plan_after(message, body, "part", self.route.split_index, decisions, listener, **place)
+
+    def _add_part_keys(self, message: Message, place: dict[str, Any]) -> None:
+        """Adds the keys of a part to its `place`, as far as they can be computed. Raises MessageError."""
+        if self.route.part_keys:
+            place["keys"] = fill_business_keys(self.route.part_keys, self.scope(message))
+        if self.route.part_once is not None and PROBE_HEADER not in message.headers:
+            key = fill_part_once(self.route.part_once, self.scope(message))
+            payload = content_digest(message.body, message.raw)
+            place["part_key"] = PartKey(key, payload, float(self.spec.once_for), self.spec.duplicate)
 
     def plan_after(
         self, message: Message, body: NewBody, made: MessageOrigin, after: int, decisions: DecisionLog,
@@ -227,9 +232,11 @@ class Planner:
     ) -> NewMessage:
         """A part that cannot be read. It is quarantined alone, and the other parts continue."""
         assert decisions.part is not None
-        return self.end_with_error(
-            message, body, "part", decisions, error, parent=uid, part=decisions.part[0], last=last
-        )
+        place: dict[str, Any] = {"parent": uid, "part": decisions.part[0], "last": last}
+        if type(message.body) is not bytes:
+            with suppress(MessageError):
+                self._add_part_keys(message, place)
+        return self.end_with_error(message, body, "part", decisions, error, **place)
 
     def end_with_error(
         self,

@@ -85,8 +85,8 @@ def test_the_job_csv_folder_to_http(reader: Reader) -> None:
         job(reader, "csv-folder-to-http")
         assert [body for _, body in posted(erp, 3)] == [
             b'{"id":"4711","total":120.50}',
-            b'{"id":"4713","total":80.00}',
             b'{"id":"4712","total":15.00}',
+            b'{"id":"4713","total":80.00}',
         ]
 
 

@@ -36,7 +36,9 @@ to = ["erp"]
 
 
 async def drop(bus: Harness, text: str, name: str = "orders.csv") -> str:
-    accepted = await bus.send("orders", text, about={"name": name, "path": f"drop/{name}", "size": len(text)})
+    accepted = await bus.send(
+        "orders", text.encode("latin-1"), about={"name": name, "path": f"drop/{name}", "size": len(text)}
+    )
     await bus.advance(1)
     assert (await bus.bus.store.check_accounting()).balanced
     return accepted.id
@@ -67,13 +69,15 @@ async def release(bus: Harness, text: str = "", box: HeldQueue = "quarantine") -
     ("text", "body"),
     [
         (config(KEYS), FAULTY),
+        (config(KEYS).replace('"csv"', '"json", many = true'), '{"id": "1", "n": 1}\n{"id": "2"}\n'),
+        (config(KEYS).replace('"csv"', '"csv", types = { n = "int" }'), FAULTY),
         (config("""keys = { order = '{body["id"]}', file = "{source.name}" }"""), FAULTY),
         (config(split=f'"rows", {KEYS}'), FAULTY),
         (config(KEYS, '"body"', "json"), '[{"id": "1", "n": 1}, {"id": "2"}]'),
         (config("", f'"body.all", {KEYS}', "json"), '{"all": [{"id": "1", "n": 1}, {"id": "2"}]}'),
         (config(KEYS, '"body.All.One"', "xml"), "<All><One><id>1</id><n>1</n></One><One><id>2</id></One></All>"),
     ],
-    ids=["route", "brackets", "split", "array", "list", "xml"],
+    ids=["route", "lines", "types", "brackets", "split", "array", "list", "xml"],
 )
 async def test_good_and_bad_rows_are_found_by_their_keys(text: str, body: str) -> None:
     async with open_harness(text) as bus:
@@ -173,16 +177,18 @@ async def test_one_worker_gets_all_files_of_a_route_with_once_for_rows() -> None
         (FAULTY, "id,n\n2,6\n", CORRECTED, "other.csv"),
         (FAULTY, "id,n\n2,6\n", "RETURNED", "mended.csv"),
         ("id,n\n1,5\n2,6,6\n3,7\n", "id,n\n2,6\n", CORRECTED, "orders.csv"),
+        ("id,n\n1,5\n2,\xe9\n3,7\n", "id,n\n2,6\n", CORRECTED, "mended.csv"),
         (CUT_OFF, CORRECTED, CORRECTED, "orders.csv"),
     ],
-    ids=["whole file", "returned rows", "unreadable row", "cut off"],
+    ids=["whole file", "returned rows", "unreadable row", "wrong byte", "cut off"],
 )
 async def test_no_row_is_sent_twice_when_sender_and_operator_both_correct_a_file(
     *, route: str, operator_first: bool, faulty: str, edited: str, again: str, name: str
 ) -> None:
     async with open_harness(config(route)) as bus:
-        returned = format_rejected(await bus.bus.store.rejected_parts(await drop(bus, faulty)))
-        again = again.replace("RETURNED", returned.decode().replace("2,many", "2,8"))
+        rejected = await bus.bus.store.rejected_parts(await drop(bus, faulty))
+        if again == "RETURNED":
+            again = format_rejected(rejected).decode().replace("2,many", "2,8")
         if operator_first:
             await release(bus, edited)
         await drop(bus, again, name)

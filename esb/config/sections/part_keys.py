@@ -15,6 +15,7 @@ _PLACEHOLDER = re.compile(r"\{[^{}]*\}")
 _BODY_FIELD = re.compile(r"""(?<![\w."'])body(?:\.(\w+)\b(?!\()|\[\s*["'](.*?)["'])""")
 _PART_VARIABLE = re.compile(r"""(?<![\w."'])(?:part|parent)[.\[]""")
 _ROW_FORMATS = ("csv", "fixed", "copybook")
+_MANY_FORMATS = ("json", "yaml", "msgpack")
 
 
 def part_once(route: RouteSpec) -> Template | None:
@@ -57,7 +58,9 @@ def _fields_of_whole(before: Sequence[StepSpec], path: str) -> set[str] | None:
     if read is None:
         return set()
     format = getattr(read.options, read.component.main)
-    if format in _ROW_FORMATS or (format == "avro" and read.options.codec_options.get("framing", "file") == "file"):
+    options = read.options.codec_options
+    is_avro_file = format == "avro" and options.get("framing", "file") == "file"
+    if format in _ROW_FORMATS or is_avro_file or (format in _MANY_FORMATS and options.get("many")):
         return {"rows"}
     if any(step.component.name not in ("read", "check") for step in before):
         return None

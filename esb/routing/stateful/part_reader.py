@@ -154,7 +154,8 @@ class PartReader:
         if self._raw_json:
             decisions.raw_json, decisions.format = True, self._message.format
         body = NewBody(data=part.raw, size=len(part.raw), media=self._message.media_type)
-        message = self._message.with_(uid=uid, raw=part.raw, changed=False, memory=None, tree=None)
+        fields = part.raw if part.tree is None else part.tree
+        message = self._message.with_(uid=uid, body=fields, raw=part.raw, changed=False, memory=None, tree=None)
         if isinstance(part, BadPart):
             return self._planner.plan_bad_part(message, body, self._row.uid, decisions, last, part.error)
         try:

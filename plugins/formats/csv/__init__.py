@@ -201,7 +201,7 @@ class CsvCodec:
         for row in reader.rows():
             raw = (reader.header_text + row.text).encode(self._options.encoding, "surrogateescape")
             if isinstance(row, BadRow):
-                yield BadPart(raw, row.error, row.line)
+                yield BadPart(raw, row.error, row.line, row.values)
             else:
                 yield Part(tree=row.values, raw=raw, line=row.line, outer=outer, about=about)
         self._check_totals(reader, {"head": reader.head, "foot": reader.foot})

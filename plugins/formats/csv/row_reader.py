@@ -24,11 +24,12 @@ class Row(Struct, frozen=True):
 
 
 class BadRow(Struct, frozen=True):
-    """An invalid row. The following rows can be read."""
+    """An invalid row. The following rows can be read. It has `values` when only a cell's type is wrong."""
 
     error: DecodeError
     text: str
     line: int
+    values: dict[str, Any] | None = None
 
 
 class RowReader:
@@ -230,7 +231,7 @@ class RowReader:
                 self._add_to_sums(values, record.line)
                 self._convert_types(values, record.line)
             except DecodeError as error:
-                return BadRow(error, record.text, record.line)
+                return BadRow(error, record.text, record.line, values)
         return Row(values, record.text, record.line)
 
     def _length_fault(self, record: CsvRecord) -> str:
