@@ -19,6 +19,9 @@ from esb.message.file_signatures import refuse_other_format
 
 LOOKUPS_FOLDER: Final = "lookups"
 """The folder of such files, beside the main file. They are part of the configuration's hash, and are saved with it."""
+MAX_LINES: Final = 2_000_000
+MAX_BYTES: Final = 200_000_000
+"""The limits of one file: all its rows are kept in memory."""
 MAX_REPORTED_FAULTS: Final = 10
 """Problems reported for one file. Others show up once these are corrected."""
 _DELIMITERS: Final = (";", "\t", "|", ",")
@@ -42,7 +45,12 @@ class CsvFile:
         self._delimiter = delimiter
         self._dialect = CsvDialect(delimiter, skip_spaces=True)
         self._decimal_mark = mark
-        self._read(path.read_bytes())
+        data = path.read_bytes() if path.stat().st_size <= MAX_BYTES else None
+        if data is None or data.count(b"\n") > MAX_LINES:
+            message = f"the file has more than {MAX_LINES:,} lines or {MAX_BYTES // 1_000_000} MB"
+            self.report_fault(CsvRecord([], "", 1), 0, "E351", message, "ask a target for such data, with enrich")
+        else:
+            self._read(data)
 
     def _read(self, data: bytes) -> None:
         """Reads the header, and every row that is as long as the header."""
