@@ -63,8 +63,10 @@ def _shared_checkpoint(control: ControlBus, source: str) -> bytes | None:
     """The checkpoint that the workers of a machine share. It is newer than those in their stores."""
     if control.bus is not None:
         return control.bus.cluster.workers.read_checkpoint(source)
-    count = read_worker_count(control.config.data_folder)
-    return WorkerGroup(0, count, control.config.data_folder).read_checkpoint(source) if count > 1 else None
+    data = control.config.data_folder
+    data = data.parents[1] if data.parent.name == "workers" else data  # a stopped bus is asked store by store
+    count = read_worker_count(data)
+    return WorkerGroup(0, count, data).read_checkpoint(source) if count > 1 else None
 
 
 async def _describe(control: ControlBus, name: str, spec: SourceSpec, reset: bytes | None) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
@@ -10,6 +11,8 @@ from typing import Any
 
 import pytest
 from aiohttp import web
+from command_bus import CommandBus
+from command_bus import until as wait_until
 from esb_plugins.adapters.http.poll_state import state_after
 from file_bus import file_bus, until
 from table_of_tests import errors
@@ -383,3 +386,60 @@ async def test_an_object_around_the_list_is_told(items: str, tmp_path: Path) -> 
         async with file_bus(tmp_path, table) as bus:
             healths = bus.services.healths
             await until(lambda: "is no list" in getattr(healths.get("route.orders"), "reason", ""))
+
+
+async def test_a_last_page_that_fills_up_while_the_bus_is_stopped_is_read_again(tmp_path: Path) -> None:
+    orders = ORDERS[:3]
+
+    def habit(request: web.Request) -> web.Response:
+        page = int(request.query["page"])
+        return rows(since(request, orders)[2 * page - 2 : 2 * page])
+
+    async with api(habit) as there:
+        table = TABLE.format(url=f"http://127.0.0.1:{there.port}/o?page=1&since={{state.since}}", more=PAGES + STATE)
+        async with file_bus(tmp_path, table):
+            await until(lambda: got(tmp_path) == [1, 2, 3])
+        orders += ORDERS[3:]
+        async with file_bus(tmp_path, table):
+            await until(lambda: got(tmp_path) == [1, 2, 3, 4, 5, 6])
+
+
+@pytest.mark.parametrize("status", [400, 404, 422])
+async def test_a_link_behind_the_last_page_is_told_and_ends_the_round_by_an_option(status: int, tmp_path: Path) -> None:
+    def habit(request: web.Request) -> web.Response:
+        return rows([], status) if "p" in request.query else rows(since(request)[::-1], next="?p=2&q=a ü")
+
+    async with api(habit) as there:
+        url = f"http://127.0.0.1:{there.port}/o?since={{state.since}}"
+        table = TABLE.format(url=url, more='next = "body.next"\n' + SINCE)
+        async with file_bus(tmp_path, table) as bus:
+            await until(lambda: f"end = [{status}]" in getattr(bus.services.healths.get("route.orders"), "reason", ""))
+        async with file_bus(tmp_path, f"{table}end = [{status}]"):
+            await until(lambda: any("2026-05-06" in line for line in there.asked) and len(got(tmp_path)) >= 6)
+    assert got(tmp_path) == [1, 2, 3, 4, 5, 6]
+
+
+async def test_a_state_that_goes_back_is_told(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    await polled(tmp_path, lambda request: rows(ORDERS), "/o", SINCE.replace("2026", "2027"), requests=3)
+    assert caplog.text.count("state.since went back") == 1
+
+
+@pytest.mark.parametrize("workers", ["1", "2"])
+async def test_an_operator_sees_and_resets_where_a_source_stands(workers: str, tmp_path: Path) -> None:
+    def operate(bus: CommandBus) -> None:
+        def position() -> str:
+            return str(bus.json("sources")["sources"][0]["position"])
+
+        with bus.running("--workers", workers):
+            wait_until(lambda: got(tmp_path) == [5, 6] and position() == f"since = {ORDERS[5]['at']}")
+            assert "since" in bus.call("sources", "reset", "orders", "--set", "sinse=1").output
+            assert "a time" in bus.call("sources", "reset", "orders", "--set", "since=3.5.2026").output
+            bus.json("sources", "reset", "orders", "--set", "since=2026-05-03")
+            wait_until(lambda: got(tmp_path) == [3, 4, 5, 6] and position() == f"since = {ORDERS[5]['at']}")
+        assert position() == f"since = {ORDERS[5]['at']}"
+        bus.json("sources", "reset", "orders")
+        assert "since = 2026-05-05" in bus.call("sources").output
+
+    async with api(inclusive) as there:
+        table = TABLE.format(url=f"http://127.0.0.1:{there.port}/o?since={{state.since}}", more=SINCE)
+        await asyncio.to_thread(operate, CommandBus(tmp_path, table.replace("20ms", "1h").replace("01-01", "05-05")))
