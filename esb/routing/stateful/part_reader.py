@@ -105,6 +105,19 @@ class PartReader:
                 found.append(digest)
         return found
 
+    def _require_list(self) -> None:
+        """Raises MessageError when a body without parts has no list at all: gathered, it would pass as complete."""
+        message = self._message
+        if self._planner.route.rejoin_index() is None or message.format == "xml" or self._split.path == "rows":
+            return
+        tree = message.codec.decode(b"".join(_chunks(self._row))).tree if type(message.body) is bytes else message.body
+        for key in filter(None, self._split.path.split(".")):
+            tree = tree.get(key)
+        if tree is None:
+            place = f"body.{self._split.path}".rstrip(".")
+            text = f"{place} is null or missing, and would be gathered as an empty message"
+            raise MessageError(text, code="M283", place=place)
+
     def _has_totals(self) -> bool:
         """Whether the codec must check the whole file, for example its control totals, before any part is used."""
         return self._planner.route.streaming and bool(getattr(read_step(self._planner).codec, "whole", False))
@@ -143,6 +156,8 @@ class PartReader:
                 size += len(part.raw)
                 if len(made) >= MAX_CHUNK_PARTS or size >= MAX_CHUNK_BYTES:
                     return made, None, last
+            if not self._index:
+                self._require_list()
         except MessageError as error:
             return made, error, False
         return made, None, True
