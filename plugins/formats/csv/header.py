@@ -26,8 +26,8 @@ def check_names(names: Sequence[str], header: CsvRecord, options: ReadOptions, *
     """Each column has a name of its own, and the names are those that the options declare."""
     line = header.line
     nameless = [index for index, name in enumerate(names, 1) if not name.strip()]
-    duplicates = [name for name, times in Counter(names).items() if times > 1]
-    if nameless or duplicates:
+    if nameless or len(set(names)) < len(names):
+        duplicates = [name for name, times in Counter(names).items() if times > 1]
         message = f"the header names {_quote_names(duplicates)} twice (line {line})"
         advice = _advise_columns(names, header, options, skips_spaces)
         if nameless:
@@ -81,6 +81,8 @@ def check_title(name: str, first: Sequence[CsvRecord]) -> None:
 
 def check_header_is_no_row(header: CsvRecord, above: Sequence[CsvRecord], first: Sequence[CsvRecord]) -> None:
     """When a file lacks its title or its header, a row stands in the place of the header and would be lost."""
+    if first and not above:
+        return
     has_value = any(_value_places(header))
     hint = "if it is the header, list its names in columns"
     for record in above:

@@ -54,6 +54,8 @@ def find_added_columns(header: CsvRecord, declared: Sequence[str], first: Sequen
 
     Such columns can also be the file's own. They are added ones if the `declared` columns lack them, or if one of the
     first rows has a reason that names its line."""
+    if "reason" not in header.text:
+        return 0
     names = [cell.strip() for cell in header.cells[: header.named_width()]]
     if len(names) < 3 or not _ADDED_NAMES.fullmatch("\n".join(names[-2:])):
         return 0
