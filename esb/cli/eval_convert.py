@@ -258,6 +258,6 @@ def convert(
         print_json({"format": target, "text": converted.decode("utf-8", "backslashreplace")})
         return
     if sys.stdout.isatty():
-        print_text(converted.decode("utf-8", "backslashreplace").removesuffix("\n"))
+        print_text(converted.decode("utf-8", "backslashreplace").removesuffix("\n").removesuffix("\r"))
     else:
         sys.stdout.buffer.write(converted)
