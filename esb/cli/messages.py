@@ -108,7 +108,7 @@ def print_message(response: Any) -> None:
             )
         if item["state"] == "delivered" and (item["history"] or item["note"]):
             print_line(f"     {item['attempts']}. {item['ended']} delivered {item['note'][:200]}".rstrip())
-        print_sent(item, " " * 5)
+        print_sent(item)
     if response.get("body"):
         print_line("body:")
         print_text(response["body"].get("text") or response["body"].get("base64", ""))
@@ -223,7 +223,7 @@ def _print_journey(item: Any) -> None:
     print_cases(item["cases"])
     for row in item["deliveries"]:
         _print_delivery(row)
-        print_sent(row, " " * 3)
+        print_sent(row)
     if item["parts"]:
         print_line(f"split into parts: {' '.join(f'{state}={n}' for state, n in item['parts'].items())}")
     for child in item["handed"]:

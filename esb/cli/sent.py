@@ -7,7 +7,7 @@ from typing import Any
 from esb.cli.terminal import print_line
 
 
-def print_sent(delivery: Any, indent: str) -> None:
+def print_sent(delivery: Any) -> None:
     """Prints the last attempt of a delivery: `>` before what went out, `<` before what came back."""
     sent = delivery.get("sent")
     if sent is None:
@@ -21,7 +21,7 @@ def print_sent(delivery: Any, indent: str) -> None:
         lines.append("answered:" if sent["status"] is None else f"answered: {sent['status']}")
         lines += _body_lines("<", sent["answer"], "this is its beginning")
     for line in lines:
-        print_line(indent + line)
+        print_line(f"   {line}")
 
 
 def _body_lines(mark: str, body: Any, hint: str) -> list[str]:

@@ -229,8 +229,8 @@ class Writer:
             transaction, settled = await self._run_unlocked(self._write_batch, batch)
         except CommitUnknown as unknown:
             await self._resolve_unknown_commit(batch, unknown)
-        except ConcurrentChange:
-            await self._commit_one_by_one(batch)
+        except ConcurrentChange:  # raised before any draft was touched
+            await self._commit(Batch(batch.drafts, [], [*batch.delivered, *batch.settlements]))
         except sqlite3.Error as error:
             await self._handle_error(batch, error)
         except Exception as error:

@@ -20,6 +20,7 @@ FIRST_ATTEMPTS, LAST_ATTEMPTS = 10, 40
 
 _DELIVERED = """UPDATE delivery SET state = 'delivered', due = NULL, attempts = attempts + 1, error = '', ended_at = ?
 WHERE id IN (SELECT value FROM json_each(?)) AND state IN ('due', 'forwarded') AND line IS NULL"""
+_NOTE = "UPDATE delivery SET note = ?, crashes = 0 WHERE id = ?"
 _BROUGHT = "UPDATE delivery SET holder = ? WHERE id IN (SELECT value FROM json_each(?))"
 _DONE = """UPDATE message SET state = 'done', open = 0, worst = 3, closed_at = ?
 WHERE id IN (SELECT value FROM json_each(?)) AND open = 1 AND worst = 0 AND stage = '' AND state = 'open'"""
@@ -59,10 +60,9 @@ def accept(transaction: Transaction, drafts: Sequence[Draft]) -> None:
 
 
 def is_plain(item: Settlement) -> bool:
-    """Whether a settlement is a plain "delivered" with nothing else to write."""
+    """Whether a settlement is a plain "delivered" with nothing else to write than its note and what was sent."""
     return (
         item.state == "delivered"
-        and not item.note
         and item.reply is None
         and item.answer is None
         and item.shadow_answer is None
@@ -81,6 +81,8 @@ def settle_delivered(transaction: Transaction, items: Sequence[Settlement]) -> l
     if db.execute(_DELIVERED, (transaction.now, ids)).rowcount != len(rows):
         raise ConcurrentChange
     record_nodes(transaction, rows)
+    if notes := [(item.note, item.delivery.row) for item in items if item.note]:
+        db.executemany(_NOTE, notes)
     sent_records.save_records(transaction, items)
     alone = [row.message for row in rows if row.is_only]
     if alone and db.execute(_DONE, (transaction.now, _ids(alone))).rowcount != len(alone):
