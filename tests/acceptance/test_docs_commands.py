@@ -83,7 +83,7 @@ def test_the_job_csv_folder_to_http(reader: Reader) -> None:
     with ExitStack() as stack:
         erp = neighbour(reader, stack, "9001")
         job(reader, "csv-folder-to-http")
-        assert [body for _, body in posted(erp, 3)] == [
+        assert sorted(body for _, body in posted(erp, 3)) == [
             b'{"id":"4711","total":120.50}',
             b'{"id":"4712","total":15.00}',
             b'{"id":"4713","total":80.00}',

@@ -53,6 +53,7 @@ async def test_a_file_without_its_title_is_set_aside_and_a_returned_one_is_taken
         ("no\n1\n2\n", {"skip_first": 1}),
         ("4711,Bolt\n", {}),
         ("no,name\n4711,Bolt\n", {"foot": 1}),
+        ("no,name\nA-4711,Bolt\nA-4712,Nut\n", {"foot": 1}),
         ("1,Bolt\n", {"skip_first": 1, "header": False, "columns": ["no", "name"]}),
         ("1,Bolt\n2,Nut\n", {"skip_first": 1, "header": False, "columns": ["no", "name"]}),
     ],
@@ -73,6 +74,9 @@ def test_a_row_is_not_lost_in_the_place_of_a_missing_line(body: str, options: di
         ("Who,Where\nname,city\nHuber,Wien\n", {"skip_first": 1, "columns": ["name", "city"]}, 1),
         ("Sales\nname,2026\nBolt,3\n", {"skip_first": 1}, 1),
         ("no,qty\nTotal,0\n", {"foot": 1}, 0),
+        ("no,qty\n4711,5\nTotal,5\n", {"foot": 1}, 1),
+        ("no,qty\n4711,5\n9999,5\n", {"foot": 1}, 1),
+        ("no,qty\n10,5\n90,5\n", {"foot": 1}, 1),
         ("no,name\n", {"skip_first": 1, "header": False, "columns": ["a", "b"]}, 0),
     ],
 )

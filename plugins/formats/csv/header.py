@@ -17,6 +17,7 @@ MAX_SHOWN_CHARS: Final = 40
 """Characters of a cell that an error message shows."""
 ROW_NAMES_HINT: Final = 'if the first cell is the name of the row, write row_names = "row"'
 _MAX_ADVISED_COLUMNS: Final = 1000
+_MAX_RECORD_TYPE_CHARS: Final = 3
 _VALUE: Final = re.compile(r"\s*[+-]?\d[\d\s.,:/'+TZ-]*")
 """A number, a date or a time. Columns seldom have such names."""
 _MARKUP: Final = re.compile(r"\s*<(\?xml|!doctype|html|table)\b", re.IGNORECASE)
@@ -115,6 +116,16 @@ def check_foot_is_no_row(foot: CsvRecord, width: int) -> None:
     is_empty = [not cell.strip(" 0.,") for cell in foot.cells]
     if len(foot.cells) == width and not any(is_empty) and any(_value_places(foot)):
         message = f"there are no rows, and line {foot.line} looks like one, but foot cuts it off: is the foot missing?"
+        raise _error(f"{message} If it is the foot, check it with count", foot.line)
+
+
+def check_foot_is_unlike_row(foot: CsvRecord, row: CsvRecord) -> None:
+    """The foot does not continue the rows with a number such as theirs. Types of records are short, or all nines."""
+    if len(foot.cells) != len(row.cells) or _value_places(foot) != _value_places(row):
+        return
+    shape, other = (re.sub(r"\d", "9", record.cells[0]) for record in (foot, row))
+    if shape == other != foot.cells[0] and len(shape) > _MAX_RECORD_TYPE_CHARS:
+        message = f"line {foot.line} looks like a row, but foot cuts it off: is the foot missing?"
         raise _error(f"{message} If it is the foot, check it with count", foot.line)
 
 

@@ -86,18 +86,22 @@ class RowReader:
         records = self._read_header(self._records()) if options.header else self._without_header(self._records())
         waiting: deque[CsvRecord] = deque()
         foot_size = 0 if self._is_part else options.foot
+        last: CsvRecord | None = None
         for record in records:
             if record.is_open:
                 raise _record_error(record)
             waiting.append(record)
             while len(waiting) > foot_size or (waiting and record.line <= self._last_returned_line):
-                row = self._make_row(waiting.popleft())
+                row = self._make_row(last := waiting.popleft())
                 if isinstance(row, BadRow):
                     self.first_fault = self.first_fault or row.error
                 yield row
         self.foot = [_checked_cells(record) for record in waiting]
-        if waiting and not self.row_count and not options.has_totals:
-            header.check_foot_is_no_row(waiting[0], len(self.columns))
+        if waiting and not options.has_totals:
+            if last is None:
+                header.check_foot_is_no_row(waiting[0], len(self.columns))
+            else:
+                header.check_foot_is_unlike_row(waiting[0], last)
 
     def _records(self) -> Iterator[CsvRecord]:
         """The records after the head. Blank ones are skipped or faulty, as the options say."""
