@@ -53,7 +53,6 @@ async def test_a_file_without_its_title_is_set_aside_and_a_returned_one_is_taken
         ("no\n1\n2\n", {"skip_first": 1}),
         ("4711,Bolt\n", {}),
         ("no,name\n4711,Bolt\n", {"foot": 1}),
-        ("no,name\nA-4711,Bolt\nA-4712,Nut\n", {"foot": 1}),
         ("1,Bolt\n", {"skip_first": 1, "header": False, "columns": ["no", "name"]}),
         ("1,Bolt\n2,Nut\n", {"skip_first": 1, "header": False, "columns": ["no", "name"]}),
     ],
@@ -62,6 +61,11 @@ def test_a_row_is_not_lost_in_the_place_of_a_missing_line(body: str, options: di
     with pytest.raises(DecodeError, match="looks like") as caught:
         next(csv_codec(**options).parts([body.encode()], "rows"), None)
     assert caught.value.code == "M218"
+
+
+def test_the_last_of_several_rows_is_not_lost_in_the_place_of_a_missing_foot() -> None:
+    with pytest.raises(DecodeError, match="line 3 looks like a row"):
+        list(csv_codec(foot=1).parts([b"no,name\nA-4711,Bolt\nA-4712,Nut\n"], "rows"))
 
 
 @pytest.mark.parametrize(

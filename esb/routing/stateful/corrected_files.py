@@ -43,16 +43,17 @@ class Correction(Struct, frozen=True):
 
 
 async def find_correction(store: Store, row: OpenMessage, reader: PartReader) -> Correction:
-    """Compares a file with the faulty files of its route. Raises MessageError when it is one of them, and an edit has
+    """Compares a file with the faulty files of its folder. Raises MessageError when it is one of them, and an edit has
     moved the parts that are made already."""
-    if not reader.has_digests or not await store.read(faulty_files.has_files, row.route):
+    origin = faulty_files.origin_of(row)
+    if not reader.has_digests or not await store.read(faulty_files.has_files, origin):
         return Correction()
     own = await store.read(faulty_files.read_file, row.uid) if row.parts_done else None
     if own is not None and row.size != row.source["size"] and _has_moved(own, bytes(reader.digests)):
         raise MessageError(MOVED_PARTS, code="M283")
     head, sample = await asyncio.to_thread(lambda: (reader.read_head(SAMPLE_BYTES), reader.read_digests(SAMPLE_ROWS)))
-    returned = await store.read(faulty_files.find_by_reason, row.route, head, store.clock.now())
-    files = returned or await store.read(faulty_files.find_by_rows, row.route, sample, store.clock.now())
+    returned = await store.read(faulty_files.find_by_reason, origin, head, store.clock.now())
+    files = returned or await store.read(faulty_files.find_by_rows, origin, sample, store.clock.now())
     rows = await asyncio.to_thread(reader.read_digests) if files else []
     for file in files:
         found = await asyncio.to_thread(compare, file, rows, is_returned=bool(returned))

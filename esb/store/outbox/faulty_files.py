@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import sqlite3
 from collections.abc import Collection
+from pathlib import Path
 
 import msgspec
 from msgspec import Struct
@@ -12,7 +13,7 @@ from msgspec import Struct
 from esb.store.outbox.part_keys import change_held
 from esb.store.outbox.rows import HAS_RECIPIENTS, pack, unpack_values
 from esb.store.outbox.transaction import Transaction
-from esb.store.records import Progress, SplitFile
+from esb.store.records import OpenMessage, Progress, SplitFile
 
 DIGEST_BYTES = 8
 """Length of the digest of one row."""
@@ -50,6 +51,11 @@ def split_digests(digests: bytes) -> list[bytes]:
     return [digests[at : at + DIGEST_BYTES] for at in range(0, len(digests), DIGEST_BYTES)]
 
 
+def origin_of(message: OpenMessage) -> str:
+    """The route and the folder of a file. A file in another folder is of another sender, and corrects nothing."""
+    return f"{message.route}:{Path(str(message.source.get('path', '/'))).absolute().parent}"
+
+
 def _letters(text: bytes) -> bytes:
     """The ASCII letters and digits of a text: they are the same in any encoding and quoting."""
     return re.sub(rb"[^A-Za-z0-9]", b"", text)
@@ -62,7 +68,7 @@ def _returned_text(reason: str, trace: bytes) -> bytes:
 
 
 def _entry_name(name: str) -> str:
-    """The ledger's name for a route or a message. It differs from the uid, whose entries get the sender's reply."""
+    """The ledger's name for an origin or a message. It differs from the uid, whose entries get the sender's reply."""
     return f"faulty:{name}"
 
 
@@ -77,16 +83,17 @@ def save_file(transaction: Transaction, progress: Progress, file: SplitFile) -> 
     is_cut_off = progress.state == "quarantined"
     if not file.digests or not (bad or is_cut_off):
         return
-    scope, entry, expires = _entry_name(message.route), _entry_name(message.uid), transaction.now + file.lifetime_s
+    scope, entry = _entry_name(origin_of(message)), _entry_name(message.uid)
+    expires = transaction.now + file.lifetime_s
     first = next((item for part, item in enumerate(split_digests(file.digests), 1) if part not in bad), b"")
     faulty = FaultyFile(message.uid, message.row, file.name, file.digests, bad, is_cut_off)
     returned = _returned_text(*db.execute(f"{_BAD} LIMIT 1", (message.row,)).fetchone()[2:]) if bad else None
     db.execute(_SAVE, (scope, f"{first.hex()}/{message.uid}", returned, entry, pack(faulty), expires))
 
 
-def has_files(db: sqlite3.Connection, route: str) -> bool:
-    """Whether any faulty file of this route is remembered."""
-    return db.execute("SELECT 1 FROM ledger WHERE scope = ? LIMIT 1", (_entry_name(route),)).fetchone() is not None
+def has_files(db: sqlite3.Connection, origin: str) -> bool:
+    """Whether any faulty file of this origin is remembered."""
+    return db.execute("SELECT 1 FROM ledger WHERE scope = ? LIMIT 1", (_entry_name(origin),)).fetchone() is not None
 
 
 def read_file(db: sqlite3.Connection, uid: str) -> FaultyFile | None:
@@ -94,19 +101,19 @@ def read_file(db: sqlite3.Connection, uid: str) -> FaultyFile | None:
     return _read_entry(db, _entry_name(uid))
 
 
-def find_by_rows(db: sqlite3.Connection, route: str, digests: Collection[bytes], now: float) -> list[FaultyFile]:
+def find_by_rows(db: sqlite3.Connection, origin: str, digests: Collection[bytes], now: float) -> list[FaultyFile]:
     """The newest faulty files whose first good row is one of these."""
-    return _find(db, _BY_ROW, msgspec.json.encode({item.hex() for item in digests}).decode(), route, now)
+    return _find(db, _BY_ROW, msgspec.json.encode({item.hex() for item in digests}).decode(), origin, now)
 
 
-def find_by_reason(db: sqlite3.Connection, route: str, head: bytes, now: float) -> list[FaultyFile]:
+def find_by_reason(db: sqlite3.Connection, origin: str, head: bytes, now: float) -> list[FaultyFile]:
     """The newest faulty files whose first returned row has its line and reason in this beginning of a file."""
     letters = _letters(head)
-    return _find(db, _BY_REASON, letters, route, now) if b"reason" in letters else []
+    return _find(db, _BY_REASON, letters, origin, now) if b"reason" in letters else []
 
 
-def _find(db: sqlite3.Connection, query: str, wanted: str | bytes, route: str, now: float) -> list[FaultyFile]:
-    found = db.execute(query, (wanted, _entry_name(route), now, MAX_COMPARED_FILES))
+def _find(db: sqlite3.Connection, query: str, wanted: str | bytes, origin: str, now: float) -> list[FaultyFile]:
+    found = db.execute(query, (wanted, _entry_name(origin), now, MAX_COMPARED_FILES))
     return [file for (entry,) in found.fetchall() if (file := _read_entry(db, entry)) is not None]
 
 
