@@ -23,7 +23,8 @@ ENDS = {
     "esb doctor": 1,
     "esb doctor --json": 1,
     "esb probe TARGET": 1,
-    "esb restore nightly": 3,
+    "esb restore nightly/esb-2027-03-01T020000Z": 3,
+    "esb sources reset orders --set since=2026-03-01": 2,
     "esb restore SRC": 3,
     "esb dead list --fail-if-any": 1,
     "esb test --coverage --fail-under 80": 1,
@@ -153,7 +154,7 @@ def test_the_page_for_three_in_the_morning(night: Night, monkeypatch: pytest.Mon
         text = typed(night, line)
         said.setdefault(line, text)
     assert "! target.bank is paused by the bus: login refused" in said["esb status"]
-    assert re.search(r"bad\s+target\.bank", said["esb doctor"])
+    assert re.search(r"bad\s+target bank\s.*login", said["esb doctor"])
     assert re.search(r"3\s+crm", said["esb waiting"])
     assert "cannot be reached" in said["esb probe TARGET"]
     assert "resumed target" in said["esb resume target TARGET"]
