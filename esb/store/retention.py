@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from esb.message.topic_names import TOPIC_PREFIX
 from esb.store.cluster import cluster_keys
-from esb.store.outbox import idempotency, ordering, topic_events
+from esb.store.outbox import idempotency, ordering, part_keys, topic_events
 from esb.store.outbox.accounting import (
     IS_PROBE,
     PROBED_DELIVERIES,
@@ -226,6 +226,7 @@ def _delete_messages(transaction: Transaction, messages: Sequence[int]) -> None:
         transaction.entries.add_delivery(target, hours[row] * HOUR_S, PRUNED_PREFIX + state, n)
         if row in marked:
             add_pruned_probe(transaction.entries, PROBED_DELIVERIES, target, hours[row], state, n)
+    part_keys.save_unsent(transaction, given["ids"])
     idempotency.save_end_states(transaction, end_states)
     tried = f"SELECT id FROM delivery WHERE message IN {_IN_IDS} AND attempts > 0"
     db.execute(f"DELETE FROM attempt WHERE delivery IN ({tried})", given)

@@ -224,3 +224,81 @@ async def test_an_edit_that_moves_the_sent_rows_is_quarantined_again(edited: str
         assert "must begin with" in (await held(bus))[0].reason
         await release(bus, CORRECTED)
         assert sent(bus) == "123"
+
+
+GATHER = '{ gather = "split" },'
+BRIEF = 'retain = { body = "1m", journey = "1m" }'
+
+
+def gathered(bus: Harness) -> list[str]:
+    return ["".join(row["id"] for row in json.loads(body)) for body in bus.targets["erp"].bodies]
+
+
+async def discard_and_prune(bus: Harness) -> None:
+    await held_letters.discard(bus.bus.store, "quarantine", Selection(), ACTION)
+    for _ in range(4):
+        await bus.advance(3700)
+        await bus.bus.store.run_maintenance({"orders": bus.bus.config.routes["orders"].retain})
+    assert await bus.bus.store.messages() == []
+
+
+@pytest.mark.parametrize("is_pruned", [False, True])
+@pytest.mark.parametrize("name", ["orders.csv", ""], ids=["file", "request"])
+async def test_rows_of_a_broken_message_that_were_never_gathered_are_no_duplicates(name: str, is_pruned: bool) -> None:
+    async with open_harness(config(f"{ONCE}\n{BRIEF}", after=GATHER)) as bus:
+        await drop(bus, CUT_OFF, name)
+        if is_pruned:
+            await discard_and_prune(bus)
+        await drop(bus, CORRECTED, name)
+        assert gathered(bus) == ["123"]
+        assert is_pruned or "came again" in (await held(bus))[0].reason
+
+
+async def test_a_broken_message_has_its_keys_again_when_it_is_corrected() -> None:
+    async with open_harness(config(ONCE, after=GATHER)) as bus:
+        await drop(bus, CUT_OFF)
+        await release(bus, CORRECTED + "1,5\n")
+        await drop(bus, CORRECTED + "4,1\n")
+        assert gathered(bus) == ["123", "4"]
+
+
+async def test_no_empty_message_is_gathered_from_known_rows() -> None:
+    async with open_harness(config(ONCE, after=GATHER)) as bus:
+        await drop(bus, CORRECTED)
+        await drop(bus, CORRECTED)
+        assert gathered(bus) == ["123"]
+        assert (await bus.bus.store.messages())[0].reason == "3 of 3 parts are duplicates"
+
+
+async def test_a_discarded_row_can_be_corrected_after_it_was_pruned() -> None:
+    async with open_harness(config(f"{ONCE}\n{BRIEF}")) as bus:
+        await drop(bus, FAULTY)
+        await discard_and_prune(bus)
+        await drop(bus, CORRECTED)
+        assert sent(bus) == "123"
+
+
+async def test_a_returned_row_stays_known_after_its_parked_original_is_discarded() -> None:
+    async with open_harness(config()) as bus:
+        returned = format_rejected(await bus.bus.store.rejected_parts(await drop(bus, FAULTY))).decode()
+        await drop(bus, returned.replace("2,many", "2,6"))
+        await held_letters.discard(bus.bus.store, "parked", Selection(), ACTION)
+        await drop(bus, CORRECTED)
+        assert sent(bus) == "123"
+
+
+async def test_a_returned_row_is_sent_when_its_second_correction_is_right() -> None:
+    async with open_harness(config()) as bus:
+        returned = format_rejected(await bus.bus.store.rejected_parts(await drop(bus, FAULTY))).decode()
+        for cell in ("few", "6", "6"):
+            await drop(bus, returned.replace("2,many", f"2,{cell}"))
+        assert sent(bus) == "123"
+
+
+async def test_a_row_that_was_returned_twice_is_known_in_the_whole_file() -> None:
+    async with open_harness(config()) as bus:
+        uid = await drop(bus, FAULTY)
+        for old, new in (("2,many", "2,few"), ("2,few", "2,6")):
+            uid = await drop(bus, format_rejected(await bus.bus.store.rejected_parts(uid)).decode().replace(old, new))
+        await drop(bus, CORRECTED)
+        assert sent(bus) == "123"

@@ -92,6 +92,7 @@ def commit_progress(transaction: Transaction, changes: Sequence[Progress]) -> li
     transaction.insert(drafts, {progress.message.row: progress.message.accepted_at for progress in changes})
     transaction.db.executemany(_UPDATE, [_message_cells(transaction, chunk, notes) for chunk in chunks])
     for progress in changes:
+        part_keys.follow_broken_split(transaction, progress)
         if progress.file is not None:
             faulty_files.save_file(transaction, progress, progress.file)
     return [row for draft in drafts for row in draft.rows]

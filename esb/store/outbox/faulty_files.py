@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import sqlite3
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from pathlib import Path
 
 import msgspec
@@ -30,12 +30,13 @@ _BY_REASON = """SELECT message FROM ledger WHERE instr(?, sha256) AND scope = ? 
 ORDER BY expires DESC LIMIT ?"""
 _READ = "SELECT answer_body FROM ledger WHERE message = ?"
 _HANDLED = """SELECT id FROM message WHERE id IN (SELECT value FROM json_each(?))
-AND state NOT IN ('quarantined', 'dropped')"""
+AND state NOT IN ('quarantined', 'unmatched', 'dropped')"""
 
 
 class FaultyFile(Struct, frozen=True):
     """A file with bad rows, or one whose split ended early (`is_cut_off`). `bad` has the row in the store of each bad
-    part, by its number. `handled` are those rows, and the file's own, that somebody has corrected since then."""
+    part, by its number. `handled` are those rows, and the file's own, that somebody has corrected since then.
+    `earlier` has, for a returned row that is still bad, the row that it was meant to correct."""
 
     uid: str
     row: int
@@ -44,6 +45,7 @@ class FaultyFile(Struct, frozen=True):
     bad: dict[int, int]
     is_cut_off: bool
     handled: frozenset[int] = frozenset()
+    earlier: dict[int, int] = {}
 
 
 def split_digests(digests: bytes) -> list[bytes]:
@@ -77,18 +79,38 @@ def save_file(transaction: Transaction, progress: Progress, file: SplitFile) -> 
     db, message = transaction.db, progress.message
     for row in file.replaced:
         change_held(transaction, row, "unmatched", f"corrected by the file {file.name!r}: discard it")
+    bad = {row[0]: row[1] for row in db.execute(_BAD, (message.row,))}
+    earlier: dict[int, int] = {}
+    if not file.corrects and (original := _file_of(db, file.replaced)) is not None:
+        earlier = {bad[part]: row for part, row in enumerate(original.bad.values(), 1) if part in bad}
+    if not (file.corrects and bad):
+        _save_handled(db, list(set(file.replaced).difference(earlier.values())))
     if file.corrects:
         db.execute("DELETE FROM ledger WHERE message = ?", (_entry_name(file.corrects),))
-    bad = {row[0]: row[1] for row in db.execute(_BAD, (message.row,))}
     is_cut_off = progress.state == "quarantined"
     if not file.digests or not (bad or is_cut_off):
         return
     scope, entry = _entry_name(origin_of(message)), _entry_name(message.uid)
     expires = transaction.now + file.lifetime_s
     first = next((item for part, item in enumerate(split_digests(file.digests), 1) if part not in bad), b"")
-    faulty = FaultyFile(message.uid, message.row, file.name, file.digests, bad, is_cut_off)
+    faulty = FaultyFile(message.uid, message.row, file.name, file.digests, bad, is_cut_off, earlier=earlier)
     returned = _returned_text(*db.execute(f"{_BAD} LIMIT 1", (message.row,)).fetchone()[2:]) if bad else None
     db.execute(_SAVE, (scope, f"{first.hex()}/{message.uid}", returned, entry, pack(faulty), expires))
+
+
+def _file_of(db: sqlite3.Connection, rows: Sequence[int]) -> FaultyFile | None:
+    """The faulty file that has these bad rows."""
+    query = "SELECT p.uid FROM message m JOIN message p ON p.id = m.parent WHERE m.id = ?"
+    found = db.execute(query, (rows[0],)).fetchone() if rows else None
+    return None if found is None else read_file(db, found[0])
+
+
+def _save_handled(db: sqlite3.Connection, rows: Sequence[int]) -> None:
+    """Saves that a file has corrected these rows, so that this is still known when they are discarded."""
+    while (file := _file_of(db, rows)) is not None:
+        saved = pack(msgspec.structs.replace(file, handled=file.handled.union(rows)))
+        db.execute("UPDATE ledger SET answer_body = ? WHERE message = ?", (saved, _entry_name(file.uid)))
+        rows = [file.earlier[row] for row in rows if row in file.earlier]
 
 
 def has_files(db: sqlite3.Connection, origin: str) -> bool:
@@ -123,4 +145,4 @@ def _read_entry(db: sqlite3.Connection, entry: str) -> FaultyFile | None:
         return None
     file = msgspec.msgpack.decode(found[0], type=FaultyFile)
     rows = msgspec.json.encode([*file.bad.values(), *([file.row] if file.is_cut_off else [])]).decode()
-    return msgspec.structs.replace(file, handled=frozenset(row for (row,) in db.execute(_HANDLED, (rows,))))
+    return msgspec.structs.replace(file, handled=file.handled.union(row for (row,) in db.execute(_HANDLED, (rows,))))

@@ -272,7 +272,7 @@ def save_reply(transaction: Transaction, uid: str, data: bytes) -> None:
 
 def save_end_states(transaction: Transaction, uids: Sequence[tuple[str, str]]) -> None:
     """Saves the end of messages that are pruned: (state, uid) each."""
-    transaction.db.executemany("UPDATE ledger SET state = ? WHERE message = ?", uids)
+    transaction.db.executemany("UPDATE ledger SET state = ? WHERE message = ? AND state <> 'unsent'", uids)
 
 
 def delete_expired(transaction: Transaction, limit: int) -> int:

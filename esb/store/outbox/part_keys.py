@@ -1,6 +1,7 @@
 """The idempotency keys of parts, applied in the transaction of their chunk.
 
-A part that no recipient got does not keep its key: the corrected row takes it, and supersedes that part.
+A part that no recipient got does not keep its key: the corrected row takes it, and supersedes that part. Where the
+state of the part does not show this, its entry in the ledger has the state `unsent`.
 """
 
 from __future__ import annotations
@@ -18,18 +19,24 @@ from esb.store.records import MessageState, NewMessage, PartKey, Progress, file_
 _HELD_SCOPE = "held repeat"
 """The scope of the uids of parts that are held because of their key. Their release is the decision to send them."""
 _UNSENT_STATES = (*HELD_STATES, "dropped")
-_FIND = f"""SELECT l.expires, l.message, l.sha256, m.id,
-m.state IN {_UNSENT_STATES} AND m.reason NOT GLOB 'duplicate*' AND NOT {HAS_RECIPIENTS}
+_IS_UNSENT = f"m.state IN {_UNSENT_STATES} AND m.reason NOT GLOB 'duplicate*' AND NOT {HAS_RECIPIENTS}"
+_PARTS = "SELECT uid FROM message WHERE parent = ? AND part IS NOT NULL AND made = 'part'"
+_BEFORE_PRUNING = f"""UPDATE ledger SET state = iif({HAS_RECIPIENTS}, 'open', 'unsent') FROM message m
+WHERE m.id IN (SELECT value FROM json_each(?)) AND m.made = 'part' AND ledger.message = m.uid
+AND (ledger.state = 'unsent' OR ({_IS_UNSENT}))"""
+_FIND = f"""SELECT l.expires, l.message, l.sha256, m.id, {_IS_UNSENT}, l.state = 'unsent' AND NOT {HAS_RECIPIENTS}
 FROM ledger l LEFT JOIN message m ON m.uid = l.message WHERE l.scope = ? AND l.key = ?"""
 
 
 class Holder(NamedTuple):
-    """The part that has a key. `row` is None when it is not in the store."""
+    """The part that has a key. `row` is None when it is not in the store. `is_free`: it was pruned unsent, or waits
+    to be gathered from a message that broke off."""
 
     uid: str
     payload: bytes
     row: int | None
     is_unsent: bool
+    is_free: bool
 
 
 def apply_part_keys(transaction: Transaction, progress: Progress) -> Progress:
@@ -41,8 +48,25 @@ def apply_part_keys(transaction: Transaction, progress: Progress) -> Progress:
         return PartKeys(transaction, progress).apply_to_released(progress.part_key)
     if any(new.part_key is not None for new in progress.made):
         keys = PartKeys(transaction, progress)
-        return replace(progress, made=[kept for new in progress.made if (kept := keys.apply_to_new(new)) is not None])
+        made = [kept for new in progress.made if (kept := keys.apply_to_new(new)) is not None]
+        progress = replace(progress, made=made)
+        ends_empty = progress.stage.startswith("parts:") and not (made or progress.reason)
+        if ends_empty and transaction.db.execute(f"{_PARTS} LIMIT 1", (message.row,)).fetchone() is None:
+            return replace(progress, state="split", stage="")  # all parts are duplicates: nothing is gathered
     return progress
+
+
+def follow_broken_split(transaction: Transaction, progress: Progress) -> None:
+    """Frees the keys of parts that are not gathered because their message broke off, until its split continues."""
+    is_broken = progress.stage.startswith("parts:") and progress.reason
+    if is_broken or (progress.message.stage == "release" and progress.stage):
+        query = f"UPDATE ledger SET state = ? WHERE message IN ({_PARTS})"
+        transaction.db.execute(query, ("unsent" if is_broken else "open", progress.message.row))
+
+
+def save_unsent(transaction: Transaction, rows: bytes) -> None:
+    """Notes which parts no recipient got, before their rows (a JSON array) are pruned."""
+    transaction.db.execute(_BEFORE_PRUNING, (rows,))
 
 
 class PartKeys:
@@ -64,7 +88,7 @@ class PartKeys:
         holder = self._find((self._scope, key.key))
         # A bad row of a file is returned each time. One that a timer finds in every round is stored once.
         may_retry = self._is_file or not (is_unsent or new.stage)
-        if holder is None or (holder.is_unsent and (may_retry or holder.payload != key.payload)):
+        if holder is None or holder.is_free or (holder.is_unsent and (may_retry or holder.payload != key.payload)):
             self._take(key, new.uid, holder)
             if is_unsent:
                 self._unsent.add(new.uid)
@@ -90,7 +114,7 @@ class PartKeys:
             return progress
         unplanned = Progress(message=progress.message, keys=progress.keys)
         holder = self._find((self._scope, key.key))
-        if holder is not None and not holder.is_unsent:
+        if holder is not None and not (holder.is_unsent or holder.is_free):
             state, reason = self._end_repeat(key, uid, holder)
             return replace(unplanned, state=state, reason=reason)
         self._take(key, uid, holder)
@@ -102,7 +126,7 @@ class PartKeys:
         found = self._transaction.db.execute(_FIND, name).fetchone()
         if found is None or self._transaction.is_expired(found[0]):
             return None
-        return Holder(found[1], found[2], found[3], bool(found[4]) or found[1] in self._unsent)
+        return Holder(found[1], found[2], found[3], bool(found[4]) or found[1] in self._unsent, bool(found[5]))
 
     def _find_same_conflict(self, key: PartKey, uid: str) -> Holder | None:
         """An earlier part with this key and these values. Without one, this part is saved as the first."""
@@ -122,6 +146,11 @@ class PartKeys:
         whole = message.parent if message.made == "part" else message.uid
         if self._transaction.db.execute(query, (holder.row, whole)).fetchone() is None:
             change_held(self._transaction, holder.row, "superseded", f"replaced by message {uid}")
+            if holder.is_free:
+                query = "SELECT parent FROM message WHERE id = ?"
+                (broken,) = self._transaction.db.execute(query, (holder.row,)).fetchone()
+                reason = f"it broke off, and parts of it came again in message {whole}; a release sends them twice"
+                change_held(self._transaction, broken, "quarantined", reason)
 
     def _end_repeat(self, key: PartKey, uid: str, holder: Holder) -> tuple[MessageState, str]:
         """The state and reason of a part whose key another part has."""
