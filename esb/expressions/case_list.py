@@ -10,7 +10,8 @@ from msgspec import Struct
 from esb.errors import ExpressionError, MissingField
 from esb.expressions.evaluation_trace import LeafResult, leaves_of
 from esb.expressions.program import Program
-from esb.expressions.syntax_tree import Call, Constant, ListLiteral, Logic, is_same_expression
+from esb.expressions.syntax_tree import Call, Constant, ListLiteral, Logic, is_same_expression, path_of
+from esb.expressions.tree_access import refuse_repeated
 from esb.expressions.values import NUMBERS
 from esb.message.element_text import operand_text
 
@@ -101,7 +102,10 @@ class Cases:
         for step in self._plan:
             try:
                 if isinstance(step, LiteralLookup):
-                    cases = step.matching_cases(step.program.evaluate(scope))
+                    value = step.program.evaluate(scope)
+                    if type(value) is list:
+                        refuse_repeated(scope, value, path_of(step.program.tree) or "VALUE")
+                    cases = step.matching_cases(value)
                 else:
                     value = True if step.program is None else step.program.evaluate(scope)
                     if step.first_bit is not None:

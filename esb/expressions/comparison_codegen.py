@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final, Protocol
 
-from esb.expressions.syntax_tree import Call, Constant, ListLiteral
+from esb.expressions.syntax_tree import Call, Constant, ListLiteral, path_of
 from esb.expressions.values import DoubleLiteral
 
 _ORDER_FUNCTIONS: Final = {"<": "less", "<=": "less_equal", ">": "greater", ">=": "greater_equal"}
@@ -28,6 +28,8 @@ class Compiler(Protocol):
 
     def assign(self, text: str, node: Any, base: str = "") -> str: ...
 
+    def add_line(self, text: str, node: Any = None, base: str = "") -> None: ...
+
     def meter(self) -> str: ...
 
 
@@ -49,11 +51,15 @@ def _equality(compiler: Compiler, node: Call) -> str:
         value = right.value
         if value is None or type(value) is bool:
             name = compiler.named(left) if isinstance(left, Constant) else compiler.scalar(left)
+            _refuse_repeated(compiler, left, name, f"[{value}]")
             return f"({name} {'is' if sign == '==' else 'is not'} {value})"
         if type(value) is str or (type(value) is int and value not in (0, 1)) or _is_native(left, right):
-            return f"({compiler.scalar(left)} {sign} {compiler.atom(right)})"
+            one, other = compiler.scalar(left), compiler.atom(right)
+            _refuse_repeated(compiler, left, one, f"[{other}]")
+            return f"({one} {sign} {other})"
         if type(value) is int:
             one, other = compiler.atom(left), compiler.atom(right)
+            _refuse_repeated(compiler, left, one, f"[{other}]")
             negative = "" if sign == "==" else "not "
             return compiler.assign(
                 f"{one} {sign} {other} if type({one}) is int else {negative}equal({one}, {other}, None)", node
@@ -61,9 +67,18 @@ def _equality(compiler: Compiler, node: Call) -> str:
     if _is_native(left, right):
         return f"({compiler.value(left)} {sign} {compiler.value(right)})"
     one, other = compiler.exact_atom(left), compiler.exact_atom(right)
+    _refuse_repeated(compiler, left, one, f"[{other}]")
+    _refuse_repeated(compiler, right, other, f"[{one}]")
     negative = "" if sign == "==" else "not "
     general = f"{negative}equal({one}, {other}, {compiler.meter()})"
     return compiler.assign(f"{one} {sign} {other} if type({one}) is type({other}) is str else {general}", node)
+
+
+def _refuse_repeated(compiler: Compiler, operand: Any, name: str, others: str) -> None:
+    """Adds the check for an XML element that occurs several times. `others` are the values it is compared with."""
+    if operand.type == "dyn" and not isinstance(operand, Constant):
+        place = path_of(operand) or "VALUE"
+        compiler.add_line(f"if type({name}) is list: refuse_repeated(s, {name}, {place!r}, {others})", operand)
 
 
 def _is_native(left: Any, right: Any) -> bool:
@@ -92,6 +107,7 @@ def _order(compiler: Compiler, node: Call) -> str:
 
 def _in(compiler: Compiler, node: Call) -> str:
     item, container = node.arguments
+    listed = ""
     if isinstance(container, ListLiteral) and container.items and not container.optional:
         values = [_exact_literal(entry) for entry in container.items if isinstance(entry, Constant)]
         kinds = {type(value) for value in values}
@@ -99,16 +115,18 @@ def _in(compiler: Compiler, node: Call) -> str:
             return _in_literals(compiler, node, values, kinds.pop())
         if len(values) == len(container.items):
             listed = compiler.constant(values)
-            return compiler.assign(f"is_in({compiler.exact_atom(item)}, {listed}, {compiler.meter()})", node)
-    return compiler.assign(f"is_in({compiler.exact_atom(item)}, {compiler.atom(container)}, {compiler.meter()})", node)
+    name, listed = compiler.exact_atom(item), listed or compiler.atom(container)
+    _refuse_repeated(compiler, item, name, listed)
+    return compiler.assign(f"is_in({name}, {listed}, {compiler.meter()})", node)
 
 
 def _in_literals(compiler: Compiler, node: Call, values: list[Any], kind: type) -> str:
     """`item in [...]` with literals of one type: a set lookup."""
     name, known = compiler.scalar(node.arguments[0]), compiler.constant(frozenset(values))
+    listed = compiler.constant(values)
+    _refuse_repeated(compiler, node.arguments[0], name, listed)
     if kind is str:
         return f"({name} in {known} if type({name}) is str else False)"
-    listed = compiler.constant(values)
     general = f"is_in({name}, {listed}, {compiler.meter()})"
     return compiler.assign(f"{name} in {known} if type({name}) is int else {general}", node)
 

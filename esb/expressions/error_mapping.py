@@ -32,11 +32,11 @@ class LazyMissingField(MissingField):
         self.text = text
         self.offset = offset
         self.place = place
-        self._owner = owner
-        self._field = field
+        self.owner = owner
+        self.field = field
 
     def __str__(self) -> str:
-        owner, field = self._owner, self._field
+        owner, field = self.owner, self.field
         if isinstance(owner, Mapping):
             hint = did_you_mean(str(field), [key for key in owner if isinstance(key, str)][:200])
             return f"{self.place} is missing{f'; {hint}' if hint else ''}"

@@ -131,6 +131,18 @@ def loop_pairs(operand: Any, meter: Meter) -> Iterable[tuple[Any, Any]]:
     raise TypeMismatch("loop", operand)
 
 
+def refuse_repeated(scope: Any, value: Any, place: str, others: Any = (True,)) -> None:
+    """Raises ExpressionError when XML elements of one name are compared with single values: they would never be equal.
+    Null and "" among the `others` only ask whether there is content."""
+    if type(value) is not list or not value or getattr(scope, "format", "") != "xml":
+        return
+    texts = [element_text(other) for other in others] if isinstance(others, (list, tuple, Mapping)) else []
+    if any(text not in (None, "") and not isinstance(text, (list, tuple, Mapping)) for text in texts):
+        message = f"{place} is a list of {len(value)} XML elements, and is compared with one value"
+        hint = f"name it in arrays of the read step, and write {place}[0] or {place}.exists(x, ...)"
+        raise ExpressionError(f"{message}; {hint}", code="M254", place=place)
+
+
 def require_bool(value: Any) -> bool:
     """Returns the value of a condition that is an XML element with attributes. Raises NotBool for any other."""
     value = element_text(value)
@@ -198,6 +210,6 @@ def raise_unknown_function(name: str) -> NoReturn:
 
 FUNCTIONS: Final = (
     get_item, get_optional_field, get_optional_item, has_field, loop_items, loop_pairs, require_bool,
-    require_optional, unwrap_optional, wrap_optional, build_list, build_map, raise_unknown_function,
+    require_optional, unwrap_optional, wrap_optional, build_list, build_map, raise_unknown_function, refuse_repeated,
 )  # fmt: skip
 """Generated code calls these functions by name."""

@@ -11,8 +11,10 @@ from collections.abc import Callable
 from typing import Final
 
 _FORMULA: Final = re.compile(r"'*[ \n]*[=+\-@\t\r＝＋－＠]")
-_HARMLESS: Final = re.compile(r'[+-][\d.,]*|="[^"]*"')
-"""A number, a sign alone, and a text in the form of a formula."""
+_HARMLESS: Final = re.compile(
+    r""" *[+-][-\d.,'()/ \xa0\u202f%$€£¥]*(?:(?<=\d)[eE][+-]?\d+|(?<=\d )[A-Z]{3})?|="[^"]*\""""
+)
+"""A number, an amount, a phone number, a sign alone, and a text in the form of a formula."""
 
 
 def guard_formulas(text: str, delimiter: str) -> str:

@@ -201,6 +201,11 @@ class MessageScope(dict[str, Any]):
         self._zone = zone
 
     @property
+    def format(self) -> str:
+        """The format that the body was read from."""
+        return self._message.format
+
+    @property
     def decimal_mark(self) -> str:
         """The decimal mark of the file that was read, "?" when it is unclear, "" for other messages."""
         return getattr(self._message.codec, "decimal_mark", "")

@@ -25,6 +25,7 @@ from esb.config.tables.lookup import Lookup
 from esb.errors import OptionError
 from esb.expressions import Environment, ExpressionProblems, TemplateProgram
 from esb.expressions import Program as Compiled
+from esb.expressions.tree_access import refuse_repeated
 from esb.message.element_text import operand_text
 from esb.message.message import Message, MessageScope
 from esb.plugin.interfaces import Auth, Codec, Context, Events
@@ -100,9 +101,9 @@ class ScopedMapping:
     def apply(self, message: Message, /) -> Any:
         return self._mapping.apply(self._services.scope(message))
 
-    def drop_attributes(self, tree: dict[str, Any], /) -> None:
+    def drop_attributes(self, tree: dict[str, Any], /, *, warn: bool) -> None:
         """Replaces the XML elements in a result of `apply` by their texts."""
-        self._mapping.drop_attributes(tree)
+        self._mapping.drop_attributes(tree, warn=warn)
 
 
 class ScopedDecision:
@@ -118,7 +119,11 @@ class ScopedDecision:
     def fitting(self, message: Message, /) -> Iterator[Rule]:
         """Yields the rules that are true for the message, in order."""
         scope = self._services.scope(message)
-        return self._finder.matching_rules([operand_text(program.evaluate(scope)) for program in self._when])
+        values = [operand_text(program.evaluate(scope)) for program in self._when]
+        if list in map(type, values):
+            for program, value in zip(self._when, values, strict=True):
+                refuse_repeated(scope, value, str(program.text))
+        return self._finder.matching_rules(values)
 
 
 class BusServices:

@@ -20,7 +20,7 @@ _TRANSPARENT_STEPS: Final = frozenset(
 def with_attribute_defaults(
     steps: Sequence[StepSpec], cases: Sequence[CaseSpec], to: Sequence[RecipientSpec], targets: Mapping[str, TargetSpec]
 ) -> Iterator[StepSpec]:
-    """The steps, with `attributes = false` in each `map` whose result needs none. `cases` and `to` follow the steps."""
+    """The steps, with `attributes = "warn"` in each `map` whose result needs none. `cases` and `to` follow them."""
     for index, step in enumerate(steps):
         if step.component.name == "map" and getattr(step.options, "attributes", True) is None:
             recipients = [*to, *(item for case in cases for item in case.to)]
@@ -32,7 +32,7 @@ def with_attribute_defaults(
                 later += [item for target in reached for item in target.do]
             texts = repr([[case.when for case in cases], [(item.options, item.order_by) for item in reached]])
             if not _may_use_attributes(later, texts):
-                step = replace(step, options=replace(step.options, attributes=False))
+                step = replace(step, options=replace(step.options, attributes="warn"))
         yield step
 
 

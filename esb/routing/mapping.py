@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
@@ -12,12 +13,15 @@ from esb.config.model import MapSpec
 from esb.errors import ExpressionError, MissingField, StepTimeout
 from esb.expressions import Environment, Optional, Program
 from esb.expressions.codegen import ExpressionCompiler
+from esb.expressions.error_mapping import LazyMissingField
 from esb.expressions.functions import Function
 from esb.expressions.program import EvaluateFunction, build_function
 from esb.expressions.syntax_tree import Call, Constant, Index, MapLiteral, Name, Select
 from esb.expressions.values import Uint
-from esb.message.element_text import element_text
+from esb.message.element_text import element_text, is_attribute
+from esb.routing.absent_list import find_similar_name
 
+log = logging.getLogger("esb.steps")
 InnerMap = Callable[[], "CompiledMap"]
 _CEL_TYPES: Final = frozenset({Optional, Uint})
 """Types of the expression engine that a plain tree cannot contain."""
@@ -42,9 +46,9 @@ class Field(Struct, frozen=True):
         """The value of this field. Raises ExpressionError."""
         if self.program is None:
             return self.value
-        value = self.program.evaluate(scope)
         if self.inner is None:
-            return value
+            return self.program.evaluate(scope)
+        value = _evaluate_list(self.program, scope)
         if value is None:
             return []
         if not isinstance(value, list):
@@ -53,12 +57,12 @@ class Field(Struct, frozen=True):
         mapping = self.inner()
         return [mapping.apply_by_field(_ElementScope(scope, element)) for element in value]
 
-    def without_attributes(self, value: Any) -> Any:
+    def without_attributes(self, value: Any, *, warn: bool) -> Any:
         """The value of this field with texts in the place of XML elements."""
         if self.inner is None:
             return [element_text(item) for item in value] if type(value) is list else element_text(value)
         for item in value:
-            self.inner().drop_attributes(item)
+            self.inner().drop_attributes(item, warn=warn)
         return value
 
     def is_plain(self, within: frozenset[str]) -> bool:
@@ -76,6 +80,7 @@ class CompiledMap:
         self.programs = tuple(field.program for field in fields)
         self._fields = fields
         self._parents = {field.path[:end] for field in fields for end in range(1, len(field.path))}
+        self._warned: set[str] = set()
         self._functions = functions
         self._budget = budget
         self._function: EvaluateFunction | None = None
@@ -119,7 +124,7 @@ class CompiledMap:
             _set_field(tree, field.path, value, field.place)
         return tree
 
-    def drop_attributes(self, tree: dict[str, Any]) -> None:
+    def drop_attributes(self, tree: dict[str, Any], *, warn: bool) -> None:
         """Replaces the XML elements that fields have taken by their texts. Changes `tree`, a new result of `apply`."""
         for field in self._fields:
             owner: Any = tree
@@ -128,7 +133,18 @@ class CompiledMap:
             value = owner.get(field.path[-1]) if type(owner) is dict else None
             if type(value) not in (dict, list) or not self._is_taken_whole(field):
                 continue
-            owner[field.path[-1]] = field.without_attributes(value)
+            if warn and field.inner is None and field.place not in self._warned:
+                self._warn_of_attributes(field, value if type(value) is list else [value])
+            owner[field.path[-1]] = field.without_attributes(value, warn=warn)
+
+    def _warn_of_attributes(self, field: Field, values: list[Any]) -> None:
+        """Logs the first attribute that a field leaves out and that no other field takes."""
+        for key in (key for value in values if element_text(value) is not value for key in value):
+            if is_attribute(key) and not any(key in program.text for program in self.programs if program):
+                self._warned.add(field.place)
+                hint = "write attributes = true or false in the map step"
+                log.warning("%s leaves out the attribute %.80s; %s", field.place, key, hint)
+                return
 
     def _is_taken_whole(self, field: Field) -> bool:
         """Whether the value comes from the message, and no other field adds to it."""
@@ -276,18 +292,21 @@ def _compile_field(
         case {"text": text}:
             return Field(path, place, text)
         case {"each": each, "map": name}:
-            return Field(path, place, program=_compile_list(each, environment), inner=partial(find_map, name))
+            return Field(path, place, program=environment.compile(each), inner=partial(find_map, name))
         case _:
             return Field(path, place, value)
 
 
-def _compile_list(text: str, environment: Environment) -> Program:
-    """The expression of `each`. A field that is absent counts as an empty list."""
-    program = environment.compile(text)
-    node = program.tree
-    while isinstance(node, (Select, Index)):
-        node = node.operand
-    return environment.compile(f"default({text}\n, [])") if isinstance(node, Name) else program
+def _evaluate_list(program: Program, scope: Mapping[str, Any]) -> Any:
+    """The value of `each`. None when the last name of its path is absent, and no similar name stands beside it."""
+    try:
+        return program.evaluate(scope)
+    except LazyMissingField as error:
+        node = program.tree
+        is_path = isinstance(node, Select) or (isinstance(node, Index) and isinstance(node.index, Constant))
+        if not is_path or error.offset < node.operand.end or find_similar_name(str(error.field), error.owner):
+            raise
+        return None
 
 
 class _ElementScope(dict[str, Any]):
@@ -298,6 +317,9 @@ class _ElementScope(dict[str, Any]):
     def __init__(self, outer: Mapping[str, Any], item: Any) -> None:
         super().__init__(item=item)
         self._outer = outer
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._outer, name)
 
     def __missing__(self, name: str) -> Any:
         return self._outer[name]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
-from typing import Any, Protocol
+from typing import Any, Literal, Protocol
 
 from msgspec import Struct
 
@@ -16,7 +16,7 @@ class CompiledMap(Protocol):
 
     def apply(self, message: Message, /) -> Any: ...
 
-    def drop_attributes(self, tree: Any, /) -> None: ...
+    def drop_attributes(self, tree: Any, /, *, warn: bool) -> None: ...
 
     def reads(self) -> frozenset[str]: ...
 
@@ -26,17 +26,17 @@ class CompiledMap(Protocol):
 
 class MapOptions(Struct, frozen=True, forbid_unknown_fields=True):
     """`into` is the path in the body for the result; without it the result replaces the body. `attributes`:
-    whether a field that takes an XML element gets its attributes too, or only its text."""
+    whether a field that takes an XML element gets its attributes too, or only its text (`"warn"` logs that)."""
 
     name: str
     into: str | None = None
-    attributes: bool | None = None
+    attributes: bool | Literal["warn"] | None = None
 
 
 class Map:
     """Applies the map. A replaced body has no format, so a `write` must follow. `reads` returns the fields it uses."""
 
-    def __init__(self, mapping: CompiledMap, into: TreePath | None, *, attributes: bool = True) -> None:
+    def __init__(self, mapping: CompiledMap, into: TreePath | None, *, attributes: bool | str | None = True) -> None:
         self._attributes = attributes
         self._mapping = mapping
         self._into = into
@@ -45,8 +45,8 @@ class Map:
     def apply(self, message: Message) -> Sequence[Message]:
         into = self._into
         made = self._mapping.apply(message)
-        if not self._attributes and message.format == "xml":
-            self._mapping.drop_attributes(made)
+        if self._attributes in (False, "warn") and message.format == "xml":
+            self._mapping.drop_attributes(made, warn=self._attributes == "warn")
         plain = self._mapping.plain
         if into is not None:
             return (message.with_fields([(into, made)], "map", plain=plain),)
@@ -56,7 +56,7 @@ class Map:
 
 def _open(options: MapOptions, context: Context) -> AbstractAsyncContextManager[Map]:
     into = None if options.into is None else TreePath.field(options.into, "into")
-    return nullcontext(Map(context.mapping(options.name), into, attributes=options.attributes is not False))
+    return nullcontext(Map(context.mapping(options.name), into, attributes=options.attributes))
 
 
 @hook

@@ -150,3 +150,11 @@ def test_returned_lines_of_fixed_width_are_read(tmp_path: Path) -> None:
     [part] = codec.parts([b"=A,-B ?\n"], "rows")
     [again] = codec.parts([format_rejected([(1, part.raw, str(part.error))]).replace(b"?", b"7")], "rows")
     assert (again.tree, again.raw) == ({"a": "=A,-B", "n": 7}, b"=A,-B 7")
+
+
+@pytest.mark.parametrize(
+    "value", ["+49 (0)30 123-456", "+49 30/1234", "-1 234,50", "-1'234.50", " -5", "-1.5E-3", "-5 %", "-$5", "-5 EUR"]
+)
+def test_numbers_and_phone_numbers_get_no_apostrophe(value: str) -> None:
+    bad = all_returned(csv_codec().encode({"id": "1", "value": value}))
+    assert list(csv.reader(io.StringIO(bad.decode())))[1][1] == value

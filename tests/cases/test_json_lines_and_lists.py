@@ -9,7 +9,7 @@ from typing import Any
 
 import held_letters
 import pytest
-from codecs_of_tests import cut, json_codec, opened
+from codecs_of_tests import cut, json_codec, opened, xml_codec
 from esb_plugins.formats import msgpack, yaml
 from file_bus import file_bus, until
 
@@ -26,6 +26,12 @@ memory = "out"
 items = { each = 'body.items', map = "item" }
 [map.item]
 n = 'item.n'
+[map.deep]
+items = { each = 'body.cart.items', map = "item" }
+[map.prices]
+items = { each = 'body.rows', map = "price" }
+[map.price]
+n = 'decimal(item.n)'
 [route.carts]
 from = { memory = "carts" }
 do = [STEPS, { write = "json" }]
@@ -134,3 +140,43 @@ async def test_the_bad_line_of_a_file_comes_back_as_it_was(tmp_path: Path) -> No
         await until(lambda: reason.exists() and len(list(tmp_path.glob("out/[13].json"))) == 2)
     assert (tmp_path / "drop/bad/a.bad.jsonl").read_text() == '{"n": 2,\n'
     assert reason.read_text().startswith("line 2: ")
+
+
+@IN_MEMORY
+@pytest.mark.parametrize("name", ["Items", "item", "itmes"])
+@pytest.mark.parametrize("format", [*CODECS, "xml"])
+async def test_a_list_with_a_similar_name_is_not_an_absent_one(format: str, name: str, between: str) -> None:
+    body = {**CODECS, "xml": xml_codec()}[format].encode({"cart": {name: [{"n": 1}]}})
+    sent, [reason] = await run(f'{{ read = "{format}" }}, {between} {{ split = "body.cart.items" }}', body)
+    assert not sent
+    assert f'body.cart.items is missing; did you mean "{name}"?' in reason
+
+
+async def test_each_refuses_a_similar_name_but_not_other_fields() -> None:
+    bodies = b'{"Items": [{"n": 1}]}', b'{"item": "none", "itemCount": 0, "notes": [{"n": 1}]}'
+    sent, [reason] = await run('{ read = "json" }, { map = "cart" }', *bodies)
+    assert sent == [{"items": []}]
+    assert 'did you mean "Items"?' in reason
+
+
+async def test_each_needs_the_names_before_the_last_one() -> None:
+    sent, [reason] = await run('{ read = "json" }, { map = "deep" }', b'{"cart": null}', b'{"items": [{"n": 1}]}')
+    assert sent == [{"items": []}]
+    assert "body.cart is missing" in reason
+
+
+async def test_a_file_whose_rows_are_elsewhere_is_refused(tmp_path: Path) -> None:
+    text = CONFIG.replace("STEPS", '{ read = "json" }, { split = "body.items" }')
+    text = text.replace('memory = "carts"', 'file = "drop", settled = "50ms", every = "20ms", bad = "drop/bad"')
+    reason = tmp_path / "drop/bad/a.json.reason.txt"
+    async with file_bus(tmp_path, text.replace('memory = "out"', 'file = "out"')):
+        (tmp_path / "drop/a.json").write_text('{"data": {"orders": [{"n": 1}]}}')
+        await until(reason.exists)
+    assert "the file has rows at body.data.orders" in reason.read_text()
+
+
+async def test_each_reads_numbers_with_the_decimal_mark_of_the_file() -> None:
+    steps, body = '{ read = "csv", delimiter = ";"MARK }, { map = "prices" }', b"id;n\na;1.234\n"
+    assert await run(steps.replace("MARK", ', decimal = ","'), body) == ([{"items": [{"n": 1234}]}], [])
+    _, [reason] = await run(steps.replace("MARK", ""), body)
+    assert "can be 1234" in reason

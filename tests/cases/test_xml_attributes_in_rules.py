@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
+import held_letters
 import pytest
 from codecs_of_tests import csv_codec, xml_codec
 
@@ -140,3 +141,50 @@ async def test_keys_tables_contracts_and_maps_see_the_text() -> None:
 )
 async def test_a_map_keeps_attributes_that_are_used(steps: str, kept: bytes) -> None:
     assert kept in await sent(steps)
+
+
+@pytest.mark.parametrize(("option", "count"), [("", 1), (", attributes = false", 0)])
+async def test_a_map_warns_once_of_an_attribute_that_it_leaves_out(
+    option: str, count: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    await sent(f'{{ map = "cart"{option} }}, {{ write = "json" }}')
+    assert caplog.text.count("who leaves out the attribute @k") == count
+
+
+async def reasons(format: str, rules: str, body: str) -> list[str]:
+    """Why a message is quarantined by a route with these rules behind its read step."""
+    config = CONFIG.partition("once =")[0] + f'do = [{{ read = "{format}" }}{rules}'
+    async with open_harness(config, files=FILES) as bus:
+        await bus.send("carts", body)
+        await bus.settled()
+        return [letter.reason for letter in await held_letters.found(bus.bus.store, "quarantine")]
+
+
+def keep(condition: str) -> str:
+    return f""", {{ keep = '{condition}', reason = "no" }}]\nto = ["out"]"""
+
+
+TWICE = "<C><Who>K7</Who><Who>K7</Who><Payer>K7</Payer></C>"
+CASES = ", ".join(f"""{{ name = "k{n}", when = 'body.C.Who == "K{n}"', to = ["out"] }}""" for n in range(9))
+
+
+@pytest.mark.parametrize(
+    "rules",
+    [
+        *(keep(f"body.C.Who {rest}") for rest in ('== "K7"', "!= 1", "== true", 'in ["K7"]', "in [body.C.Payer]")),
+        keep("body.C.Payer == body.C.Who"),
+        keep('body.C.Who in {"K7": 1}'),
+        f']\ncases = [{CASES}, {{ name = "rest", otherwise = true, to = ["out"] }}]',
+        ', { decide = "terms", into = "body.C.T" }, { write = "json" }]\nto = ["out"]',
+    ],
+)
+async def test_a_repeated_element_is_not_compared_with_one_value(rules: str) -> None:
+    [reason] = await reasons("xml", rules, TWICE)
+    assert "a list of 2 XML elements" in reason
+    assert "body.C.Who" in reason
+    assert not await reasons("json", rules, '{"C": {"Who": ["K7", "K7"], "Payer": "K7"}}')
+
+
+async def test_a_repeated_element_is_compared_with_lists_and_with_nothing() -> None:
+    condition = 'X == ["K7", "K7"] && X in [X] && "K7" in X && X != null && X != ""'
+    assert not await reasons("xml", keep(condition.replace("X", "body.C.Who")), TWICE)

@@ -14,6 +14,7 @@ from esb.message.ids import derived_uid
 from esb.message.message import PROBE_HEADER, BadPart, Message, Part
 from esb.plugin.interfaces import Codec
 from esb.plugin.watchdog import Watchdog
+from esb.routing.absent_list import check_absent_list
 from esb.routing.message_keys import content_digest
 from esb.routing.planner import Planner
 from esb.routing.stateful.resume import message_at_stage, part_variables, read_step, stored_message
@@ -106,17 +107,34 @@ class PartReader:
         return found
 
     def _require_list(self) -> None:
-        """Raises MessageError when a body without parts has no list at all: gathered, it would pass as complete."""
-        message = self._message
-        if self._planner.route.rejoin_index() is None or message.format == "xml" or self._split.path == "rows":
+        """Raises MessageError when a body without parts has its list under another name. Before a `gather` it must
+        have a list: it would pass as complete."""
+        keys = list(filter(None, self._split.path.split(".")))
+        is_required = self._planner.route.rejoin_index() is not None and self._message.format != "xml"
+        is_required = is_required and keys != ["rows"]
+        try:
+            tree = self._whole_tree()
+        except MessageError:
+            if is_required:
+                raise
+            return  # a stream can accept more, such as a body over max_size
+        check_absent_list(tree, keys, is_file=bool(file_name(self._row.source)))
+        if not is_required:
             return
-        tree = message.codec.decode(b"".join(_chunks(self._row))).tree if type(message.body) is bytes else message.body
-        for key in filter(None, self._split.path.split(".")):
+        for key in keys:
             tree = tree.get(key)
         if tree is None:
             place = f"body.{self._split.path}".rstrip(".")
             text = f"{place} is null or missing, and would be gathered as an empty message"
             raise MessageError(text, code="M283", place=place)
+
+    def _whole_tree(self) -> Any:
+        if type(self._message.body) is not bytes:
+            return self._message.body
+        read, body = read_step(self._planner), b"".join(_chunks(self._row))
+        return read.codec.decode(
+            ContentType.parse(self._row.media).to_utf_8(body) if read.follows_charset else body
+        ).tree
 
     def _has_totals(self) -> bool:
         """Whether the codec must check the whole file, for example its control totals, before any part is used."""
@@ -157,7 +175,7 @@ class PartReader:
                 if len(made) >= MAX_CHUNK_PARTS or size >= MAX_CHUNK_BYTES:
                     return made, None, last
             if not self._index:
-                self._require_list()
+                within(owner, self._row.size, self._require_list)
         except MessageError as error:
             return made, error, False
         return made, None, True

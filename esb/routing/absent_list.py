@@ -1,0 +1,56 @@
+"""Distinguishes a list that is absent, which counts as empty, from one that has another name."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from difflib import SequenceMatcher
+from itertools import islice
+from typing import Any, Final
+
+from esb.errors import MessageError
+
+_MAX_COMPARED_NAMES: Final = 1000
+_MIN_SIMILARITY: Final = 0.8
+"""Allows one wrong letter in a name of five."""
+
+
+def find_similar_name(name: str, owner: Any) -> str:
+    """The field of `owner` that has content and is probably meant by the absent `name`; else ""."""
+    wanted = _letters(name)
+    for key, value in islice(owner.items(), _MAX_COMPARED_NAMES) if isinstance(owner, dict) else ():
+        found = _letters(str(key))
+        if value and (found == wanted or (isinstance(value, (list, dict)) and _is_typo(found, wanted))):
+            return str(key)
+    return ""
+
+
+def check_absent_list(tree: Any, keys: Sequence[str], place: str = "body", *, is_file: bool) -> None:
+    """Raises MessageError when the last key is absent beside a similar name, or beside other rows of a file."""
+    if isinstance(tree, list):
+        for branch in tree:
+            check_absent_list(branch, keys, place, is_file=is_file)
+    if not keys or not isinstance(tree, dict):
+        return
+    path = f"{place}.{keys[0]}"
+    if keys[0] in tree:
+        check_absent_list(tree[keys[0]], keys[1:], path, is_file=is_file)
+    elif similar := find_similar_name(keys[0], tree):
+        raise MessageError(f'{path} is missing; did you mean "{similar:.80}"?', code="M283", place=path)
+    elif is_file and (rows := _find_rows(tree, place)):
+        raise MessageError(f"{path} is missing, but the file has rows at {rows:.200}", code="M283", place=path)
+
+
+def _find_rows(tree: Any, place: str) -> str:
+    if isinstance(tree, dict):
+        return next(filter(None, (_find_rows(value, f"{place}.{key}") for key, value in tree.items())), "")
+    return place if isinstance(tree, list) and dict in map(type, tree) else ""
+
+
+def _letters(name: str) -> str:
+    return name.rpartition(":")[2].casefold().replace("_", "").replace("-", "")
+
+
+def _is_typo(found: str, wanted: str) -> bool:
+    if found == "links" or abs(len(found) - len(wanted)) > 1:  # many APIs send links, also when there are no lines
+        return False
+    return sorted(found) == sorted(wanted) or SequenceMatcher(None, found, wanted).ratio() >= _MIN_SIMILARITY
