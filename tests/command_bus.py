@@ -43,6 +43,11 @@ class CommandBus:
     def call(self, *words: str) -> Result:
         return CliRunner().invoke(esb, [*words, "-f", str(self.folder / "routes.toml")], prog_name="esb")
 
+    @property
+    def option(self) -> str:
+        """The option that `call` adds, and that the next command repeats."""
+        return f"-f {self.folder / 'routes.toml'}"
+
     def json(self, *words: str) -> Any:
         said = self.call(*words, "--json")
         assert said.exit_code == 0, said.output

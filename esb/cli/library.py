@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 
 from esb.cli.options import config_option, table_options
-from esb.cli.output import CommandError, print_response, print_table
+from esb.cli.output import CommandError, format_next, print_response, print_table
 from esb.cli.terminal import print_line, print_text
 from esb.config.locations import find_config, library_folders, plugins_folder
 from esb.config.sections.shared_library import SharedFile, SharedLibrary
@@ -91,6 +91,6 @@ def update(names: Sequence[str], file: Path | None) -> None:
     for item in changed_here:
         print_line(f"{item.copy} has changes of its own and is not replaced; esb library diff {item.name}", err=True)
     if outdated:
-        print_line("next: esb check", err=True)
+        print_line(format_next("esb check"), err=True)
     if names and changed_here:
         raise SystemExit(1)

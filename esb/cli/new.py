@@ -15,7 +15,7 @@ from esb.cli.config_files import load_config
 from esb.cli.fmt import write_whole
 from esb.cli.openapi_route import contract_path, format_route, read_operation, route_name
 from esb.cli.options import config_option, table_options
-from esb.cli.output import CommandError, print_response, print_table
+from esb.cli.output import CommandError, format_next, print_response, print_table
 from esb.cli.terminal import print_line
 from esb.config.loader import load
 from esb.config.model import Config, TemplateParameter, TemplateSpec
@@ -89,7 +89,7 @@ def _print_route(config: Config, route: str, as_json: bool) -> None:
         as_json,
         lambda result: print_line(f"{result['file']}: route {route}"),
     )
-    print_line("next: esb test", err=True)
+    print_line(format_next("esb test"), err=True)
 
 
 def _append_operation(

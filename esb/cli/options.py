@@ -19,7 +19,12 @@ _HEADER: Final = re.compile(r"\s*([^\s=:]+)\s*[=:]\s*(.*?)\s*")
 def config_option(command: F) -> F:
     """Adds `-f routes.toml --env prod` to a command."""
     file = click.option(
-        "-f", "--file", "file", type=click.Path(path_type=Path), help="The configuration file (default routes.toml)."
+        "-f",
+        "--file",
+        "file",
+        type=click.Path(path_type=Path),
+        callback=_remember_file,
+        help="The configuration file (default routes.toml).",
     )
     environment = click.option(
         "--env",
@@ -30,9 +35,17 @@ def config_option(command: F) -> F:
     return file(environment(command))
 
 
+def _remember_file(context: click.Context, _: click.Parameter, file: Path | None) -> Path | None:
+    """Keeps the option for the line with the next command."""
+    if file is not None:
+        context.meta["esb.file"] = ("-f", str(file))
+    return file
+
+
 def _set_environment(context: click.Context, _: click.Parameter, name: str | None) -> None:
     """Sets the environment variable for this command and its child processes."""
     if name is not None:
+        context.meta["esb.env"] = ("--env", name)
         before = os.environ.get(ENVIRONMENT_VARIABLE, "")
         context.call_on_close(lambda: os.environ.update({ENVIRONMENT_VARIABLE: before}))
         os.environ[ENVIRONMENT_VARIABLE] = name

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import re
+import shlex
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
@@ -87,10 +89,21 @@ def _count_fitting(widths: list[int], width: int) -> int:
     return max(1, sum(end <= width for end in ends)) if width else len(widths)
 
 
+def format_next(advice: str) -> str:
+    """The line with the next command. It repeats `-f` and `--env`: without them the command could mean another bus."""
+    context = click.get_current_context(silent=True)
+    typed = {} if context is None else context.meta
+    options = shlex.join([*typed.get("esb.file", ()), *typed.get("esb.env", ())])
+    if not options or "esb " not in advice:
+        return f"next: {advice}"
+    is_one_command = advice.startswith("esb ") and not re.search(r"[,;:] | \(| esb ", re.sub(r"'[^']*'", "", advice))
+    return f"next: {advice} {options}" if is_one_command else f"next: {advice} (each with {options})"
+
+
 def print_next(response: Mapping[str, Any]) -> None:
     """Prints the next command to type. It goes to standard error, so that a pipe stays clean."""
     if response.get("next"):
-        print_line(f"next: {response['next']}", err=True)
+        print_line(format_next(response["next"]), err=True)
 
 
 def print_outdated(waiting: Sequence[Mapping[str, Any]], when: str = "") -> None:

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from esb.cli.client import call_api
 from esb.cli.config_files import load_config
 from esb.cli.options import config_option, json_option
-from esb.cli.output import CommandError, print_next, print_other_nodes, print_response
+from esb.cli.output import CommandError, format_next, print_next, print_other_nodes, print_response
 from esb.cli.terminal import print_line, printable
 from esb.config.model import Config, TargetSpec
 from esb.plugin.option_types import Duration, Rate
@@ -180,7 +180,7 @@ def _check_halts(file: Path | None, items: Sequence[DeliveryTrial]) -> None:
     for row in call_api(file, "GET", "/status", local=False)["targets"] if items else ():
         if row["name"] in selection and row["halt"] is not None:
             text = f"{row['name']} accepts nothing now, {printable(row['halt']['why'])}: nothing was sent"
-            raise CommandError(f"{text}\nnext: {_resume_command(row)}", 1)
+            raise CommandError(f"{text}\n{format_next(_resume_command(row))}", 1)
 
 
 def _resume_command(target: Any) -> str:

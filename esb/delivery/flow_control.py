@@ -268,6 +268,8 @@ class FlowControl:
         if failure.kind == "permanent":
             if self.pause is not None and self.pause.probe is not None:
                 self.record_success()  # it answers again: what it refuses is the message
+            self._failed_in_a_row = 0
+            self._circuit.record_success()  # a rejection ends a row of failures too
             self._rejected_in_a_row += 1
             limit = policy.permanent.in_a_row
             if limit is not None and self._rejected_in_a_row >= limit:

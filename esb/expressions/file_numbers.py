@@ -74,4 +74,6 @@ def _read(scope: Any, text: str, convert: Callable[[str], Any]) -> Any:
         whole = text.strip().replace(".", "")
         reason = f'can be {whole} or a number with a fraction; write decimal = "," or "." in the read step'
         raise UnreadableValue(text, reason) from None
+    if number is None and mark == "?" and "," in text and cell_number(text.strip(), ",") is not None:
+        raise UnreadableValue(text, 'is not a number; for a decimal comma write decimal = "," in the read step')
     return convert(text if number is None else str(number))

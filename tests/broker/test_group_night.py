@@ -122,7 +122,7 @@ async def test_while_the_broker_is_away_nobody_is_taken_for_dead_or_struck_off_u
         )
         typed = await one.type("waiting")
         assert waits in typed.stdout and asks.id in typed.stdout
-        assert typed.stderr.endswith("next: esb doctor\n")
+        assert typed.stderr.endswith(f"next: esb doctor -f {one.bus.config.file}\n")
         assert waits in (await one.type("messages", "show", asks.id)).stdout
 
         forced = await one.type("nodes", "forget", "b", "--though-it-may-live")

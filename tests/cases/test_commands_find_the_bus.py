@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import stat
 import urllib.error
 import urllib.request
@@ -120,3 +121,15 @@ def test_a_bus_that_does_not_respond_is_not_called_stopped(shop: CommandBus, mon
             assert f"runs as process {os.getpid()}" in shop.call(command).output
         assert shop.call("status").exit_code == 3
         assert len(shop.json("messages")["messages"]) == 1
+
+
+def test_the_next_command_names_the_same_bus(shop: CommandBus) -> None:
+    Path("my shop").symlink_to("shop")
+    Path("shop/routes.prod.toml").touch()
+    with shop.running():
+        paused = call("pause", "target", "out", "--reason", "test", "--env", "prod", file="my shop")
+        assert paused.stderr == "next: esb resume target out -f 'my shop' --env prod\n"
+        assert CliRunner().invoke(esb, shlex.split(paused.stderr)[2:]).stdout == "resumed target out\n"
+        ask("backup", "copy")
+    Path("shop/var").rename("lost")
+    assert call("restore", "copy", file="shop").stderr == "next: esb run, then esb resume bus (each with -f shop)\n"

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 
+from esb.expressions.file_numbers import decimal_of_file
+from esb.expressions.operators import UnreadableValue
 from esb.testing.harness import open_harness
 
 CONFIGURATION = """
@@ -55,3 +59,10 @@ async def test_a_text_in_json_is_read_as_before() -> None:
         await bus.send("orders", '{"rows": [{"total": "25.000"}]}')
         await bus.settled()
         assert bus.targets["small"].bodies == [b'{"total":25.000}']
+
+
+@pytest.mark.parametrize(("text", "has_hint"), [("1.234,50", True), ("9,5", True), ("many, more", False)])
+def test_a_decimal_comma_is_refused_with_the_option_that_reads_it(text: str, has_hint: bool) -> None:
+    with pytest.raises(UnreadableValue) as caught:
+        decimal_of_file(SimpleNamespace(decimal_mark="?"), text)
+    assert ('decimal = ","' in str(caught.value)) == has_hint

@@ -195,3 +195,10 @@ async def test_old_files_that_no_route_reads_are_reported(tmp_path: Path, monkey
             await until(lambda reason=reason: reason in str(healths))
             (tmp_path / "drop" / name).unlink()
             await until(lambda: healths["route.files"].state == "up")
+
+
+async def test_returned_rows_that_keep_their_name_are_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(unread_files, "SEARCH_INTERVAL_S", 0.0)
+    async with file_bus(tmp_path, CONFIG) as bus:
+        (tmp_path / "drop" / "a.bad.csv").write_text("x")
+        await until(lambda: "a.bad.csv is not read: its name ends in .bad.csv" in str(bus.services.healths))

@@ -130,3 +130,14 @@ async def test_a_message_that_is_refused_while_others_are_taken_pauses_nothing_r
         await send(bus, 2)
         await bus.advance(100)
         assert bus.bus.outbound.lanes["erp"].flow.pause is None
+
+
+async def test_a_target_that_is_back_and_rejects_a_message_is_not_reported_as_down() -> None:
+    async with open_harness(table()) as bus:
+        bus.targets["erp"].answer("down for 6s")
+        await send(bus, 2)
+        await bus.advance(5)
+        assert "failures in a row" in await failing(bus)
+        bus.targets["erp"].answer("422", "422")
+        await bus.advance(60)
+        assert await failing(bus) == ""

@@ -74,10 +74,10 @@ def test_what_was_parked_for_a_target_that_is_back_is_told_and_released_r11(shop
     shop.write(HEAD + ROUTE % "wms")
     assert shop.call("apply", shop.json("plan")["hash"]).exit_code == 0
     until(lambda: "! target.erp has parked deliveries: 2" in shop.told("status"))
-    assert shop.told("status")[-1] == "next: esb parked list"
+    assert shop.told("status")[-1] == f"next: esb parked list {shop.option}"
     said = shop.told("rollback")
     assert "! 2 deliveries are parked for erp, which exists again: esb parked release --target erp" in said
-    assert said[-1] == "next: esb parked release --target erp"
+    assert said[-1] == f"next: esb parked release --target erp {shop.option}"
     assert "any more" not in " ".join(shop.told("parked", "list")), "it has one again"
     assert shop.follow(said)[0] == "2 released"
     assert shop.call("resume", "target", "erp").exit_code == 0
@@ -91,7 +91,7 @@ def test_a_target_that_paused_itself_says_so_wherever_one_looks_or_sends(shop: S
         (shop.folder / "erp" / name).touch()
     dead = shop.send("a", "b", "c")
     until(lambda: len(shop.json("dead", "list")["deliveries"]) == 3)
-    until(lambda: shop.told("status")[-1] == "next: esb dead list --target erp")
+    until(lambda: shop.told("status")[-1] == f"next: esb dead list --target erp {shop.option}")
     (line,) = [line for line in shop.told("status") if line.startswith("! target.erp is ")]
     assert line.startswith("! target.erp is paused by the bus: 3 messages rejected in a row: ")
     assert "fix the target, then esb resume target erp" in line
@@ -99,11 +99,11 @@ def test_a_target_that_paused_itself_says_so_wherever_one_looks_or_sends(shop: S
         said = shop.told(*words)
         assert said[0] == "0 deliveries are sent now"
         assert said[1].startswith("! nothing is sent: paused by the bus: 3 messages rejected in a row: ")
-        assert said[-1] == "next: esb dead list --target erp"
+        assert said[-1] == f"next: esb dead list --target erp {shop.option}"
     ended = shop.call("dead", "replay", "--target", "erp", "--through", "now")
     assert (ended.exit_code, ended.stdout) == (1, "")
     assert ended.stderr.startswith("erp accepts nothing now, paused by the bus: 3 messages rejected in a row: ")
-    assert ended.stderr.endswith(": nothing was sent\nnext: esb resume target erp\n")
+    assert ended.stderr.endswith(f": nothing was sent\nnext: esb resume target erp {shop.option}\n")
     assert {item["id"] for item in shop.json("dead", "list")["deliveries"]} == set(dead), "they stay as they are"
     for name in ("a", "b", "c"):
         (shop.folder / "erp" / name).unlink()

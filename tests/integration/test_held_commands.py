@@ -164,17 +164,17 @@ def test_every_list_ends_with_the_command_that_gives_the_ids_and_then_shows_one(
     names = shop.dead('{"total": 1}', '{"total": 2}')
     listed = shop.call("dead", "list", "--target", "strict")
     assert listed.stdout.startswith("2\torders\tstrict\t")
-    assert listed.stderr == "next: esb dead list --target strict --all\n"
+    assert listed.stderr == f"next: esb dead list --target strict --all {shop.option}\n"
     ids = shop.call(*listed.stderr.split()[2:])
     assert [line.split("\t")[0] for line in ids.stdout.splitlines()] == names
-    assert ids.stderr == f"next: esb dead show {names[0]}\n"
+    assert ids.stderr == f"next: esb dead show {names[0]} {shop.option}\n"
     assert shop.call(*ids.stderr.split()[2:]).stdout.startswith(names[0])
     group = shop.json("dead", "list")["groups"][0]["group"]
     assert all(shlex.split(line)[-1] == group for line in (listed.stdout, *ids.stdout.splitlines())), "ready to paste"
     some = shop.call("dead", "list", "--group", group, "--limit", "1")
     assert (some.stdout.split("\t")[0], some.stderr.splitlines()[0]) == (names[0], "1 of 2: --limit 2 lists all")
     for kind in ("parked", "quarantine"):
-        assert shop.call(kind, "list").stderr == "nothing\nnext: esb status\n"
+        assert shop.call(kind, "list").stderr == f"nothing\nnext: esb status {shop.option}\n"
 
 
 def test_one_is_exported_to_standard_output_in_the_form_that_is_asked_for(shop: Shop) -> None:
@@ -259,11 +259,12 @@ def test_what_to_type_next_about_bad_data_lets_it_pass_or_go_on(shop: Shop, tmp_
     name = shop.send("checked", '{"total": 7}')
     said = shop.call("quarantine", "show", name)
     assert said.stderr.endswith(
-        f"; or accept it as it is: esb quarantine waive {name} --rule body.total --why REASON\n"
+        f"; or accept it as it is: esb quarantine waive {name} --rule body.total --why REASON"
+        f" (each with {shop.option})\n"
     )
     (tmp_path / "mended.json").write_text('{"total": 5}')
     assert shop.call("quarantine", "edit", name, str(tmp_path / "mended.json"), "--why", "a slip").exit_code == 0
-    assert shop.call("quarantine", "show", name).stderr == f"next: esb quarantine release {name}\n"
+    assert shop.call("quarantine", "show", name).stderr == f"next: esb quarantine release {name} {shop.option}\n"
     assert shop.call("quarantine", "release", name).exit_code == 0
     again = shop.call("quarantine", "release", name)
     assert (again.exit_code, again.stderr) == (1, f"no selected item is quarantined: esb messages show {name}\n")

@@ -61,7 +61,7 @@ def test_a_plan_says_how_many_old_events_a_new_subscriber_begins_with(tmp_path: 
         said = made.call("plan")
         told = "subscription shipping is new: it begins with the 2 stored events of order.created"
         assert told in said.stdout.splitlines()
-        assert made.call(*said.stderr.split()[-2:]).exit_code == 0
+        assert made.call(*said.stderr.split()[-4:]).exit_code == 0
         until(lambda: len(list((tmp_path / "bank").iterdir())) == 4)
         (tmp_path / "routes.toml").write_text(TABLE)
         assert made.json("plan")["begins"] == []

@@ -87,7 +87,7 @@ def test_a_retry_says_what_failed_until_when_it_waits_and_how_to_try_now(hall: H
         assert "; to do: esb waiting now away retries at once" in shown
         status = hall.call("status")
         assert "! target.away fails: D411 " in status.stdout, "from the first failure on"
-        assert status.stderr == "next: esb waiting\n"
+        assert status.stderr == f"next: esb waiting {hall.option}\n"
         (group,) = hall.json("waiting", "--target", "away")["groups"]
         assert group["why"].partition(" (")[0] == waits["why"].partition(" (")[0]
 

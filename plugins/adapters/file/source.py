@@ -226,6 +226,8 @@ class FileSource:
         trigger = self._trigger
         if trigger is not None and trigger.is_marker(name):
             return Unread("it is a marker file, and its data file is missing", unread_files.UNREAD_AFTER_S)
+        if name.endswith(".bad.csv"):
+            return Unread("its name ends in .bad.csv; if its rows are corrected, give it another name", 0.0)
         if not self.accepts(folder, name) or not file_names.matches(name, self._options.match):
             return Unread("no route reads a file of this name; correct match or the name", unread_files.UNREAD_AFTER_S)
         if trigger is None:
