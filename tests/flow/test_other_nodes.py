@@ -13,9 +13,11 @@ from typing import Any
 import held_letters
 import pytest
 from memory_broker import Cluster
+from msgspec.structs import replace
 from nodes import PLAIN, Node, node, until
 
 from esb.cluster.rabbitmq.interfaces import Unconfirmed
+from esb.cluster.rabbitmq.wire_format import decode_deliveries, encode_deliveries
 from esb.errors import Rejected, StoreError, StoreFull
 from esb.message.message import Delivery
 from esb.plugin.interfaces import Reply
@@ -311,3 +313,24 @@ async def test_a_target_is_told_that_it_may_have_what_a_node_had_under_way_that_
         await until(lambda: one.targets["erp"].taken, 5)
         assert one.targets["erp"].taken[0].maybe_sent
         over.set()
+
+
+async def test_a_delivery_that_comes_again_while_an_outdated_copy_returns_is_not_forgotten_r23(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    text = PLAIN.replace('memory = "erp"', 'memory = "erp"\norder_by = "{{body.k}}"\npartitions = 1', 1)
+    async with node(tmp_path, URL, text, "g", "a") as one:
+        queue = cluster.queues[f"{QUEUE}.0"]
+        await until(lambda: queue.consumers)
+        consumer = queue.consumers.pop()
+        await one.send('{"k": 1}')
+        await until(lambda: queue.frames)
+        second = await one.send('{"k": 1}')
+        content = decode_deliveries(queue.frames.pop()[0])
+        [first] = content.deliveries
+        outdated = [replace(first, due=first.due - 1), replace(first, row=first.row + 1, uid=second.id, attempts=1)]
+        queue.frames.append((encode_deliveries(content.node, "erp", [*outdated, first]), False))
+        queue.consumers.append(consumer)
+        cluster.pump(f"{QUEUE}.0")
+        await until(lambda: _state(one, second.id, "done"), 20)
+        assert len(one.targets["erp"].received) == 2

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Iterable
 
 import pytest
+from msgspec.structs import replace
 
 from esb.cluster.nodes.consumer import split_blocked
 from esb.cluster.nodes.key_order import KeyOrder
@@ -107,3 +108,10 @@ def test_a_key_has_the_same_partition_at_every_node_and_start() -> None:
     assert [queues.queue_for(key) for key in ("a", "d", "g")] == [f"plant.target.erp.{n}" for n in (2, 1, 5)]
     assert len({queues.queue_for(str(key)) for key in range(100)}) == 8
     assert Topology("plant").target_queues("erp").queue_for("a") == "plant.target.erp"
+
+
+async def test_an_outdated_copy_does_not_replace_the_one_that_the_origin_waits_for_r23() -> None:
+    frames = UnackedFrames(lambda frame: asyncio.sleep(0))
+    copies = [replace(parcel(1), due=due) for due in (2.0, 1.0)]
+    [(number, _)] = frames.add(ReceivedFrame("q", b"", 1, 1, False), "n", copies)
+    assert frames.get(number)[1].due == 2.0

@@ -323,7 +323,7 @@ class DeliveryConsumer:
             return settled_future("open")  # the frame was dropped: the broker sends it again
         self._frames.set_outcome(row.row, item.state)
         future = self._write_outcome(entry, item)
-        future.add_done_callback(lambda done: self._on_settled(row, entry[0].node, done))
+        future.add_done_callback(lambda done: self._on_settled(item, entry, done))
         if row.order_key is not None and not self._unblocks_key(item.state):
             self._return_waiting(row.order_key, entry[0].node)
         return future
@@ -373,10 +373,19 @@ class DeliveryConsumer:
             decides=receipt.decides,
         )
 
-    def _on_settled(self, row: StoredDelivery, node: str, done: asyncio.Future[SettlementResult]) -> None:
-        if _failed(done) or not self._frames.mark_settled(row.row):
+    def _on_settled(
+        self, item: Settlement, entry: tuple[UnackedFrame, WireDelivery], done: asyncio.Future[SettlementResult]
+    ) -> None:
+        row, (frame, answered) = item.delivery, entry
+        current = self._frames.get(row.row)
+        if _failed(done) or current is None:
             return
-        if node == self._store.node:
+        if not item.counts and current[1].due != answered.due:
+            # It was sent again meanwhile. Without an attempt, the origin node takes only a receipt of the newest copy.
+            self._settle_until_written(item)
+            return
+        self._frames.mark_settled(row.row)
+        if frame.node == self._store.node:
             self._frames.mark_reported(row.row)
         if row.order_key is not None:
             self._key_order.finish(row.order_key, row.row)

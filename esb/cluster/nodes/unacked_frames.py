@@ -55,15 +55,15 @@ class UnackedFrames:
         self, frame: ReceivedFrame, node: str, deliveries: Sequence[WireDelivery]
     ) -> Iterator[tuple[int, WireDelivery]]:
         """Adds a frame and yields its new deliveries with their numbers. A delivery that is here already and was sent
-        again belongs to this frame from now on."""
+        again belongs to this frame from now on; of its two copies the newer one counts."""
         entry = UnackedFrame(frame, node, len(deliveries), asyncio.get_running_loop().time())
         self._frame_count += 1
         for delivery in deliveries:
             sending = _sending(node, delivery)
             number = self._number_of.get(sending)
             if number is not None:
-                earlier, _ = self._deliveries[number]
-                self._deliveries[number] = (entry, delivery)
+                earlier, known = self._deliveries[number]
+                self._deliveries[number] = (entry, known if 0 < delivery.due < known.due else delivery)
                 self._count_down(earlier)
                 continue
             number = -next(self._numbers)
