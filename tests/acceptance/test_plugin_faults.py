@@ -86,9 +86,7 @@ async def test_a_step_that_spins_or_sleeps_is_stopped_and_the_others_go_on_fault
 async def test_a_target_that_holds_the_loop_is_named_and_ends_the_process_faults_49(tmp_path: Path) -> None:
     """What no signal stops, as code in C that does not come back: the next start counts it (R15, FAULTS 25)."""
     port = make_faulty(tmp_path, ORDERS + TARGET)
-    soon = (
-        "import sys, esb.plugin.watchdog as w; w.GIVE_UP = 2.0; from esb.cli import main; sys.argv[0] = 'esb'; main()"
-    )
+    soon = "import sys, esb.plugin.watchdog as w; w.KILL_AFTER_S = 2.0; from esb.cli import main; sys.argv[0] = 'esb'; main()"
     house = House(tmp_path, [sys.executable, "-c", soon, "run", "-f", "routes.toml"])
     async with running(house, port):
         assert await post(port, b"hold", "/target") in (202, None)

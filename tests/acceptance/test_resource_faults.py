@@ -146,9 +146,7 @@ async def test_a_failed_fdatasync_is_never_an_acknowledgement_faults_40(tmp_path
 
 async def test_a_store_locked_by_another_program_is_waited_for_then_refused_faults_37_43(tmp_path: Path) -> None:
     port = make(tmp_path)
-    impatient = (
-        "import sys, esb.store.writer as w; w.BUSY_FOR = 0.7; from esb.cli import main; sys.argv[0] = 'esb'; main()"
-    )
+    impatient = "import sys, esb.store.writer as w; w.LOCK_TIMEOUT_S = 3.0; from esb.cli import main; sys.argv[0] = 'esb'; main()"
     house = House(tmp_path, [sys.executable, "-c", impatient, "run", "-f", "routes.toml"])
     async with running(house, port):
         other = sqlite3.connect(tmp_path / "var" / "esb.db", isolation_level=None)
