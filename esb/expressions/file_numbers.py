@@ -67,6 +67,9 @@ def _read(scope: Any, text: str, convert: Callable[[str], Any]) -> Any:
     """Reads as `cell_number` does. A text that is no number of the file can be a literal of the expression."""
     mark: Any = getattr(scope, "decimal_mark", "")
     if not mark:
+        if text[-4:-3] == "." and _is_copied_thousands(scope, text):
+            reason = 'can have thousands or a fraction; convert it in the map, or write decimal(x, ",") or "."'
+            raise UnreadableValue(text, reason)
         return convert(text)
     try:
         number = cell_number(text.strip(), "" if mark == "?" else mark, ";")
@@ -77,3 +80,9 @@ def _read(scope: Any, text: str, convert: Callable[[str], Any]) -> Any:
     if number is None and mark == "?" and "," in text and cell_number(text.strip(), ",") is not None:
         raise UnreadableValue(text, 'is not a number; for a decimal comma write decimal = "," in the read step')
     return convert(text if number is None else str(number))
+
+
+def _is_copied_thousands(scope: Any, text: str) -> bool:
+    """Whether a map has copied a text such as 1.234 from a file that may have a decimal comma."""
+    is_unclear = hasattr(scope, "mark_of_copy") and _THOUSANDS_OR_FRACTION.fullmatch(text.strip())
+    return bool(is_unclear) and scope.mark_of_copy(text) in (",", "?")

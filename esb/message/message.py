@@ -116,7 +116,7 @@ class Message(Struct, frozen=True, kw_only=True):
 
     `accepted_at`, `due` and `expires` are in seconds since the epoch, UTC, and the same on every attempt: a message is
     not sent before `due` and not tried after `expires`. `plain` has the same meaning as in `Decoded`, and is true only
-    while the body certainly is plain.
+    while the body certainly is plain. `decimal_mark` is that of the file that a mapped body was made of.
     """
 
     uid: str
@@ -141,6 +141,7 @@ class Message(Struct, frozen=True, kw_only=True):
     due: float | None = None
     expires: float | None = None
     plain: bool = False
+    decimal_mark: str = ""
 
     def with_body(self, body: Any) -> Message:
         """The same message with another tree, or other bytes, as its body."""
@@ -209,6 +210,11 @@ class MessageScope(dict[str, Any]):
     def decimal_mark(self) -> str:
         """The decimal mark of the file that was read, "?" when it is unclear, "" for other messages."""
         return getattr(self._message.codec, "decimal_mark", "")
+
+    def mark_of_copy(self, text: str) -> str:
+        """After a map: the decimal mark of the file, for a text that the map has copied from it unchanged."""
+        message = self._message
+        return message.decimal_mark if message.decimal_mark and text.encode() in message.raw[:65_536] else ""
 
     def __missing__(self, name: str) -> Any:
         message = self._message

@@ -51,7 +51,8 @@ class Map:
         if into is not None:
             return (message.with_fields([(into, made)], "map", plain=plain),)
         fields = {"format": "", "codec": None, "memory": None, "media_type": "", "plain": plain and message.plain}
-        return (message.with_(body=made, changed=True, **fields),)
+        mark = getattr(message.codec, "decimal_mark", message.decimal_mark)
+        return (message.with_(body=made, changed=True, decimal_mark=mark, **fields),)
 
 
 def _open(options: MapOptions, context: Context) -> AbstractAsyncContextManager[Map]:

@@ -66,3 +66,12 @@ def test_a_decimal_comma_is_refused_with_the_option_that_reads_it(text: str, has
     with pytest.raises(UnreadableValue) as caught:
         decimal_of_file(SimpleNamespace(decimal_mark="?"), text)
     assert ('decimal = ","' in str(caught.value)) == has_hint
+
+
+@pytest.mark.parametrize(("total", "target"), [("25.000", None), ("25,000", "small"), ("2500", "big")])
+async def test_thousands_that_a_map_has_copied_are_not_taken_for_a_fraction(total: str, target: str | None) -> None:
+    text = CONFIGURATION.replace("OPTIONS", "").replace("CALL(body.total)", 'body.total.replace(",", ".")')
+    async with open_harness(text.replace("body.total >=", "decimal(body.total) >=")) as bus:
+        await bus.send("orders", f"no;total\n1;{total}\n")
+        await bus.settled()
+        assert [name for name in ("big", "small") if bus.targets[name].bodies] == ([target] if target else [])
