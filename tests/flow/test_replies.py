@@ -67,6 +67,7 @@ async def asked(bus: Harness, seconds: float = 30, **body: Any) -> tuple[str, in
     """The message's id, and what its sender hears."""
     sender = asyncio.ensure_future(bus.send("orders", json.dumps(body)))
     await bus.advance(seconds)
+    await asyncio.wait([sender], timeout=30)  # it may still read the store; the clock of the bus stands still
     assert sender.done()
     return sender.result().id, *said(sender.result().reply)
 

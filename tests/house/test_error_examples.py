@@ -40,7 +40,7 @@ WITHOUT = {
     "M296": "needs a source",
     "M297": "needs a broker",
     "W356": "tells of days to come; tests/unit/test_contract_versions.py has some",
-    **dict.fromkeys(("M340", "M341", "M342", "M343", "M344"), "found when a stored message is planned on"),
+    **dict.fromkeys(("M340", "M341", "M342", "M343", "M344", "M345"), "found when a stored message is planned on"),
 }
 """Codes of tables and messages whose pages have no example that can be run, and why."""
 

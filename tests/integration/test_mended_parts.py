@@ -25,7 +25,7 @@ sku = { type = "text", required = true, pattern = '[A-Z]\\d' }
 qty = { type = "int", required = true }
 """
 XML = "<Rows><Row><sku>b2</sku><qty>2</qty></Row></Rows>"
-KEYS = """keys = { first = "{default(body.none, '')}" }\n"""
+KEYS = """keys = { first = "{default(body.Rows.none, '')}" }\n"""
 
 
 @pytest.mark.parametrize(

@@ -73,7 +73,8 @@ def test_the_words_of_a_wait(given: DeliveryRow, halt: Halt | None, why: str, un
 
 DOES = {
     "a probe": (row(), Halt("probed", "login refused", until=NOW + 9), "resumes it by itself", "esb probe erp"),
-    "no probe": (row(), Halt("bus", "20 messages rejected in a row"), "esb does not resume it by itself", "esb resume target erp"),
+    "rejected": (row(), Halt("bus", "20 messages rejected in a row"), "are rejected too", "esb dead list --target erp"),
+    "no probe": (row(), Halt("bus", "its plugin has a fault"), "esb does not resume it by itself", "esb resume target erp"),
     "a stopped bus": (
         row(), Halt("person", "by hand", stopped=True), "esb run; then esb resume target erp", "esb run"
     ),
