@@ -52,7 +52,9 @@ class Field(Struct, frozen=True):
         if value is None:
             return []
         if not isinstance(value, list):
-            text = "each needs a list; declare it with arrays = [...] at the read"
+            path = self.program.text.removeprefix("body.")
+            paths = "..." if path == self.program.text or "(" in path else f'"{path}"'
+            text = f"each needs a list; declare it with arrays = [{paths}] at the read"
             raise ExpressionError(text, text=self.program.text)
         mapping = self.inner()
         return [mapping.apply_by_field(_ElementScope(scope, element)) for element in value]
