@@ -132,6 +132,7 @@ async def test_each_source_of_a_route_has_its_sender_its_digest_and_its_figures(
             accept = bus.bus.inbound.acceptor_for_worker("orders", name)
             for body in bodies:
                 await accept(Incoming(body=body.encode()))
+        await bus.bus.counters.save(bus.bus.store)  # the periodic job could come after the figures are read
         clock.advance(2 * HOUR)
         assert {item["sender"]: item["count"] for item in await told(bus)} == {"x@example.org": 1, "y@example.org": 2}
         control = ControlBus(bus.bus.config, writable_access(bus.bus.store), bus.bus)
