@@ -41,10 +41,14 @@ def mask_login(text: str) -> str:
 def one_line(text: str, longest: int = MAX_SHOWN_CHARS) -> str:
     """The text on one line, cut to `longest` characters. Control characters are escaped, so that a message cannot forge
     a log line."""
-    cut = text if len(text) <= longest else f"{text[:longest]}..."
-    if cut.isprintable():
-        return cut
-    return "".join(mark if mark.isprintable() else mark.encode("unicode_escape").decode() for mark in cut)
+    return printable(text if len(text) <= longest else f"{text[:longest]}...")
+
+
+def printable(text: str) -> str:
+    """The text on one line, with all invisible characters escaped."""
+    if text.isprintable():
+        return text
+    return "".join(mark if mark.isprintable() else mark.encode("unicode_escape").decode() for mark in text)
 
 
 def shown(value: Any, name: str = "") -> str:

@@ -10,7 +10,7 @@ from typing import Any
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, Summary, generate_latest
 
 from esb.admin.incidents import list_incidents
-from esb.redaction import one_line
+from esb.redaction import printable
 
 _PROBLEM_HELP = "1 for each component with a problem, as in esb status"
 SILENT_WORKER = f'# HELP esb_problem {_PROBLEM_HELP}\n# TYPE esb_problem gauge\nesb_problem{{component="worker"}} 1.0\n'
@@ -118,7 +118,7 @@ class Metrics:
         self._ended.labels(route, target, state).inc()
 
     def stalled(self, name: str, seconds: float, /) -> None:
-        self._stalls.labels(_label(name)).observe(seconds)
+        self._stalls.labels(printable(name)).observe(seconds)
 
     def render(self, status: Mapping[str, Any]) -> bytes:
         """The metrics in the text format, after the gauges have been set from the status."""
@@ -159,7 +159,7 @@ class Metrics:
         for route in status["routes"]:
             self._open.labels(route["name"]).set(route["open"])
             for field, count in route.get("repaired", {}).items():
-                self._repaired.labels(route["name"], _label(field)).set(count)
+                self._repaired.labels(route["name"], printable(field)).set(count)
         return generate_latest(self._registry)
 
     def _set_problems(self, status: Mapping[str, Any]) -> None:
@@ -172,9 +172,4 @@ class Metrics:
         self._problem.clear()
         components = [item.component for item in list_incidents(status) if item.severity != "paused"]
         for component in (*components, *(item["component"] for item in status["problems"])):
-            self._problem.labels(_label(component)).set(1)
-
-
-def _label(text: str) -> str:
-    """A label with escapes for invisible characters, and for those that are not UTF-8."""
-    return one_line(text, len(text))
+            self._problem.labels(printable(component)).set(1)

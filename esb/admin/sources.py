@@ -11,6 +11,7 @@ import msgspec
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, check_name, parse_action
 from esb.cluster.workers.worker_group import WorkerGroup
+from esb.config.locations import bus_data_folder
 from esb.config.model import Config, SourceSpec
 from esb.ingress.source_runner import sources_of
 from esb.redaction import mask
@@ -63,8 +64,7 @@ def _shared_checkpoint(control: ControlBus, source: str) -> bytes | None:
     """The checkpoint that the workers of a machine share. It is newer than those in their stores."""
     if control.bus is not None:
         return control.bus.cluster.workers.read_checkpoint(source)
-    data = control.config.data_folder
-    data = data.parents[1] if data.parent.name == "workers" else data  # a stopped bus is asked store by store
+    data = bus_data_folder(control.config.data_folder)  # a stopped bus is asked store by store
     count = read_worker_count(data)
     return WorkerGroup(0, count, data).read_checkpoint(source) if count > 1 else None
 

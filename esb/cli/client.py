@@ -17,11 +17,11 @@ from esb.admin.request_parsing import check_unicode
 from esb.cli.config_files import load_config, load_last_good
 from esb.cli.local_time import use_zone, with_local_times
 from esb.cli.output import CommandError
-from esb.cli.terminal import print_line, print_text, printable
+from esb.cli.terminal import print_line, print_text
 from esb.config.model import Config
 from esb.config.sections.expressions import bus_time_zone
 from esb.errors import EsbError, SecretMissing, StoreError
-from esb.redaction import Secrets
+from esb.redaction import Secrets, printable
 from esb.store.sqlite.locations import find_stores
 from esb.store.sqlite.open_checks import find_lock_holder
 
@@ -77,7 +77,7 @@ def call_api(
     try:
         check_unicode(request)
         response = asyncio.run(_call(config, method, path, request, local, start_timeout))
-        for line in describe_absent(with_local_times(response)) if isinstance(response, dict) else ():
+        for line in describe_absent(response) if isinstance(response, dict) else ():
             print_line(f"! {line}", err=True)
         return response
     except NoResponse as error:
@@ -99,7 +99,8 @@ def describe_absent(response: Mapping[str, Any]) -> list[str]:
     others = ", ".join(response.get("others") or ())
     text = f"this node is stopped; the data is from its own store. Other nodes of the group: {others}"
     this_node = [f"{text}; run the same command there, or esb run here, to see the data of all nodes"] if others else []
-    return this_node + broker_away + [_describe_member(item) for item in response.get("absent") or ()]
+    absent = with_local_times(response.get("absent") or [])
+    return this_node + broker_away + [_describe_member(item) for item in absent]
 
 
 def _describe_member(item: Mapping[str, Any]) -> str:

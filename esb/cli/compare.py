@@ -10,7 +10,8 @@ import click
 from esb.cli.client import call_api
 from esb.cli.options import config_option, table_options
 from esb.cli.output import print_next, print_response, print_table
-from esb.cli.terminal import print_line, printable
+from esb.cli.terminal import print_line
+from esb.redaction import printable
 
 
 @click.command(epilog="Example: esb compare; esb compare erp --anew")

@@ -18,7 +18,8 @@ from esb.cli.output import CommandError, print_next, print_response, print_table
 from esb.cli.replay import ReplayOptions, replay_options, run_replay
 from esb.cli.selection import change_fields, read_dead_letters, require_selection, selection_fields, selection_options
 from esb.cli.status_problems import STATE_OF_KIND, format_contacts
-from esb.cli.terminal import print_line, print_text, printable
+from esb.cli.terminal import print_line, print_text
+from esb.redaction import printable
 
 
 def dead_letter_group(kind: str, about: str) -> click.Group:

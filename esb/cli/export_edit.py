@@ -17,7 +17,8 @@ from esb.cli.options import config_option, json_option, unmask_option
 from esb.cli.output import CommandError, print_next, print_response
 from esb.cli.selection import is_single_id, read_dead_letters, require_selection, selection_options
 from esb.cli.status_problems import STATE_OF_KIND
-from esb.cli.terminal import escape_document, print_line, print_text, printable
+from esb.cli.terminal import escape_document, print_line, print_text
+from esb.redaction import printable
 
 _FORMS = ("original", "failing", "release")
 _BINARY: Final = re.compile(rb"[\x00-\x08\x0e-\x1f]")

@@ -14,7 +14,8 @@ from typing import Any
 
 import msgspec
 
-from esb.cli.terminal import escape_document, printable
+from esb.cli.terminal import escape_document
+from esb.redaction import printable
 from esb.runtime.canary_trial import is_live_record
 
 

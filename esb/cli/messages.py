@@ -15,7 +15,8 @@ from esb.cli.options import config_option, json_option, table_options, unmask_op
 from esb.cli.output import print_next, print_response, print_table
 from esb.cli.replay import replay_messages
 from esb.cli.sent import print_sent
-from esb.cli.terminal import print_line, print_text, printable
+from esb.cli.terminal import print_line, print_text
+from esb.redaction import printable
 
 MADE_WORDS = {
     "part": "part of", "gathered": "gathered from", "replay": "replay of", "route": "passed on from",

@@ -10,7 +10,8 @@ import click
 from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError, print_next, print_response
-from esb.cli.terminal import print_line, printable
+from esb.cli.terminal import print_line
+from esb.redaction import printable
 
 
 @click.command(epilog="Example: esb now erp")

@@ -12,7 +12,7 @@ import click
 
 from esb.cli.local_time import with_local_times
 from esb.cli.terminal import print_json, print_line, print_text
-from esb.cli.terminal import printable as printable
+from esb.redaction import printable
 
 
 class CommandError(click.ClickException):

@@ -26,7 +26,7 @@ from esb.cli.output import (
     print_table,
 )
 from esb.cli.running_config import PlanBasis, open_running_config
-from esb.cli.terminal import print_line, printable
+from esb.cli.terminal import print_line
 from esb.config.locations import read_companion_files
 from esb.config.model import Config
 from esb.config.sections.topics import local_subscriptions
@@ -35,6 +35,7 @@ from esb.config.tools.diff import compare_configs, compare_files
 from esb.errors import ConfigError, StoreError
 from esb.ingress.topic_subscriptions import subscription_specs
 from esb.plugin.registry import Registry
+from esb.redaction import printable
 from esb.routing.dry_run.impact import DifferenceKind, Impact, impact_on
 from esb.routing.stateful.part_reader import MAX_CHUNK_PARTS
 from esb.store import open_reader

@@ -21,10 +21,11 @@ from esb.cli.client import call_api
 from esb.cli.config_files import load_config
 from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError, format_next, print_next, print_other_nodes, print_response
-from esb.cli.terminal import print_line, printable
+from esb.cli.terminal import print_line
 from esb.config.model import Config, TargetSpec
 from esb.plugin.option_types import Duration, Rate
 from esb.plugin.registry import Registry
+from esb.redaction import printable
 
 if TYPE_CHECKING:
     from esb.routing.dry_run.failed_deliveries import DeliveryTrial

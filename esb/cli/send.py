@@ -14,8 +14,9 @@ from esb.cli.config_files import load_config
 from esb.cli.export_edit import body_text
 from esb.cli.options import config_option, headers_option, json_option, parse_headers
 from esb.cli.output import CommandError, print_next, print_response
-from esb.cli.terminal import print_line, print_text, printable
+from esb.cli.terminal import print_line, print_text
 from esb.config.model import TestSpec
+from esb.redaction import printable
 
 START_TIMEOUT_S = 15.0
 """How long to wait for a bus that is starting: `esb run &` and `esb send` may be typed in one line."""

@@ -11,7 +11,7 @@ import click
 from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import print_next, print_response, print_table
-from esb.cli.terminal import print_line, printable
+from esb.cli.terminal import print_line
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb sources")
@@ -50,5 +50,5 @@ def reset_source(
     values = {key.strip(): value.strip() for key, _, value in (pair.partition("=") for pair in pairs)}
     request = {"name": name, "values": values, "id": uuid4().hex, "reason": reason}
     response = call_api(file or context.obj, "POST", "/sources/reset", request)
-    print_response(response, as_json, lambda said: print_line(printable(f"{said['reset']} is at {said['position']}")))
+    print_response(response, as_json, lambda said: print_line(f"{said['reset']} is at {said['position']}"))
     print_next(response)

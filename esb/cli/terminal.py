@@ -11,15 +11,10 @@ from typing import Any, Final
 import click
 import msgspec
 
+from esb.redaction import printable
+
 _UNSAFE_IN_DOCUMENTS: Final = re.compile(r"[\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]")
 """Control characters, direction marks and line separators that JSON and TOML allow in a string."""
-
-
-def printable(text: str) -> str:
-    """The text on one line, with all invisible characters escaped."""
-    if text.isprintable():
-        return text
-    return "".join(letter if letter.isprintable() else repr(letter)[1:-1] for letter in text)
 
 
 def escape_document(text: str) -> str:

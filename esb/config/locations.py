@@ -28,6 +28,11 @@ _OUTSIDE_FOLDER: Final = "absolute"
 _DATA_KEY: Final = re.compile(r"""^\s*data\s*=\s*(?:"([^"\n]+)"|'([^'\n]+)')""", re.MULTILINE)
 
 
+def bus_data_folder(data: Path) -> Path:
+    """The data folder of the whole bus, also when `data` is that of one of its workers."""
+    return data.parent.parent if data.parent.name == "workers" else data
+
+
 def find_config(given: Path | None, environ: Mapping[str, str]) -> Path:
     """Returns the main file: `-f`, else `$ESB_TABLE`, else `./routes.toml`, else `/etc/esb/routes.toml`. A folder
     stands for the routes.toml in it. Raises ConfigError when there is none."""

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from esb.config.locations import bus_data_folder
 from esb.config.model import Config
 from esb.redaction import HIDDEN, Mask, Secrets
 
@@ -61,7 +62,7 @@ def build_mask(config: Config, more_fields: Iterable[str] = (), secrets: Secrets
 def load_key(data: Path) -> bytes | None:
     """Returns the key in a data folder, and creates it on first use. Workers share the key of their bus. None when
     there is no folder, or the key can be neither read nor written."""
-    place = (data.parent.parent if data.parent.name == "workers" else data) / KEY_FILE
+    place = bus_data_folder(data) / KEY_FILE
     try:
         if not place.exists():
             _create_key(place)

@@ -21,7 +21,7 @@ from click.testing import CliRunner, Result
 from esb.cli import ABOUT, COMMANDS, esb
 from esb.cli.command_groups import COMMAND_HINTS
 from esb.cli.logging_setup import JsonFormatter, TextFormatter
-from esb.cli.output import printable
+from esb.redaction import printable
 
 SECRETS = """
 [secrets]

@@ -45,8 +45,10 @@ class Correction(Struct, frozen=True):
 async def find_correction(store: Store, row: OpenMessage, reader: PartReader) -> Correction:
     """Compares a file with the faulty files of its folder. Raises MessageError when it is one of them, and an edit has
     moved the parts that are made already."""
+    if not reader.has_digests:
+        return Correction()
     origin = faulty_files.origin_of(row)
-    if not reader.has_digests or not await store.read(faulty_files.has_files, origin):
+    if not await store.read(faulty_files.has_files, origin):
         return Correction()
     own = await store.read(faulty_files.read_file, row.uid) if row.parts_done else None
     if own is not None and row.size != row.source["size"] and _has_moved(own, bytes(reader.digests)):

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from esb_plugins.adapters.http.client import Client
 from esb_plugins.adapters.http.connection import Response
-from esb_plugins.adapters.http.outcome import classify, delivery_error
+from esb_plugins.adapters.http.outcome import MAX_EVIDENCE_BYTES, classify, delivery_error
 from esb_plugins.adapters.http.page_numbers import page_numbers
 from esb_plugins.adapters.http.paging import (
     Progress,
@@ -190,7 +190,9 @@ class HttpPoller:
             return None
         if self._progress.url and response.status in END_STATUSES:
             advice = f"if the API answers so behind its last page, write end = [{response.status}]"
-            raise Rejected(f"answered {response.status} for the next page; {advice}", evidence=response.body[:4096])
+            raise Rejected(
+                f"answered {response.status} for the next page; {advice}", evidence=response.body[:MAX_EVIDENCE_BYTES]
+            )
         outcome = classify(response.status)
         if outcome != "delivered":
             if outcome == "auth" and auth is not None:
@@ -233,11 +235,13 @@ class HttpPoller:
                 raise
             media = response.headers.get("content-type", "none")[:80]
             reason = f"the answer is neither JSON nor XML, its Content-Type is {media}"
-            raise Rejected(reason, evidence=response.body[:4096], code="D446") from error
+            raise Rejected(reason, evidence=response.body[:MAX_EVIDENCE_BYTES], code="D446") from error
         found = None if items is scope["body"] and not isinstance(items, list) else list_of_items(items, response)
         if found is None:
             raise Rejected(
-                f"{self._items.text:.60} is no list in the answer", evidence=response.body[:4096], code="D446"
+                f"{self._items.text:.60} is no list in the answer",
+                evidence=response.body[:MAX_EVIDENCE_BYTES],
+                code="D446",
             )
         return found
 
