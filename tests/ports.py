@@ -1,31 +1,44 @@
 """TCP ports of the loopback for the servers that tests start.
 
-They lie below those that the system gives to outgoing connections, and each process of a test run has its own part of
-them: a port that was found free stays free until its server listens.
+They lie below those that the system gives to outgoing connections. Each process reserves its own part of them, also
+against other test runs on the machine: a port that was found free stays free until its server listens, and while that
+server is down.
 """
 
 from __future__ import annotations
 
+import atexit
 import itertools
 import os
 import socket
+from collections.abc import Iterator
+from functools import cache
 
-FIRST, PART = 10_000, 2_500
+FIRST, PART, PARTS = 10_000, 1_000, 22
 
-_worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw")) % 8
-_begin = FIRST + _worker * PART
-_ports = itertools.cycle(
-    [*range(_begin + os.getpid() % PART, _begin + PART), *range(_begin, _begin + os.getpid() % PART)]
-)
+
+@cache
+def _own_ports() -> Iterator[int]:
+    """The ports of a part that no other process has. A socket with the part's name reserves it until this process ends."""
+    reservation = socket.socket(socket.AF_UNIX)
+    atexit.register(reservation.close)
+    for number in range(PARTS):
+        begin = FIRST + (os.getpid() + number) % PARTS * PART
+        try:
+            reservation.bind(f"\0esb-test-ports-{begin}")
+        except OSError:
+            continue
+        return itertools.cycle(range(begin, begin + PART))
+    raise OSError(f"all {PARTS} parts of the ports are reserved by other test processes")
 
 
 def free_port() -> int:
-    """One that nobody has, and that no other test of this run is given."""
-    for port in itertools.islice(_ports, PART):
+    """One that nobody has, and that no other test is given."""
+    for port in itertools.islice(_own_ports(), PART):
         with socket.socket() as probe:
             try:
                 probe.bind(("127.0.0.1", port))
             except OSError:
                 continue
             return port
-    raise OSError(f"no free port from {_begin} to {_begin + PART}")
+    raise OSError("no port of this process is free")
