@@ -1,4 +1,4 @@
-"""Everything in a status that needs attention, for the page and the metrics. Pure functions."""
+"""Everything in a status that needs attention, for the page, the metrics and `esb status`. Pure functions."""
 
 from __future__ import annotations
 
@@ -11,13 +11,21 @@ Severity = Literal["failing", "attention", "paused"]
 """Messages are held up now; something waits for a person; somebody has stopped it on purpose."""
 _ORDER: Final = ("failing", "attention", "paused")
 _INTENDED_HALTS: Final = frozenset({"off", "table", "person", "window"})
-_HELD_WORDS: Final = {"dead": "dead letters", "parked": "parked messages", "quarantine": "quarantined messages"}
+_HELD_WORDS: Final = {
+    "dead": ("dead letters", "dead messages"),
+    "parked": ("parked messages", "parked (unmatched) messages"),
+    "quarantine": ("quarantined messages", "quarantined messages"),
+}
+"""For each kind: the words on the page, and in the terminal."""
+_UNTIL_RESUMED: Final = "; paused until esb resume bus"
 
 Status = Mapping[str, Any]
 
 
 class Incident(Struct, frozen=True):
-    """One thing that is wrong with a component such as `target.erp`, and the command that helps first."""
+    """One thing that is wrong with a component such as `target.erp`, and the command that helps first.
+
+    `line` says it in the terminal. It is empty where another line of `esb status` names the cause."""
 
     severity: Severity
     component: str
@@ -25,6 +33,7 @@ class Incident(Struct, frozen=True):
     reason: str = ""
     command: str = ""
     since: str | None = None
+    line: str = ""
 
     def concerns(self, route: Status) -> bool:
         """Whether it is about this route, one of its sources, or a target that it sends to."""
@@ -32,40 +41,75 @@ class Incident(Struct, frozen=True):
         return name in route.get("to", ()) if kind == "target" else bool(name.partition(".")[0] == route["name"])
 
 
+def find_incidents(status: Status) -> list[Incident]:
+    """All incidents of a status. One cause may have several."""
+    return [*_of_bus(status), *_of_group(status), *_of_problems(status), *_of_targets_and_routes(status)]
+
+
 def list_incidents(status: Status) -> list[Incident]:
-    """The incidents of a status, the worst first."""
-    found = [item for target in status["targets"] for item in _of_target(target)]
-    found += _of_routes(status)
-    reported = [_of_problem(item) for item in status["problems"] if not _is_repeated(item, found)]
+    """The incidents for the page: the worst first, and without those that repeat another one."""
+    found = _of_targets_and_routes(status)
+    first = {item.component: item for item in reversed(found) if item.severity == "failing"}
+    found = [item for item in found if item.severity != "failing" or item is first[item.component]]
+    reported = [item for item in _of_problems(status) if not _is_repeated(item, found)]
     everything = [*_of_bus(status), *_of_group(status), *reported, *found]
     return sorted(everything, key=lambda item: _ORDER.index(item.severity))
 
 
-def _is_repeated(problem: Status, incidents: Sequence[Incident]) -> bool:
+def restore_reasons(status: Status) -> set[str]:
+    """The reasons with which a restore has paused routes and targets. Each worker has its own."""
+    reasons = {item["reason"] for item in status["problems"] if item["component"] == "restore"}
+    reasons |= {item["paused"] for item in status["targets"] if _halt_kind(item) == "restore"}
+    return {reason.removesuffix(_UNTIL_RESUMED) for reason in reasons}
+
+
+def _is_paused_by_bus(target: Status) -> bool:
+    """Whether the bus itself has paused the target."""
+    return _halt_kind(target) in ("bus", "probed")
+
+
+def component_name(component: str) -> str:
+    """The name of a health component for people. The API calls the configuration "table"."""
+    return "configuration" if component == "table" else component
+
+
+def _halt_kind(target: Status) -> str:
+    return str(target["halt"]["kind"]) if target.get("halt") else ""
+
+
+def _is_repeated(problem: Incident, incidents: Sequence[Incident]) -> bool:
     """Whether an incident has the reason of this problem already."""
-    reason = problem.get("reason", "").removeprefix("paused: ").removeprefix("stopped: ")
-    return any(item.component == problem["component"] and reason in item.reason for item in incidents)
+    reason = problem.reason.removeprefix("paused: ").removeprefix("stopped: ")
+    return any(item.component == problem.component and reason in item.reason for item in incidents)
 
 
-def _of_problem(problem: Status) -> Incident:
-    component, state = problem["component"], problem.get("state", "down")
-    name = "configuration" if component == "table" else component.replace(".", " ", 1)
-    title = f"{name[:1].upper()}{name[1:]} is {state}" + (f" at {problem['at']}" if problem.get("at") else "")
-    return Incident("failing" if state == "down" else "attention", component, title, problem.get("reason", ""))
+def _of_problems(status: Status) -> Iterator[Incident]:
+    paused = {f"target.{item['name']}" for item in status["targets"] if _is_paused_by_bus(item)}
+    restored = {f"paused: {reason}" for reason in restore_reasons(status)}
+    for problem in status["problems"]:
+        component, state, reason = problem["component"], problem.get("state", "down"), problem.get("reason", "")
+        name, what = component_name(component), f"is {state}" + (f" at {problem['at']}" if problem.get("at") else "")
+        title = f"{name[:1].upper()}{name[1:].replace('.', ' ', 1)} {what}"
+        line = "" if component in paused or reason in restored else f"{name} {what}: {reason}"
+        yield Incident("failing" if state == "down" else "attention", component, title, reason, line=line)
 
 
 def _of_bus(status: Status) -> Iterator[Incident]:
     if not status.get("running", True):
         yield Incident("failing", "bus", "The bus is stopped", "These figures are from its store.", "esb run")
     elif not status.get("accepting", True):
-        yield Incident("failing", "bus", "The bus accepts no messages", "It was drained; restart it.")
+        line = "the bus was drained and accepts no messages; restart it"
+        yield Incident("failing", "bus", "The bus accepts no messages", "It was drained; restart it.", line=line)
     if not status.get("totals_balance", True):
-        yield Incident("failing", "accounting", "The accounting does NOT balance", command="esb account")
-    if status["log_lines_lost"]:
-        yield Incident("attention", "log", f"{status['log_lines_lost']} log lines could not be written")
+        line = "the accounting does not balance"
+        yield Incident("failing", "accounting", "The accounting does NOT balance", command="esb account", line=line)
+    if lost := status["log_lines_lost"]:
+        line = f"{lost} log lines were lost: the program that reads the log has ended, or its disk is full"
+        yield Incident("attention", "log", f"{lost} log lines could not be written", line=line)
 
 
 def _of_group(status: Status) -> Iterator[Incident]:
+    """A missing broker or member has no line here: every command names it."""
     if status.get("alone"):
         yield Incident("failing", "broker", "The broker is not available", "Other nodes are not shown.", "esb nodes")
     for item in status.get("absent") or ():
@@ -74,35 +118,66 @@ def _of_group(status: Status) -> Iterator[Incident]:
             "paused" if item["state"] == "stopped" else "failing", "nodes", f"{item['name']} {what}",
             "Its messages and targets are not shown here.", "esb nodes", item["since"],
         )  # fmt: skip
-    if len({item["table"] for item in status["nodes"] if item.get("table")}) > 1:
-        yield Incident("attention", "nodes", "The nodes run different configurations", command="esb nodes")
+    nodes_of_config: dict[str, list[str]] = {}
+    for item in status["nodes"]:
+        if item.get("table"):
+            nodes_of_config.setdefault(item["table"][:12], []).append(item["name"])
+    if len(nodes_of_config) > 1:
+        text = "; ".join(f"{hash} on {', '.join(sorted(names))}" for hash, names in sorted(nodes_of_config.items()))
+        line = f"the nodes run different configurations: {text}"
+        yield Incident("attention", "nodes", "The nodes run different configurations", command="esb nodes", line=line)
 
 
-def _of_target(target: Status) -> Iterator[Incident]:
+def _of_targets_and_routes(status: Status) -> list[Incident]:
+    of_targets = [item for target in status["targets"] for item in _of_target(target, status["problems"])]
+    return [*of_targets, *_of_routes(status)]
+
+
+def _of_target(target: Status, problems: Sequence[Status]) -> Iterator[Incident]:
     name, halt = target["name"], target.get("halt")
     component = f"target.{name}"
     if halt is not None and halt["kind"] in _INTENDED_HALTS:
         yield Incident("paused", component, f"Target {name} is paused", halt["why"], halt["type"], halt["since"])
     elif halt is not None and halt["kind"] != "stopped":
-        yield Incident("failing", component, f"Target {name} gets nothing", halt["why"], halt["type"], halt["since"])
-    elif target.get("failing"):
-        yield Incident("failing", component, f"Target {name} fails", target["failing"], f"esb waiting --target {name}")
+        title, line = f"Target {name} gets nothing", _halt_line(target, problems)
+        yield Incident("failing", component, title, halt["why"], halt["type"], halt["since"], line)
+    if error := target.get("failing"):
+        retrying = f"; deliveries that wait for a retry: {target['retrying']}" if target.get("retrying") else ""
+        line = f"{component} fails: {error}{retrying}"
+        yield Incident("failing", component, f"Target {name} fails", error, f"esb waiting --target {name}", line=line)
     for kind, words in (("dead", "dead letters"), ("parked", "parked deliveries")):
         if target[kind]:
-            title = f"Target {name} has {words}: {target[kind]}"
-            yield Incident("attention", component, title, command=f"esb {kind} list --target {name}")
+            what, command = f"has {words}: {target[kind]}", f"esb {kind} list --target {name}"
+            yield Incident("attention", component, f"Target {name} {what}", command=command, line=f"{component} {what}")
+
+
+def _halt_line(target: Status, problems: Sequence[Status]) -> str:
+    halt = target["halt"]
+    if _is_paused_by_bus(target):
+        times = [f"since {halt['since']}"] if halt["since"] else []
+        times += [f"next attempt at {halt['until']}"] if halt["until"] else []
+        return "; ".join(filter(None, [f"target.{target['name']} is {halt['why']}", ", ".join(times), halt["do"]]))
+    if halt["kind"] == "restore":
+        is_reported = any(item["component"] == "restore" for item in problems)
+        return "" if is_reported else f"restore is degraded: {target['paused']}{_UNTIL_RESUMED}"
+    is_reported = any(item.get("reason") and halt["why"].endswith(item["reason"]) for item in problems)
+    return "" if is_reported else f"target.{target['name']} gets nothing: {halt['why']}"
 
 
 def _of_routes(status: Status) -> Iterator[Incident]:
     for held in status.get("held", ()):
         name = held["name"]
-        for kind, words in _HELD_WORDS.items():
+        for kind, (on_page, in_terminal) in _HELD_WORDS.items():
             if held.get(kind):
-                title = f"Route {name} has {words}: {held[kind]}"
-                yield Incident("attention", f"route.{name}", title, command=f"esb {kind} list --route {name}")
+                yield Incident(
+                    "attention", f"route.{name}", f"Route {name} has {on_page}: {held[kind]}",
+                    command=f"esb {kind} list --route {name}", line=f"route.{name} has {in_terminal}: {held[kind]}",
+                )  # fmt: skip
+    reported = {item["component"] for item in status["problems"]}
     for route in status["routes"]:
-        name = route["name"]
+        name, component = route["name"], f"route.{route['name']}"
         if route.get("stopped"):
-            yield Incident("failing", f"route.{name}", f"Route {name} is stopped", route["stopped"], "esb check")
+            line = "" if component in reported else f"{component} is down: stopped: {route['stopped']}"
+            yield Incident("failing", component, f"Route {name} is stopped", route["stopped"], "esb check", line=line)
         elif route.get("paused"):
-            yield Incident("paused", f"route.{name}", f"Route {name} is paused", route["paused"])
+            yield Incident("paused", component, f"Route {name} is paused", route["paused"])

@@ -9,7 +9,7 @@ from typing import Any
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, Summary, generate_latest
 
-from esb.admin.incidents import list_incidents
+from esb.admin.incidents import find_incidents
 from esb.redaction import printable
 
 _PROBLEM_HELP = "1 for each component with a problem, as in esb status"
@@ -170,6 +170,6 @@ class Metrics:
             for name in (*(route["name"] for route in status["routes"]), *held):
                 gauge.labels(name).set(held.get(name, {}).get(kind, 0))
         self._problem.clear()
-        components = [item.component for item in list_incidents(status) if item.severity != "paused"]
-        for component in (*components, *(item["component"] for item in status["problems"])):
-            self._problem.labels(printable(component)).set(1)
+        for item in find_incidents(status):
+            if item.severity != "paused":
+                self._problem.labels(printable(item.component)).set(1)

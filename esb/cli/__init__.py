@@ -137,6 +137,19 @@ class LazyGroup(click.Group):
             with formatter.section(title):
                 formatter.write_dl([(name.ljust(width), ABOUT[name]) for name in names])
 
+    def parse_args(self, context: click.Context, words: list[str]) -> list[str]:
+        typed = list(words)  # click consumes the list
+        try:
+            return super().parse_args(context, words)
+        except click.NoSuchOption as error:
+            from esb.cli.command_groups import with_command_first
+
+            right = with_command_first(typed, COMMANDS)
+            if right is None:
+                raise
+            hint = f"{error.option_name} is in the wrong place; options come after the command: esb {right}"
+            raise click.UsageError(hint, context) from error
+
     def resolve_command(
         self, context: click.Context, words: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:

@@ -1,7 +1,9 @@
-"""The groups of commands in `esb --help` and `docs/commands.md`, and hints for the commands of other tools."""
+"""The groups of commands in `esb --help` and `docs/commands.md`, and hints for the habits of other tools."""
 
 from __future__ import annotations
 
+import shlex
+from collections.abc import Collection, Sequence
 from typing import Final
 
 GROUPS: Final = {
@@ -69,3 +71,12 @@ COMMAND_HINTS: Final = {
     "logs": "esb run prints the log: journalctl -u esb; esb tail shows new messages",
 }
 """Commands of other tools, and the commands of esb that do the same."""
+_OPTIONS_WITH_VALUE: Final = ("-f", "--file", "--env")
+
+
+def with_command_first(words: Sequence[str], commands: Collection[str]) -> str | None:
+    """The words of a command line with its leading options at the end; None when they are no options of a command."""
+    for at, word in enumerate(words):
+        if at and word in commands and words[at - 1] not in _OPTIONS_WITH_VALUE:
+            return shlex.join([*words[at:], *words[:at]])
+    return shlex.join(["COMMAND", *words]) if words[0].partition("=")[0] in _OPTIONS_WITH_VALUE else None

@@ -14,9 +14,10 @@ from typing import Any
 
 import click
 
+from esb.admin.incidents import component_name
 from esb.cli.config_files import load_config, load_last_good
 from esb.cli.options import config_option, table_options
-from esb.cli.output import CommandError, component_name, print_response, print_table
+from esb.cli.output import CommandError, print_response, print_table
 from esb.clock import SystemClock
 from esb.cluster.rabbitmq.connect import Server, check_host
 from esb.cluster.rabbitmq.server_settings import parse_server

@@ -166,8 +166,3 @@ def _print_line(line: Any) -> None:
     more = f"{'  decided' if line['decided'] else ''}{f'  ({sides})' if sides else ''}"
     text = f"{line['kind']:<9}{printable(line['name'])}: {printable(line['text'] + more)}"
     print_line(f"{indent}{mark} {text}", colour=colour)
-
-
-def component_name(component: str) -> str:
-    """The name of a health component for people. The API calls the configuration "table"."""
-    return "configuration" if component == "table" else component

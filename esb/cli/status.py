@@ -9,6 +9,7 @@ from typing import Any
 
 import click
 
+from esb.admin.incidents import restore_reasons
 from esb.cli.client import call_api
 from esb.cli.local_time import format_age
 from esb.cli.options import config_option, table_options
@@ -48,13 +49,14 @@ def _print_status(response: Any) -> None:
     print_line(f"{response['bus']}: {state}, {Path(response['table']).name} {response['hash'][:12]}")
     for line in (*list_problems(response), *format_contacts(list_troubled_routes(response))):
         print_line(line)
+    restored = restore_reasons(response)
     routes = [
         [
             item["name"],
             item["accepted"],
             item["open"],
             " ".join(f"{k}={n}" for k, n in item["states"].items()),
-            _pause_reason(item),
+            _pause_reason(item, restored),
         ]
         for item in response["routes"]
     ]
@@ -68,7 +70,7 @@ def _print_status(response: Any) -> None:
             item["parked"],
             item["dead"],
             format_age(item["oldest"]) if item["oldest"] and is_for_person() else item["oldest"],
-            _pause_reason(item),
+            _pause_reason(item, restored),
         ]
         for item in response["targets"]
     ]
@@ -135,9 +137,11 @@ def _with_age(moment: str) -> str:
     return f"{moment} ({format_age(moment)})"
 
 
-def _pause_reason(item: Any) -> str:
-    """Why a route or a target is paused."""
-    return f"stopped: {item['stopped']}" if item["stopped"] else str(item["paused"])
+def _pause_reason(item: Any, restored: set[str]) -> str:
+    """Why a route or a target is paused. The long reason of a restore is in the lines above."""
+    if item["stopped"]:
+        return f"stopped: {item['stopped']}"
+    return "after the restore" if item["paused"] in restored else str(item["paused"])
 
 
 @click.command(epilog="Example: esb account --json")
