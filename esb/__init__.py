@@ -31,7 +31,7 @@ from esb.message.chunk_reader import file_of
 from esb.message.compression import Decompressor
 from esb.message.content_type import ContentType
 from esb.message.csv_reader import CsvDialect, CsvReader, CsvRecord
-from esb.message.element_text import element_text
+from esb.message.element_text import element_text, key_text
 from esb.message.encoding import as_declared
 from esb.message.file_signatures import refuse_other_format
 from esb.message.line_encoding import LineEncoding
@@ -174,6 +174,7 @@ __all__ = [
     "hook",
     "instead",
     "is_secret",
+    "key_text",
     "levels_of",
     "one_line",
     "read_moment",

@@ -27,6 +27,15 @@ def operand_text(value: Any) -> Any:
     return element_text(value)
 
 
+def key_text(value: Any) -> str:
+    """The text of a value that orders, groups or identifies messages. Attributes do not count, also in a list."""
+    return str(_with_element_texts(value))
+
+
+def _with_element_texts(value: Any) -> Any:
+    return [_with_element_texts(item) for item in value] if isinstance(value, list) else element_text(value)
+
+
 def is_attribute(key: Any) -> bool:
     """Whether a key of a tree names an attribute."""
     return type(key) is str and key.startswith("@")

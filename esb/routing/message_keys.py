@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 import msgspec
 
 from esb.errors import MessageError
 from esb.expressions import TemplateProgram
+from esb.message.element_text import element_text, key_text
 from esb.message.message import MessageScope
 from esb.store.records import BusinessKeys
 
@@ -32,12 +33,20 @@ def fill_business_keys(keys: Mapping[str, TemplateProgram], scope: MessageScope,
 
 
 def _as_texts(value: Any) -> str | list[str]:
-    return [str(item) for item in value if item is not None] if isinstance(value, list) else str(value)
+    return list(_item_texts(value)) if isinstance(value, list) else key_text(value)
+
+
+def _item_texts(items: list[Any]) -> Iterator[str]:
+    for item in items:
+        if isinstance(item, list):  # an element that is repeated in some of the parents
+            yield from _item_texts(item)
+        elif element_text(item) is not None:
+            yield key_text(item)
 
 
 def fill_part_once(text: TemplateProgram, scope: MessageScope) -> str:
     """The idempotency key of a part. Raises MessageError, also for an empty cell: such rows would count as one."""
-    key = str(fill_key("once", text, scope))
+    key = key_text(fill_key("once", text, scope))
     if not key.strip():
         raise MessageError(f"once: {text.text} is empty", code="M251", place="once")
     return key

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from esb.config.model import OutcomeSpec
 from esb.errors import Invalid, MessageError, describe
+from esb.message.element_text import key_text
 from esb.message.ids import derived_uid
 from esb.message.message import HOPS_HEADER, PROBE_HEADER, Headers, Message, MessageScope
 from esb.plugin.remote_steps import Answer, Question, requested_route
@@ -358,7 +359,7 @@ class Planner:
         scope = self.scope(message)
         route, hint = self.route, "" if self.route.split_index is None else SPLIT_HINT
         try:
-            key = once if route.once is None else str(fill_key("once", route.once, scope, hint))
+            key = once if route.once is None else key_text(fill_key("once", route.once, scope, hint))
             return key, fill_business_keys(route.keys, scope, hint)
         except MessageError as error:
             raise self._steps.bad_data_error(error, None) from error

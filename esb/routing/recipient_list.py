@@ -9,7 +9,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from esb.errors import Invalid, MessageError, describe
-from esb.message.element_text import element_text
+from esb.message.element_text import element_text, key_text
 from esb.message.ids import derived_uid
 from esb.message.message import Copy, Headers, Message, MessageScope
 from esb.redaction import Mask
@@ -232,7 +232,7 @@ class RecipientList:
         scope = self._scope(message)
         try:
             values = {item.key: item.program.text_value(scope, item.quote) for item in target.placeholders}
-            return values, None if target.order_by is None else str(target.order_by.fill(scope))
+            return values, None if target.order_by is None else key_text(target.order_by.fill(scope))
         except MessageError as error:
             raise self._steps.bad_data_error(error, None) from error
 

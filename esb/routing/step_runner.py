@@ -14,7 +14,7 @@ from esb.config.contracts.waivers import Waiver, apply_waivers, waivers_of
 from esb.config.model import OutcomeSpec
 from esb.errors import Invalid, MessageError, Problem, StepTimeout, describe
 from esb.expressions import TemplateProgram
-from esb.message.element_text import element_text
+from esb.message.element_text import element_text, key_text
 from esb.message.message import Message, MessageScope, Told
 from esb.message.tree import copy_tree
 from esb.plugin.interfaces import Dropped, Parked
@@ -303,7 +303,7 @@ class StepRunner:
     def fill_option(self, option: str, text: TemplateProgram, scope: MessageScope) -> str:
         """The filled template of a configuration option. An error names the option."""
         try:
-            return str(text.fill(scope))
+            return key_text(text.fill(scope))
         except MessageError as error:
             named = MessageError(f"{option}: {error}", code=error.code, place=error.place)
             raise self.bad_data_error(named, None) from error

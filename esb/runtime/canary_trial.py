@@ -19,6 +19,7 @@ from esb.config.model import Canary, Config
 from esb.config.policies.canary_limits import CanaryLimit, Evidence, exceeded_limit, has_enough_evidence, parse_limit
 from esb.errors import EsbError, describe
 from esb.expressions import TemplateProgram
+from esb.message.element_text import key_text
 from esb.message.message import Message
 from esb.plugin.watchdog import Watchdog
 from esb.routing.dry_run.impact import ComparedMessage, RepliesMissing
@@ -187,7 +188,7 @@ class CanaryTrial:
             scope = self._watchdog.guard(
                 f"route {message.route}", planner.key_scope if asks else planner.scope, message
             )
-            return _hash_position(str(self._sticky.fill(scope)))
+            return _hash_position(key_text(self._sticky.fill(scope)))
         except (PlanEnded, *PLUGIN_ERRORS):
             return 1.0
 

@@ -22,6 +22,7 @@ from esb import (
     Template,
     Text,
     hook,
+    key_text,
 )
 
 SPLIT_PARTS = "split"
@@ -68,7 +69,7 @@ class Gather:
         self._when = when
 
     def key(self, message: Message) -> str:
-        return "" if self.of_parts else str(self._key.fill(message))
+        return "" if self.of_parts else key_text(self._key.fill(message))
 
     def fold(self, state: Any, message: Message, now: float) -> Folded:
         if state is not None and "ended" in state:

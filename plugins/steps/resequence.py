@@ -8,7 +8,7 @@ from typing import Any, Literal
 
 from msgspec import Struct
 
-from esb import Component, Context, Duration, Folded, Message, MessageError, Template, Text, hook
+from esb import Component, Context, Duration, Folded, Message, MessageError, Template, Text, hook, key_text
 
 MAX_RELEASED = 200
 """Messages that are released at a time."""
@@ -46,7 +46,7 @@ class Resequence:
         self._key = key
 
     def key(self, message: Message) -> str:
-        return str(self._key.fill(message))
+        return key_text(self._key.fill(message))
 
     def fold(self, state: Any, message: Message, now: float) -> Folded:
         state = {"next": self._options.first, "wait": [], "gaps": []} if state is None else state

@@ -69,7 +69,7 @@ class Xslt:
     def apply(self, message: Message) -> Sequence[Message]:
         data = message.body if type(message.body) is bytes else self._xml_bytes(message)
         params = {
-            name: etree.XSLT.strparam(_parameter_text(element_text(item.evaluate(message))))
+            name: etree.XSLT.strparam(_parameter_text(name, element_text(item.evaluate(message))))
             for name, item in self._params.items()
         }
         parser = self._parser if len(data) <= SHARED_PARSER_MAX_BYTES else etree.XMLParser(**PARSER_OPTIONS)
@@ -96,7 +96,10 @@ class Xslt:
         return written
 
 
-def _parameter_text(value: Any) -> str:
+def _parameter_text(name: str, value: Any) -> str:
+    if isinstance(value, (list, dict)):
+        fault = f"xslt: params.{name} is a list or a map, and a parameter needs a text; use one item, or join"
+        raise MessageError(fault, code="M261", place=f"params.{name}")
     return "true" if value is True else "false" if value is False else str(value)
 
 

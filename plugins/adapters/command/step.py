@@ -29,6 +29,7 @@ from esb import (
     Secret,
     Size,
     Template,
+    Text,
     one_line,
 )
 
@@ -64,9 +65,9 @@ class CommandFilter:
         Dropped."""
         body = body_bytes(message)
         secrets = {name: self._context.secret(reference) for name, reference in self._options.secrets.items()}
-        environment = {name: str(text.fill(message)) for name, text in self._env.items()} | secrets
+        environment = {name: _argument(text, message) for name, text in self._env.items()} | secrets
         try:
-            values = [str(text.fill(message)) for text in self._run]
+            values = [_argument(text, message) for text in self._run]
             argv = build_argv(self._context.folder, self._options.run, values)
             with self._context.waiting(float(self._options.timeout)):
                 result = self._run_until_settled(argv, body, environment)
@@ -102,6 +103,15 @@ class CommandFilter:
 
     def _error(self, reason: str, code: str = "M400") -> MessageError:
         return MessageError(f"{self._options.run[0]}: {reason}", code=code, place="run")
+
+
+def _argument(text: Text, message: Message) -> str:
+    """The filled template. Raises MessageError for a list or a map."""
+    value = text.fill(message)
+    if isinstance(value, (list, dict)):
+        fault = f"run: {text.text:.60} is a list or a map, and a program needs a text; use one item, or join"
+        raise MessageError(fault, code="M261", place=text.text[:80])
+    return str(value)
 
 
 def body_bytes(message: Message) -> bytes:

@@ -15,7 +15,7 @@ from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.response_content import format_of, media_type_of, parse_body
 from msgspec import Struct
 
-from esb import Codec, MessageError, Rejected
+from esb import Codec, MessageError, Rejected, element_text
 
 _LINK_VALUE: Final = re.compile(r'<([^<>]*)>((?:\s*;\s*[^\s=;,]+(?:=(?:"[^"]*"|[^",;]*))?)*)')
 _REL_NEXT: Final = re.compile(r';\s*rel\s*=\s*(?:"(?:[^"]*\s)?next(?:\s[^"]*)?"|next\s*(?:;|$))', re.IGNORECASE)
@@ -61,6 +61,7 @@ def next_address(url: str, address: Any) -> str:
     never sent without TLS. Raises Rejected for another host: a response must not decide which machine gets our
     credentials.
     """
+    address = element_text(address)
     if address is None or address == "":
         return ""
     if not isinstance(address, str):

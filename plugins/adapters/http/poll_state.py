@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Any, Final
 
-from esb import MissingField, Program
+from esb import MissingField, Program, element_text
 
 _USES_ITEM: Final = re.compile(r"(?<![\w.])item\b")
 
@@ -52,7 +52,7 @@ def _values(program: Program, scope: Mapping[str, Any], items: Sequence[Any]) ->
     missing: MissingField | None = None
     for item in items:
         try:
-            values.append(program.evaluate({**scope, "item": item}))
+            values.append(element_text(program.evaluate({**scope, "item": item})))
         except MissingField as error:
             missing = error
     if missing is not None and not values:
