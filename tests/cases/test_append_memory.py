@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import sqlite3
 import time
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from esb_plugins.adapters.file import journal
@@ -36,3 +38,19 @@ def test_a_damaged_index_is_an_error_that_names_it(tmp_path: Path) -> None:
     (tmp_path / "ids").write_bytes(b"x" * 1000)
     with pytest.raises(OSError, match="ids: file is not a database"):
         WrittenIds(tmp_path / "ids").contains("any", 0)
+
+
+def test_the_index_is_opened_once_and_again_when_it_has_changed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    reader, writer = WrittenIds(tmp_path / "ids"), WrittenIds(tmp_path / "ids")
+    writer.add(["a"], 100)
+    connect = Mock(wraps=sqlite3.connect)
+    monkeypatch.setattr(sqlite3, "connect", connect)
+    assert [reader.contains(name, 0) for name in "abab"] == [True, False, True, False]
+    assert connect.call_count == 1
+    writer.add(["b"], 100)
+    assert reader.contains("b", 0)
+    (tmp_path / "ids").unlink()
+    writer.add(["c"], 100)
+    assert [reader.contains(name, 0) for name in "abc"] == [False, False, True]

@@ -94,6 +94,7 @@ class Journal:
                 self._entries[entry.delivery_id] = self._last_entry = entry
             return
         self._entries, self._last_entry, self._unfinished = {}, None, None
+        self.close_index()  # a network file system shows what others wrote only to a new open
         self._load()
         if not text.endswith(CONFIRMED):
             self._compact()
@@ -129,6 +130,10 @@ class Journal:
     def contains(self, delivery_id: str, created: float = 0.0) -> bool:
         """Whether the lines of this delivery, whose message was accepted at `created`, are written."""
         return delivery_id in self._entries or self._older.contains(delivery_id, created)
+
+    def close_index(self) -> None:
+        """Frees the file descriptor of the index until its next use."""
+        self._older.close()
 
     def append(self, delivery_id: str, data: bytes, *, head: int = 0, now: float = 0.0) -> JournalEntry:
         """Appends the lines of a delivery and returns when they are on disk.

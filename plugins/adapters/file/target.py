@@ -8,6 +8,7 @@ import os
 import re
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from itertools import islice
 from pathlib import Path
 from typing import Any, Final, Literal
 from zoneinfo import ZoneInfo
@@ -24,6 +25,8 @@ _MAX_INLINE_BYTES: Final = 1_000_000
 """A larger body is written in chunks."""
 _NOT_IN_NAME: Final = re.compile(r"[/\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]")
 """Control characters and direction marks would act in the terminal of a person who lists the folder."""
+_MAX_OPEN_INDEXES: Final = 16
+"""Appended files whose index of ids stays open. Names by day or customer would use up the file descriptors."""
 _MAX_ROLL_SUFFIX_BYTES: Final = 40
 """Maximum length that `roll` adds to a name."""
 
@@ -144,7 +147,7 @@ class FileTarget:
         return Receipt(note=f"{self._record_file(delivery, written.file)} at {written.start}")
 
     def _journal(self, name: str) -> Journal:
-        journal = self._journals.get(name)
+        journal = self._journals.pop(name, None)
         if journal is None:
             if len(os.fsencode(journal_name(name))) > durable_files.MAX_NAME_BYTES - (
                 0 if self._options.roll is None else _MAX_ROLL_SUFFIX_BYTES
@@ -152,7 +155,10 @@ class FileTarget:
                 raise Rejected(f"the name {name!r:.40}... is too long for its journal beside it", code="D472")
             roll = self._options.roll
             names = None if roll is None else RolledNames(name, roll, ZoneInfo(self._context.time_zone))
-            journal = self._journals[name] = Journal(self._folder, name, names)
+            journal = Journal(self._folder, name, names)
+        self._journals[name] = journal  # the last one is the most recently used
+        for unused in islice(reversed(self._journals.values()), _MAX_OPEN_INDEXES, _MAX_OPEN_INDEXES + 1):
+            unused.close_index()
         return journal
 
 

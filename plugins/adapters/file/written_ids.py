@@ -5,8 +5,9 @@ from __future__ import annotations
 import errno
 import hashlib
 import sqlite3
-from collections.abc import Iterable, Iterator
-from contextlib import closing, contextmanager
+import weakref
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 MEMORY_S = 90 * 86400
@@ -23,33 +24,56 @@ class WrittenIds:
 
     def __init__(self, path: Path) -> None:
         self._path = path
+        self._db: sqlite3.Connection | None = None
+        self._close_db: Callable[[], object] = lambda: None
+        self._stamp = (0, 0, 0)
 
     def add(self, ids: Iterable[str], at: float) -> None:
         """Saves the ids of deliveries that were written up to this time, and deletes old ones."""
+        self.close()
         with self._open() as db:
             db.executemany("INSERT OR REPLACE INTO written VALUES (?, ?)", [(_digest(item), int(at)) for item in ids])
             db.execute("DELETE FROM written WHERE at < ?", (at - MEMORY_S,))
+        self.close()
 
     def contains(self, delivery_id: str, created: float) -> bool:
         """Whether a delivery was written. A message that was `created` later is another one: its `once` key, from which
         the id comes, was used again."""
-        if not self._path.exists():
+        try:
+            state = self._path.lstat()
+        except FileNotFoundError:
             return False
+        stamp = (state.st_ino, state.st_size, state.st_mtime_ns)
+        if stamp != self._stamp:
+            self.close()
+            self._stamp = stamp
         with self._open() as db:
             query = "SELECT 1 FROM written WHERE id = ? AND at >= ?"
-            return db.execute(query, (_digest(delivery_id), created - CLOCK_SKEW_S)).fetchone() is not None
+            return bool(db.execute(query, (_digest(delivery_id), created - CLOCK_SKEW_S)).fetchall())
+
+    def close(self) -> None:
+        """Closes the index, which stays open between lookups. The next call opens it again."""
+        self._close_db()
+        self._db = None
 
     @contextmanager
     def _open(self) -> Iterator[sqlite3.Connection]:
-        if self._path.is_symlink():
-            raise OSError(errno.ELOOP, f"{self._path.name} is a link")
         try:
-            # The locks of SQLite fail on some network file systems.
-            with closing(sqlite3.connect(f"{self._path.absolute().as_uri()}?nolock=1", uri=True)) as db, db:
-                db.executescript(_SCHEMA)
+            with self._db or self._connect() as db:
                 yield db
         except sqlite3.Error as error:
+            self.close()
             raise OSError(errno.EIO, f"{self._path.name}: {error}") from error
+
+    def _connect(self) -> sqlite3.Connection:
+        if self._path.is_symlink():
+            raise OSError(errno.ELOOP, f"{self._path.name} is a link")
+        # The locks of SQLite fail on some network file systems.
+        db = self._db = sqlite3.connect(f"{self._path.absolute().as_uri()}?nolock=1", uri=True, check_same_thread=False)
+        # A write may continue in its thread after the target has ended, so the target cannot close it.
+        self._close_db = weakref.finalize(self, db.close)
+        db.executescript(_SCHEMA)
+        return db
 
 
 def _digest(delivery_id: str) -> bytes:

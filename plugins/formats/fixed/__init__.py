@@ -29,7 +29,6 @@ from esb import (
     OptionError,
     Part,
     Size,
-    as_declared,
     hook,
     rows_of,
 )
@@ -69,7 +68,7 @@ class FixedCodec:
         if len(body) > self._options.max_size:
             raise DecodeError(f"a document of over {self._options.max_size} (option max_size)", code="M215", line=1)
         letters = LineEncoding(self.encoding)
-        lines = self._read_records(letters.watch(as_declared([body], self.encoding)))
+        lines = self._read_records(letters.watch([body]))
         return Decoded({"rows": [self._read_row(raw, line, letters) for line, raw in lines]})
 
     def decode_part(self, raw: bytes, /) -> Decoded:
