@@ -12,6 +12,7 @@ from esb.admin.serializers import format_time, to_text
 from esb.cluster.rabbitmq.wire_format import MAX_FRAME_BYTES
 from esb.config.model import TargetSpec
 from esb.config.tools.error_pages import read_error_page
+from esb.delivery.flow_control import is_rejection_pause
 from esb.plugin.remote_steps import requested_route
 from esb.redaction import mask
 from esb.store.cluster.cluster_keys import KEY_PENDING
@@ -125,7 +126,7 @@ _WAIT_FOR_TURN = "nothing to do: it is sent as soon as the target is free"
 
 def explain_halt(name: str, halt: Halt, accepted: float) -> WaitReason:
     """The wait reason of something that was accepted at this time, while its target is halted."""
-    kind = "rejected" if halt.kind == "bus" and "rejected in a row" in halt.reason else halt.kind
+    kind = "rejected" if halt.kind == "bus" and is_rejection_pause(halt.reason) else halt.kind
     why, do, command = (text.format(name=name, reason=halt.reason) for text in _HALTS[kind])
     since = accepted if halt.since is None else halt.since
     if halt.stopped:

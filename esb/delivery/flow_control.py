@@ -33,6 +33,9 @@ BY_TIME = "time"
 BY_OPENING_HOURS = "window"
 """The actor of a pause outside the opening hours."""
 
+_REJECTED_REASON = "messages rejected in a row"
+"""Follows the count in the reason of a pause by `in_a_row`. Stored pauses have these words."""
+
 MAX_PAUSES = 100
 """Remembered pauses of a target. Their time does not count towards the age of a delivery."""
 
@@ -273,7 +276,7 @@ class FlowControl:
             self._rejected_in_a_row += 1
             limit = policy.permanent.in_a_row
             if limit is not None and self._rejected_in_a_row >= limit:
-                said = f"{limit} messages rejected in a row"
+                said = f"{limit} {_REJECTED_REASON}"
                 self._pause_and_store(f"{said}: {failure.text[:200]}", said, None)
         elif failure.kind in ("transient", "unknown"):
             self._failed_in_a_row += 1
@@ -293,6 +296,11 @@ class FlowControl:
         self.stop(pause)
         self._pause_store.set_pause("target", self._name, reason=reason, until=pause.until, by=pause.by)
         self._health(f"target.{self._name}", "down", reason)
+
+
+def is_rejection_pause(reason: str) -> bool:
+    """Whether the bus has paused a target with this reason because it rejected `in_a_row` messages."""
+    return reason.partition(" ")[2].startswith(_REJECTED_REASON)
 
 
 def intersection(some: Spans, others: Spans) -> Spans:
