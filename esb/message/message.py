@@ -212,9 +212,10 @@ class MessageScope(dict[str, Any]):
         return getattr(self._message.codec, "decimal_mark", "")
 
     def mark_of_copy(self, text: str) -> str:
-        """After a map: the decimal mark of the file, for a text that the map has copied from it unchanged."""
-        message = self._message
-        return message.decimal_mark if message.decimal_mark and text.encode() in message.raw[:65_536] else ""
+        """After a map: the decimal mark of the file, for a text that the map has copied from it unchanged. A large
+        body is not searched for each text: any text can be a copy."""
+        mark, raw = self._message.decimal_mark, self._message.raw
+        return mark if mark and (len(raw) > 65_536 or text.encode() in raw) else ""
 
     def __missing__(self, name: str) -> Any:
         message = self._message

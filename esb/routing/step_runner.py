@@ -21,6 +21,7 @@ from esb.plugin.interfaces import Dropped, Parked
 from esb.plugin.remote_steps import Answer, RemoteStep
 from esb.routing.compiled_route import CompiledChoice, CompiledRoute, CompiledStep
 from esb.routing.content_router import RoutingDecision
+from esb.routing.decimal_marks import NO_MARKS
 from esb.store.records import MessageState, NewBody, NewDelivery, NewMessage
 
 T = TypeVar("T")
@@ -77,7 +78,8 @@ class DecisionLog(Struct, omit_defaults=True):
     `leaves`: a bit for each part of a condition, set when it was true, the lowest first. `notes`: findings that did not
     end the message. `step`: where planning ended. `part`: the position of a part in its split message: index, count,
     last, line. `carry`: the values that a part has from the whole. `raw_json`: the part is stored as JSON, and `format`
-    is the format that the whole was read as. `after`: the step that made an aggregated message."""
+    is the format that the whole was read as. `after`: the step that made an aggregated message. `marks`: the decimal
+    marks of the file that a body in JSON was made of."""
 
     cases: tuple[str, ...] = ()
     missing: Mapping[str, str] = {}
@@ -90,6 +92,7 @@ class DecisionLog(Struct, omit_defaults=True):
     format: str = ""
     leaves: bytes = b""
     after: str = ""
+    marks: tuple[str, str] = NO_MARKS
 
 
 _encode = msgspec.msgpack.Encoder().encode

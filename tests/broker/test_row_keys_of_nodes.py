@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import json
+from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
 from pathlib import Path
 from uuid import uuid4
 
 import held_letters
+import pytest
 from nodes import PLAIN, Node, node, until
 from rabbit import Rabbit
 
@@ -15,6 +18,8 @@ from esb.store import OperatorAction, Selection
 
 ACTION = OperatorAction(what="test")
 ROWS = PLAIN.replace('{{ read = "json" }}', '{{ read = "csv" }}, {{ split = "rows", once = "{{body.id}}" }}')
+GATHERED = ROWS.replace("}}]\nto", '}}, {{ gather = "split" }}, {{ write = "json" }}]\nto')
+CUT_OFF, CORRECTED = 'id,n\n1,5\n2,6\n"3,7\n', "id,n\n1,5\n2,6\n3,7\n"
 
 
 async def has_states(at: Node, *states: str) -> None:
@@ -49,3 +54,47 @@ async def test_a_file_that_is_corrected_at_two_nodes_sends_each_row_once(broker:
         await has_states(two, "done", "done", "dropped")
         assert await one.balanced()
         assert await two.balanced()
+
+
+@pytest.fixture
+async def both(broker: Rabbit, tmp_path: Path) -> AsyncIterator[tuple[Node, Node]]:
+    """Two nodes that gather rows, with one target."""
+    name = f"g{uuid4().hex[:8]}"
+    async with (
+        node(tmp_path, broker.url, GATHERED, name, "a") as one,
+        node(tmp_path, broker.url, GATHERED, name, "b", doubles=one.targets) as two,
+    ):
+        await until(lambda: all(at.bus.cluster.has_shared_keys("orders") for at in (one, two)))
+        yield one, two
+
+
+async def settle(at: Node) -> None:
+    async def is_settled() -> bool:
+        return all(row.state != "open" for row in await at.bus.store.messages())
+
+    await until(is_settled)
+    assert await at.balanced()
+
+
+def gathered(at: Node) -> list[str]:
+    return ["".join(row["id"] for row in json.loads(body)) for body in at.targets["erp"].bodies]
+
+
+@pytest.mark.parametrize("receiver", [0, 1], ids=["same node", "other node"])
+async def test_rows_of_a_broken_message_are_no_duplicates(both: tuple[Node, Node], receiver: int) -> None:
+    one, two = both
+    await one.send(CUT_OFF)
+    await settle(one)
+    await both[receiver].send(CORRECTED)
+    await settle(both[receiver])
+    assert gathered(two) == ["123"]
+    await release(one, f"{CORRECTED}4,1\n".encode())
+    await settle(one)
+    assert gathered(two) == ["123", "4"]
+
+
+async def test_no_empty_message_is_gathered_from_rows_that_another_node_has(both: tuple[Node, Node]) -> None:
+    for at in both:
+        await at.send(CORRECTED)
+        await settle(at)
+    assert gathered(both[1]) == ["123"]

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
+import held_letters
 import pytest
 
 from esb.expressions.file_numbers import decimal_of_file
 from esb.expressions.operators import UnreadableValue
+from esb.store import OperatorAction, Selection
 from esb.testing.harness import open_harness
 
 CONFIGURATION = """
@@ -75,3 +77,59 @@ async def test_thousands_that_a_map_has_copied_are_not_taken_for_a_fraction(tota
         await bus.send("orders", f"no;total\n1;{total}\n")
         await bus.settled()
         assert [name for name in ("big", "small") if bus.targets[name].bodies] == ([target] if target else [])
+
+
+GATHERING = """
+esb = 1
+[defaults]
+owner = "tests@example.org"
+[target.erp]
+memory = "erp"
+[map.copy]
+total = 'body.total'
+[map.last]
+total = 'decimal(body[size(body) - 1].total)'
+[route.orders]
+from = { memory = "orders" }
+do = [{ read = "csv", delimiter = ";"OPTIONS }, STEPS, { map = "last" }, { write = "json" }]
+to = ["erp"]
+"""
+SPLIT, GATHER, COMMA = '{ split = "rows" }', '{ gather = "split" }', ', decimal = ","'
+BY_KEY = '{ gather = "all", until = { count = "1" }, into = "last" }'
+
+
+@pytest.mark.parametrize(
+    ("options", "steps", "total", "expected"),
+    [
+        (COMMA, [SPLIT, GATHER], "1.234", "1234"),
+        (COMMA, [SPLIT, GATHER], "1.234,5", "1234.5"),
+        (COMMA, [SPLIT, BY_KEY, BY_KEY.replace("last", "list")], "1.234", "1234"),
+        (COMMA, ['{ set = { "body.day" = "1" } }', SPLIT, GATHER], "1.234", "1234"),
+        (', decimal = "."', [SPLIT, GATHER], "1.234", "1.234"),
+        ("", [SPLIT, GATHER], "1.234", None),
+        (COMMA, [SPLIT, '{ map = "copy" }', GATHER], "1.234", None),
+        (COMMA, [SPLIT, """{ set = { "body.total" = 'body.total.replace(",", ".")' } }""", GATHER], "1,234", None),
+        (COMMA, [SPLIT, """{ set = { "body.total" = 'body.total.replace(",", ".")' } }""", GATHER], "1,25", "1.25"),
+    ],
+)
+async def test_a_gathered_number_is_right_or_refused_also_after_a_release(
+    options: str, steps: list[str], total: str, expected: str | None
+) -> None:
+    async with open_harness(GATHERING.replace("OPTIONS", options).replace("STEPS", ", ".join(steps))) as bus:
+        await bus.send("orders", f"no;total\n1;{total}\n")
+        await bus.settled()
+        await held_letters.release(bus.bus.store, "quarantine", Selection(), OperatorAction(what="test"))
+        bus.bus.outbound.wake()
+        await bus.settled()
+        reasons = [letter.reason for letter in await held_letters.found(bus.bus.store, "quarantine")]
+        assert bus.targets["erp"].bodies == ([f'{{"total":{expected}}}'.encode()] if expected else [])
+        assert ["fraction" in reason for reason in reasons] == ([] if expected else [True])
+
+
+async def test_copied_thousands_at_the_end_of_a_large_group_are_refused() -> None:
+    steps = f'{SPLIT}, {{ map = "copy" }}, {GATHER}'
+    async with open_harness(GATHERING.replace("OPTIONS", COMMA).replace("STEPS", steps)) as bus:
+        await bus.send("orders", f"no;total\n1;{'1' * 70_000}\n2;1.234\n")
+        await bus.settled()
+        [letter] = await held_letters.found(bus.bus.store, "quarantine")
+        assert "fraction" in letter.reason

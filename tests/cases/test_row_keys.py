@@ -302,3 +302,15 @@ async def test_a_row_that_was_returned_twice_is_known_in_the_whole_file() -> Non
             uid = await drop(bus, format_rejected(await bus.bus.store.rejected_parts(uid)).decode().replace(old, new))
         await drop(bus, CORRECTED)
         assert sent(bus) == "123"
+
+
+async def test_a_released_row_has_its_line_in_the_file_and_no_old_error() -> None:
+    async with open_harness(config().replace('"csv"', '"csv", types = { n = "int" }')) as bus:
+        await drop(bus, "id,n\n1,5\n3,7\n2,many\n")
+        [before] = await held(bus)
+        await release(bus)
+        assert "line 4" in before.reason
+        assert [letter.reason for letter in await held(bus)] == [before.reason]
+        await release(bus, "id,n\n2,6\n")
+        traces = await bus.bus.store.read(lambda db: db.execute("SELECT trace FROM message").fetchall())
+        assert (sent(bus), [trace for (trace,) in traces if b"many" in (trace or b"")]) == ("123", [])

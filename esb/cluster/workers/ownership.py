@@ -87,7 +87,7 @@ def _shared_resources(config: Config, route: RouteSpec) -> Iterator[str]:
     """The ordered targets and topics that a route's messages may reach, and the routes with idempotency keys or state
     that they may enter. With a broker the state has an owner for each key instead."""
     visited, pending, is_embedded = {route.name}, [route], config.bus.broker == "embedded"
-    if is_embedded and _needs_one_store(route):
+    if is_embedded and (_needs_one_store(route) or _splits_files(route)):
         yield f"route {route.name}"
     yield from (f"route {name}" for name in _awaited_routes(config, route))
     while pending:
@@ -110,6 +110,12 @@ def _shared_resources(config: Config, route: RouteSpec) -> Iterator[str]:
 def _needs_one_store(route: RouteSpec) -> bool:
     """Whether the route's messages depend on each other in a way that is unknown when they are accepted."""
     return is_stateful(route) or part_once(route) is not None
+
+
+def _splits_files(route: RouteSpec) -> bool:
+    """Whether a file of the route can correct an earlier one, which only the store of that file knows."""
+    has_files = any(source.component.name == "file" for source in route.sources)
+    return has_files and any(step.component.name == "split" for step in route.do)
 
 
 def _awaited_routes(config: Config, route: RouteSpec) -> Iterator[str]:

@@ -15,6 +15,7 @@ from esb.errors import MessageError
 from esb.message.ids import derived_uid
 from esb.message.message import PROBE_HEADER, Headers, Message, hops_of
 from esb.plugin.interfaces import Codec, Fold, Folded
+from esb.routing.decimal_marks import NO_MARKS, Marks, join_marks, with_marks
 from esb.routing.planner import Planner
 from esb.routing.stateful.resume import (
     UNJOINED,
@@ -40,7 +41,8 @@ _FATE_STATES: Mapping[str, MessageState] = {"dropped": "dropped", "parked": "unm
 
 class GroupOrigin(Struct, frozen=True, array_like=True):
     """The values that an aggregated message takes from the last message of its group. `last` is the row of that
-    message. `incomplete`: the group waits for the missing parts of a split message that ended early."""
+    message. `incomplete`: the group waits for the missing parts of a split message that ended early. `marks`: the
+    decimal marks of all its messages."""
 
     uid: str
     last: int
@@ -48,6 +50,7 @@ class GroupOrigin(Struct, frozen=True, array_like=True):
     source: dict[str, Any] = {}
     caller: str = ""
     incomplete: bool = False
+    marks: Marks = NO_MARKS
 
 
 _decode_origin = msgspec.msgpack.Decoder(GroupOrigin).decode
@@ -194,9 +197,11 @@ class AggregationBatch:
             self.progress.append(continue_after(received.planner, row, received.message, received.stop, self._listener))
             return
         folded, packed, value = answered
+        known = None if before is None else _decode_origin(before.about)
         origin = GroupOrigin(
-            derived_uid("gathered", *name[:3], row.uid) if before is None else _decode_origin(before.about).uid,
+            derived_uid("gathered", *name[:3], row.uid) if known is None else known.uid,
             row.row, dict(message.headers), dict(message.source), message.caller,
+            marks=join_marks(None if known is None else known.marks, message),
         )  # fmt: skip
         # A message that is not aggregated continues by the configuration that accepted it.
         self.progress.append(self._progress_of(received, folded, origin.uid))
@@ -304,7 +309,7 @@ class AggregationBatch:
                 source=origin.source, caller=origin.caller, state="unmatched", table_hash=group.table_hash,
                 reason=f"no-table: route {group.name.route} of configuration {group.table_hash[:12]} cannot be "
                        "loaded any more",
-                trace=encode_decisions(DecisionLog(after=group.name.step)),
+                trace=encode_decisions(DecisionLog(after=group.name.step, marks=origin.marks)),
             )  # fmt: skip
             self._made_messages.append((origin.last, new))
 
@@ -339,7 +344,7 @@ class AggregationBatch:
         self, finished: FinishedGroup, origin: GroupOrigin, items: NewBody, error: Exception
     ) -> NewMessage:
         message = self._empty_message(replace(finished, details={**finished.details, UNJOINED: True}), origin)
-        decisions = DecisionLog(after=finished.planner.route.step_name(finished.stop))
+        decisions = DecisionLog(after=finished.planner.route.step_name(finished.stop), marks=origin.marks)
         body = replace(items, media=message.media_type)
         return finished.planner.end_with_error(message.with_(raw=items.data or b""), body, "gathered", decisions, error)
 
@@ -369,8 +374,8 @@ class AggregationBatch:
     def _build_message(self, finished: FinishedGroup, origin: GroupOrigin, values: Sequence[bytes]) -> NewMessage:
         planner, stop = finished.planner, finished.stop
         step: Fold = planner.route.steps[stop].step
-        message = self._empty_message(finished, origin)
-        decisions = DecisionLog(after=planner.route.step_name(stop))
+        message = with_marks(self._empty_message(finished, origin), origin.marks)
+        decisions = DecisionLog(after=planner.route.step_name(stop), marks=origin.marks)
         try:
             tree = step.body([self._json.decode(value).tree for value in values])
             data = self._json.encode(tree)

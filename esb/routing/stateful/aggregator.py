@@ -278,7 +278,9 @@ class Aggregator:
             # The message lacks parts until somebody has corrected and released it. Its group waits for them.
             for group in groups.values():
                 batch.keep_incomplete(group, INCOMPLETE_RECHECK_S)
-        elif groups or not await self._store.read(aggregates.has_passed_parts, row.row):
+        elif groups or not (
+            _are_duplicates(lost_parts) or await self._store.read(aggregates.has_passed_parts, row.row)
+        ):
             group = groups.get(name) or empty_group(name, row, planner.route.table_hash)
             details = _describe_parts(row, lost_parts)
             await asyncio.to_thread(batch.close_group, group, planner, stop, details)
@@ -367,6 +369,13 @@ class Aggregator:
             if item.value is None:
                 [row] = await self._store.read(engine_queries.stored_messages, [item.message], self._store.bodies.path)
                 batch.progress.append(config_lost(row))
+
+
+def _are_duplicates(lost_parts: Sequence[LostPart]) -> bool:
+    """Whether parts were lost, and only because they came before."""
+    return bool(lost_parts) and all(
+        item.state == "dropped" and item.reason.startswith("duplicate") for item in lost_parts
+    )
 
 
 def _describe_parts(row: OpenMessage, lost_parts: Sequence[LostPart]) -> dict[str, Any]:

@@ -5,6 +5,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
+from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
@@ -15,9 +17,11 @@ from esb.message.message import PROBE_HEADER, BadPart, Message, Part
 from esb.plugin.interfaces import Codec
 from esb.plugin.watchdog import Watchdog
 from esb.routing.absent_list import check_absent_list
+from esb.routing.decimal_marks import marks_of
 from esb.routing.message_keys import content_digest
 from esb.routing.planner import Planner
 from esb.routing.stateful.resume import message_at_stage, part_variables, read_step, stored_message
+from esb.routing.stateful.row_likeness import DESCRIBED_ROWS, Rows, describe_cells, likeness_digest
 from esb.routing.step_runner import DecisionLog, PlanListener
 from esb.store.outbox.faulty_files import DIGEST_BYTES
 from esb.store.records import NewBody, NewMessage, OpenMessage, file_name
@@ -56,19 +60,22 @@ class PartReader:
         self.has_digests = is_file and planner.route.part_once is None and planner.route.rejoin_index() is None
         self.digests = bytearray()
 
-    def start(self, skip: int) -> MessageError | None:
-        """Opens the body and skips the parts that are made already. Returns the error of a body that cannot be used."""
+    def start(self, skip: int, *, whole: bool = False) -> MessageError | None:
+        """Opens the body and skips the parts that are made already. Returns the error of a body that cannot be used.
+        With `whole` it reads the body to its end first."""
         try:
-            self._watchdog.guard_in_thread(f"route {self._row.route}", self._row.size, self._start, skip)
+            self._watchdog.guard_in_thread(
+                f"route {self._row.route}", self._row.size, partial(self._start, skip, whole=whole)
+            )
         except MessageError as error:
             return error
         return None
 
-    def _start(self, skip: int) -> None:
+    def _start(self, skip: int, *, whole: bool) -> None:
         split_at = self._planner.route.split_index
         assert split_at is not None
         self._split = self._planner.route.steps[split_at].step
-        if self._split.whole or self._has_totals():
+        if whole or self._split.whole or self._has_totals():
             for _ in self._source():
                 pass
         self._parts = with_last(iter(self._source()))
@@ -84,26 +91,33 @@ class PartReader:
             self.digests += self._digest(part)
 
     def _digest(self, part: Part | BadPart) -> bytes:
-        values: Any = part.raw
-        if isinstance(part, Part):
-            try:
-                values = (part.tree, self._carried_values(part)[1])
-            except MessageError:
-                values = part.tree
-        return content_digest(values, part.raw)[:DIGEST_BYTES]
+        return content_digest(self._values(part, 1), part.raw)[:DIGEST_BYTES]
+
+    def _values(self, part: Part | BadPart, carried_form: int) -> Any:
+        """The values of a part with those that it carries: as a tree (0) or as JSON (1)."""
+        if isinstance(part, BadPart):
+            return part.raw
+        try:
+            return part.tree, self._carried_values(part)[carried_form]
+        except MessageError:
+            return part.tree
 
     def read_head(self, size: int) -> bytes:
         """The first bytes of the body."""
         return next(_chunks(self._row), b"")[:size]
 
-    def read_digests(self, limit: int | None = None) -> list[bytes]:
-        """Reads the body once more, after `start`. Returns the digests of its first parts, up to an error."""
-        found: list[bytes] = []
+    def read_rows(self, limit: int | None = None) -> Rows:
+        """Reads the body once more, after `start`. Describes its first parts, up to an error."""
+        found = Rows([], [], [])
         within, owner = self._watchdog.guard_in_thread, f"route {self._row.route}"
         with suppress(MessageError):
-            parts = map(self._digest, within(owner, self._row.size, self._source))
-            while len(found) != limit and (digest := within(owner, self._row.size, next, parts, None)) is not None:
-                found.append(digest)
+            parts = islice(within(owner, self._row.size, self._source), limit)
+            while (part := within(owner, self._row.size, next, parts, None)) is not None:
+                values = self._values(part, 0)
+                found.digests.append(self._digest(part))
+                found.likenesses.append(likeness_digest(values))
+                if len(found.cells) < DESCRIBED_ROWS:
+                    found.cells.append(describe_cells(values))
         return found
 
     def _require_list(self) -> None:
@@ -186,6 +200,7 @@ class PartReader:
         decisions = DecisionLog(part=(self._index, count, last, part.line))
         if self._raw_json:
             decisions.raw_json, decisions.format = True, self._message.format
+            decisions.marks = marks_of(self._message)
         body = NewBody(data=part.raw, size=len(part.raw), media=self._message.media_type)
         fields = part.raw if part.tree is None else part.tree
         message = self._message.with_(uid=uid, body=fields, raw=part.raw, changed=False, memory=None, tree=None)

@@ -8,6 +8,7 @@ commits both in one transaction (`to_progress`).
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Any
 
@@ -16,6 +17,7 @@ import msgspec
 from esb.errors import DecodeError, MessageError
 from esb.message.message import Headers, Message, hops_of
 from esb.plugin.interfaces import Codec, Fold
+from esb.routing.decimal_marks import with_marks
 from esb.routing.planner import Planner
 from esb.routing.step_runner import DecisionLog, PlanListener
 from esb.store.records import NewBody, NewMessage, OpenMessage, Progress
@@ -58,8 +60,9 @@ def message_at_start(planner: Planner, row: OpenMessage, data: bytes, json: Code
             raise bad
         return message, split_at + 1
     if row.made == "gathered":
-        stop = find_step(planner, decisions_of(row).after)
-        return aggregated_message(message, planner.route.steps[stop].step, json), stop + 1
+        decisions = decisions_of(row)
+        stop = find_step(planner, decisions.after)
+        return with_marks(aggregated_message(message, planner.route.steps[stop].step, json), decisions.marks), stop + 1
     return message, 0
 
 
@@ -79,14 +82,15 @@ def replan(
     body = NewBody(data=data, size=row.size, media=row.media)
     decisions = decisions_of(row)
     if row.made == "part":
+        decisions.errors, decisions.step = (), ""
         message, bad = decode_part(planner, stored_message(row, data), decisions, json)
         if bad is not None:
             return planner.plan_bad_part(message, body, row.parent or "", decisions, row.last, bad)
         return planner.plan_part(message, body, row.parent or "", decisions, row.last, listener)
-    after = DecisionLog(after=decisions.after)
+    after = DecisionLog(after=decisions.after, marks=decisions.marks)
     message, stop = stored_message(row, data), find_step(planner, decisions.after)
     try:
-        message = aggregated_message(message, planner.route.steps[stop].step, json)
+        message = with_marks(aggregated_message(message, planner.route.steps[stop].step, json), decisions.marks)
     except MessageError as error:
         return planner.end_with_error(message, body, row.made, after, error)
     return planner.plan_after(message, body, row.made, stop, after, listener)
@@ -141,10 +145,21 @@ def decode_part(
     try:
         decoded = codec.decode_part(message.raw)
     except DecodeError as error:
-        return message, error
+        return message, _at_line_of_file(error, decisions) if format == "csv" else error
     carried = json.decode(decisions.carry).tree if decisions.carry else {}
-    seen = message.with_(body=decoded.tree, memory=decoded.memory, format=format, codec=codec)
+    seen = with_marks(
+        message.with_(body=decoded.tree, memory=decoded.memory, format=format, codec=codec), decisions.marks
+    )
     return seen.with_(part=part_variables(decisions), parent=carried), None
+
+
+def _at_line_of_file(error: DecodeError, decisions: DecisionLog) -> DecodeError:
+    """The error of a stored row, which stands below its header in line 2, with the row's line in its file."""
+    line = None if decisions.part is None else decisions.part[3]
+    if line is None or error.line != 2 or decisions.raw_json:
+        return error
+    text = re.sub(r"\bline 2\b", f"line {line}", error.errors[0].message, count=1)
+    return DecodeError(text, code=error.code, line=line, place="" if error.place == "line 2" else error.place)
 
 
 def read_step(planner: Planner) -> Any:

@@ -20,6 +20,7 @@ from esb.routing.stateful.resume import replan, stored_message, to_progress
 from esb.routing.stateful.stage_context import StageContext, config_lost, failure_reason, is_poison
 from esb.routing.stateful.stage_loop import RETRY_DELAY_S, StageLoop
 from esb.store.cluster.cluster_keys import KEY_CONFLICT, KEY_DUPLICATE, KEY_OWNED
+from esb.store.outbox import faulty_files
 from esb.store.records import NewBody, NewMessage, OpenMessage, Progress, SplitFile, file_name, has_unplanned
 
 log = logging.getLogger("esb.routing")
@@ -192,9 +193,12 @@ class Splitter:
         continues there."""
         reader = PartReader(planner, row, self._context.json, self._context.watchdog)
         done = row.parts_done
+        # Other nodes never forget a key, so a message that breaks off and is not gathered must not take any.
+        is_gathered = planner.route.part_once is not None and planner.route.rejoin_index() is not None
+        whole = is_gathered and self._has_shared_keys(row.route)
         try:
             with self._context.track(row, done):
-                if (fault := await asyncio.to_thread(reader.start, done)) is not None:
+                if (fault := await asyncio.to_thread(reader.start, done, whole=whole)) is not None:
                     raise fault
                 correction = await find_correction(self._context.store, row, reader)
         except MessageError as unreadable:
@@ -210,10 +214,19 @@ class Splitter:
                 log.warning("route %s, message %s: the split found no parts", row.route, row.uid)
             if finished or error is not None:
                 file = _describe_file(planner, row, reader, correction)
+                if file is not None and (error is not None or await self._has_bad_parts(chunk)):
+                    file = await asyncio.to_thread(_with_likenesses, file, reader)
                 await self._commit(_end_split(planner, replace(chunk, file=file), error))
                 return
             await self._commit(replace(chunk, stage=row.stage))
             await self._wait_for_room(planner, row.route)
+
+    async def _has_bad_parts(self, last: Progress) -> bool:
+        """Whether a part of this last chunk, or of an earlier one, is quarantined."""
+        if any(new.state == "quarantined" for new in last.made):
+            return True
+        has_earlier = last.next_index > len(last.made)
+        return has_earlier and await self._context.store.read(faulty_files.has_bad_parts, last.message.row)
 
     async def _wait_for_room(self, planner: Planner, route: str) -> None:
         """Waits while the backlog of a target is full, so that a split makes no more deliveries than its targets may
@@ -264,7 +277,15 @@ def _describe_file(planner: Planner, row: OpenMessage, reader: PartReader, corre
         lifetime_s=float(planner.spec.once_for),
         corrects=correction.corrects,
         replaced=correction.replaced,
+        resembles=correction.resembles,
     )
+
+
+def _with_likenesses(file: SplitFile, reader: PartReader) -> SplitFile:
+    """Reads a faulty file again, so that files without a fault do not pay for the likenesses of their rows."""
+    rows = reader.read_rows(len(file.digests) // faulty_files.DIGEST_BYTES)
+    likenesses = b"".join(rows.likenesses)
+    return replace(file, likenesses=likenesses, cells=rows.cells) if len(likenesses) == len(file.digests) else file
 
 
 def after_split(planner: Planner, progress: Progress) -> Progress:

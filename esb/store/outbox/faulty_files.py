@@ -18,16 +18,24 @@ from esb.store.records import OpenMessage, Progress, SplitFile
 DIGEST_BYTES = 8
 """Length of the digest of one row."""
 MAX_COMPARED_FILES = 8
-"""Earlier files that a new one is compared with: the newest that have one of its first rows or reasons."""
+"""Earlier files that a new one is compared with: the newest that have one of its first rows or reasons, and the
+newest of its folder, first those of its name."""
+Cell = tuple[bytes, bytes]
+"""The digests of the meaning and of the format of a cell."""
 
 _BAD = f"""SELECT part, id, reason, trace FROM message m WHERE parent = ? AND made = 'part' AND +state = 'quarantined'
 AND NOT {HAS_RECIPIENTS} ORDER BY part"""
-# The key begins with the digest of the first good row. `sha256` has the line and reason of the first bad row.
+# The key begins with the digest of the first good row, and ends with the name of the file.
+# `sha256` has the line and reason of the first bad row.
 _SAVE = "INSERT OR IGNORE INTO ledger (scope, key, sha256, message, answer_body, expires) VALUES (?, ?, ?, ?, ?, ?)"
 _BY_ROW = """SELECT l.message FROM json_each(?) j CROSS JOIN ledger l ON l.scope = ? AND l.key > j.value || '/'
 AND l.key < j.value || '0' WHERE l.expires > ? ORDER BY l.expires DESC LIMIT ?"""
 _BY_REASON = """SELECT message FROM ledger WHERE instr(?, sha256) AND scope = ? AND expires > ?
 ORDER BY expires DESC LIMIT ?"""
+_BY_NAME = """SELECT message FROM ledger WHERE scope = ?2 AND expires > ?3
+ORDER BY substr(key, -length(?1)) = ?1 DESC, expires DESC LIMIT ?4"""
+_HAS_RELEASED = """SELECT 1 FROM message p JOIN message m ON m.parent = p.id WHERE p.uid = ? AND m.made = 'part'
+AND m.state NOT IN ('quarantined', 'unmatched', 'dropped') LIMIT 1"""
 _READ = "SELECT answer_body FROM ledger WHERE message = ?"
 _HANDLED = """SELECT id FROM message WHERE id IN (SELECT value FROM json_each(?))
 AND state NOT IN ('quarantined', 'unmatched', 'dropped')"""
@@ -36,7 +44,9 @@ AND state NOT IN ('quarantined', 'unmatched', 'dropped')"""
 class FaultyFile(Struct, frozen=True):
     """A file with bad rows, or one whose split ended early (`is_cut_off`). `bad` has the row in the store of each bad
     part, by its number. `handled` are those rows, and the file's own, that somebody has corrected since then.
-    `earlier` has, for a returned row that is still bad, the row that it was meant to correct."""
+    `earlier` has, for a returned row that is still bad, the row that it was meant to correct. `likenesses` and
+    `cells` are those of its SplitFile. `is_parked`: its rows were parked, not sent. `resembled_by` is the uid of the
+    last file that was parked because of this one; `is_decided`: an operator has released one of its rows."""
 
     uid: str
     row: int
@@ -46,6 +56,11 @@ class FaultyFile(Struct, frozen=True):
     is_cut_off: bool
     handled: frozenset[int] = frozenset()
     earlier: dict[int, int] = {}
+    likenesses: bytes = b""
+    cells: Sequence[list[Cell]] = ()
+    is_parked: bool = False
+    resembled_by: str = ""
+    is_decided: bool = False
 
 
 def split_digests(digests: bytes) -> list[bytes]:
@@ -87,15 +102,35 @@ def save_file(transaction: Transaction, progress: Progress, file: SplitFile) -> 
         _save_handled(db, list(set(file.replaced).difference(earlier.values())))
     if file.corrects:
         db.execute("DELETE FROM ledger WHERE message = ?", (_entry_name(file.corrects),))
+    if file.resembles and (resembled := read_file(db, file.resembles)) is not None:
+        _update(db, msgspec.structs.replace(resembled, resembled_by=message.uid))
     is_cut_off = progress.state == "quarantined"
     if not file.digests or not (bad or is_cut_off):
         return
     scope, entry = _entry_name(origin_of(message)), _entry_name(message.uid)
     expires = transaction.now + file.lifetime_s
     first = next((item for part, item in enumerate(split_digests(file.digests), 1) if part not in bad), b"")
-    faulty = FaultyFile(message.uid, message.row, file.name, file.digests, bad, is_cut_off, earlier=earlier)
+    faulty = FaultyFile(
+        message.uid, message.row, file.name, file.digests, bad, is_cut_off, earlier=earlier,
+        likenesses=file.likenesses, cells=file.cells, is_parked=bool(file.resembles),
+    )  # fmt: skip
     returned = _returned_text(*db.execute(f"{_BAD} LIMIT 1", (message.row,)).fetchone()[2:]) if bad else None
-    db.execute(_SAVE, (scope, f"{first.hex()}/{message.uid}", returned, entry, pack(faulty), expires))
+    db.execute(
+        _SAVE, (scope, f"{first.hex()}/{message.uid}{_key_ending(file.name)}", returned, entry, pack(faulty), expires)
+    )
+
+
+def _key_ending(name: str) -> str:
+    return f"/{name.casefold().encode(errors='replace').hex()}"
+
+
+def _update(db: sqlite3.Connection, file: FaultyFile) -> None:
+    db.execute("UPDATE ledger SET answer_body = ? WHERE message = ?", (pack(file), _entry_name(file.uid)))
+
+
+def has_bad_parts(db: sqlite3.Connection, row: int) -> bool:
+    """Whether a part of this message is quarantined."""
+    return db.execute(f"{_BAD} LIMIT 1", (row,)).fetchone() is not None
 
 
 def _file_of(db: sqlite3.Connection, rows: Sequence[int]) -> FaultyFile | None:
@@ -108,8 +143,7 @@ def _file_of(db: sqlite3.Connection, rows: Sequence[int]) -> FaultyFile | None:
 def _save_handled(db: sqlite3.Connection, rows: Sequence[int]) -> None:
     """Saves that a file has corrected these rows, so that this is still known when they are discarded."""
     while (file := _file_of(db, rows)) is not None:
-        saved = pack(msgspec.structs.replace(file, handled=file.handled.union(rows)))
-        db.execute("UPDATE ledger SET answer_body = ? WHERE message = ?", (saved, _entry_name(file.uid)))
+        _update(db, msgspec.structs.replace(file, handled=file.handled.union(rows)))
         rows = [file.earlier[row] for row in rows if row in file.earlier]
 
 
@@ -126,6 +160,11 @@ def read_file(db: sqlite3.Connection, uid: str) -> FaultyFile | None:
 def find_by_rows(db: sqlite3.Connection, origin: str, digests: Collection[bytes], now: float) -> list[FaultyFile]:
     """The newest faulty files whose first good row is one of these."""
     return _find(db, _BY_ROW, msgspec.json.encode({item.hex() for item in digests}).decode(), origin, now)
+
+
+def find_by_name(db: sqlite3.Connection, origin: str, name: str, now: float) -> list[FaultyFile]:
+    """The newest faulty files, first those of this name."""
+    return _find(db, _BY_NAME, _key_ending(name), origin, now)
 
 
 def find_by_reason(db: sqlite3.Connection, origin: str, head: bytes, now: float) -> list[FaultyFile]:
@@ -145,4 +184,6 @@ def _read_entry(db: sqlite3.Connection, entry: str) -> FaultyFile | None:
         return None
     file = msgspec.msgpack.decode(found[0], type=FaultyFile)
     rows = msgspec.json.encode([*file.bad.values(), *([file.row] if file.is_cut_off else [])]).decode()
-    return msgspec.structs.replace(file, handled=file.handled.union(row for (row,) in db.execute(_HANDLED, (rows,))))
+    handled = file.handled.union(row for (row,) in db.execute(_HANDLED, (rows,)))
+    is_decided = file.is_decided or db.execute(_HAS_RELEASED, (file.resembled_by,)).fetchone() is not None
+    return msgspec.structs.replace(file, handled=handled, is_decided=is_decided)

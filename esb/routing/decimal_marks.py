@@ -1,0 +1,36 @@
+"""Keeps the decimal mark of a file with bodies that are stored as JSON, so that decimal() still reads them right."""
+
+from __future__ import annotations
+
+from copy import copy
+
+from esb.message.message import Message
+
+Marks = tuple[str, str]
+"""The mark by which the texts of a body are read, and the mark of a file from which texts may have been copied."""
+NO_MARKS: Marks = ("", "")
+
+
+def marks_of(message: Message) -> Marks:
+    """The marks of a message's body."""
+    return getattr(message.codec, "decimal_mark", ""), message.decimal_mark
+
+
+def join_marks(group: Marks | None, message: Message) -> Marks:
+    """The marks of a group (None: it is new) with this message. A step may have converted the texts of a changed
+    body, and files may have different marks: then a text such as 1.234 is unclear."""
+    own, copied = marks_of(message)
+    marks = ("", own or copied) if message.changed and own != "." else (own, copied)
+    if group is None or group == marks:
+        return marks
+    return ("", "?") if {",", "?"}.intersection((*group, *marks)) else NO_MARKS
+
+
+def with_marks(message: Message, marks: Marks) -> Message:
+    """A message that was read from JSON, with the marks that its body had before."""
+    if marks == NO_MARKS:
+        return message
+    codec = copy(message.codec)
+    if marks[0]:
+        codec.decimal_mark = marks[0]
+    return message.with_(codec=codec, decimal_mark=marks[1])
