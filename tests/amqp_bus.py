@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
 import struct
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -44,17 +43,6 @@ async def channel(broker: Rabbit) -> AsyncIterator[Any]:
     connection = await aio_pika.connect(broker.url)
     async with connection:
         yield await connection.channel(on_return_raises=True)
-
-
-async def until(true: Callable[[], Any], seconds: float = 60) -> None:
-    async with asyncio.timeout(seconds):
-        while True:
-            found = true()
-            if asyncio.iscoroutine(found):
-                found = await found
-            if found:
-                return
-            await asyncio.sleep(0.02)
 
 
 def source(broker: Rabbit, queue: str, more: str = "", rest: str = "") -> str:

@@ -11,6 +11,7 @@ from typing import Any
 
 from click.testing import CliRunner, Result
 from house_process import ESB, House
+from nodes import holds_now
 
 from esb.cli import esb
 
@@ -67,6 +68,6 @@ class CommandBus:
 
 def until(holds: Callable[[], bool]) -> None:
     deadline = time.monotonic() + 90
-    while not holds():
-        assert time.monotonic() < deadline
+    while not holds_now(holds, is_last=(is_last := time.monotonic() > deadline)):
+        assert not is_last, "it did not come to hold"
         time.sleep(0.05)

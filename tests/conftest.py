@@ -8,10 +8,16 @@ from pathlib import Path
 
 import pytest
 from guarded import Guarded, guard
+from hypothesis import HealthCheck, settings
 from rabbit import Rabbit, rabbit
 
 ROOT = Path(__file__).resolve().parent.parent
 CORPORA = Path(os.environ.get("ESB_CORPORA", ROOT.parent / "shared" / "corpora"))
+
+# Property tests are seeded, and neither an example nor its making has a time limit: the machine may be busy.
+# `--hypothesis-profile default` tries other examples with each run.
+settings.register_profile("seeded", derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.load_profile("seeded")
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
+
+import nodes
 
 from esb.config.loader import load
 from esb.plugin.registry import load_plugins
@@ -22,8 +23,4 @@ async def file_bus(folder: Path, text: str) -> AsyncIterator[Bus]:
 
 
 async def until(holds: Callable[[], bool], what: str = "") -> None:
-    for _ in range(800):
-        if holds():
-            return
-        await asyncio.sleep(0.01)
-    raise AssertionError(what or "it does not come to hold")
+    await nodes.until(holds, what=what, pause=0.01)

@@ -142,14 +142,25 @@ async def group(stack: AsyncExitStack, folder: Path, url: str, *names: str, text
     return nodes
 
 
-async def until(true: Callable[[], object], seconds: float = 60.0) -> None:
-    """Waits for something; a coroutine function is asked again and again."""
+def holds_now(true: Callable[[], object], *, is_last: bool) -> object:
+    """Asks a condition. An entry or a file that it reads may not be there yet; only at the last time is that an error."""
+    try:
+        return true()
+    except (LookupError, FileNotFoundError):
+        if is_last:
+            raise
+        return False
+
+
+async def until(true: Callable[[], object], seconds: float = 60.0, *, what: str = "", pause: float = 0.02) -> None:
+    """Waits for something; a coroutine function is asked again and again, and once more when the time is over."""
     end = time.monotonic() + seconds
     while True:
-        found = true()
+        is_last = time.monotonic() > end
+        found = holds_now(true, is_last=is_last)
         if asyncio.iscoroutine(found):
             found = await found
         if found:
             return
-        assert time.monotonic() < end, "it did not come to that"
-        await asyncio.sleep(0.02)
+        assert not is_last, f"not within {seconds:g} s: {what or 'it comes to hold'}"
+        await asyncio.sleep(pause)

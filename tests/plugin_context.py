@@ -11,6 +11,7 @@ from typing import Any
 
 import msgspec
 from msgspec import Struct
+from nodes import until
 
 from esb.clock import Clock, SystemClock
 from esb.config.model import Listener
@@ -173,11 +174,7 @@ class FakeAccept:
 
 async def eventually(truth: Callable[[], Any]) -> None:
     """Returns once `truth()` holds; for what another task brings about."""
-    for _ in range(10_000):
-        if truth():
-            return
-        await asyncio.sleep(0.002)
-    raise AssertionError("it never came about")
+    await until(truth, pause=0.002)
 
 
 @asynccontextmanager

@@ -124,7 +124,7 @@ class Night:
 
 def _post(port: int, body: str) -> None:
     request = urllib.request.Request(f"http://127.0.0.1:{port}/orders", body.encode(), {"Content-Type": "text/xml"})
-    with urllib.request.urlopen(request, timeout=10) as answer:
+    with urllib.request.urlopen(request, timeout=60) as answer:
         assert answer.status == 202
 
 

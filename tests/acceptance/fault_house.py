@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import aiohttp
+import nodes
 import pytest
 from house_process import ESB, House
 from ports import free_port
@@ -113,12 +114,7 @@ def injected(folder: Path, *faults: str) -> list[str]:
 
 async def until(holds: Callable[[], bool], what: str = "it comes to hold", seconds: float = 90.0) -> None:
     """Returns when it holds; fails with what should have come to hold."""
-    deadline = time.monotonic() + seconds
-    while time.monotonic() < deadline:
-        if holds():
-            return
-        await asyncio.sleep(0.02)
-    raise AssertionError(f"not within {seconds:g} s: {what}")
+    await nodes.until(holds, seconds, what=what)
 
 
 def running(house: House, port: int | None = None) -> AbstractAsyncContextManager[House]:
@@ -144,7 +140,7 @@ async def post(port: int, body: bytes, path: str = "/orders", key: str | None = 
     headers = {} if key is None else {"Idempotency-Key": f'"{key}"'}
     try:
         async with (
-            aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=20)) as session,
+            aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=60)) as session,
             session.post(f"http://127.0.0.1:{port}{path}", data=body, headers=headers) as answer,
         ):
             await answer.read()

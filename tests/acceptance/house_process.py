@@ -117,7 +117,7 @@ class House:
         connector = aiohttp.UnixConnector(path=str(self.folder / "var" / "admin.sock"))
         async with (
             aiohttp.ClientSession(connector=connector) as session,
-            session.get(f"http://esb{path}", timeout=aiohttp.ClientTimeout(total=10)) as answer,
+            session.get(f"http://esb{path}", timeout=aiohttp.ClientTimeout(total=60)) as answer,
         ):
             text = await answer.text()
             return answer.status, json.loads(text) if text.startswith(("{", "[")) else text
@@ -134,7 +134,7 @@ class House:
         self.process.send_signal(signal.SIGKILL)
         self.process.wait()
 
-    def stop(self, seconds: float = 40) -> int:
+    def stop(self, seconds: float = 90) -> int:
         """SIGTERM; gives the exit code."""
         assert self.process is not None
         if self.process.poll() is None:

@@ -9,8 +9,9 @@ from pathlib import Path
 
 import aio_pika
 import pytest
-from amqp_bus import channel, until, waiting
+from amqp_bus import channel, waiting
 from house_process import House, typed
+from nodes import until
 from rabbit import Rabbit
 
 COUNT = 3000

@@ -107,7 +107,7 @@ async def test_a_bus_restored_from_a_backup_starts_paused_and_then_delivers_all_
             async with aiohttp.ClientSession() as session, session.post(f"http://127.0.0.1:{port}/orders") as refused:
                 assert (refused.status, "Retry-After" in refused.headers) == (503, True)
             assert (await told(tmp_path, "resume", "target", "two"))["resumed"] == "target two"
-            for _ in range(200):
+            for _ in range(1200):
                 if before <= {name.removesuffix(".two") for name in two.taken}:
                     break
                 await asyncio.sleep(0.05)

@@ -56,7 +56,7 @@ def left_over(*names: str) -> list[str]:
 
 def all_gone(*names: str) -> list[str]:
     """The same, when they had time to end: the helpers of an Erlang machine do so once they see that it is gone."""
-    until = time.monotonic() + 20
+    until = time.monotonic() + 60
     while (found := left_over(*names)) and time.monotonic() < until:
         time.sleep(0.1)
     return found

@@ -81,7 +81,7 @@ def attempts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Attempts]:
 
 
 def posted(port: int, name: str) -> str:
-    with urllib.request.urlopen(f"http://127.0.0.1:{port}/{name}", MESSAGE, timeout=10) as said:
+    with urllib.request.urlopen(f"http://127.0.0.1:{port}/{name}", MESSAGE, timeout=60) as said:
         return str(json.loads(said.read())["id"])
 
 

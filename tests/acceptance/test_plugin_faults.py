@@ -55,9 +55,10 @@ async def test_whatever_a_step_a_target_or_a_source_raises_the_bus_lives_faults_
             assert await post(port, f"good {error}".encode(), "/step") == 202
             assert await post(port, f"good {error}".encode(), "/target") == 202
         await until(lambda: len(taken(tmp_path)) == len(ERRORS), "the good ones are delivered")
-        assert (await sums(house))["quarantined"] == len(ERRORS), "one message each"
+        await comes_to(house, "messages", "quarantined", len(ERRORS))
         await comes_to(house, "deliveries", "parked", len(ERRORS))
         await comes_to(house, "deliveries", "delivered", 2 * len(ERRORS))
+        assert (await sums(house))["quarantined"] == len(ERRORS), "one message each"
         _, status = await house.ask("/status")
         down = [item["component"] for item in status["problems"] if item["state"] == "down"]
         assert sorted(down) == sorted(f"route.from-{error.lower()}" for error in ERRORS)
@@ -76,9 +77,10 @@ async def test_a_step_that_spins_or_sleeps_is_stopped_and_the_others_go_on_fault
         assert await post(port, b"good", "/target") == 202
         assert await post(port, b"good") == 202
         await until(lambda: len(taken(tmp_path)) == 3, "the other route's are delivered")
-        assert (await sums(house))["quarantined"] == 2
+        await comes_to(house, "messages", "quarantined", 2)
         await comes_to(house, "deliveries", "parked", 1)
         await comes_to(house, "deliveries", "delivered", 4)
+        assert (await sums(house))["quarantined"] == 2
         assert house.tail(200).count("blocked the event loop for") == 2, "the watchdog reports each"
         assert house.stop() == 0
 

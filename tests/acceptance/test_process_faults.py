@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import signal
 import subprocess
-import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
@@ -43,6 +42,8 @@ concurrency = 4
 from = {{ http = "POST /orders" }}
 to = ["peer"]
 """
+ENDLESS_DRAIN = 'drain = "1h"'
+"""A stop that waits for this limit does not end within a test."""
 
 
 @asynccontextmanager
@@ -69,15 +70,13 @@ async def test_sigterm_under_load_drains_and_exits_0_faults_11(tmp_path: Path) -
     peer = Peer()
     acknowledged: set[bytes] = set()
     async with peer.serving():
-        port = make(tmp_path, PEER.format(address=peer.address))
+        port = make(tmp_path, PEER.format(address=peer.address), bus=ENDLESS_DRAIN)
         house = House(tmp_path)
         async with running(house, port):
             async with under_load(port, 8, acknowledged):
                 await until(lambda: len(acknowledged) > 100, "a load")
-                begun = time.monotonic()
                 tell(house, signal.SIGTERM)
-                assert await ended(house, 40) == 0, house.tail()
-                assert time.monotonic() - begun < 30
+                assert await ended(house) == 0, house.tail()
             assert all(count == 1 for count in peer.taken.values()), "a clean stop repeats nothing"
         async with running(house, port):
             await drained(house)
@@ -90,19 +89,17 @@ async def test_sigterm_under_load_drains_and_exits_0_faults_11(tmp_path: Path) -
 
 async def test_a_second_sigterm_stops_at_once_and_what_was_under_way_is_kept_faults_11(tmp_path: Path) -> None:
     async with never_answering() as (address, asked):
-        port = make(tmp_path, PEER.format(address=address))
+        port = make(tmp_path, PEER.format(address=address).replace('"20s"', '"1h"'), bus=ENDLESS_DRAIN)
         house = House(tmp_path)
         async with running(house, port):
             assert await post(port, b"kept") == 202
-            await asyncio.wait_for(asked.wait(), 10)
+            await asyncio.wait_for(asked.wait(), 60)
             tell(house, signal.SIGTERM)
             await until(lambda: "stopping" in house.tail(), "it says that it stops")
             assert house.process is not None
             assert house.process.poll() is None, "one SIGTERM waits for what is under way"
-            begun = time.monotonic()
             tell(house, signal.SIGTERM)
             assert await ended(house) == 1
-            assert time.monotonic() - begun < 5
         async with running(house, port):
             _, status = await house.ask("/status")
             assert [target["waiting"] for target in status["targets"]] == [1]

@@ -30,7 +30,7 @@ def next_of(text: str) -> str:
 
 def log_of_the_bus(terminal: Terminal) -> str:
     """What `esb run &` said: it comes when it comes."""
-    text, deadline = "", time.monotonic() + 20
+    text, deadline = "", time.monotonic() + 90
     while "next:" not in text and time.monotonic() < deadline:
         text += terminal.type("sleep 0.1").text
     return text

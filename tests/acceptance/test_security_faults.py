@@ -80,7 +80,7 @@ async def target(seen: Seen) -> AsyncIterator[str]:
 async def command(folder: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
     """One `esb` command."""
     return await asyncio.to_thread(
-        subprocess.run, [*ESB, *arguments], cwd=folder, capture_output=True, text=True, timeout=30
+        subprocess.run, [*ESB, *arguments], cwd=folder, capture_output=True, text=True, timeout=120
     )
 
 
@@ -102,7 +102,7 @@ async def test_a_redirect_is_never_given_the_login_and_no_secret_is_told_faults_
             seen.status = 422
             assert await post(port, b"two", "/erp") == 202
             await until(lambda: len(seen.asked) >= 2, "it is tried")
-            deadline = asyncio.get_running_loop().time() + 10
+            deadline = asyncio.get_running_loop().time() + 60
             while (await entries(house, "deliveries")).get("dead", 0) != 2:
                 assert asyncio.get_running_loop().time() < deadline
                 await asyncio.sleep(0.05)
@@ -122,7 +122,7 @@ async def test_a_redirect_is_never_given_the_login_and_no_secret_is_told_faults_
             seen.status = 200
             before = len(seen.asked)
             await asyncio.gather(*(command(tmp_path, "dead", "release", "--all") for _ in range(2)))
-            deadline = asyncio.get_running_loop().time() + 10
+            deadline = asyncio.get_running_loop().time() + 60
             while (await entries(house, "deliveries")).get("delivered", 0) != 2:
                 assert asyncio.get_running_loop().time() < deadline
                 await asyncio.sleep(0.05)

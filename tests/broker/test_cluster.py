@@ -81,7 +81,7 @@ async def test_a_sender_hears_the_answer_that_another_node_got_r6(broker: Rabbit
         'from = {{ memory = "nodes", reply = "200 after delivered" }}\ndo = [{{ read = "json" }}]\nto = ["erp"]\n'
     )
     async with node(tmp_path, broker.url, text, group()) as one:
-        accepted = await asyncio.wait_for(one.send("{}"), 20)
+        accepted = await asyncio.wait_for(one.send("{}"), 60)
         assert accepted.reply is not None
         assert accepted.reply.status == 200
 
@@ -291,7 +291,7 @@ async def test_sources_are_accepted_while_the_broker_is_away_faults_15(tmp_path:
             await asyncio.to_thread(own.start)
             for item in sent:
                 await settled(one, item.id)
-            assert one.bus.services.healths["broker"].state == "up"
+            await until(lambda: one.bus.services.healths["broker"].state == "up")
             assert await one.balanced()
 
 
@@ -470,7 +470,7 @@ async def test_a_start_that_finds_its_broker_warns_of_nothing(
 ) -> None:
     async with node(tmp_path, broker.url, PLAIN, group()) as one:
         await settled(one, (await one.send("{}")).id)
-        assert one.bus.services.healths["broker"].state == "up"
+        await until(lambda: one.bus.services.healths["broker"].state == "up")
         assert not [item.getMessage() for item in caplog.records if item.levelname != "INFO"]
 
 
@@ -480,7 +480,7 @@ async def test_a_broker_that_refuses_us_is_said_without_the_password_faults_30(
 ) -> None:
     async with node(tmp_path, url.format(port=broker.port), PLAIN, group()) as one:
         sent = await one.send("{}")
-        await until(lambda: "no answer yet" not in one.bus.services.healths["broker"].reason)
+        await until(lambda: "no response yet" not in one.bus.services.healths["broker"].reason)
         assert "wrong" not in caplog.text + one.bus.services.healths["broker"].reason
         assert one.bus.services.healths["broker"].state == "degraded"
         assert await one.state(sent.id) == "open"

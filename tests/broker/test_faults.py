@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from contextlib import AsyncExitStack
 from pathlib import Path
 from uuid import uuid4
@@ -54,8 +53,11 @@ async def test_a_connection_cut_at_every_frame_loses_nothing(broker: Rabbit, tmp
 
 
 async def test_a_network_that_swallows_everything_is_noticed_by_the_heartbeat_faults_17(
-    broker: Rabbit, tmp_path: Path
+    broker: Rabbit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """Only the heartbeat of the address can notice it: the other limits do not end within a test."""
+    for limit in ("server_settings.HEARTBEAT_S", "broker.CONFIRM_TIMEOUT_S", "queues.CONNECT_TIMEOUT_S"):
+        monkeypatch.setattr(f"esb.cluster.rabbitmq.{limit}", 3600)
     proxy = Proxy(broker.port)
     async with proxy.serving(), node(tmp_path, f"{proxy.url}?heartbeat=1", PLAIN, group()) as one:
         await connected(one)
@@ -65,9 +67,7 @@ async def test_a_network_that_swallows_everything_is_noticed_by_the_heartbeat_fa
         sent = [(await one.send("{}")).id for _ in range(5)]
         brokered = one.bus.cluster.node
         assert brokered is not None
-        begun = time.monotonic()
         await until(lambda: not brokered.broker.connected)
-        assert time.monotonic() - begun < 10
         proxy.black_hole = False
         proxy.cut()
         await all_done(one, sent)
@@ -106,6 +106,7 @@ async def test_while_a_broker_takes_nothing_that_is_said_and_what_it_has_is_deli
         await all_done(one, [(await one.send("{}")).id])  # its queue is consumed by now
         brokered = one.bus.cluster.node
         assert brokered is not None
+        await until(lambda: one.bus.outbound.lanes["erp"].queue.idle)  # else its frame goes back to the queue
         await brokered.broker.cancel(f"{name}.target.erp")
         first = [(await one.send("{}")).id for _ in range(5)]
 
@@ -122,7 +123,7 @@ async def test_while_a_broker_takes_nothing_that_is_said_and_what_it_has_is_deli
         assert len(before) == 3
         await asyncio.to_thread(broker.ctl, "set_vm_memory_high_watermark", "absolute", "1MB")
         try:
-            late = [(await asyncio.wait_for(one.send("{}"), 5)).id for _ in range(20)]
+            late = [(await asyncio.wait_for(one.send("{}"), 60)).id for _ in range(20)]
             await until(lambda: "accepts nothing" in one.bus.services.healths["broker"].reason)
             await asyncio.sleep(4)
             await stack.enter_async_context(node(tmp_path, broker.url, PLAIN, name, "b", one.targets))

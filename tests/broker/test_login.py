@@ -43,7 +43,7 @@ async def test_without_trust_deliveries_wait_in_the_outbox_faults_65(
     url = f"amqps://127.0.0.1:{guarded.port}/{QUOTED}"
     async with node(tmp_path, url, table(guarded, tmp_path / "a", ca, cert), f"g{uuid4().hex[:8]}") as one:
         sent = (await one.send("{}")).id
-        await until(lambda: "no answer yet" not in one.bus.services.healths["broker"].reason)
+        await until(lambda: "no response yet" not in one.bus.services.healths["broker"].reason)
         assert one.bus.services.healths["broker"].state == "degraded"
         assert PASSWORD not in one.bus.services.healths["broker"].reason
         assert await one.state(sent) == "open"

@@ -15,6 +15,12 @@ from esb.cluster.nodes.sent_deliveries import SentDeliveries
 from esb.errors import StoreFull
 
 
+@pytest.fixture(autouse=True)
+def only_the_start_looks(monkeypatch: pytest.MonkeyPatch) -> None:
+    """No later check of the queues comes to the rescue within a test."""
+    monkeypatch.setattr("esb.cluster.rabbitmq.queues.IDENTITY_INTERVAL_S", 3600.0)
+
+
 async def _done(one: Node, uid: str) -> bool:
     return await one.state(uid) == "done"
 
@@ -45,7 +51,7 @@ async def test_what_was_in_a_queue_that_another_node_made_anew_goes_out_again_r2
     async with node(tmp_path, broker.url, PLAIN, name, "b") as two:
         await until(lambda: two.bus.cluster.node is not None and two.bus.cluster.node.broker.connected)
         async with node(tmp_path, broker.url, PLAIN, name, "a") as one:
-            await until(lambda: _done(one, sent), 15)
+            await until(lambda: _done(one, sent))
 
 
 async def test_what_the_broker_lost_goes_out_again_also_when_the_store_was_full_just_then_r23(
@@ -63,5 +69,5 @@ async def test_what_the_broker_lost_goes_out_again_also_when_the_store_was_full_
 
     monkeypatch.setattr(SentDeliveries, "reclaim", once)
     async with node(tmp_path, broker.url, PLAIN, name, "a") as one:
-        await until(lambda: _done(one, sent), 15)
+        await until(lambda: _done(one, sent))
         assert failed

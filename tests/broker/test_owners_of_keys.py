@@ -109,6 +109,11 @@ async def test_the_keys_of_a_node_wait_for_it_until_it_is_struck_off_r27(
             theirs = next(order for order in range(100) if holder(one, order) == gone)
             first = await one.send(f'{{"order": {theirs}, "line": 0}}', "lines")
             await until(lambda: kept(two))
+
+            async def is_done() -> bool:
+                return await one.state(first.id) == "done"
+
+            await until(is_done)
             said = await one.type("trace", first.id)
             assert "done" in said.output, said.output
             assert "gathered into" in said.output, "the other node tells how it went on"

@@ -170,7 +170,7 @@ async def test_a_queue_that_is_let_go_while_its_consumer_begins_is_let_go(
 
         monkeypatch.setattr(connection, "channel", meanwhile)
         transported.consume(queue, transported._consumers.by_queue[queue].handler, prefetch=2)
-        await asyncio.wait_for(begun.wait(), 20)
+        await asyncio.wait_for(begun.wait(), 60)
         await asyncio.sleep(1)
         assert await transported._queues._count_consumers(queue) == 0
 

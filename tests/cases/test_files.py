@@ -156,7 +156,7 @@ to = ["out"]
     async with file_bus(tmp_path, CONFIG.replace('done"', 'done", match = "*.csv"', 1) + other):
         for name in ("a.csv", "B.CSV", "c.csv", "D.CSV"):
             (tmp_path / "drop" / name).write_text(name)
-        await until(lambda: len(list((tmp_path / "out").glob("*"))) == 4)
+        await until(lambda: len(list((tmp_path / "out").glob("[!.]*"))) == 4)
         await until(lambda: {path.name for path in (tmp_path / "drop/upper").glob("*")} == {"B.CSV", "D.CSV"})
 
 

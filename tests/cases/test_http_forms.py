@@ -55,7 +55,7 @@ async def posted(folder: Path, path: str, data: Any, media: str = "", *, files: 
     port = free_port()
     async with file_bus(folder, TABLE.replace("PORT", str(port))), aiohttp.ClientSession() as client:
         headers = {"Content-Type": media} if media else {}
-        for _ in range(100):
+        for _ in range(1200):
             try:
                 async with client.post(f"http://127.0.0.1:{port}{path}", data=data, headers=headers) as said:
                     detail = (await said.json()).get("detail", "")

@@ -376,6 +376,7 @@ async def test_one_item_is_one_message_and_none_is_none(
         async with file_bus(tmp_path, table.replace("20ms", "1s")) as bus:
             await until(lambda: bool(there.asked))
             await until(lambda: len(list((tmp_path / "out").glob("*.json"))) == count)
+            await until(lambda: "route.orders" in bus.services.healths)
             assert bus.services.healths["route.orders"].state == "up"
 
 

@@ -8,10 +8,11 @@ from uuid import uuid4
 
 import aio_pika
 import pytest
-from amqp_bus import channel, running, source, target, until, waiting
+from amqp_bus import channel, running, source, target, waiting
 from esb_plugins.adapters.amqp import source as amqp_source
 from esb_plugins.adapters.amqp.source import SOURCE, AmqpConsumer
 from fault_proxy import Proxy
+from nodes import until
 from plugin_context import FakeAccept, FakeServices, make_context, options_of
 from plugin_context import running as running_source
 from rabbit import Rabbit

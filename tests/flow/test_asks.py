@@ -240,7 +240,7 @@ async def test_a_probe_asks_whom_it_names_as_themselves(to: dict[str, str], aske
         mark = ProbeMark(name="alive", to={**to, "erp": "erp"})
         await bus.settled()  # nothing is left that a start looks for
         accepted = await bus.bus.inbound.inject("r", Incoming(body=b'{"sku": "A"}'), mark)
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(60):
             while (await fate(bus, accepted.id))[0] == "open":
                 await bus.settled()
         assert await fate(bus, accepted.id) == ("done", "")

@@ -11,6 +11,7 @@ from typing import Any
 
 import held_letters
 import pytest
+from nodes import until
 
 from esb import Delivery, Rejected, Reply
 from esb.config.loader import load, load_with_problems
@@ -175,6 +176,7 @@ async def test_a_limit_counts_batches_and_a_key_has_one_delivery_in_each_r14() -
         await send(bus, *range(12))
         seen = []
         for _ in range(3):
+            await until(lambda: len(calls(bus)) > len(seen))
             for _ in range(50):
                 await asyncio.sleep(0.002)
             seen.append(len(calls(bus)))

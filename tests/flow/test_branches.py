@@ -138,7 +138,7 @@ async def test_who_sent_what_some_have_is_not_asked_to_send_it_again(do: str) ->
         accepted = await bus.bus.inbound.inject("r", Incoming(body=body, claim="1"))
         await bus.settled()
         assert accepted.planned is not None
-        outcome = await asyncio.wait_for(accepted.planned(), 5)
+        outcome = await asyncio.wait_for(accepted.planned(), 60)
         assert outcome.state == ("split" if do else "open")
         assert [raw for _, raw, _ in outcome.rejected] == []
 

@@ -82,7 +82,8 @@ async def test_a_message_that_a_codec_chokes_on_ends_nothing_but_itself() -> Non
     async with open_harness(TABLE, plugins=[Plugin()]) as bus:
         await bus.send("odd", "?")
         await bus.send("orders", json.dumps({"id": 1}))
-        await rounds(bus)
+        while not await bus.bus.store.query(shadow_answers.read_differences):
+            await rounds(bus)
         assert [item.n for item in await bus.bus.store.query(shadow_answers.read_differences)] == [1]
 
 

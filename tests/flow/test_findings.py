@@ -10,9 +10,10 @@ from typing import Any
 import held_letters
 import pytest
 from msgspec import Struct
+from nodes import until
 
 from esb import Busy, Component, Incoming, hook
-from esb.clock import SystemClock
+from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.errors import ConfigError
 from esb.ingress.acceptor import Acceptor
@@ -264,8 +265,9 @@ async def test_a_source_that_its_library_cancels_is_opened_again_after_a_wait_fa
     (tmp_path / "routes.toml").write_text(table("[route.r]\nfrom = { cancels = 'x' }\nto = ['x']\n"))
     registry = load_plugins(extra=[Plugin()])
     file = load(tmp_path / "routes.toml", registry)
-    async with open_bus(file, registry, clock=SystemClock(), durable=False) as bus:
-        await asyncio.sleep(0.5)
+    async with open_bus(file, registry, clock=VirtualClock(), durable=False) as bus:
+        await until(lambda: bus.services.healths["route.r"].state == "down")
+        await asyncio.sleep(0.1)
         assert Cancels.runs == 1
         assert bus.services.healths["route.r"].state == "down"
         assert "cancelled" in bus.services.healths["route.r"].reason

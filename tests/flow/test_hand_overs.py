@@ -96,7 +96,7 @@ async def test_a_key_used_anew_after_its_time_is_answered_for_its_own_message_r6
     async with open_harness(text) as bus:
         first = await bus.send("r", '{"id": 1}')
         bus.clock.advance(7200)
-        second = await asyncio.wait_for(bus.send("r", '{"id": 1}'), 10)
+        second = await asyncio.wait_for(bus.send("r", '{"id": 1}'), 60)
         assert second.reply is not None
         assert (second.reply.status, json.loads(second.reply.body)["id"]) == (200, second.id)
         assert first.id != second.id

@@ -51,6 +51,9 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
     monkeypatch.setattr("esb.store.write_retry.RETRY_DELAY_S", 0.01)
     for place in ("RESEND_DELAY_S", "CHECK_INTERVAL_S"):
         monkeypatch.setattr(f"esb.cluster.nodes.consumer.{place}", 0.01)
+    # What is forgotten stays so: no later round comes to its rescue within a test.
+    monkeypatch.setattr("esb.cluster.nodes.consumer.MAX_HOLD_S", 3600.0)
+    monkeypatch.setattr("esb.runtime.maintenance.MAINTENANCE_INTERVAL_S", 3600.0)
     return made
 
 
@@ -80,7 +83,7 @@ async def test_a_dead_delivery_that_is_released_reaches_the_node_that_had_it_dea
         await until(lambda: _state(one, sent.id, "dead"))
         await held_letters.release(one.bus.store, "dead", Selection(), OperatorAction(what="release"))
         one.bus.outbound.wake()
-        await until(lambda: _state(one, sent.id, "done"), 5)
+        await until(lambda: _state(one, sent.id, "done"))
 
 
 async def test_what_is_reclaimed_is_settled_also_where_its_outcome_was_lost_on_the_way_home_r23(
@@ -95,7 +98,7 @@ async def test_what_is_reclaimed_is_settled_also_where_its_outcome_was_lost_on_t
         cluster.queues[home].consumers.append(handler)
         await until(lambda: not any(item.unacknowledged for item in cluster.queues[QUEUE].consumers))
         assert await one.bus.cluster.node.sent_deliveries.reclaim(["erp"]) == 1  # type: ignore[union-attr]
-        await until(lambda: _state(one, sent.id, "done"), 5)
+        await until(lambda: _state(one, sent.id, "done"))
 
 
 async def test_a_frame_that_comes_while_the_store_cannot_be_read_is_delivered_afterwards_r23(
@@ -116,7 +119,7 @@ async def test_a_frame_that_comes_while_the_store_cannot_be_read_is_delivered_af
 
     monkeypatch.setattr(Store, "query", once)
     async with node(tmp_path, URL, PLAIN, "g", "a") as one:
-        await until(lambda: _state(one, sent.id, "done"), 5)
+        await until(lambda: _state(one, sent.id, "done"))
         assert failed
 
 
@@ -135,7 +138,7 @@ async def test_a_node_goes_on_when_its_store_cannot_be_read_for_the_events_of_ot
     async with node(tmp_path, URL, PLAIN, "g", "a") as one:
         await until(lambda: failed)
         sent = await one.send("{}")
-        await until(lambda: _state(one, sent.id, "done"), 5)
+        await until(lambda: _state(one, sent.id, "done"))
 
 
 async def test_what_the_broker_gave_up_is_dead_also_when_the_store_was_full_just_then_r22(
@@ -158,14 +161,14 @@ async def test_what_the_broker_gave_up_is_dead_also_when_the_store_was_full_just
         monkeypatch.setattr(one.bus.store, "settle", once)
         cluster.queues["g.dead-frames"].frames.append(cluster.queues[QUEUE].frames.popleft())
         cluster.pump("g.dead-frames")
-        await until(lambda: _state(one, sent.id, "dead"), 5)
+        await until(lambda: _state(one, sent.id, "dead"))
         assert failed
 
 
 async def test_what_is_settled_before_it_goes_out_again_stays_at_home_r23(
     cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("esb.cluster.nodes.publisher.RETRY_DELAY_S", 2.0)
+    monkeypatch.setattr("esb.cluster.nodes.publisher.RETRY_DELAY_S", 5.0)
     async with node(tmp_path, URL, PLAIN, "g", "a") as one:
         broker, bodies = one.bus.cluster.node.broker, []  # type: ignore[union-attr]
 
@@ -210,7 +213,7 @@ async def test_which_member_may_have_it_is_not_known_to_another_node_so_that_a_p
         assert len(two.targets["a"].received) == 2
         await held_letters.release(one.bus.store, "parked", Selection(), OperatorAction(what="release"))
         one.bus.outbound.wake()
-        await until(lambda: _state(one, sent.id, "done"), 5)
+        await until(lambda: _state(one, sent.id, "done"))
 
 
 async def _parked(one: Node) -> bool:
@@ -247,7 +250,7 @@ async def test_what_may_not_be_sent_twice_is_parked_when_the_node_dies_before_th
         await asyncio.gather(*waiting)
     cluster.queues[QUEUE].frames.extend((body, True) for body in frames)
     async with node(tmp_path / "killed", URL, text, "g", "a", one.targets) as one:
-        await until(lambda: _parked(one), 5)
+        await until(lambda: _parked(one))
         assert len(received) == 1
 
 
@@ -257,7 +260,7 @@ async def test_a_lane_that_never_ran_takes_no_queue_from_the_one_that_does(clust
         await until(lambda: cluster.queues[QUEUE].consumers)
         await one.bus.cluster.node.consumer(one.bus.config.targets["erp"]).stop()  # type: ignore[union-attr]
         sent = await one.send("{}")
-        await until(lambda: _state(one, sent.id, "done"), 5)
+        await until(lambda: _state(one, sent.id, "done"))
 
 
 async def test_a_pause_that_is_over_holds_up_nothing_where_no_delivery_waited_at_the_lane(
@@ -268,7 +271,7 @@ async def test_a_pause_that_is_over_holds_up_nothing_where_no_delivery_waited_at
         over = one.bus.clock.now() + 0.2
         await one.bus.pauses.pause("target", "erp", "repairs", until=over, by="test")
         sent = await one.send("{}")
-        await until(lambda: _state(one, sent.id, "done"), 5)
+        await until(lambda: _state(one, sent.id, "done"))
 
 
 @pytest.mark.parametrize(
@@ -310,7 +313,7 @@ async def test_a_target_is_told_that_it_may_have_what_a_node_had_under_way_that_
             item.stopped = not item.stopped
             cluster.requeue(queue, item)
         cluster.pump(QUEUE)
-        await until(lambda: one.targets["erp"].taken, 5)
+        await until(lambda: one.targets["erp"].taken)
         assert one.targets["erp"].taken[0].maybe_sent
         over.set()
 
@@ -332,5 +335,5 @@ async def test_a_delivery_that_comes_again_while_an_outdated_copy_returns_is_not
         queue.frames.append((encode_deliveries(content.node, "erp", [*outdated, first]), False))
         queue.consumers.append(consumer)
         cluster.pump(f"{QUEUE}.0")
-        await until(lambda: _state(one, second.id, "done"), 20)
+        await until(lambda: _state(one, second.id, "done"))
         assert len(one.targets["erp"].received) == 2

@@ -12,6 +12,7 @@ from typing import Any
 import held_letters
 import pytest
 from msgspec import Struct
+from nodes import until
 
 from esb import Component, Incoming, hook
 from esb.clock import SystemClock
@@ -233,19 +234,12 @@ async def test_a_blocking_source_runs_in_a_thread_and_ends_with_the_bus_r18(tmp_
     )
     registry = load_plugins(extra=[Plugin()])
     async with open_bus(load(file, registry), registry, clock=SystemClock(), durable=False) as bus:
-        for _ in range(500):
-            if BlockingSource.accepted:
-                break
-            await asyncio.sleep(0.01)
+        await until(lambda: BlockingSource.accepted)
         (uid,) = BlockingSource.accepted
         assert await bus.store.message_state(uid) is not None
         assert bus.services.healths["route.r"].state == "up"
         assert BlockingSource.thread != threading.main_thread().name
-    for _ in range(100):
-        if not alive(BlockingSource.thread):
-            break
-        await asyncio.sleep(0.01)
-    assert not alive(BlockingSource.thread)
+    await until(lambda: not alive(BlockingSource.thread))
 
 
 def alive(name: str) -> bool:

@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
+from nodes import until
 
 from esb.clock import VirtualClock
 from esb.config.loader import load
@@ -175,8 +176,7 @@ async def test_what_a_stop_cuts_off_is_parked_where_an_unknown_outcome_is_r16(tm
 
         bus.targets["erp"].deliver = hang  # type: ignore[method-assign,assignment]
         await bus.send("orders", "{}")
-        for _ in range(50):
-            await asyncio.sleep(0.002)
+        await until(lambda: calls)
     assert len(calls) == 1
     async with start(tmp_path, text, clock) as bus:
         await bus.advance(10)
@@ -192,7 +192,7 @@ async def test_a_stop_waits_once_for_what_is_under_way(tmp_path: Path) -> None:
         await asyncio.sleep(3600)
 
     async with (
-        asyncio.timeout(15),
+        asyncio.timeout(120),
         start(tmp_path, "esb = 1\n" + PARK + PLAIN.removeprefix("esb = 1\n"), VirtualClock()) as bus,
     ):
         bus.targets["erp"].deliver = hang  # type: ignore[method-assign,assignment]
@@ -226,6 +226,7 @@ async def test_nothing_goes_out_after_a_pause_whatever_waits_for_the_rate_limit(
     async with open_harness(PLAIN.replace('memory = "erp"', 'memory = "erp"\nlimit = "1/m"')) as bus:
         for number in range(3):
             await bus.send("orders", json.dumps({"n": number}))
+        await until(lambda: bus.targets["erp"].taken)
         for _ in range(50):
             await asyncio.sleep(0.002)
         await bus.bus.pauses.pause("target", "erp", "stop now")
@@ -273,6 +274,8 @@ async def test_retries_are_paced_while_nobody_knows_the_time_r12(tmp_path: Path)
         await passed(clock, 1)
         assert len(bus.targets["erp"].taken) < 25, "all retries were due at once"
         await passed(clock, 10)
+        while len(bus.targets["erp"].taken) < 41:
+            await passed(clock, 0.1)  # a slow machine takes up fewer in each step
         assert len(bus.targets["erp"].taken) == 41
 
 

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from deaths import deaths, taken
+from nodes import until
 
 from esb.admin.http_api import create_control_bus
 from esb.admin.message_trace import trace_message
@@ -150,9 +151,12 @@ async def test_a_subscriber_that_heard_nothing_of_an_event_looks_by_itself() -> 
         await bus.send("orders", "one")
         await bus.settled()
         assert bus.targets["bank"].bodies == []
-        for _ in range(10):
+
+        async def has_looked() -> bool:
             await bus.advance(10)
-            await asyncio.sleep(0.01)
+            return bool(bus.targets["bank"].bodies)
+
+        await until(has_looked)
         assert bus.targets["bank"].bodies == [b"one"]
 
 

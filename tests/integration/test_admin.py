@@ -92,7 +92,7 @@ async def served(tmp_path: Path) -> AsyncIterator[Served]:
 
 
 async def until(served: Served, path: str, seen: Any) -> Any:
-    for _ in range(500):
+    for _ in range(6000):
         _, said, _ = await served.get(path)
         if seen(said):
             return said

@@ -33,7 +33,7 @@ KEY = "k" * 32
 
 def wait(port: int, house: House) -> None:
     request = urllib.request.Request(f"http://127.0.0.1:{port}/health", headers={"Authorization": f"Bearer {KEY}"})
-    for _ in range(400):
+    for _ in range(1800):
         try:
             with urllib.request.urlopen(request, timeout=5):
                 return
@@ -71,7 +71,7 @@ def test_the_api_on_tcp_without_a_key_is_refused_at_start(tmp_path: Path) -> Non
     house = House(tmp_path)
     house.start()
     assert house.process is not None
-    assert house.process.wait(20) in (2, 3)
+    assert house.process.wait(90) in (2, 3)
     assert "key" in house.tail()
 
 

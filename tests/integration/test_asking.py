@@ -104,7 +104,7 @@ def test_tail_begins_with_the_newest_and_follows_what_comes_until_the_bus_stops(
         until(lambda: len((tmp_path / "tail").read_text().splitlines()) >= 10)
         last = shop.accepted("orders", '{"n": 12}')
         until(lambda: last in (tmp_path / "tail").read_text())
-    assert following.wait(20) == 3, "a bus that has stopped says nothing any more"
+    assert following.wait(90) == 3, "a bus that has stopped says nothing any more"
     told = [json.loads(line)["messages"][0]["id"] for line in (tmp_path / "tail").read_text().splitlines()]
     assert list(dict.fromkeys(told)) == [*first[-10:], last]
 

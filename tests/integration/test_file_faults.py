@@ -6,13 +6,14 @@ import asyncio
 import os
 import shutil
 import stat
+import threading
 from contextlib import AbstractAsyncContextManager
-from functools import partial
 from pathlib import Path
+from typing import Any
 
 import pytest
-from fault_house import resident, small_disk
-from fault_house import until as within
+from esb_plugins.adapters.file import claimed_files
+from fault_house import resident, small_disk, until
 from file_bus import file_bus
 
 from esb.runtime.bus import Bus
@@ -28,9 +29,6 @@ name = "{message.id}"
 from = { file = "drop", match = "*.xml", settled = "50ms", every = "20ms" DONE }
 to = ["out"]
 """
-
-
-until = partial(within, seconds=15.0)
 
 
 def running(folder: Path, done: str = "", table: str = TABLE) -> AbstractAsyncContextManager[Bus]:
@@ -160,7 +158,7 @@ async def test_files_that_vanish_and_folders_that_come_again_stop_nothing_faults
 
 @pytest.mark.parametrize("many", [15_000, pytest.param(100_000, marks=pytest.mark.soak)])
 async def test_a_folder_of_very_many_files_costs_little_memory_and_does_not_hold_the_loop_faults_68(
-    tmp_path: Path, many: int
+    tmp_path: Path, many: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """They are looked at again and again while they settle; one that matches no more than the others gets through."""
     drop = tmp_path / "drop"
@@ -168,15 +166,18 @@ async def test_a_folder_of_very_many_files_costs_little_memory_and_does_not_hold
     (drop / "0.xml").write_text("x")
     for number in range(1, many):
         os.close(os.open(drop / f"{number:06}.xml", os.O_CREAT | os.O_WRONLY, 0o600))
+    readers: list[threading.Thread] = []
+    scan_folder = claimed_files.scan_folder
+
+    def noting(*given: Any) -> Any:
+        readers.append(threading.current_thread())
+        return scan_folder(*given)
+
+    monkeypatch.setattr(claimed_files, "scan_folder", noting)
     before = resident(os.getpid())
     async with running(tmp_path, table=TABLE.replace('"50ms"', '"1h"').replace('"20ms"', '"10ms"')) as bus:
-        loop, longest = asyncio.get_running_loop(), 0.0
-        begun = loop.time()
-        while loop.time() - begun < 1.5:
-            asked = loop.time()
-            await asyncio.sleep(0.01)
-            longest = max(longest, loop.time() - asked - 0.01)
-        assert longest < 1.0, "the loop stands still while a folder is read"
+        await until(lambda: len(readers) >= 3)
+        assert threading.current_thread() not in readers, "the loop stands still while a folder is read"
         assert resident(os.getpid()) - before < 50_000_000 + many * 1000
         assert bus.services.healths["route.files"].state == "up"
         assert await accepted(bus) == 0

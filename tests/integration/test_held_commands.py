@@ -213,6 +213,7 @@ def test_replay_and_discard_take_a_time_range(shop: Shop) -> None:
     (shop.folder / "strict" / "taken").unlink()
     assert shop.json("dead", "replay", "--since", middle)["released"] == 1
     until(lambda: shop.json("dead", "list")["groups"] == [])
+    until((shop.folder / "strict" / "taken").exists)
     assert (shop.folder / "strict" / "taken").read_text() == '{"total":4}'
     until(lambda: "delivered  attempts 2" in shop.call("messages", "show", names[1]).stdout)
     tries = [

@@ -35,7 +35,7 @@ async def test_a_route_whose_target_posts_to_itself_ends_dead_after_sixteen_hops
     async with running(house, port), aiohttp.ClientSession() as client:
         async with client.post(f"http://127.0.0.1:{port}/round", data=b"x", headers={"esb-hops": sent}) as answer:
             assert answer.status == 202
-        for _ in range(200):
+        for _ in range(1200):
             _, listed = await house.ask("/messages?state=dead")
             if listed["messages"]:
                 break

@@ -221,8 +221,7 @@ async def test_a_large_body_that_breaks_off_leaves_nothing(tmp_path: Path, regis
         assert status == 202
         await eventually(lambda: house.there.seen)
         assert [seen.body for seen in house.there.seen] == [b"whole"]
-        kept = [path for path in (tmp_path / "var").rglob("*") if path.is_file() and path.stat().st_size == 300_000]
-        assert kept == []
+        await eventually(lambda: all(path.stat().st_size != 300_000 for path in (tmp_path / "var").rglob("*")))
 
 
 LOGINS = """

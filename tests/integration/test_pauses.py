@@ -43,7 +43,7 @@ class Shop(CommandBus):
         """The status of a POST, and its Retry-After."""
         asked = urllib.request.Request(f"http://127.0.0.1:{self.port}/orders", b"x", method="POST")
         try:
-            with urllib.request.urlopen(asked, timeout=10) as answer:
+            with urllib.request.urlopen(asked, timeout=60) as answer:
                 return answer.status, None
         except urllib.error.HTTPError as refused:
             return refused.code, refused.headers["Retry-After"]
@@ -54,6 +54,15 @@ class Shop(CommandBus):
 
 def soon(seconds: float) -> str:
     return datetime.fromtimestamp(time.time() + seconds, UTC).isoformat()
+
+
+def is_refused_within(shop: Shop, seconds: float) -> bool:
+    end = time.monotonic() + seconds
+    while shop.sent()[0] != 503:
+        if time.monotonic() > end:
+            return False
+        time.sleep(0.05)
+    return True
 
 
 def test_a_route_that_is_paused_stays_so_over_a_restart_and_says_come_again(tmp_path: Path) -> None:
@@ -79,8 +88,12 @@ def test_a_route_paused_until_a_time_goes_on_by_itself_also_when_that_passed_whi
 ) -> None:
     shop = Shop(tmp_path)
     with shop.running():
-        assert shop.call("pause", "route", "orders", "--reason", "short", "--until", soon(1.5)).exit_code == 0
-        until(lambda: shop.sent()[0] == 503)
+        for seconds in (1.5, 6, 24):  # a slow machine is too late for a short pause
+            assert shop.call("pause", "route", "orders", "--reason", "short", "--until", soon(seconds)).exit_code == 0
+            if is_refused_within(shop, seconds):
+                break
+        else:
+            raise AssertionError("no pause refused a message")
         until(lambda: shop.sent()[0] == 202)
         assert shop.state("route", "orders") == ""
         assert shop.call("pause", "route", "orders", "--reason", "short", "--until", soon(0.5)).exit_code == 0
@@ -94,7 +107,7 @@ def test_a_target_paused_until_a_time_is_shown_as_paused_no_longer(tmp_path: Pat
     with shop.running():
         assert shop.call("pause", "target", "out", "--reason", "short", "--until", soon(1)).exit_code == 0
         assert shop.sent()[0] == 202
-        until(lambda: len(list(tmp_path.glob("out/*"))) == 2)
+        until(lambda: len(list(tmp_path.glob("out/[!.]*"))) == 2)
         until(lambda: shop.state("target", "out") == "")
     assert shop.state("target", "out") == ""
 

@@ -83,7 +83,7 @@ def _fill(port: int, programs: Path) -> None:
         "INSERT INTO product VALUES ('B', 1.10, '2026-03-01', true), ('A', NULL, NULL, false);"
     )
     asking = [programs / "psql", "-v", "ON_ERROR_STOP=1", "-h", "127.0.0.1", "-p", str(port), "-U", "esb", "postgres"]
-    for _ in range(200):
+    for _ in range(900):
         done = subprocess.run([*asking, "-c", said], env={"PGPASSWORD": PASSWORD}, capture_output=True, check=False)
         if done.returncode == 0:
             return

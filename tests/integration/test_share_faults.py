@@ -7,14 +7,12 @@ import fcntl
 import os
 import threading
 from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 from esb_plugins.adapters.file import claimed_files, durable_files
-from fault_house import resident, small_disk
-from fault_house import until as within
+from fault_house import resident, small_disk, until
 from file_bus import file_bus
 
 from esb.runtime.bus import Bus
@@ -30,7 +28,6 @@ name = "{message.id}"
 from = { file = "drop", match = "*.xml", settled = "50ms", every = "20ms", done = "drop/done", bad = "drop/bad" }
 to = ["out"]
 """
-until = partial(within, seconds=15.0)
 
 
 def delivered(folder: Path) -> list[bytes]:
@@ -144,7 +141,7 @@ async def test_a_very_large_file_goes_through_without_being_held_faults_68(tmp_p
     try:
         async with file_bus(tmp_path, TABLE):
             (tmp_path / "large").rename(tmp_path / "drop" / "a.xml")
-            await within(lambda: any((tmp_path / "out").glob("[!.]*")), seconds=30 + size / 20_000_000)
+            await until(lambda: any((tmp_path / "out").glob("[!.]*")), seconds=90 + size / 20_000_000)
             (made,) = (tmp_path / "out").glob("[!.]*")
             assert made.stat().st_size == size
             await until((tmp_path / "drop" / "done" / "a.xml").exists)

@@ -175,7 +175,7 @@ def test_a_table_is_taken_as_it_is_written_and_a_wrong_one_leaves_the_old_one_se
         assert house.tail().count("is not applied") == 1
         third = shop.write(text.replace("ONE", "THREE"))
         until(lambda: shop.json("status")["hash"] == third)
-        assert shop.json("status")["problems"] == []
+        until(lambda: shop.json("status")["problems"] == [])
         until(lambda: [item["what"] for item in shop.json("history")["changes"]] == ["reload", "reload", "start"])
 
 

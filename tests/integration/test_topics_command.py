@@ -31,7 +31,7 @@ def test_a_person_sees_who_lags_behind_and_gives_events_again(tmp_path: Path) ->
     bank = tmp_path / "bank"
     with made.running():
         made.accepted("orders", "one")
-        until(lambda: bank.is_dir() and len(list(bank.iterdir())) == 1)
+        until(lambda: len(list(bank.glob("[!.]*"))) == 1)
         assert made.call("pause", "route", "billing", "--reason", "closed").exit_code == 0
         made.accepted("orders", "two")
         (behind,) = made.json("topics")["subscriptions"]
@@ -45,7 +45,7 @@ def test_a_person_sees_who_lags_behind_and_gives_events_again(tmp_path: Path) ->
     assert "billing gets 2 events again" in made.call("topics", "replay", "billing", "--from", "earliest").output
     with made.running():
         assert made.call("resume", "route", "billing").exit_code == 0
-        until(lambda: len(list(bank.iterdir())) == 3)
+        until(lambda: len(list(bank.glob("[!.]*"))) == 3)
         assert made.json("account")["balanced"]
 
 
@@ -62,7 +62,7 @@ def test_a_plan_says_how_many_old_events_a_new_subscriber_begins_with(tmp_path: 
         told = "subscription shipping is new: it begins with the 2 stored events of order.created"
         assert told in said.stdout.splitlines()
         assert made.call(*said.stderr.split()[-4:]).exit_code == 0
-        until(lambda: len(list((tmp_path / "bank").iterdir())) == 4)
+        until(lambda: len(list((tmp_path / "bank").glob("[!.]*"))) == 4)
         (tmp_path / "routes.toml").write_text(TABLE)
         assert made.json("plan")["begins"] == []
 

@@ -8,7 +8,8 @@ from uuid import uuid4
 
 import aio_pika
 import pytest
-from amqp_bus import BEGIN, channel, codes, publish, running, source, state, target, until, waiting
+from amqp_bus import BEGIN, channel, codes, publish, running, source, state, target, waiting
+from nodes import until
 from rabbit import Rabbit, rabbit
 
 from esb.config.loader import load

@@ -9,8 +9,9 @@ from uuid import uuid4
 
 import aio_pika
 import pytest
-from amqp_bus import channel, codes, publish, running, source, state, target, until, waiting
+from amqp_bus import channel, codes, publish, running, source, state, target, waiting
 from fault_proxy import Proxy
+from nodes import until
 from rabbit import Rabbit, rabbit
 
 from esb.plugin.interfaces import Incoming
@@ -44,7 +45,7 @@ async def ended(bus: Bus, *sent: str, as_: str = "done") -> None:
     async def all_ended() -> bool:
         return all([await state(bus, uid) == as_ for uid in sent])
 
-    await until(all_ended, 40)
+    await until(all_ended)
 
 
 async def send(bus: Bus, body: bytes = b"hello", **header: str) -> str:
@@ -80,6 +81,7 @@ async def test_refused_messages_that_fill_the_prefetch_are_said_and_go_on_when_t
     async with running(tmp_path, source(broker, queue, ", prefetch = 3", rest)) as (bus, doubles):
         await until(lambda: health(bus).startswith("down"))
         assert "3 refused" in health(bus)
+        await until(lambda: len(doubles["erp"].taken) >= 3)
         assert doubles["erp"].bodies == [b"{}", b"{}", b"{}"]
     async with running(tmp_path, source(broker, queue, ", prefetch = 3")) as (_, doubles):
         await until(lambda: len(doubles["erp"].taken) == 4)
@@ -97,7 +99,7 @@ async def test_a_queue_that_is_deleted_is_said_and_taken_from_again_when_it_is_b
         await until(lambda: "no queue" in health(bus))
         await publish(broker, queue, aio_pika.Message(b"after"))
         await until(lambda: doubles["erp"].bodies == [b"before", b"after"])
-        assert health(bus) == "up "
+        await until(lambda: health(bus) == "up ")
 
 
 async def test_a_declared_queue_drops_nothing_that_comes_back_thirty_times_r22(
@@ -115,7 +117,7 @@ async def test_a_declared_queue_drops_nothing_that_comes_back_thirty_times_r22(
         for _ in range(30):
             connection = await aio_pika.connect(broker.url)
             other = await connection.channel()
-            got = await (await other.get_queue(queue)).get(timeout=5)
+            got = await (await other.get_queue(queue)).get(timeout=60)
             assert got is not None
             await got.reject(requeue=True)
             await connection.close()
@@ -154,7 +156,7 @@ async def test_a_network_that_swallows_everything_is_noticed_by_the_heartbeat_fa
         proxy.deaf = False
         proxy.cut()
         await publish(broker, queue, aio_pika.Message(b"second"))
-        await until(lambda: set(doubles["erp"].bodies) == {b"first", b"second"}, 40)
+        await until(lambda: set(doubles["erp"].bodies) == {b"first", b"second"})
 
 
 # The target
@@ -213,7 +215,7 @@ async def test_what_was_never_sent_is_not_called_unknown(tmp_path: Path) -> None
         async def tried() -> bool:
             return all([len(await codes(bus, uid)) > 1 for uid in sent])
 
-        await until(tried, 40)
+        await until(tried)
         assert {code for uid in sent for code in await codes(bus, uid)} == {"D481"}
 
 

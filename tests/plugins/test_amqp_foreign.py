@@ -8,7 +8,8 @@ from uuid import uuid4
 
 import aio_pika
 import pytest
-from amqp_bus import channel, entry, long, publish, running, send_raw, short, source, until, waiting
+from amqp_bus import channel, entry, long, publish, running, send_raw, short, source, waiting
+from nodes import until
 from rabbit import Rabbit
 
 CONTENT_TYPE, HEADERS, CORRELATION, MESSAGE_ID, TIMESTAMP = 0x8000, 0x2000, 0x0400, 0x0080, 0x0040
@@ -45,7 +46,7 @@ async def test_a_message_that_breaks_the_rules_is_taken_and_holds_up_nobody_faul
     await send_raw(broker, queue, flags, properties, b"foreign")
     await publish(broker, queue, aio_pika.Message(b"next"))
     async with running(tmp_path, source(broker, queue)) as (_, doubles):
-        await until(lambda: len(doubles["erp"].taken) == 2, 10)
+        await until(lambda: len(doubles["erp"].taken) == 2)
         assert doubles["erp"].bodies == [b"foreign", b"next"]
     assert await waiting(broker, queue) == 0
 
@@ -65,5 +66,5 @@ async def test_a_routing_key_in_latin_1_is_shown_and_holds_up_nobody_faults_34(
         for _ in range(2):
             await send_raw(broker, queue, 0, b"", b"foreign", exchange=b"amq.topic", key=b"caf\xe9")
         await send_raw(broker, queue, 0, b"", b"next", exchange=b"amq.topic", key=b"caf\xe8")
-        await until(lambda: len(doubles["erp"].taken) == 2, 10)
+        await until(lambda: len(doubles["erp"].taken) == 2)
         assert doubles["erp"].bodies == [b"foreign", b"next"]

@@ -6,8 +6,9 @@ import shutil
 from pathlib import Path
 
 import pytest
-from amqp_bus import codes, running, state, until
+from amqp_bus import codes, running, state
 from guarded import PASSWORD, QUOTED, Guarded
+from nodes import until
 
 from esb.plugin.interfaces import Incoming
 from esb.runtime.bus import Bus
@@ -45,7 +46,11 @@ async def test_both_ways_over_tls_with_a_certificate_of_ours_and_a_virtual_host(
     async with running(tmp_path, table(guarded, tmp_path)) as (bus, doubles):
         sent = await send(bus)
         await until(lambda: doubles["erp"].bodies == [b"hello"])
-        assert await state(bus, sent) == "done"
+
+        async def done() -> bool:
+            return await state(bus, sent) == "done"
+
+        await until(done)
 
 
 REFUSED = {
@@ -90,4 +95,4 @@ async def test_a_wrong_password_is_told_without_it_and_a_new_one_counts_at_once_
         assert "refused" in said
         secret(tmp_path, PASSWORD)
         await bus.pauses.resume("target", "out")
-        await until(lambda: doubles["erp"].bodies == [b"hello"], 40)
+        await until(lambda: doubles["erp"].bodies == [b"hello"])

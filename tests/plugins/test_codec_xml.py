@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import time
 from decimal import Decimal
 from typing import Any
 
@@ -11,6 +10,7 @@ import pytest
 from codecs_of_tests import cut, json_codec, mistaken, xml_codec
 from esb_plugins.formats.xml import esb_codecs, open_codec
 from esb_plugins.formats.xml.element_stream import ElementStream
+from esb_plugins.formats.xml.reader import Reader
 from hypothesis import assume, given
 from hypothesis import strategies as st
 from lxml import etree
@@ -146,13 +146,22 @@ def test_siblings_that_differ_only_by_namespace_are_refused_without_prefixes() -
     assert xml_codec().decode(b'<a xmlns:p="u1"><x/><b><p:x/></b></a>').tree == {"a": {"x": "", "b": {"x": ""}}}
 
 
-def test_names_of_two_namespaces_in_different_places_cost_no_more() -> None:
+def test_names_of_two_namespaces_in_different_places_cost_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The children of an element are searched for such names once, not once for each of them."""
+    searched: list[str] = []
+    search = Reader._refuse_ambiguous
+
+    def noting(self: Reader, element: Any, keys: Any) -> None:
+        searched.append(element.tag)
+        assert len(searched) <= 2
+        search(self, element, keys)
+
+    monkeypatch.setattr(Reader, "_refuse_ambiguous", noting)
     codec = xml_codec()
     body = b'<a xmlns:p="u1"><x/><b>' + b"<p:x/>" * 50_000 + b"</b></a>"
-    started = time.perf_counter()
     for _ in range(2):
         assert len(codec.decode(body).tree["a"]["b"]["x"]) == 50_000
-    assert time.perf_counter() - started < 2
+    assert searched == ["b", "b"]
 
 
 def test_attributes_that_differ_only_by_namespace_keep_the_prefix_of_the_document() -> None:
@@ -225,15 +234,16 @@ def test_the_word_doctype_inside_the_root_is_a_text_like_any_other() -> None:
     assert xml_codec().decode(b"<a><![CDATA[<!DOCTYPE html>]]></a>").tree == {"a": "<!DOCTYPE html>"}
 
 
-def test_two_hundred_thousand_attributes_are_refused_at_once() -> None:
+def test_two_hundred_thousand_attributes_are_refused_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """That is before an element is made of them: to list its attributes costs the square of their number."""
+    for module in ("reader", "jsonml"):
+        monkeypatch.setattr(f"esb_plugins.formats.xml.{module}.too_many_attributes", lambda *_: pytest.fail("too late"))
     body = b"<a " + b" ".join(b'b%d="1"' % number for number in range(200_000)) + b"/>"
-    started = time.perf_counter()
     for codec in (xml_codec(), xml_codec(mode="jsonml")):
         with pytest.raises(DecodeError, match="over 256 attributes"):
             codec.decode(body)
         with pytest.raises(DecodeError, match=r"over 256 attributes|over 1 MB"):
             list(codec.parts(cut(body, 5000), "a.b"))
-    assert time.perf_counter() - started < 2
 
 
 def test_many_equal_signs_in_texts_are_no_attributes() -> None:

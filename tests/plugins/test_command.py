@@ -91,9 +91,9 @@ def is_alive(process: int) -> bool:
 @pytest.mark.parametrize(
     ("script", "code", "options"),
     [
-        ("wait", "D451", {"timeout": 0.6}),
+        ("wait", "D451", {"timeout": 2.0}),
         ("cat /dev/zero", "D450", {"max_output": "10kB"}),
-        ("exec >&- 2>&-; wait", "D451", {"timeout": 0.6}),
+        ("exec >&- 2>&-; wait", "D451", {"timeout": 2.0}),
     ],
 )
 async def test_what_is_ended_is_ended_with_all_that_it_started(

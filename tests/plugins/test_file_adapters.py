@@ -44,7 +44,7 @@ async def test_good_rows_go_out_bad_ones_come_back_with_line_and_reason_r5(tmp_p
     async with running(tmp_path) as bus:
         (tmp_path / "drop" / "a.csv").write_text("id,n\n1,x\n2\n3,skip\n4,y\n")
         await until((tmp_path / "drop" / "done" / "a.csv").exists)
-        await until(lambda: len(list((tmp_path / "out").glob("*"))) == 2)
+        await until(lambda: len(list((tmp_path / "out").glob("[!.]*"))) == 2)
         bad = (tmp_path / "drop" / "bad" / "a.bad.csv").read_text().splitlines()
         assert bad[0] == "id,n,line,reason"
         assert bad[1].startswith("2,,3,")
@@ -171,7 +171,7 @@ async def test_a_folder_that_vanishes_is_down_and_goes_on_when_it_is_back(tmp_pa
         (tmp_path / "drop").mkdir()
         (tmp_path / "drop" / "c.csv").write_text("id,n\n1,x\n")
         await until((tmp_path / "drop" / "done" / "c.csv").exists)
-        assert bus.services.healths["route.files"].state == "up"
+        await until(lambda: healths["route.files"].state == "up")
 
 
 async def test_strange_names_go_through_and_the_same_name_again_gets_a_number(tmp_path: Path) -> None:
@@ -226,9 +226,9 @@ async def test_a_recursive_source_takes_what_lies_below_and_never_its_own_output
     (tmp_path / "drop" / "a.csv").write_text("id,n\n1,x\nbad\n")
     async with running(tmp_path, text) as bus:
         await until(lambda: not [*(tmp_path / "drop").glob("*.csv"), *(tmp_path / "drop" / "branch").glob("*.csv")])
-        await until(lambda: len(list((tmp_path / "out").glob("*"))) >= 2)
+        await until(lambda: len(list((tmp_path / "out").glob("[!.]*"))) >= 2)
         await asyncio.sleep(0.3)
-        assert len(list((tmp_path / "out").glob("*"))) == 2
+        assert len(list((tmp_path / "out").glob("[!.]*"))) == 2
         assert (await bus.store.check_accounting()).balanced
 
 
@@ -353,7 +353,7 @@ async def test_a_file_system_without_hard_links_takes_and_puts_away_files_all_th
             (tmp_path / "drop" / "a.csv").write_text(text)
             await until(lambda: not (tmp_path / "drop" / "a.csv").exists())
             await until(lambda: not list((tmp_path / "drop" / "work").iterdir()))
-        await until(lambda: len(list((tmp_path / "out").glob("*"))) == 2)
+        await until(lambda: len(list((tmp_path / "out").glob("[!.]*"))) == 2)
         assert sorted(path.read_text() for path in (tmp_path / "drop" / "done").iterdir()) == [
             "id,n\n1,x\n",
             "id,n\n2,y\n",

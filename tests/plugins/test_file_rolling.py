@@ -328,7 +328,7 @@ async def test_a_message_with_another_header_is_dead_and_goes_out_when_the_file_
         )
         drop(tmp_path, "b.json", '{"other": 2}')
         await until((tmp_path / "drop" / "done" / "b.json").exists)
-        for _ in range(300):
+        for _ in range(6000):
             dead = [row for row in await bus.store.messages(limit=10) if row.state == "dead"]
             if dead:
                 break
@@ -395,7 +395,7 @@ async def test_a_write_that_goes_on_after_its_timeout_keeps_the_others_waiting_a
         drop(tmp_path, "b.json", '{"id": 2}')
         await asyncio.sleep(1)
         goes_on.set()
-        for _ in range(1000):
+        for _ in range(6000):
             if [row.state for row in await bus.store.messages(limit=10)] == ["done", "done"]:
                 break
             await asyncio.sleep(0.01)

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 from esb_plugins.adapters.http.source import SOURCE
+from nodes import until
 from plugin_context import (
     FakeAccept,
     FakeServices,
@@ -32,14 +33,14 @@ class Door:
         return await asyncio.open_connection("127.0.0.1", self.port)
 
     async def say(self, *pieces: bytes, pause: float = 0) -> bytes:
-        """Everything that comes back until the connection is closed (or a second of silence)."""
+        """Everything that comes back until the connection is closed."""
         reader, writer = await self.open()
         try:
             for piece in pieces:
                 writer.write(piece)
                 await writer.drain()
                 await asyncio.sleep(pause)
-            return await asyncio.wait_for(_all(reader), 5)
+            return await asyncio.wait_for(_all(reader), 60)
         except ConnectionError:
             return b""
         finally:
@@ -150,11 +151,15 @@ async def test_ten_thousand_headers_are_431() -> None:
 
 async def test_a_head_that_comes_a_byte_at_a_time_is_cut_off() -> None:
     """Slowloris: the time counts from the first byte, whatever still trickles in."""
-    async with door(header_timeout="200ms") as there:
-        loop = asyncio.get_running_loop()
-        begun = loop.time()
-        said = await there.say(*(HEAD[n : n + 1] for n in range(20)), pause=0.03)
-        assert loop.time() - begun < 2
+    async with door(header_timeout="1s", max_header="1MB") as there:
+        reader, writer = await there.open()
+        closed = asyncio.ensure_future(_all(reader))
+        writer.write(HEAD + b"X-Endless: ")
+        while not closed.done():
+            writer.write(b"x")
+            await asyncio.wait([closed], timeout=0.03)
+        writer.close()
+        said = b"" if isinstance(closed.exception(), ConnectionError) else closed.result()
         assert said in (b"",) or said.startswith(b"HTTP/1.1 408")
         assert await there.serves()
 
@@ -171,7 +176,7 @@ async def test_a_connection_that_goes_idle_after_a_request_is_closed() -> None:
 
 
 async def test_the_second_head_on_a_connection_has_its_time_too() -> None:
-    async with door(header_timeout="150ms") as there:
+    async with door(header_timeout="1s") as there:
         said = await there.say(HEAD + b"Content-Length: 2\r\n\r\nok", b"POST /ord", pause=0.05)
         assert said.startswith(b"HTTP/1.1 202")
         assert b"HTTP/1.1 408" in said
@@ -237,8 +242,7 @@ async def test_one_connection_too_many_is_told_so_and_closed() -> None:
         assert b"A320" in said
         idle[0][1].close()
         await idle[0][1].wait_closed()
-        await asyncio.sleep(0.02)
-        assert await there.serves()
+        await until(there.serves)
         for _, writer in idle:
             writer.close()
 

@@ -337,7 +337,7 @@ async def test_a_name_that_is_not_found_is_unavailable() -> None:
 
 async def test_no_answer_in_time_is_unknown() -> None:
     async with peer(Silence()) as there:
-        error = await outcome(there, timeout=0.2)
+        error = await outcome(there, timeout=1.0)
         assert (type(error), error.code) == (MaybeSent, "D451")
 
 
@@ -420,7 +420,7 @@ async def test_an_answer_that_stops_in_the_middle_counts_by_its_status() -> None
         await reader.read()
 
     async with peer(dribble) as there:
-        error = await outcome(there, timeout=0.3)
+        error = await outcome(there, timeout=2.0)
         assert (type(error), error.evidence) == (Rejected, b"why")
 
 

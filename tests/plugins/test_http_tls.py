@@ -42,7 +42,7 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
 
 async def post(url: str, settings: ClientSettings) -> int:
     async with Client(settings) as client:
-        return (await client.send("POST", url, {}, b"<Order/>", seconds=5)).status
+        return (await client.send("POST", url, {}, b"<Order/>", seconds=60)).status
 
 
 async def test_a_peer_of_our_own_authority_is_trusted(authority: Authority) -> None:

@@ -37,7 +37,7 @@ async def test_a_node_that_stops_while_it_connects_ends(kind: str, monkeypatch: 
         running = asyncio.ensure_future(RabbitMQBroker(SERVER, Topology("g"), "a", [], _deaf).run())
     await dialled.wait()
     running.cancel()
-    done, _ = await asyncio.wait({running}, timeout=5)
+    done, _ = await asyncio.wait({running}, timeout=60)
     running.cancel()
     assert done
     assert running.cancelled()

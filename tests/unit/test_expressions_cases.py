@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import time
+import cProfile
 from decimal import Decimal
 from typing import Any
 
@@ -138,19 +138,18 @@ def test_an_error_in_the_subject_of_a_run_names_its_first_case() -> None:
     assert caught.value.case == 1  # type: ignore[attr-defined]
 
 
-def test_a_thousand_comparisons_cost_about_as_much_as_ten() -> None:
-    scope = {"body": {"partner": "P9"}}
-    took: dict[int, float] = {}
+def test_a_thousand_comparisons_cost_as_many_calls_as_ten() -> None:
+    """`benchmarks/expressions.py` compares the times."""
+    scope = {"body": {"partner": "P0"}}
+    calls: dict[int, int] = {}
     for count in (10, 1000):
         cases = Environment().compile_cases([f'body.partner == "P{number}"' for number in reversed(range(count))])
-        rounds = []
-        for _ in range(7):
-            begun = time.perf_counter()
-            for _ in range(500):
-                assert cases.choose(scope).index == count - 10
-            rounds.append(time.perf_counter() - begun)
-        took[count] = min(rounds)
-    assert took[1000] < 4 * took[10]
+        assert cases.choose(scope).index == count - 1
+        assert [type(step) for step in cases._plan] == [LiteralLookup]
+        with cProfile.Profile() as profile:
+            cases.choose(scope)
+        calls[count] = sum(item.callcount for item in profile.getstats() if "expressions" in str(item.code))
+    assert 0 < calls[1000] == calls[10]
 
 
 def test_what_is_kept_of_a_choice_tells_why_each_case_was_true_or_not() -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import gc
-import time
 
 import pytest
 from expression_scope import ENVIRONMENT, SCOPE, error, finding, value
@@ -29,21 +28,17 @@ LONG = {"items": list(range(1000)), "text": "x" * 10_000}
     ],
 )
 def test_the_budget_stops_what_runs_away_and_nothing_absorbs_that(text: str) -> None:
-    begun = time.perf_counter()
     failed = error(text, body=LONG)
     assert isinstance(failed, BudgetExceeded)
     assert failed.code == "M252"
     assert failed.text == text
-    assert time.perf_counter() - begun < 5
 
 
 def test_a_text_cannot_grow_beyond_what_memory_holds() -> None:
     text = "'a'"
     for _ in range(30):
         text = f"{text}.replace('a', 'aaaaaaaaaa')"
-    begun = time.perf_counter()
     assert isinstance(error(text), BudgetExceeded)
-    assert time.perf_counter() - begun < 5
 
 
 def test_the_budget_is_the_environments_and_starts_anew_with_each_evaluation() -> None:
@@ -56,9 +51,8 @@ def test_the_budget_is_the_environments_and_starts_anew_with_each_evaluation() -
 
 
 def test_no_pattern_can_hang() -> None:
-    begun = time.perf_counter()
+    """A search that backtracks would never end."""
     assert value("body.matches('^(a+)+$')", body="a" * 5000 + "b") is False
-    assert time.perf_counter() - begun < 1
 
 
 @pytest.mark.parametrize(

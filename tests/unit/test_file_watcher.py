@@ -43,6 +43,6 @@ async def test_a_machine_without_watches_left_has_its_table_looked_at_all_the_sa
     watcher = asyncio.create_task(watching.watch_files(lambda: table, take))
     assert await taken.get() == TABLE
     file.write_text(TABLE + "# another\n")
-    async with asyncio.timeout(20):
+    async with asyncio.timeout(60):
         assert await taken.get() == TABLE + "# another\n"
     watcher.cancel()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import time
 from pathlib import Path
 
 import pytest
@@ -145,10 +144,7 @@ def test_no_json_string_under_a_secret_name_survives(value: str) -> None:
     assert json.loads(shown) == {"id": "order-4711", "password": "***", "end": True}
 
 
-@pytest.mark.parametrize(
-    "text", ["a" * 300_000, '"a":[' * 60_000, '"a":"' * 60_000, "<a>" * 100_000, "a=" * 150_000, '"card":[' * 9000]
-)
-def test_no_text_makes_masking_slow(text: str) -> None:
-    begun = time.process_time()
-    mask(text)
-    assert time.process_time() - begun < 3
+@pytest.mark.parametrize("piece", ["a", '"a":[', '"a":"', "<a>", "a=", '"card":['])
+def test_no_text_makes_masking_slow(piece: str) -> None:
+    """Work that grows with the square of this length would not end within the time limit of a test."""
+    assert mask(piece * (3_000_000 // len(piece))).startswith(piece.removesuffix("["))

@@ -27,7 +27,7 @@ def sqlite_threads() -> list[str]:
     """The threads of connections that are open still."""
     for thread in threading.enumerate():
         if "connection" in thread.name:
-            thread.join(1.0)
+            thread.join(30.0)
     return [thread.name for thread in threading.enumerate() if "connection" in thread.name]
 
 
@@ -464,7 +464,7 @@ async def test_a_large_file_is_checked_beside_the_work_and_stops_accepting_at_a_
         await crashed(tmp_path / "0", tmp_path / "1")
     monkeypatch.setattr(package, "check_integrity", lambda db: "row 7 missing from index delivery_due")
     async with opened(tmp_path / "1") as store:
-        for _ in range(1000):
+        for _ in range(60_000):
             if store.refusal is not None:
                 break
             await asyncio.sleep(0.001)

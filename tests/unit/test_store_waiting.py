@@ -185,8 +185,8 @@ async def test_a_body_that_cannot_be_removed_stops_nothing_r7(tmp_path: Path, mo
 
         monkeypatch.setattr(Path, "unlink", refusing)
         clock.advance(8 * DAY)
-        await asyncio.wait_for(store.run_maintenance({"orders": Keep()}), 10)
-        await asyncio.wait_for(accept(store, "a"), 10)
+        await asyncio.wait_for(store.run_maintenance({"orders": Keep()}), 60)
+        await asyncio.wait_for(accept(store, "a"), 60)
 
 
 async def test_a_store_that_could_not_be_opened_again_is_tried_again(

@@ -39,17 +39,21 @@ async def stubborn(deadlines: Deadlines, work: asyncio.Future[None]) -> str:
     return f"{task.cancelling()} left"
 
 
-async def test_each_attempt_has_its_own_time_and_ends_by_itself_or_late() -> None:
-    loop = asyncio.get_running_loop()
-    deadlines = Deadlines(0.05)
+async def test_each_attempt_has_its_own_time_and_ends_by_itself_or_late(monkeypatch: pytest.MonkeyPatch) -> None:
+    loop, now = asyncio.get_running_loop(), 0.0
+    monkeypatch.setattr(loop, "time", lambda: now)
+    deadlines = Deadlines(5)
     done, never = loop.create_future(), loop.create_future()
     first = [asyncio.ensure_future(attempt(deadlines, work)) for work in (never, done)]
     await asyncio.sleep(0)
     done.set_result(None)
-    await asyncio.sleep(0.03)
+    now = 3.0
     later = asyncio.ensure_future(attempt(deadlines, loop.create_future()))
+    await asyncio.sleep(0)
+    now = 6.0
     assert await asyncio.gather(*first) == ["late", "in time"]
     assert not later.done()
+    now = 9.0
     assert await later == "late"
 
 
