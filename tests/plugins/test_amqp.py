@@ -85,14 +85,16 @@ async def test_a_queue_is_declared_and_bound_only_where_that_is_asked_for(
 ) -> None:
     async with running(tmp_path, source(broker, queue)) as (bus, _):
         await until(lambda: "no queue" in getattr(bus.services.healths.get("route.in"), "reason", ""))
-    # The keys are this test's own: the queues of other tests stay bound to the same exchange.
-    more = f', declare = true, exchange = "amq.topic", bindings = ["{queue}.*"]'
+    # The exchange is this test's own: queues of other tests stay bound to amq.topic, and would take the message.
+    async with channel(broker) as made:
+        await made.declare_exchange(f"{queue}.topic", aio_pika.ExchangeType.TOPIC, durable=True)
+    more = f', declare = true, exchange = "{queue}.topic", bindings = ["order.*"]'
     async with running(tmp_path, source(broker, queue, more)) as (bus, doubles), channel(broker) as made:
-        exchange = await made.get_exchange("amq.topic")
+        exchange = await made.get_exchange(f"{queue}.topic")
 
         async def routed() -> bool:
             try:
-                await exchange.publish(aio_pika.Message(b"bound"), routing_key=f"{queue}.new")
+                await exchange.publish(aio_pika.Message(b"bound"), routing_key="order.new")
             except aio_pika.exceptions.DeliveryError:
                 return False
             return True
