@@ -17,7 +17,8 @@ demo-rabbit: $(RUN)
 	$(PY) examples/demo/demo.py --rabbit $(if $(KEEP),--keep)
 
 test: $(DEV)
-	.ci/packages chromium curl strace openssl postgresql rabbitmq-server
+	.ci/packages chromium curl strace openssl socat postgresql mariadb-server unixodbc libsqliteodbc rabbitmq-server \
+		openssh-server vsftpd dovecot-imapd
 	$(PYTEST) $(SPREAD)
 	$(MAKE) --no-print-directory test-rabbitmq-4
 

@@ -25,6 +25,7 @@ from esb.errors import (
     Unauthorized,
     Unavailable,
     Unroutable,
+    describe,
 )
 from esb.expressions import Optional
 from esb.message.chunk_reader import file_of
@@ -40,6 +41,16 @@ from esb.message.scalar_format import read_moment, spell_moment, spell_number
 from esb.message.tree import levels_of, rows_of, spell_tree
 from esb.message.tree_path import TreePath
 from esb.message.xml_doctype import split_doctype
+from esb.network.addresses import split_address
+from esb.network.connection import Connection
+from esb.network.dialing import connect, unreachable
+from esb.network.frames import BrokenFrame, FrameBuffer, Frames, LengthPrefix
+from esb.network.options import PoolOptions, PortOptions
+from esb.network.peers import framed_source_peer, framed_target_peer
+from esb.network.pool import ConnectionPool, Heartbeat
+from esb.network.server_tls import ServerTls
+from esb.network.serving import dial_frames, serve_frames
+from esb.network.tls import Tls
 from esb.plugin.hookspecs import blocking, hook
 from esb.plugin.interfaces import (
     Accept,
@@ -82,6 +93,7 @@ from esb.plugin.option_types import (
     UrlTemplate,
 )
 from esb.plugin.remote_steps import Answer, Question, RemoteStep, SerialStep
+from esb.plugin.samples import Move, Sample, Script, SourcePeer, Verdict
 from esb.redaction import is_secret, one_line, shown
 
 __all__ = [
@@ -92,6 +104,7 @@ __all__ = [
     "BadPart",
     "BatchTarget",
     "Block",
+    "BrokenFrame",
     "Busy",
     "CellType",
     "Clock",
@@ -100,6 +113,8 @@ __all__ = [
     "Component",
     "ConfigError",
     "Conflict",
+    "Connection",
+    "ConnectionPool",
     "ContentType",
     "Context",
     "Copy",
@@ -120,18 +135,23 @@ __all__ = [
     "ExpressionError",
     "Fold",
     "Folded",
+    "FrameBuffer",
+    "Frames",
     "HeadedCodec",
     "HeaderTemplate",
     "Headers",
+    "Heartbeat",
     "Incoming",
     "Inner",
     "Invalid",
+    "LengthPrefix",
     "LineEncoding",
     "Mark",
     "MaybeSent",
     "Message",
     "MessageError",
     "MissingField",
+    "Move",
     "NameTemplate",
     "OptionError",
     "Optional",
@@ -139,6 +159,8 @@ __all__ = [
     "Parked",
     "Part",
     "Percent",
+    "PoolOptions",
+    "PortOptions",
     "Problem",
     "Program",
     "Question",
@@ -149,28 +171,39 @@ __all__ = [
     "RemoteStep",
     "Reply",
     "Run",
+    "Sample",
+    "Script",
     "Secret",
     "SerialStep",
+    "ServerTls",
     "Size",
     "Source",
+    "SourcePeer",
     "Step",
     "StoreError",
     "Target",
     "Template",
     "Text",
     "Throttled",
+    "Tls",
     "Told",
     "TreePath",
     "Unauthorized",
     "Unavailable",
     "Unroutable",
     "UrlTemplate",
+    "Verdict",
     "as_declared",
     "blocking",
     "cell_number",
     "cell_value",
+    "connect",
+    "describe",
+    "dial_frames",
     "element_text",
     "file_of",
+    "framed_source_peer",
+    "framed_target_peer",
     "hook",
     "instead",
     "is_secret",
@@ -180,9 +213,12 @@ __all__ = [
     "read_moment",
     "refuse_other_format",
     "rows_of",
+    "serve_frames",
     "shown",
     "spell_moment",
     "spell_number",
     "spell_tree",
+    "split_address",
     "split_doctype",
+    "unreachable",
 ]

@@ -243,9 +243,18 @@ class Unauthorized(DeliveryError):
 
 
 class Rejected(DeliveryError):
-    """The target will never accept this message. Error class: permanent."""
+    """The target will never accept this message. Error class: permanent.
+
+    With `answer_type`, the `evidence` is the target's whole answer in that media type. A sender that waits for the
+    target gets it as the body of its refusal."""
 
     code = "D440"
+
+    def __init__(
+        self, message: str, *, evidence: bytes | str = b"", code: str | None = None, answer_type: str = ""
+    ) -> None:
+        super().__init__(message, evidence=evidence, code=code)
+        self.answer_type = answer_type
 
 
 class MaybeSent(DeliveryError):

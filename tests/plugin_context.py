@@ -48,6 +48,7 @@ class FakeServices:
         self.codecs = dict(codecs or {})
         self.cursors: dict[tuple[str, str], bytes] = {}
         self.healths: list[tuple[str, str, str]] = []
+        self.open_connections = 0
         self.stack = AsyncExitStack()
         self._shared: dict[object, Any] = {}
 
@@ -99,6 +100,9 @@ class FakeServices:
 
     def health(self, component: str, state: str, reason: str, /) -> None:
         self.healths.append((component, state, reason))
+
+    def count_connections(self, component: str, change: int, /) -> None:
+        self.open_connections += change
 
     async def whereabouts(self, uid: str, /) -> Any:
         return None
@@ -165,6 +169,8 @@ class FakeAccept:
         if isinstance(answer, BaseException):
             raise answer
         self.taken.append(Taken(data, message))
+        if message.on_stored is not None:
+            message.on_stored()
         return answer if isinstance(answer, Accepted) else Accepted(id=f"id-{len(self.taken)}")
 
     async def many(self, messages: Sequence[Incoming], /) -> Sequence[Accepted | Exception]:

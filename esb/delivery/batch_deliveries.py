@@ -120,7 +120,7 @@ class BatchDeliveries:
         deliveries = [self._builder.build(row) for row in batch.rows]
         target: Any = self._connection.target
         if isinstance(target, BatchTarget):
-            results: Sequence[Result] = await self._connection.call(target.deliver_many(deliveries), task)
+            results: Sequence[Result] = await self._connection.call(target.deliver_many(deliveries), task, deliveries)
             if len(results) != len(deliveries):
                 raise TypeError(f"deliver_many gave {len(results)} outcomes for {len(deliveries)} deliveries")
             return results

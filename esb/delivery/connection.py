@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from typing import Any, TypeVar
 
@@ -57,18 +57,21 @@ class TargetConnection:
         """Gives the target one delivery. Raises Unavailable when the target is not open."""
         if self.target is None:
             raise Unavailable("it was closed in the meantime")
-        receipt = await self.call(self.target.deliver(delivery), task)
+        receipt = await self.call(self.target.deliver(delivery), task, (delivery,))
         if receipt is not None and not isinstance(receipt, Receipt):
             raise TypeError(f"deliver gave {type(receipt).__name__}, not a Receipt or None")
         return receipt
 
-    async def call(self, calling: Coroutine[Any, Any, T], task: asyncio.Task[Any]) -> T:
-        """Awaits a call of the adapter in the current `task`. Raises MaybeSent when the timeout ends it."""
+    async def call(self, calling: Coroutine[Any, Any, T], task: asyncio.Task[Any], deliveries: Sequence[Delivery]) -> T:
+        """Awaits a call of the adapter in the current `task`. When the timeout ends it, raises MaybeSent, or
+        Unavailable if the adapter has sent none of the deliveries."""
         deadline = self._deadlines.start(task)
         try:
             return await (self._watchdog.guard_coroutine(self._owner, calling) if self._foreign else calling)
         except asyncio.CancelledError as error:
             if deadline.end():
+                if all(delivery.exchange.is_unsent for delivery in deliveries):
+                    raise Unavailable(f"not connected within {self._timeout}; nothing was sent", code="D414") from error
                 raise MaybeSent(f"no response within {self._timeout}", code="D451") from error
             raise
         finally:

@@ -19,7 +19,7 @@ from esb.delivery.lane_context import DeliveryCounters, DeliveryQueue, LaneConte
 from esb.delivery.outage import OutageMonitor
 from esb.delivery.sender import NotAttempted
 from esb.delivery.sent_record import SentRecorder
-from esb.errors import DeliveryError, StoreError, describe
+from esb.errors import DeliveryError, Rejected, StoreError, describe
 from esb.metrics import NullCounters
 from esb.plugin.interfaces import Receipt, Reply
 from esb.plugin.remote_steps import Answer
@@ -173,7 +173,11 @@ class OutcomeWriter:
             attempt = replace(attempt, params={**attempt.params, RETRY_AFTER: True})
         evidence = error.evidence if isinstance(error, DeliveryError) else b""
         sent = recorder.record(started, None, evidence) if self._context.keeps_sent(row.route) else None
-        self._apply(row, failure, disposition, self.policy.complete(row, attempt), batch, sent)
+        refusal = None
+        if isinstance(error, Rejected) and error.answer_type and not batch.id:
+            refusal = Reply(status=502, body=recorder.answer(evidence), media_type=error.answer_type)
+        outcome, reply = self._decide(row, failure, disposition, self.policy.complete(row, attempt), batch, refusal)
+        self.settle(replace(outcome, leaves_batch=batch.apart, sent=sent), reply)
 
     def _take_exchange(self, row: StoredDelivery) -> SentRecorder:
         """The recorder of the attempt that has ended. The row lets go of the response."""
@@ -209,15 +213,16 @@ class OutcomeWriter:
         )  # fmt: skip
         self.settle(outcome)
 
-    def _apply(
+    def _decide(
         self,
         row: StoredDelivery,
         failure: Failure,
         disposition: Disposition,
         attempt: AttemptRecord,
         batch: BatchFailure,
-        sent: bytes | None,
-    ) -> None:
+        refusal: Reply | None,
+    ) -> tuple[Settlement, Reply | None]:
+        """The outcome of a failed attempt, and the reply to a sender that waits. `refusal` is the target's own."""
         reply, maybe_sent = None, failure.kind == "unknown"
         match disposition:
             case RetryAt(at=at):
@@ -226,7 +231,7 @@ class OutcomeWriter:
                 )
             case Dead(reason=reason):
                 waits = not row.is_request and reply_spec_for(self._context.replies, row) is not None
-                reply = failed_reply(row.uid, "dead", reason) if waits else None
+                reply = (refusal or failed_reply(row.uid, "dead", reason)) if waits else None
                 outcome = self._final(row, "dead", reason, attempt, reply)
             case Park(reason=reason):
                 outcome = self._final(row, "parked", reason, attempt, None)
@@ -234,7 +239,7 @@ class OutcomeWriter:
                 outcome = Settlement(delivery=row, state="due", due=at, attempt=attempt, reason=failure.code)
                 if batch.counts:
                     self._flow.record_refused_login(batch.id or row.uid, probe, reason)
-        self.settle(replace(outcome, leaves_batch=batch.apart, sent=sent), reply)
+        return outcome, reply
 
     def _final(
         self,

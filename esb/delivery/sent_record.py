@@ -42,6 +42,12 @@ class SentRecorder:
             text = text.replace(secret, HIDDEN)
         return text if text.isascii() else text.encode("utf-8", "backslashreplace").decode()
 
+    def answer(self, body: bytes) -> bytes:
+        """An answer of the target with `***` for each secret."""
+        for secret in self._secrets:
+            body = body.replace(_raw(secret), HIDDEN.encode())
+        return body
+
     def note(self, text: str) -> str:
         """The note of a receipt. An adapter may have cut it in the middle of a secret."""
         text = self.without_secrets(text)
@@ -76,15 +82,13 @@ class SentRecorder:
 
     def _clean(self, record: SentRecord, answer: bytes) -> SentRecord:
         """The record without secrets. The response is cut afterwards, so that no beginning of a secret is left."""
-        for secret in self._secrets:
-            answer = answer.replace(_raw(secret), HIDDEN.encode())
         clean = self.without_secrets
         return replace(
             record,
             address=clean(record.address),
             headers={clean(name): clean(value) for name, value in record.headers.items()},
             values={name: clean(value) for name, value in record.values.items()},
-            answer=answer[:MAX_ANSWER_BYTES],
+            answer=self.answer(answer)[:MAX_ANSWER_BYTES],
         )
 
 

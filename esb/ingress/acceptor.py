@@ -210,8 +210,10 @@ class Acceptor:
             return await self._forward_planned(worker, message, acceptance)
         if self._reply_waiter is None:
             stored, reply = await self._store.accept(acceptance), None
+            if message.on_stored is not None:
+                message.on_stored()
         else:
-            stored, reply = await self._reply_waiter.commit(acceptance)
+            stored, reply = await self._reply_waiter.commit(acceptance, message.on_stored)
         context.forwarding.save_checkpoint(self._name, message)
         if stored.duplicate:
             context.counters.duplicate(self._route)
@@ -289,6 +291,8 @@ class Acceptor:
         message = self._build_message(incoming, await self._store.read_new_body(body), now)
         new = self._current_planner().end_with_error(message, body, "source", DecisionLog(), error)
         stored = await self._store.accept(Acceptance(message=new, claim=incoming.claim, source=self._name))
+        if incoming.on_stored is not None:
+            incoming.on_stored()
         return Accepted(id=stored.uid, duplicate=stored.duplicate)
 
     def _count_refusal(self, result: Accepted | BaseException) -> Accepted | Exception:
@@ -306,7 +310,11 @@ class Acceptor:
             return [Closing("the bus is stopping or was drained: it accepts no messages until it is restarted")] * len(
                 messages
             )
-        return await self._context.forwarding.forward(worker, self._route, self._name, messages)
+        results = await self._context.forwarding.forward(worker, self._route, self._name, messages)
+        for message, result in zip(messages, results, strict=True):
+            if message.on_stored is not None and isinstance(result, Accepted):
+                message.on_stored()
+        return results
 
     async def _forward_planned(self, worker: int, message: Incoming, acceptance: Acceptance) -> Accepted:
         """Sends the received message to the worker that owns its key, which plans and commits it. The body that was

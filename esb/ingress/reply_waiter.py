@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from msgspec.structs import replace
 
 from esb.config.model import ReplySpec
@@ -28,15 +30,17 @@ class ReplyWaiter:
         self._pending_replies = pending_replies
         self._reply = reply
 
-    async def commit(self, acceptance: Acceptance) -> tuple[Stored, Reply]:
+    async def commit(self, acceptance: Acceptance, on_stored: Callable[[], None] | None) -> tuple[Stored, Reply]:
         """Commits the message and returns the reply for its sender: the stored one of a duplicate, or the outcome of
-        the deliveries; 202 when the time is over first.
+        the deliveries; 202 when the time is over first. `on_stored` is called between the commit and the wait.
 
         The wait begins before the commit, so that no outcome is missed.
         """
         uid = acceptance.message.uid
         with self._pending_replies.expect(uid) as future:
             stored = await self._store.accept(self._limit_awaited(acceptance))
+            if on_stored is not None:
+                on_stored()
             if stored.answer is not None:
                 return stored, decode_reply(stored.answer)
             if stored.is_kept:

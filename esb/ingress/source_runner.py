@@ -100,6 +100,9 @@ async def stop_sources(states: Sequence[SourceState]) -> None:
 
 def runs_on_one_node(source: SourceSpec) -> bool:
     """Whether only one node of a group runs the source."""
+    alone = source.component.alone
+    if source.placement is None and alone is not None and alone(source.options):
+        return True
     return (source.placement or source.component.placement) == "one node"
 
 

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
 
 from msgspec import Struct
 
 
 class Exchange(Struct):
     """One request and its response, filled in during the attempt. `logins` names headers that carry a login. `batch` is
-    the id of the batch that the request was made for."""
+    the id of the batch that the request was made for. `is_unsent`: the target cannot have the message yet."""
 
     address: str = ""
     headers: Mapping[str, str] = {}
@@ -18,6 +19,15 @@ class Exchange(Struct):
     status: int | None = None
     answer: bytes | None = None
     batch: str = ""
+    is_unsent: bool = False
+
+    @contextmanager
+    def before_sending(self) -> Iterator[None]:
+        """Marks the block in which an adapter connects and logs in. When the target's timeout ends the attempt there,
+        it counts as `Unavailable`, not as `MaybeSent`."""
+        self.is_unsent = True
+        yield
+        self.is_unsent = False
 
     def request(
         self, address: str, headers: Mapping[str, str] = {}, *, logins: Collection[str] = (), has_body: bool = True

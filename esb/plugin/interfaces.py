@@ -14,6 +14,7 @@ from esb.clock import Clock
 from esb.errors import MessageError
 from esb.message.message import BadPart, Decoded, Delivery, Message, Part
 from esb.plugin.remote_steps import RemoteStep
+from esb.plugin.samples import Sample
 
 Body = bytes | Path | AsyncIterator[bytes]
 Kind = Literal["source", "target", "codec", "step"]
@@ -44,7 +45,8 @@ class Incoming(Struct, frozen=True, kw_only=True):
     begin with `esb-` are removed. `once`: the sender's own id of the message. `claim`: the source's id of the message
     until the source has acknowledged it; it recognises the repeat after a crash between our commit and that
     acknowledgement. `checkpoint`: a cursor that is committed with the message. `can_reject`: False when the source
-    cannot leave an invalid message with its sender; `Accept.many` then quarantines the message.
+    cannot leave an invalid message with its sender; `Accept.many` then quarantines the message. `on_stored` is
+    called once when the message is on disk, before `accept` waits for the route's reply.
     """
 
     body: Body
@@ -56,6 +58,7 @@ class Incoming(Struct, frozen=True, kw_only=True):
     caller: str = ""
     media_type: str = ""
     can_reject: bool = True
+    on_stored: Callable[[], None] | None = None
 
 
 class Reply(Struct, frozen=True, kw_only=True):
@@ -379,6 +382,8 @@ class Services(Protocol):
 
     def health(self, component: str, state: str, reason: str, /) -> None: ...
 
+    def count_connections(self, component: str, change: int, /) -> None: ...
+
     async def checkpoint(self, source: str, name: str, /) -> bytes | None: ...
 
     async def whereabouts(self, uid: str, /) -> Any: ...
@@ -403,7 +408,8 @@ class Context(Struct, frozen=True, kw_only=True):
     configuration file. `every`, `timeout`: the common options in seconds. `auth`: the login of `auth = "NAME"`.
     `time_zone`: that of the bus. Only for sources: `encoding` is the encoding that the route's first read expects,
     `share` divides the work when several processes run the source, `taken` returns the message format of the route in
-    the running configuration, and `subscription` is the name of a subscription to topics.
+    the running configuration, and `subscription` is the name of a subscription to topics. `shares_ports`: other workers
+    of this bus listen on the same ports.
     """
 
     name: str
@@ -420,6 +426,7 @@ class Context(Struct, frozen=True, kw_only=True):
     share: Share = Share()
     taken: Callable[[], AcceptedFormat] = AcceptedFormat
     subscription: str = ""
+    shares_ports: bool = False
 
     def expression(self, text: str) -> Program:
         """Compiles a CEL expression. Raises OptionError with the offset of the fault."""
@@ -473,6 +480,10 @@ class Context(Struct, frozen=True, kw_only=True):
         """Reports the health of this component, for `esb status`, `esb doctor` and the `ready` endpoint."""
         self.services.health(self.name, state, reason)
 
+    def count_connections(self, change: int) -> None:
+        """Reports that this component has opened (1) or closed (-1) a connection, for `esb status` and the metrics."""
+        self.services.count_connections(self.name, change)
+
     async def checkpoint(self, name: str = "") -> bytes | None:
         """The cursor that was last committed with a message of this source."""
         return await self.services.checkpoint(self.name, name)
@@ -520,14 +531,16 @@ class Component(Struct, Generic[O], frozen=True, kw_only=True):
     "sftp"}`. `probe`: connects and logs in, but sends nothing. `check`: raises OptionError for wrong options before
     anything is opened. `claims`: names that only one place of the configuration may use, such as a path on a port; `*`
     in a name matches any text, `?` any character, and `{here}` is the folder that relative paths count from.
+    `sample`: a message and a stand-in for the other side, with which `esb plugin check` tries the component.
 
     For codecs: `heads` tells whether bodies with these options have a separate header. `reading` and `writing` are the
     options that only a `read`, or only a `write`, uses.
 
-    For sources: `answers`: the sender gets the `reply`. `shares`: several processes of one machine may run the source
-    at once with these options, each with its `Context.share`. `closed`: tells senders that the route is paused or off;
-    `gone` ends that when a new configuration has no such source. `position`: where the source stands, as texts by name,
-    from its checkpoint and the checkpoint "reset" that `esb sources reset` saves; raises ValueError for a wrong reset.
+    For sources: `alone`: with these options it runs on one node, whatever its `placement` is. `answers`: the sender
+    gets the `reply`. `shares`: several processes of one machine may run the source at once with these options, each
+    with its `Context.share`. `closed`: tells senders that the route is paused or off; `gone` ends that when a new
+    configuration has no such source. `position`: where the source stands, as texts by name, from its checkpoint and the
+    checkpoint "reset" that `esb sources reset` saves; raises ValueError for a wrong reset.
 
     For targets: `harmless`: a repeated delivery has no further effect with these options, even when the target does not
     recognise its id. `heads`: the header is written once for all bodies that the target joins. `rivals`: the targets
@@ -573,6 +586,8 @@ class Component(Struct, Generic[O], frozen=True, kw_only=True):
     targets: Callable[[O], Sequence[str]] | None = None
     inner: Callable[[O], Sequence[Inner]] | None = None
     rivals: Callable[[O, Mapping[str, str]], Sequence[str]] | None = None
+    alone: Callable[[O], bool] | None = None
+    sample: Sample | None = None
     api: int = 1
 
 

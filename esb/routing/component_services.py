@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack
 from functools import cached_property
@@ -148,6 +149,7 @@ class BusServices:
         rules = Environment(registry.functions, config.bus.budget, self.zone, RULE_VARIABLES)
         self.contracts = ContractFolder((config.snapshot_folder or config.folder) / "contracts", rules)
         self.healths: dict[str, Health] = {}
+        self.open_connections: Counter[str] = Counter()
         self.auths: dict[str, Auth] = {}
         self.subscriptions: Callable[[str], AbstractAsyncContextManager[Events]] | None = None
         self._checkpoint = checkpoint
@@ -163,7 +165,7 @@ class BusServices:
         kept."""
         services = BusServices(config, registry, self.clock, checkpoint=self._checkpoint, whereabouts=self._whereabouts)
         services.healths, services._shared, services._stack = self.healths, self._shared, self._stack
-        services._left_behind = self._left_behind
+        services._left_behind, services.open_connections = self._left_behind, self.open_connections
         services.subscriptions = self.subscriptions
         if config.secrets == self.config.secrets:
             services.secrets = self.secrets  # it has the values that must be masked
@@ -214,6 +216,7 @@ class BusServices:
             time_zone=self.config.bus.time_zone,
             id_header=getattr(spec, "id_header", None),
             subscription=(spec.name or "") if isinstance(spec, SourceSpec) else "",
+            shares_ports={item.shared for item in self.config.listeners.values()} == {True},
         )
 
     async def open(self, spec: ComponentSpec, name: str, stack: AsyncExitStack) -> Any:
@@ -304,6 +307,9 @@ class BusServices:
                 log.warning("%s is %s: %s", component, state, reason)
             elif before is not None:
                 log.info("%s is up again", component)
+
+    def count_connections(self, component: str, change: int, /) -> None:
+        self.open_connections[component] += change
 
     async def checkpoint(self, source: str, name: str, /) -> bytes | None:
         return None if self._checkpoint is None else await self._checkpoint(source, name)

@@ -39,6 +39,7 @@ WITHOUT = {
     "M295": "needs three deaths",
     "M296": "needs a source",
     "M297": "needs a broker",
+    "M700": "needs a source; tests/network/test_serving.py has one",
     "W356": "tells of days to come; tests/unit/test_contract_versions.py has some",
     **dict.fromkeys(("M340", "M341", "M342", "M343", "M344", "M345"), "found when a stored message is planned on"),
 }

@@ -16,6 +16,7 @@ LAYERS = (
     "errors clock redaction",
     "message expressions",
     "plugin",
+    "network",
     "config",
     "store",
     "metrics auth",

@@ -18,7 +18,6 @@ import pytest
 from certificates import Authority
 from esb_plugins.adapters.http.client import Client, ClientSettings
 from esb_plugins.adapters.http.source import SOURCE
-from esb_plugins.adapters.http.tls import ServerTls, not_after
 from http_peer import answer, peer
 from plugin_context import (
     FakeAccept,
@@ -33,6 +32,7 @@ from ports import free_port
 
 from esb import MaybeSent, Unavailable
 from esb.clock import VirtualClock
+from esb.network.server_tls import ServerTls, not_after
 
 
 @pytest.fixture(scope="module")

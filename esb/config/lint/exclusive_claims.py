@@ -16,6 +16,8 @@ _FOLDER_MARK: Final = "{here}"
 """In a claim: the folder where relative paths start."""
 _IN_FOLDER: Final = " in folder "
 """In a claim: stands between the pattern of a name and that of its folder."""
+_PORT: Final = "port "
+"""Begins the claim of a port, which no component of another name may have either."""
 _LOOPBACK_HOSTS: Final = frozenset({"localhost", "127.0.0.1", "[::1]"})
 _ALL_INTERFACES: Final = frozenset({"", "0.0.0.0", "[::]"})
 
@@ -35,7 +37,7 @@ class ExclusiveClaims:
         component = spec.component
         for raw_claim in claims:
             claim = raw_claim.replace(_FOLDER_MARK, self._folder(spec))
-            key = (component.kind, component.name, claim)
+            key = (component.kind, "" if claim.startswith(_PORT) else component.name, claim)
             first = self._first.setdefault(key, spec.place)
             if first != spec.place:
                 message = f"{message_prefix(spec.place)}{claim} is already used by {_section_name(first)}"

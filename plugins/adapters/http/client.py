@@ -7,9 +7,7 @@ TLS is always verified and redirects are never followed. Its errors distinguish 
 from __future__ import annotations
 
 import asyncio
-import os
 import re
-import socket
 import ssl
 from base64 import b64encode
 from collections import deque
@@ -26,7 +24,7 @@ from esb_plugins.adapters.http.tunnel import ConnectReply, open_tunnel
 from esb_plugins.adapters.http.unpacking import unpack
 from msgspec import Struct
 
-from esb import Rejected, Unavailable
+from esb import Rejected, Tls, Unavailable, unreachable
 
 IDLE_TIMEOUT_S: Final = 4.0
 """Time after which an idle connection is closed, unless the server sends Keep-Alive. Many servers close theirs after
@@ -181,7 +179,7 @@ class Client:
                 await open_tunnel(reader, proxy, origin, login, connection, context)
                 return connection
         except OSError as error:
-            raise _connection_error(error, name, peer.host, seconds) from error
+            raise unreachable(error, name, seconds, host=peer.host) from error
 
     async def _open(self, peer: Origin, protocol: asyncio.Protocol) -> None:
         """Connects to the proxy if there is one, else to the server."""
@@ -199,26 +197,13 @@ class Client:
         return {"Proxy-Authorization": f"Basic {b64encode(self._settings.proxy_login().encode()).decode()}"}
 
     def _tls_context(self, *, for_proxy: bool = False) -> ssl.SSLContext:
-        files = (self._settings.ca, self._settings.cert, self._settings.key)
+        ca = self._settings.ca
+        if not for_proxy:
+            return Tls(ca=ca, cert=self._settings.cert, key=self._settings.key).client(Path())
         try:
-            modified = [None if path is None else Path(path).stat().st_mtime_ns for path in files]
-            return _proxy_tls_context(files[0], modified[0]) if for_proxy else tls_context(*files, *modified)
+            return _proxy_tls_context(ca, None if ca is None else Path(ca).stat().st_mtime_ns)
         except OSError as error:
             raise Unavailable(f"the files of ca, cert and key cannot be used: {error}", code="D413") from error
-
-
-def _connection_error(error: OSError, name: str, host: str, seconds: float) -> Unavailable:
-    match error:
-        case ssl.SSLCertVerificationError():
-            return Unavailable(f"the certificate of {name} is not trusted: {error.verify_message}", code="D413")
-        case ssl.SSLError():
-            return Unavailable(f"no TLS with {name}: {error.reason or error}", code="D413")
-        case socket.gaierror():
-            return Unavailable(f'the name "{host}" is not found: {error.strerror}', code="D412")
-        case TimeoutError():
-            return Unavailable(f"{name} did not take a connection in {seconds:g}s", code="D414")
-    reason = os.strerror(error.errno).lower() if error.errno else str(error)
-    return Unavailable(f"{name} cannot be reached: {reason}", code="D411")
 
 
 @lru_cache(64)
@@ -227,17 +212,6 @@ def _proxy_tls_context(ca: str | None, modified: int | None) -> ssl.SSLContext:
     context = ssl.create_default_context()
     if ca is not None:
         context.load_verify_locations(ca)
-    return context
-
-
-@lru_cache(64)
-def tls_context(ca: str | None, cert: str | None, key: str | None, *modified: int | None) -> ssl.SSLContext:
-    """Returns a context with verification and at least TLS 1.2. `modified` are the modification times of the files:
-    they are part of the cache key, so that rotated certificates are read again."""
-    context = ssl.create_default_context(cafile=ca)
-    context.minimum_version = ssl.TLSVersion.TLSv1_2
-    if cert is not None:
-        context.load_cert_chain(cert, key)
     return context
 
 

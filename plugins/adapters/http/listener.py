@@ -17,9 +17,8 @@ from esb_plugins.adapters.http.problems import RequestRefused, build_response, e
 from esb_plugins.adapters.http.request import lowercase_headers
 from esb_plugins.adapters.http.router import Pattern, Router, Shape
 from esb_plugins.adapters.http.server import ConnectionLimits, Server
-from esb_plugins.adapters.http.tls import ServerTls
 
-from esb import Clock, Closing, EsbError, Size
+from esb import Clock, Closing, EsbError, ServerTls, Size
 
 log = logging.getLogger("esb.http")
 
@@ -148,7 +147,7 @@ class Listener:
         if self.settings.tls is not None:
             tls = self.settings.tls
             client_ca = None if tls.client_ca is None else self._folder / tls.client_ca
-            self.tls = ServerTls(self._folder / tls.cert, self._folder / tls.key, client_ca, self._clock)
+            self.tls = ServerTls(self._folder / tls.cert, self._folder / tls.key, client_ca, self._clock, ["http/1.1"])
             options["ssl"] = self.tls.context()
             options["ssl_handshake_timeout"] = float(self.settings.header_timeout)
         if self.settings.bind.startswith("unix:"):

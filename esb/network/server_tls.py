@@ -6,12 +6,13 @@ import calendar
 import logging
 import ssl
 import time
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from esb import Clock
+from esb.clock import Clock
 
-log = logging.getLogger("esb.http")
+log = logging.getLogger("esb.tls")
 
 EXPIRY_WARNING_S: Final = 30 * 86_400.0
 """Time before the expiry of a certificate at which the warning begins."""
@@ -23,7 +24,8 @@ class ServerTls:
     """Provides the TLS context. Handshakes after a change of the files use the new certificate; while it cannot be
     read, the old one remains in use."""
 
-    def __init__(self, cert: Path, key: Path, client_ca: Path | None, clock: Clock) -> None:
+    def __init__(self, cert: Path, key: Path, client_ca: Path | None, clock: Clock, alpn: Sequence[str] = ()) -> None:
+        self._alpn = list(alpn)
         self._files = [cert, key] if client_ca is None else [cert, key, client_ca]
         self._cert, self._key, self._client_ca = cert, key, client_ca
         self._clock = clock
@@ -39,7 +41,8 @@ class ServerTls:
         """Loads the files. Raises OSError (also SSLError) when they are missing or do not match."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.minimum_version = ssl.TLSVersion.TLSv1_2
-        context.set_alpn_protocols(["http/1.1"])
+        if self._alpn:
+            context.set_alpn_protocols(self._alpn)
         context.load_cert_chain(self._cert, self._key)
         if self._client_ca is not None:
             context.load_verify_locations(self._client_ca)

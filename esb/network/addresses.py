@@ -1,0 +1,18 @@
+"""Addresses as they stand in the configuration: `HOST:PORT`."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from esb.errors import OptionError
+
+_ADDRESS: Final = re.compile(r"(?:\[([0-9A-Fa-f:.%\w]+)\]|([^\s:/\[\]@]*)):([0-9]{1,5})")
+
+
+def split_address(address: str, option: str = "") -> tuple[str, int]:
+    """The host and the port of `lab.local:2575`, `[::1]:2575` or `:2575`. Raises OptionError for that option."""
+    found = _ADDRESS.fullmatch(address.strip())
+    if found is None or int(found[3]) > 65535:
+        raise OptionError(option, f'"{address}" is not an address', 'write "HOST:PORT", for example "127.0.0.1:2575"')
+    return found[1] or found[2], int(found[3])

@@ -1,0 +1,202 @@
+"""One connection of a framed protocol, over TCP, TLS or any other transport of asyncio."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, Final
+
+from esb.network.frames import FrameBuffer, Frames
+
+READ_AHEAD_BYTES: Final = 256 * 1024
+"""Bytes that are read while nobody waits for a message. Then the sender has to wait."""
+KEEPALIVE_S: Final = 60
+"""Idle time after which the operating system tests whether the peer is still there."""
+
+
+class Connection(asyncio.Protocol):
+    """Sends and receives whole messages. `peer` is the other side's address. `on_open` is called when the connection
+    stands, `on_send` before each message is written."""
+
+    def __init__(self, frames: Frames, peer: str = "", on_open: Callable[[Connection], None] | None = None) -> None:
+        self.peer = peer
+        self.on_send: Callable[[], None] | None = None
+        self._frames = frames
+        self._on_open = on_open
+        self._buffer = FrameBuffer(frames)
+        self._transport: Any = None
+        self._arrived = asyncio.Event()
+        self._writable = asyncio.Event()
+        self._closed = asyncio.Event()
+        self._end: OSError | None = None
+        self._is_cut_off = self._is_paused = self._is_stopped = self._is_receiving = False
+        self._writable.set()
+
+    @property
+    def is_open(self) -> bool:
+        """Whether neither side has ended the connection."""
+        return self._end is None
+
+    @property
+    def is_stale(self) -> bool:
+        """Whether bytes or the end have arrived that nobody asked for. They would be taken for the next answer."""
+        return not self.is_open or not self._buffer.is_empty
+
+    def take_skipped(self) -> int:
+        """The number of bytes outside of frames since the last call."""
+        count, self._buffer.skipped = self._buffer.skipped, 0
+        return count
+
+    def detail(self, name: str) -> Any:
+        """What the transport knows: `"peername"`, `"peercert"` and the other names of asyncio."""
+        return self._transport.get_extra_info(name)
+
+    async def receive(self, seconds: float | None = None) -> bytes:
+        """The next message. Raises TimeoutError when none begins within `seconds`, BrokenFrame for one that cannot be
+        read, and ConnectionError when the connection has ended."""
+        loop = asyncio.get_running_loop()
+        until = None if seconds is None else loop.time() + seconds
+        while (message := self._buffer.next()) is None:
+            if self._end is not None:
+                if (message := self._last_message()) is not None:
+                    return message
+                raise self._end
+            is_begun = self._buffer.is_begun
+            try:
+                await self._wait_for_bytes(loop.time() + self._pause_limit() if is_begun else until)
+            except TimeoutError:
+                if not is_begun:
+                    raise
+                if (message := self._end_after_pause()) is not None:
+                    return message
+        return message
+
+    def _pause_limit(self) -> float:
+        return self._frames.quiet or self._frames.patience
+
+    def _end_after_pause(self) -> bytes | None:
+        cause = f"no byte came for {self._pause_limit():g}s"
+        if self._frames.is_open_ended and self._frames.quiet is None:
+            raise self._buffer.abandon(cause)
+        return self._buffer.finish(cause)
+
+    def _last_message(self) -> bytes | None:
+        """Only an orderly end by the peer completes an open-ended frame."""
+        if self._is_cut_off and self._frames.is_open_ended and self._buffer.is_begun:
+            raise self._buffer.abandon(str(self._end))
+        return self._buffer.finish(str(self._end))
+
+    async def _wait_for_bytes(self, until: float | None) -> None:
+        self._arrived.clear()
+        self._is_receiving = True
+        if self._is_paused and not self._is_stopped:
+            self._is_paused = False
+            self._transport.resume_reading()
+        try:
+            async with asyncio.timeout_at(until):
+                await self._arrived.wait()
+        finally:
+            self._is_receiving = False
+
+    async def send(self, message: bytes) -> None:
+        """Sends a message in its frame. Raises EncodeError when it does not fit the framing, and ConnectionError."""
+        await self.send_raw(self._frames.wrap(message))
+
+    async def send_raw(self, data: bytes) -> None:
+        """Sends bytes without a frame, such as an ACK. Returns when the operating system has them."""
+        if self._closed.is_set() or self._transport.is_closing():
+            raise self._end or ConnectionResetError("the connection was closed")
+        if self.on_send is not None:
+            self.on_send()
+        self._transport.write(data)
+        await self._writable.wait()
+        if self._closed.is_set() and self._is_cut_off:
+            raise ConnectionResetError(str(self._end))
+
+    async def request(self, message: bytes, seconds: float | None = None) -> bytes:
+        """Sends a message and returns the next one that arrives."""
+        await self.send(message)
+        return await self.receive(seconds)
+
+    def end_sending(self) -> None:
+        """Tells the peer that nothing more comes. Without TLS its answer can still be received."""
+        if self._transport.can_write_eof():
+            self._transport.write_eof()
+        else:
+            self._transport.close()
+
+    def stop_reading(self) -> None:
+        """Reads no more. The messages that have arrived can still be received and answered."""
+        self._is_stopped = True
+        if self._end is None:
+            self._transport.pause_reading()
+            self._set_end(ConnectionAbortedError("the source stopped"), is_cut_off=True)
+
+    def close(self) -> None:
+        """Closes the connection after what was sent."""
+        self._set_end(ConnectionAbortedError("the connection was closed"), is_cut_off=True)
+        self._transport.close()
+
+    async def aclose(self, seconds: float = 1.0) -> None:
+        """Closes the connection and waits for that. After `seconds` it is cut off."""
+        self.close()
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(seconds):
+                    await self._closed.wait()
+        finally:
+            self.abort()
+
+    def abort(self) -> None:
+        """Cuts the connection off, also when bytes are not sent yet."""
+        self._set_end(ConnectionAbortedError("the connection was closed"), is_cut_off=True)
+        if not self._closed.is_set():
+            self._transport.abort()
+
+    def _set_end(self, error: OSError, *, is_cut_off: bool) -> None:
+        if self._end is None:
+            self._end, self._is_cut_off = error, is_cut_off
+        self._arrived.set()
+
+    # asyncio.Protocol
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = transport
+        self._transport.set_write_buffer_limits(1 if transport.get_extra_info("sslcontext") else 0, 0)
+        if isinstance(address := transport.get_extra_info("peername"), tuple):
+            self.peer = self.peer or (f"[{address[0]}]" if ":" in address[0] else address[0]) + f":{address[1]}"
+            _keep_alive(transport.get_extra_info("socket"))
+        if self._on_open is not None:
+            self._on_open(self)
+
+    def data_received(self, data: bytes) -> None:
+        self._buffer.feed(data)
+        self._arrived.set()
+        if len(self._buffer) > READ_AHEAD_BYTES and not self._is_receiving and not self._is_paused:
+            self._is_paused = True
+            self._transport.pause_reading()
+
+    def eof_received(self) -> bool:
+        """Stays open for writing: a sender may end its side and then wait for the answer."""
+        self._set_end(ConnectionResetError("the peer closed the connection"), is_cut_off=False)
+        return self._transport.get_extra_info("sslcontext") is None
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._set_end(ConnectionResetError(str(exc or "the peer closed the connection")), is_cut_off=exc is not None)
+        self._is_cut_off = self._is_cut_off or (exc is not None and not self._writable.is_set())
+        self._closed.set()
+        self._writable.set()
+
+    def pause_writing(self) -> None:
+        self._writable.clear()
+
+    def resume_writing(self) -> None:
+        self._writable.set()
+
+
+def _keep_alive(wire: Any) -> None:
+    with suppress(OSError, AttributeError):  # the peer may be gone already; not every system has the second option
+        wire.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        wire.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_S)

@@ -1,0 +1,236 @@
+"""How a protocol marks its messages in a stream of bytes, and the buffer that finds them. Nothing here waits."""
+
+from __future__ import annotations
+
+from typing import Final, Literal
+
+from msgspec import Struct
+
+from esb.errors import DecodeError, EncodeError
+
+HEAD_BYTES: Final = 4096
+"""The beginning of a broken frame that is kept, so that a refusal can name the message."""
+_BLANKS: Final = b" \t\r\n\0"
+
+
+class BrokenFrame(DecodeError):
+    """A frame was too large or ended too early. `head` is its beginning. `awaits_answer`: the sender has sent all of
+    it. `is_fatal`: the next frame cannot be found, so that the connection must be closed."""
+
+    code = "M700"
+
+    def __init__(self, message: str, head: bytes, *, awaits_answer: bool = False, is_fatal: bool = False) -> None:
+        super().__init__(message)
+        self.head = bytes(head[:HEAD_BYTES])
+        self.awaits_answer = awaits_answer
+        self.is_fatal = is_fatal
+
+
+class LengthPrefix(Struct, frozen=True, forbid_unknown_fields=True):
+    """The length before a message: `size` bytes as a big-endian or little-endian number, or as decimal digits.
+    `inclusive`: the length counts the prefix too."""
+
+    size: int = 4
+    order: Literal["big", "little", "digits"] = "big"
+    inclusive: bool = False
+
+    def __post_init__(self) -> None:
+        if not 1 <= self.size <= 10:
+            raise ValueError("a length prefix has 1 to 10 bytes")
+
+    def read(self, prefix: bytes) -> int | None:
+        """The length of the message; None when the prefix is no length."""
+        if self.order != "digits":
+            number = int.from_bytes(prefix, self.order)
+        else:
+            number = int(prefix) if prefix.lstrip(b" ").isdigit() else -1
+        number -= self.size if self.inclusive else 0
+        return number if number >= 0 else None
+
+    def write(self, length: int) -> bytes:
+        """The prefix of a message. Raises EncodeError when the length does not fit."""
+        number = length + (self.size if self.inclusive else 0)
+        if number >= (10 if self.order == "digits" else 256) ** self.size:
+            raise EncodeError(f"a length of {number} does not fit into a prefix of {self.size} bytes")
+        return b"%0*d" % (self.size, number) if self.order == "digits" else number.to_bytes(self.size, self.order)
+
+
+class Frames(Struct, frozen=True, kw_only=True):
+    """The framing of a protocol: `start`, the `length` prefix, the message, `end`. Each part is optional.
+
+    `length` may be the number of bytes of a big-endian prefix. `size` is for messages of one fixed length. Without
+    `end`, `length` and `size`, a message ends with the connection, or after `quiet` seconds without a byte. `limit` is
+    the size of the largest message. `patience` is the time in seconds for which a begun frame may get no byte.
+    """
+
+    start: bytes = b""
+    end: bytes = b""
+    length: LengthPrefix | int | None = None
+    size: int | None = None
+    quiet: float | None = None
+    limit: int = 10_000_000
+    patience: float = 30.0
+
+    def __post_init__(self) -> None:
+        if self.length is not None and self.size is not None:
+            raise ValueError("a frame has a length prefix or a fixed size, not both")
+        if self.size is not None and self.size < 1:
+            raise ValueError("a fixed size is at least 1")
+        if self.quiet is not None and not self.is_open_ended:
+            raise ValueError("a pause ends a frame only when it has no end, length or size")
+
+    @property
+    def prefix(self) -> LengthPrefix | None:
+        return LengthPrefix(self.length) if isinstance(self.length, int) else self.length
+
+    @property
+    def is_open_ended(self) -> bool:
+        """Whether no byte tells where a message ends."""
+        return not self.end and self.length is None and self.size is None
+
+    def wrap(self, message: bytes) -> bytes:
+        """The frame of a message. Raises EncodeError when the receiver would not get exactly this message."""
+        if (prefix := self.prefix) is not None:
+            return self.start + prefix.write(len(message)) + message + self.end
+        if self.size is not None and len(message) != self.size:
+            raise EncodeError(f"the message has {len(message)} bytes, and a frame has {self.size}")
+        if self.size is None and self.end:
+            for name, mark in (("start", self.start), ("end", self.end)):
+                at = (message + self.end).find(mark) if mark else -1
+                if 0 <= at < len(message):
+                    raise EncodeError(f"the message contains the {name} of a frame ({mark.hex(' ')}) at byte {at}")
+        return self.start + message + self.end
+
+
+class FrameBuffer:
+    """Collects bytes and returns the messages in them. `skipped` counts the bytes outside of frames, without blanks
+    and line ends."""
+
+    def __init__(self, frames: Frames) -> None:
+        self.skipped = 0
+        self._frames = frames
+        self._prefix = frames.prefix
+        self._bytes = bytearray()
+        self._is_inside = False
+        self._searched = 0
+        self._too_large: bytes | None = None
+
+    def __len__(self) -> int:
+        return len(self._bytes)
+
+    @property
+    def is_begun(self) -> bool:
+        """Whether a part of a frame has arrived. It is exact after `next` has returned None."""
+        return self._is_inside if self._frames.start else bool(self._bytes) or self._too_large is not None
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether nothing has arrived but blanks between frames."""
+        return not self.is_begun and not self._bytes.strip(_BLANKS)
+
+    def feed(self, data: bytes) -> None:
+        self._bytes += data
+
+    def next(self) -> bytes | None:
+        """The next message; None when it is not complete yet. Raises BrokenFrame, and goes on behind that frame."""
+        if not self._is_inside and not self._find_start():
+            return None
+        if self._prefix is not None or self._frames.size is not None:
+            return self._next_counted()
+        if self._frames.end:
+            return self._next_delimited()
+        if len(self._bytes) > self._frames.limit:
+            raise BrokenFrame(self._size_fault(), self._remove(len(self._bytes)), is_fatal=True)
+        return None
+
+    def finish(self, cause: str) -> bytes | None:
+        """Ends the begun frame, because no more bytes come. Returns it if it is open-ended, and None if there is none.
+        Otherwise raises BrokenFrame with the cause."""
+        if not self.is_begun:
+            return None
+        if self._frames.is_open_ended:
+            return self._remove(len(self._bytes))
+        is_line = not self._frames.start and self._prefix is None and self._frames.size is None
+        if is_line and self._too_large is None and not self._bytes.strip(_BLANKS):
+            self._remove(len(self._bytes))
+            return None
+        raise self.abandon(cause)
+
+    def abandon(self, cause: str) -> BrokenFrame:
+        """Removes the begun frame, and returns the error for it."""
+        head, self._too_large = self._too_large, None
+        rest = self._remove(len(self._bytes))
+        fault = self._size_fault() if head else f"a frame broke off after {len(rest)} bytes: {cause}"
+        return BrokenFrame(fault, head or rest, is_fatal=not self._frames.start)
+
+    def _find_start(self) -> bool:
+        """Skips everything up to the start of a frame. Returns whether it was found."""
+        start = self._frames.start
+        at = self._bytes.find(start)
+        if at:
+            count = at if at > 0 else len(self._bytes) - _partial_mark(self._bytes, start)
+            self.skipped += len(self._bytes[:count].translate(None, _BLANKS))
+            del self._bytes[:count]
+        if at >= 0:
+            del self._bytes[: len(start)]
+            self._is_inside = True
+        return at >= 0
+
+    def _next_delimited(self) -> bytes | None:
+        start, end = self._frames.start, self._frames.end
+        at = self._bytes.find(end, self._searched)
+        again = self._bytes.find(start, self._searched, len(self._bytes) if at < 0 else at) if start else -1
+        if again >= 0 and (at >= 0 or again < len(self._bytes) - _partial_mark(self._bytes, end)):
+            head, self._too_large = self._too_large, None
+            rest = self._remove(again)
+            raise BrokenFrame(f"a frame broke off after {again} bytes: the next one began", head or rest)
+        if at < 0:
+            self._searched = max(0, len(self._bytes) - max(len(start), len(end)) + 1)
+            if self._searched > self._frames.limit or self._too_large is not None:
+                self._too_large = self._too_large or bytes(self._bytes[:HEAD_BYTES])
+                del self._bytes[: self._searched]
+                self._searched = 0
+            return None
+        head, self._too_large = self._too_large, None
+        message = self._remove(at, len(end))
+        if head is not None or at > self._frames.limit:
+            raise BrokenFrame(self._size_fault(), head or message, awaits_answer=True)
+        return message
+
+    def _next_counted(self) -> bytes | None:
+        skip, length, end = 0, self._frames.size, self._frames.end
+        if self._prefix is not None:
+            skip = self._prefix.size
+            if len(self._bytes) < skip:
+                return None
+            length = self._prefix.read(bytes(self._bytes[:skip]))
+        if length is None:
+            raise self._lose_frame(f"{self._bytes[:skip].hex(' ')} is not a length")
+        if length > self._frames.limit:
+            raise self._lose_frame(f"{self._size_fault()}: its length is {length}")
+        if len(self._bytes) < skip + length + len(end):
+            return None
+        if not self._bytes.startswith(end, skip + length):
+            raise self._lose_frame(f"a frame does not end after {length} bytes")
+        del self._bytes[:skip]
+        return self._remove(length, len(end))
+
+    def _lose_frame(self, fault: str) -> BrokenFrame:
+        """The error for a frame whose length is wrong. Only a start mark leads to the next frame."""
+        self._is_inside = False
+        return BrokenFrame(fault, bytes(self._bytes[:HEAD_BYTES]), is_fatal=not self._frames.start)
+
+    def _remove(self, count: int, behind: int = 0) -> bytes:
+        """Removes and returns the first bytes, which end the frame."""
+        found = bytes(self._bytes[:count])
+        del self._bytes[: count + behind]
+        self._is_inside, self._searched = False, 0
+        return found
+
+    def _size_fault(self) -> str:
+        return f"a frame is larger than the limit of {self._frames.limit} bytes"
+
+
+def _partial_mark(data: bytearray, mark: bytes) -> int:
+    """The number of bytes at the end of the data that may be the beginning of the mark."""
+    return next((count for count in range(len(mark) - 1, 0, -1) if data.endswith(mark[:count])), 0)

@@ -1,0 +1,90 @@
+"""Options that the adapters of framed protocols have in common. An adapter's Struct extends one of these."""
+
+from __future__ import annotations
+
+import ipaddress
+from typing import Final
+
+from msgspec import Struct
+
+from esb.errors import OptionError
+from esb.network.addresses import split_address
+from esb.network.tls import Tls
+from esb.plugin.option_types import Duration, Size
+
+LISTENER_PREFIX: Final = "listener:"
+
+
+class PortOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """The options of a source that listens at `address`, or connects to it with `dial`. Its `Component` has
+    `main="address"`, `check=PortOptions.check`, `claims=PortOptions.claims` and `alone=PortOptions.alone`.
+
+    `listener:NAME` as the address takes port, certificates and limits from `[listener.NAME]`. `allow` lists the
+    addresses and networks that may connect; empty means all."""
+
+    address: str
+    dial: bool = False
+    tls: Tls | None = None
+    allow: tuple[str, ...] = ()
+    max_connections: int = 100
+    max_body: Size = Size(10_000_000)
+    frame_timeout: Duration = Duration(30)
+    idle_timeout: Duration | None = None
+
+    @property
+    def listener(self) -> str | None:
+        """The name of the `[listener.NAME]` that the address refers to."""
+        return self.address.removeprefix(LISTENER_PREFIX) if self.address.startswith(LISTENER_PREFIX) else None
+
+    def check(self) -> None:
+        """Raises OptionError for a wrong address, and for options that have no effect."""
+        if self.listener is None:
+            host, _ = split_address(self.address, "address")
+            if self.dial and not host:
+                raise OptionError("address", "dial needs a host", 'write "HOST:PORT"')
+        elif self.dial or self.tls is not None:
+            option = "dial" if self.dial else "tls"
+            raise OptionError(option, f"{option} cannot be used with a [listener]", "leave it out")
+        if self.tls is not None:
+            self.tls.check(listens=not self.dial)
+        if self.dial and self.allow:
+            raise OptionError("allow", "allow has no effect with dial", "leave it out")
+        if self.max_connections < 1:
+            raise OptionError("max_connections", "no connection would be accepted", "write 1 or more")
+        self.networks()
+
+    def claims(self) -> list[str]:
+        """The port, which no other source may use."""
+        return [] if self.dial or self.address.endswith(":0") else [f"port {self.address}"]
+
+    def alone(self) -> bool:
+        """Only one node dials, since the peer would send each message to both."""
+        return self.dial
+
+    def networks(self) -> list[ipaddress.IPv4Network | ipaddress.IPv6Network]:
+        """The networks of `allow`. Raises OptionError."""
+        try:
+            return [ipaddress.ip_network(text.strip(), strict=False) for text in self.allow]
+        except ValueError as error:
+            raise OptionError("allow", str(error), 'write for example ["192.0.2.7", "198.51.100.0/24"]') from error
+
+
+class PoolOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """The options of a target that keeps connections to `address`. Its `Component` has `main="address"` and
+    `check=PoolOptions.check`. `connections` limits their number; `connect` is the time for opening one."""
+
+    address: str
+    tls: Tls | None = None
+    connections: int = 8
+    connect: Duration = Duration(10)
+    idle_timeout: Duration = Duration(300)
+    max_reply: Size = Size(10_000_000)
+
+    def check(self) -> None:
+        """Raises OptionError for a wrong address, and for options that have no effect."""
+        if not split_address(self.address, "address")[0]:
+            raise OptionError("address", "the address has no host", 'write "HOST:PORT"')
+        if self.tls is not None:
+            self.tls.check(listens=False)
+        if self.connections < 1:
+            raise OptionError("connections", "no connection would be opened", "write 1 or more")

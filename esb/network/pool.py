@@ -1,0 +1,182 @@
+"""The connections of a target: each carries one message at a time, and is used again while it is sound."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager
+from functools import partial
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.errors import DeliveryError, EncodeError, MaybeSent, Rejected, Unavailable, describe
+from esb.message.message import Delivery
+from esb.network.connection import Connection
+from esb.network.dialing import connect
+from esb.network.frames import BrokenFrame, Frames
+from esb.network.options import PoolOptions
+from esb.plugin.interfaces import Context
+
+log = logging.getLogger("esb.network")
+
+CHECK_INTERVAL_S: Final = 1.0
+"""The longest time between two checks of the idle connections."""
+
+Greeting = Callable[[Connection], Awaitable[object]]
+
+
+class Heartbeat(Struct, frozen=True):
+    """`send` is called for a connection that was idle for `every` seconds. When it raises, the connection is closed."""
+
+    every: float
+    send: Greeting
+
+
+class ConnectionPool:
+    """Open it with `async with`. `login` is called once for each new connection, and raises `Unauthorized` when the
+    peer refuses. `dial` replaces the TCP connection to `options.address`, for example by a serial line."""
+
+    def __init__(
+        self,
+        options: PoolOptions,
+        frames: Frames,
+        context: Context,
+        *,
+        login: Greeting | None = None,
+        heartbeat: Heartbeat | None = None,
+        dial: Callable[[], Awaitable[Connection]] | None = None,
+    ) -> None:
+        frames = replace(frames, limit=int(options.max_reply))
+        self._options = options
+        self._context = context
+        self._login = login
+        self._heartbeat = heartbeat
+        self._dial = dial or partial(
+            connect, options.address, frames, tls=options.tls, folder=context.folder, seconds=float(options.connect)
+        )
+        self._slots = asyncio.Semaphore(options.connections)
+        self._idle: dict[Connection, float] = {}
+        self._open: set[Connection] = set()
+
+    async def __aenter__(self) -> ConnectionPool:
+        self._watcher = asyncio.create_task(self._watch_idle(), name=f"connections of {self._context.name}")
+        return self
+
+    async def __aexit__(self, *error: object) -> None:
+        self._watcher.cancel()
+        await asyncio.gather(self._watcher, return_exceptions=True)
+        connections, self._open = self._open, set()
+        self._context.count_connections(-len(connections))
+        await asyncio.gather(*(connection.aclose() for connection in connections))
+
+    @asynccontextmanager
+    async def connection(self, *deliveries: Delivery) -> AsyncIterator[Connection]:
+        """A connection for these deliveries alone. A fault of the connection leaves the block as `Unavailable` before
+        the first byte is sent, and as `MaybeSent` after it; so does the target's timeout. The connection is used again
+        after a return, and after any `DeliveryError` but `MaybeSent`."""
+        for delivery in deliveries:
+            delivery.exchange.request(self._options.address)
+            delivery.exchange.is_unsent = True
+        async with self._slots:
+            connection = self._take_idle() or await self._connect()
+            attempt = _Attempt(deliveries)
+            connection.on_send = attempt.mark_sent
+            try:
+                yield connection
+            except BaseException as error:
+                self._release(connection, is_sound=isinstance(error, DeliveryError) and type(error) is not MaybeSent)
+                if isinstance(error, (OSError, BrokenFrame, EncodeError)):
+                    raise attempt.failure(self._options.address, error) from error
+                raise
+            self._release(connection, is_sound=True)
+
+    async def probe(self) -> str:
+        """Connects and logs in, for `Component.probe`. Raises DeliveryError."""
+        async with self.connection():
+            return f"connected to {self._options.address}"
+
+    def _take_idle(self) -> Connection | None:
+        while self._idle:
+            connection, _ = self._idle.popitem()
+            if not connection.is_stale:
+                return connection
+            self._discard(connection)
+        return None
+
+    async def _connect(self) -> Connection:
+        connection = await self._dial()
+        self._open.add(connection)
+        self._context.count_connections(1)
+        try:
+            if self._login is not None:
+                async with asyncio.timeout(self._options.connect):
+                    await self._login(connection)
+        except BaseException as error:
+            self._discard(connection)
+            if isinstance(error, (OSError, BrokenFrame)):
+                raise Unavailable(f"no login at {self._options.address}: {describe(error)}") from error
+            raise
+        return connection
+
+    def _release(self, connection: Connection, *, is_sound: bool) -> None:
+        connection.on_send = None
+        if is_sound and not connection.is_stale:
+            self._idle[connection] = asyncio.get_running_loop().time()
+        else:
+            self._discard(connection)
+
+    def _discard(self, connection: Connection) -> None:
+        connection.abort()
+        if connection in self._open:
+            self._open.remove(connection)
+            self._context.count_connections(-1)
+
+    async def _watch_idle(self) -> None:
+        """Closes connections that are stale or idle for too long, or sends heartbeats on them."""
+        limit = float(self._options.idle_timeout) if self._heartbeat is None else self._heartbeat.every
+        while True:
+            await asyncio.sleep(min(limit / 2, CHECK_INTERVAL_S))
+            since = asyncio.get_running_loop().time() - limit
+            for connection in [item for item, at in self._idle.items() if at <= since or item.is_stale]:
+                async with self._slots:
+                    if connection in self._idle and (self._idle[connection] <= since or connection.is_stale):
+                        del self._idle[connection]
+                        self._release(connection, is_sound=await self._answers_heartbeat(connection))
+
+    async def _answers_heartbeat(self, connection: Connection) -> bool:
+        if self._heartbeat is None or connection.is_stale:
+            return False
+        try:
+            async with asyncio.timeout(self._options.connect):
+                await self._heartbeat.send(connection)
+        except Exception as error:  # the plugin's code; no message depends on it
+            log.warning("%s: no heartbeat, the connection is closed: %s", self._context.name, describe(error))
+            return False
+        return True
+
+
+class _Attempt:
+    """Knows whether a byte of the deliveries was sent."""
+
+    def __init__(self, deliveries: Sequence[Delivery]) -> None:
+        self._deliveries = deliveries
+        self._is_sent = False
+
+    def mark_sent(self) -> None:
+        self._is_sent = True
+        for delivery in self._deliveries:
+            delivery.exchange.is_unsent = False
+
+    def failure(self, address: str, error: Exception) -> DeliveryError:
+        if not self._is_sent:
+            if isinstance(error, EncodeError):
+                return Rejected(f"it cannot be sent: {error}")
+            return Unavailable(f"{address}: {describe(error)}; nothing was sent")
+        if isinstance(error, TimeoutError):
+            return MaybeSent(f"{address} gave no answer in time", code="D451")
+        if isinstance(error, BrokenFrame):
+            return MaybeSent(f"the answer of {address} cannot be read: {error}", evidence=error.head)
+        return MaybeSent(f"{address} gave no answer: {describe(error)}", code="D453")

@@ -1,0 +1,165 @@
+"""Sources of framed protocols: one that listens on a port, and one that dials its peer in order to receive."""
+
+from __future__ import annotations
+
+import asyncio
+import ipaddress
+from collections.abc import Awaitable, Callable, Collection
+from functools import partial
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from esb.errors import DeliveryError, OptionError, describe
+from esb.network.addresses import split_address
+from esb.network.connection import Connection
+from esb.network.dialing import connect
+from esb.network.frames import Frames
+from esb.network.options import PortOptions
+from esb.network.receiver import Handler, Receiver, Refuse
+from esb.network.tls import Tls
+from esb.plugin.interfaces import Accept, Context, Source
+
+GRACE_S: Final = 2.0
+"""Time in which messages that have arrived are accepted and answered, when the source ends."""
+MIN_REDIAL_S, MAX_REDIAL_S = 0.2, 10.0
+CERTIFICATE_CHECK_S: Final = 3600.0
+
+
+def serve_frames(
+    options: PortOptions, frames: Frames, context: Context, handle: Handler, refuse: Refuse | None = None
+) -> Source:
+    """A source that calls `handle(message, connection, accept)` for each frame: in order within a connection, and for
+    all connections at once. `refuse(error, connection)` answers a frame that is too large. The limits of `options`
+    replace those of `frames`."""
+    options = _with_listener(options, context)
+    frames = replace(frames, limit=int(options.max_body), patience=float(options.frame_timeout))
+    receiver = Receiver(context, handle, refuse, options.idle_timeout)
+    if options.dial:
+        dial = partial(connect, options.address, frames, tls=options.tls, folder=context.folder)
+        return DialingSource(dial, receiver, context)
+    return ListeningSource(options, frames, receiver, context)
+
+
+def dial_frames(
+    dial: Callable[[], Awaitable[Connection]], context: Context, handle: Handler, idle: float | None = None
+) -> Source:
+    """A source that receives on the connection that `dial` returns, such as a serial line or one with a login. It dials
+    again when the connection ends, or after `idle` seconds without a message."""
+    return DialingSource(dial, Receiver(context, handle, None, idle), context)
+
+
+def _with_listener(options: PortOptions, context: Context) -> PortOptions:
+    """The options with the values of the `[listener.NAME]` that they refer to."""
+    if options.listener is None:
+        return options
+    found = context.listener(options.listener)
+    if found.bind.startswith("unix:"):
+        raise OptionError("address", f'listener "{options.listener}" is not a TCP port', 'write bind = "HOST:PORT"')
+    tls = None if found.tls is None else Tls(cert=found.tls.cert, key=found.tls.key, client_ca=found.tls.client_ca)
+    return replace(
+        options, address=found.bind, tls=tls, max_connections=found.max_connections, max_body=found.max_body,
+        frame_timeout=found.body_timeout, idle_timeout=found.idle_timeout,
+    )  # fmt: skip
+
+
+class ListeningSource:
+    """Listens while it runs. `port` is the bound port, 0 before that."""
+
+    def __init__(self, options: PortOptions, frames: Frames, receiver: Receiver, context: Context) -> None:
+        self.port = 0
+        self._options = options
+        self._frames = frames
+        self._receiver = receiver
+        self._context = context
+        self._networks = options.networks()
+        self._tasks: dict[Connection, asyncio.Task[None]] = {}
+
+    async def run(self, accept: Accept) -> None:
+        """Raises OSError when the port or the certificate cannot be used."""
+        server = await self._listen(accept)
+        try:
+            self.port = server.sockets[0].getsockname()[1]
+            while True:
+                self._receiver.update_health()
+                await asyncio.sleep(CERTIFICATE_CHECK_S)
+        finally:
+            self.port = 0
+            server.close()
+            await _end_gracefully(list(self._tasks), list(self._tasks.values()))
+
+    async def _listen(self, accept: Accept) -> asyncio.Server:
+        host, port = split_address(self._options.address, "address")
+        settings: dict[str, Any] = {"backlog": 512, "reuse_port": self._context.shares_ports or None}
+        if self._options.tls is not None:
+            tls = self._options.tls.server(self._context.folder, self._context.clock)
+            self._receiver.lasting_problem = tls.warning
+            settings |= {"ssl": tls.context(), "ssl_handshake_timeout": float(self._options.frame_timeout)}
+        return await asyncio.get_running_loop().create_server(
+            lambda: Connection(self._frames, on_open=partial(self._admit, accept)), host or None, port, **settings
+        )
+
+    def _admit(self, accept: Accept, connection: Connection) -> None:
+        if not self.port:
+            connection.abort()
+        elif refusal := self._refusal(connection):
+            self._receiver.report(refusal)
+            connection.abort()
+        else:
+            task = asyncio.create_task(self._receiver.serve(connection, accept), name=f"peer {connection.peer}")
+            self._tasks[connection] = task
+            task.add_done_callback(lambda _: self._tasks.pop(connection))
+
+    def _refusal(self, connection: Connection) -> str:
+        """Why a connection is refused; "" when it is not."""
+        host = (connection.detail("peername") or ("::",))[0]
+        if self._networks:
+            address = ipaddress.ip_address(host)
+            address = getattr(address, "ipv4_mapped", None) or address
+            if not any(address in network for network in self._networks):
+                return f"a connection of {host} was refused: it is not in allow"
+        if len(self._tasks) >= self._options.max_connections:
+            return f"a connection of {host} was refused: max_connections is {self._options.max_connections}"
+        return ""
+
+
+class DialingSource:
+    """Keeps one connection to its peer while it runs."""
+
+    def __init__(self, dial: Callable[[], Awaitable[Connection]], receiver: Receiver, context: Context) -> None:
+        self._dial = dial
+        self._receiver = receiver
+        self._context = context
+
+    async def run(self, accept: Accept) -> None:
+        delay = MIN_REDIAL_S
+        while True:
+            try:
+                connection = await self._dial()
+            except (DeliveryError, OSError) as error:
+                self._context.health("down", describe(error))
+                delay = min(2 * delay, MAX_REDIAL_S)
+            else:
+                self._context.health("up")
+                delay = MIN_REDIAL_S
+                serving = asyncio.create_task(self._receiver.serve(connection, accept), name=f"peer {connection.peer}")
+                try:
+                    await asyncio.wait([serving])
+                finally:
+                    await _end_gracefully([connection], [serving])
+            await asyncio.sleep(delay)
+
+
+async def _end_gracefully(connections: Collection[Connection], tasks: Collection[asyncio.Task[None]]) -> None:
+    """Lets the tasks answer what has arrived, then ends them and their connections."""
+    for connection in connections:
+        connection.stop_reading()
+    try:
+        if tasks:
+            await asyncio.wait(tasks, timeout=GRACE_S)
+    finally:
+        for task in tasks:
+            task.cancel()
+        for connection in connections:
+            connection.abort()
+        await asyncio.gather(*tasks, return_exceptions=True)

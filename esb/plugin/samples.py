@@ -1,0 +1,63 @@
+"""What a component brings so that `esb plugin check` can play the other side: a message, and a stand-in for its
+peer."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import AbstractAsyncContextManager
+from pathlib import Path
+from typing import Any, Final, Literal, get_args
+
+from msgspec import Struct
+
+Move = Literal["yes", "no", "later", "silence", "close", "late", "other"]
+"""What the peer of a target does with a message. It accepts it ("yes"), refuses it for good ("no") or for now
+("later"), never answers ("silence"), closes the connection ("close"), accepts it after the target has given up
+("late"), or sends the acceptance of another message ("other")."""
+ALL_MOVES: Final[tuple[Move, ...]] = get_args(Move)
+
+Verdict = Literal["yes", "no", "later", "none"]
+"""What the peer of a source learns: its message is accepted, refused for good or for now, or the connection ended
+without an answer."""
+
+
+class Script:
+    """The moves of a target's peer, one for each message; after the last one it says "yes". `seen` has each message
+    with its move. `folder` is the folder of the configuration, which is empty and may be written to. A "late" answer is
+    sent when `overdue` is set."""
+
+    def __init__(self, folder: Path, *moves: Move) -> None:
+        self.folder = folder
+        self.moves = deque(moves)
+        self.seen: list[tuple[bytes, Move]] = []
+        self.overdue = asyncio.Event()
+
+    def receive(self, message: bytes) -> Move:
+        """Records a message that has arrived whole, and returns what to do with it."""
+        move = self.moves.popleft() if self.moves else "yes"
+        self.seen.append((message, move))
+        return move
+
+
+class SourcePeer(Struct, frozen=True):
+    """The peer of a source. `options` lead the source to it, and replace those of the example. `send` hands over one
+    message and waits for the verdict. For a source that fetches, it returns "yes" when the item is deleted, moved or
+    marked."""
+
+    options: Mapping[str, Any]
+    send: Callable[[bytes], Awaitable[Verdict]]
+
+
+class Sample(Struct, frozen=True, kw_only=True):
+    """`body` is a message that the component takes; a codec must read it and write it again unchanged.
+
+    `target_peer(script)` starts a stand-in on the loopback, and yields the options that lead the target to it, as in
+    the configuration. `moves` are those that the protocol has. `source_peer(folder)` does the same for a source."""
+
+    body: bytes
+    media_type: str = ""
+    target_peer: Callable[[Script], AbstractAsyncContextManager[Mapping[str, Any]]] | None = None
+    moves: tuple[Move, ...] = ALL_MOVES
+    source_peer: Callable[[Path], AbstractAsyncContextManager[SourcePeer]] | None = None
