@@ -7,6 +7,7 @@ import json
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
 from pathlib import Path
+from typing import Any
 from uuid import uuid4
 
 import held_letters
@@ -14,6 +15,8 @@ import pytest
 from nodes import PLAIN, Node, node, until
 from rabbit import Rabbit
 
+from esb.errors import StepTimeout
+from esb.routing.stateful.part_reader import PartReader
 from esb.store import OperatorAction, Selection
 
 ACTION = OperatorAction(what="test")
@@ -98,3 +101,25 @@ async def test_no_empty_message_is_gathered_from_rows_that_another_node_has(both
         await at.send(CORRECTED)
         await settle(at)
     assert gathered(both[1]) == ["123"]
+
+
+async def test_a_split_that_a_time_limit_ends_asks_for_its_release(both: tuple[Node, Node]) -> None:
+    one, two = both
+    plan = PartReader._plan
+
+    def plan_or_stop(reader: PartReader, part: Any, last: bool) -> Any:
+        if last:
+            raise StepTimeout("too slow")
+        return plan(reader, part, last)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(PartReader, "_plan", plan_or_stop)
+        await one.send(CORRECTED)
+        await settle(one)
+    [letter] = await held_letters.found(one.bus.store, "quarantine")
+    assert "release it, do not discard it" in letter.reason
+    await two.send(CORRECTED)
+    await settle(two)
+    await release(one, CORRECTED.encode())
+    await settle(one)
+    await until(lambda: sorted(gathered(two)) == ["12", "3"])

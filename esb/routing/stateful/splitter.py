@@ -123,7 +123,10 @@ class Splitter:
             planner = (
                 await self._context.find_planner(row.route, row.table_hash) if row.stage.startswith("split:") else None
             )
-            await self._commit(progress if planner is None else after_split(planner, progress))
+            if planner is not None and row.parts_done and not self._holds_shared_keys(planner):
+                hint = f"{row.parts_done} parts are made already: release it, a new message would make them again"
+                progress = replace(progress, reason=f"{reason}; {hint}")
+            await (self._commit(progress) if planner is None else self._commit_end(planner, progress))
             self.notify(row.uid)
         except StoreError as error:
             return error
@@ -194,32 +197,44 @@ class Splitter:
         reader = PartReader(planner, row, self._context.json, self._context.watchdog)
         done = row.parts_done
         # Other nodes never forget a key, so a message that breaks off and is not gathered must not take any.
-        is_gathered = planner.route.part_once is not None and planner.route.rejoin_index() is not None
-        whole = is_gathered and self._has_shared_keys(row.route)
+        whole = self._holds_shared_keys(planner)
         try:
             with self._context.track(row, done):
                 if (fault := await asyncio.to_thread(reader.start, done, whole=whole)) is not None:
                     raise fault
                 correction = await find_correction(self._context.store, row, reader)
         except MessageError as unreadable:
-            await self._commit(_end_split(planner, Progress(message=row, next_index=done), unreadable))
+            await self._commit_end(planner, _end_split(Progress(message=row, next_index=done), unreadable))
             return
         while True:
             with self._context.track(row, done):
-                made, error, finished = await asyncio.to_thread(reader.next_chunk)
+                made, error, finished = await asyncio.to_thread(_next_chunk, reader, row, done)
             done += len(made)
             made = correction.hold_repeats(made, planner.spec.duplicate)
             chunk = Progress(message=row, made=made, next_index=done, has_part_keys=planner.route.part_once is not None)
             if finished and not done:
                 log.warning("route %s, message %s: the split found no parts", row.route, row.uid)
             if finished or error is not None:
-                file = _describe_file(planner, row, reader, correction)
+                file = _describe_file(planner, row, reader, correction, done)
                 if file is not None and (error is not None or await self._has_bad_parts(chunk)):
                     file = await asyncio.to_thread(_with_likenesses, file, reader)
-                await self._commit(_end_split(planner, replace(chunk, file=file), error))
+                await self._commit_end(planner, _end_split(replace(chunk, file=file), error))
                 return
             await self._commit(replace(chunk, stage=row.stage))
             await self._wait_for_room(planner, row.route)
+
+    def _holds_shared_keys(self, planner: Planner) -> bool:
+        """Whether parts of the route take keys among several nodes before they are gathered."""
+        route = planner.route
+        is_gathered = route.part_once is not None and route.rejoin_index() is not None
+        return is_gathered and self._has_shared_keys(route.spec.name)
+
+    async def _commit_end(self, planner: Planner, last: Progress) -> None:
+        """Commits the end of a split."""
+        if last.state == "quarantined" and last.next_index and self._holds_shared_keys(planner):
+            hint = "release it, do not discard it: other nodes take its parts for duplicates"
+            last = replace(last, reason=f"{last.reason}; {hint}")
+        await self._commit(after_split(planner, last))
 
     async def _has_bad_parts(self, last: Progress) -> bool:
         """Whether a part of this last chunk, or of an earlier one, is quarantined."""
@@ -258,22 +273,34 @@ class Splitter:
             self._context.planning_wakeup.set()
 
 
-def _end_split(planner: Planner, last: Progress, error: MessageError | None) -> Progress:
+def _next_chunk(reader: PartReader, row: OpenMessage, done: int) -> tuple[list[NewMessage], MessageError | None, bool]:
+    """The next chunk. Once parts are made, a failure ends the split like bad input, so that its file is remembered."""
+    try:
+        return reader.next_chunk()
+    except Exception as error:
+        if not done or isinstance(error, (OSError, StoreError)):
+            raise
+        log.error("planning %s failed", row.uid, exc_info=error)
+        return [], MessageError(failure_reason(error)), False
+
+
+def _end_split(last: Progress, error: MessageError | None) -> Progress:
     """The last chunk of a split. After an error the message is quarantined, and the parts before it stay valid."""
     if error is None:
-        return after_split(planner, replace(last, state="split"))
+        return replace(last, state="split")
     place = f", stopped at {error.place}" if error.place else ""
-    return after_split(
-        planner, replace(last, state="quarantined", reason=f"{last.next_index} parts made{place}: {error}")
-    )
+    return replace(last, state="quarantined", reason=f"{last.next_index} parts made{place}: {error}")
 
 
-def _describe_file(planner: Planner, row: OpenMessage, reader: PartReader, correction: Correction) -> SplitFile | None:
+def _describe_file(
+    planner: Planner, row: OpenMessage, reader: PartReader, correction: Correction, done: int
+) -> SplitFile | None:
+    """The file up to its last stored part. After an error the reader may have read more."""
     if not reader.has_digests:
         return None
     return SplitFile(
         name=file_name(row.source),
-        digests=bytes(reader.digests),
+        digests=bytes(reader.digests[: done * faulty_files.DIGEST_BYTES]),
         lifetime_s=float(planner.spec.once_for),
         corrects=correction.corrects,
         replaced=correction.replaced,

@@ -107,6 +107,10 @@ def save_file(transaction: Transaction, progress: Progress, file: SplitFile) -> 
     is_cut_off = progress.state == "quarantined"
     if not file.digests or not (bad or is_cut_off):
         return
+    if is_cut_off and (own := read_file(db, message.uid)) is not None:  # it was released, and broke off again
+        longer = msgspec.structs.replace(own, digests=file.digests, likenesses=file.likenesses, cells=file.cells)
+        _update(db, msgspec.structs.replace(longer, bad=own.bad | bad, handled=own.handled - {message.row}))
+        return
     scope, entry = _entry_name(origin_of(message)), _entry_name(message.uid)
     expires = transaction.now + file.lifetime_s
     first = next((item for part, item in enumerate(split_digests(file.digests), 1) if part not in bad), b"")
