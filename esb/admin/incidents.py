@@ -171,7 +171,7 @@ def _of_routes(status: Status) -> Iterator[Incident]:
             if held.get(kind):
                 yield Incident(
                     "attention", f"route.{name}", f"Route {name} has {on_page}: {held[kind]}",
-                    command=f"esb {kind} list --route {name}", line=f"route.{name} has {in_terminal}: {held[kind]}",
+                    command=f"esb {kind} list", line=f"route.{name} has {in_terminal}: {held[kind]}",
                 )  # fmt: skip
     reported = {item["component"] for item in status["problems"]}
     for route in status["routes"]:

@@ -112,3 +112,10 @@ def test_an_option_before_the_command_gets_the_right_order(typed: str, right: st
 def test_a_misspelt_option_of_esb_itself_keeps_its_hint() -> None:
     result = CliRunner().invoke(esb, ["--versoin"], prog_name="esb")
     assert (result.exit_code, "--version" in result.stderr, "after the command" in result.stderr) == (2, True, False)
+
+
+@pytest.mark.parametrize("kind", ["dead", "parked", "quarantine"])
+def test_the_command_for_held_messages_can_be_typed(status: Any, kind: str) -> None:
+    status["held"] = [{"name": "orders", kind: 1}]
+    [incident] = list_incidents(status)
+    assert CliRunner().invoke(esb, [*incident.command.split()[1:], "--help"]).exit_code == 0
