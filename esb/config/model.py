@@ -195,18 +195,19 @@ class TargetBacklog(Struct, frozen=True, forbid_unknown_fields=True):
     size: Size | None = None
 
 
-BatchForm = Literal["json-array", "ndjson", "lines"]
+BATCH_FORMS = ("json-array", "ndjson", "lines")
+"""The ways to join bodies that need no codec."""
 
 
 class BatchSpec(Struct, frozen=True, forbid_unknown_fields=True):
     """One batch of a target: up to `count` deliveries and `size` bytes, or everything that arrived within `wait`.
     `each` is evaluated for every delivery on the response (`status`, `reply`) and is true when it was accepted; `i`
-    is its index in the batch, from 0."""
+    is its index in the batch, from 0. `form` is one of `BATCH_FORMS`, or a format with envelopes."""
 
     count: Annotated[int, Meta(ge=1, le=1000)] = 200
     size: Size = Size(1_000_000)
     wait: Duration = Duration(2)
-    form: BatchForm = field(name="as", default="json-array")
+    form: str = field(name="as", default="json-array")
     each: Expression | None = None
 
 

@@ -2,17 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
 from hashlib import sha256
+from typing import Any, NamedTuple, Protocol
 
 import msgspec
 
-from esb.config.model import BatchForm
-from esb.errors import Rejected
+from esb.config.model import BATCH_FORMS, TargetSpec
+from esb.errors import MessageError, Rejected
 from esb.message.message import HOPS_HEADER, Delivery, hops_of
+from esb.plugin.interfaces import Codec, Envelope, EnvelopeCodec
 
-MEDIA_TYPES: Mapping[BatchForm, str] = {"json-array": "application/json", "ndjson": "application/x-ndjson", "lines": ""}
-"""The media type of each batch format. Lines keep the type of their bodies."""
+
+class Joined(NamedTuple):
+    """The body of a batch. `head` has the same meaning as in `Delivery`."""
+
+    content: bytes
+    media_type: str
+    head: int = 0
+
+
+class BodyJoiner(Protocol):
+    """One value of `as`. Raises Rejected when the bodies cannot be joined; smaller batches of them may work."""
+
+    async def join(self, name: str, deliveries: Sequence[Delivery], bodies: Sequence[bytes], /) -> Joined: ...
 
 
 def batch_id(deliveries: Sequence[str], target: str) -> str:
@@ -20,11 +34,18 @@ def batch_id(deliveries: Sequence[str], target: str) -> str:
     return f"{sha256(chr(10).join(deliveries).encode()).hexdigest()[:32]}.{target}"
 
 
-def join_deliveries(name: str, deliveries: Sequence[Delivery], bodies: Sequence[bytes], form: BatchForm) -> Delivery:
-    """One delivery with all bodies, and with the headers that all have in common. Raises Rejected when the bodies
-    cannot be joined; smaller batches of them may work."""
+def joiner_for(form: str, target: TargetSpec, open_codec: Callable[[str, Mapping[str, Any]], Codec]) -> BodyJoiner:
+    """The joiner of `as = form`. A format has the options of the target's last `write` of that format."""
+    if form in BATCH_FORMS:
+        return _Lines() if form == "lines" else _Documents(as_array=form == "json-array")
+    writes = [step.options for step in target.do if step.component.name == "write" and step.options.format == form]
+    return _Envelopes(open_codec(form, writes[-1].codec_options if writes else {}))
+
+
+async def join_deliveries(name: str, deliveries: Sequence[Delivery], joiner: BodyJoiner) -> Delivery:
+    """One delivery with all bodies, and with the headers that all have in common. Raises Rejected."""
     first = deliveries[0]
-    data = _join_lines(deliveries, bodies) if form == "lines" else _join_documents(bodies, form)
+    joined = await joiner.join(name, deliveries, [await delivery.body() for delivery in deliveries])
     headers = dict(set(first.headers.items()).intersection(*(item.headers.items() for item in deliveries)))
     if any(HOPS_HEADER in item.headers for item in deliveries):
         headers[HOPS_HEADER] = str(max(hops_of(item.headers) for item in deliveries))
@@ -38,29 +59,55 @@ def join_deliveries(name: str, deliveries: Sequence[Delivery], bodies: Sequence[
         replayed=all(item.replayed for item in deliveries),
         created=min(item.created for item in deliveries),
         headers=headers,
-        size=len(data),
-        media_type=MEDIA_TYPES[form] or first.media_type,
-        head=first.head if form == "lines" else 0,
+        size=len(joined.content),
+        media_type=joined.media_type,
+        head=joined.head,
         values=first.values,
-        content=data,
+        content=joined.content,
     )
 
 
-def _join_documents(bodies: Sequence[bytes], form: BatchForm) -> bytes:
+class _Documents:
     """Writes each document on its own line. A body that is not JSON is refused, because it could change the number of
     documents."""
-    try:
-        found = [msgspec.json.format(body, indent=-1) for body in bodies]
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise Rejected(f"a body of the batch is not JSON: {error}", code="D640") from error
-    return b"[" + b",\n".join(found) + b"]" if form == "json-array" else b"\n".join(found) + b"\n"
+
+    def __init__(self, *, as_array: bool) -> None:
+        self._as_array = as_array
+
+    async def join(self, name: str, deliveries: Sequence[Delivery], bodies: Sequence[bytes], /) -> Joined:
+        try:
+            found = [msgspec.json.format(body, indent=-1) for body in bodies]
+        except (msgspec.DecodeError, UnicodeDecodeError) as error:
+            raise Rejected(f"a body of the batch is not JSON: {error}", code="D640") from error
+        if self._as_array:
+            return Joined(b"[" + b",\n".join(found) + b"]", "application/json")
+        return Joined(b"\n".join(found) + b"\n", "application/x-ndjson")
 
 
-def _join_lines(deliveries: Sequence[Delivery], bodies: Sequence[bytes]) -> bytes:
+class _Lines:
     """Writes the bodies one after the other, with their common header (such as that of a CSV file) once."""
-    heads = {body[: delivery.head] for delivery, body in zip(deliveries, bodies, strict=True)}
-    if len(heads) > 1:
-        raise Rejected("the bodies of the batch begin with different headers", code="D640")
-    (head,) = heads
-    rest = [body[len(head) :] for body in bodies]
-    return head + b"".join(body if not body or body.endswith(b"\n") else body + b"\n" for body in rest)
+
+    async def join(self, name: str, deliveries: Sequence[Delivery], bodies: Sequence[bytes], /) -> Joined:
+        heads = {body[: delivery.head] for delivery, body in zip(deliveries, bodies, strict=True)}
+        if len(heads) > 1:
+            raise Rejected("the bodies of the batch begin with different headers", code="D640")
+        (head,) = heads
+        rest = [body[len(head) :] for body in bodies]
+        content = head + b"".join(body if not body or body.endswith(b"\n") else body + b"\n" for body in rest)
+        return Joined(content, deliveries[0].media_type, deliveries[0].head)
+
+
+class _Envelopes:
+    """Lets a codec write the bodies between a head and a foot."""
+
+    def __init__(self, codec: Codec) -> None:
+        self._codec = codec
+
+    async def join(self, name: str, deliveries: Sequence[Delivery], bodies: Sequence[bytes], /) -> Joined:
+        if not isinstance(self._codec, EnvelopeCodec):
+            raise TypeError("the codec declares joins=True, but has no method join")
+        envelope = Envelope(id=name, created=min(item.created for item in deliveries))
+        try:
+            return Joined(await asyncio.to_thread(self._codec.join, bodies, envelope), self._codec.media_type)
+        except MessageError as error:
+            raise Rejected(f"the bodies of the batch do not fit into one envelope: {error}", code="D640") from error

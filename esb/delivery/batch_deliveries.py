@@ -10,7 +10,7 @@ from typing import Any
 from esb.clock import Clock
 from esb.config.model import BatchSpec
 from esb.config.policies.retry import Failure, classify
-from esb.delivery.batch_body import batch_id, join_deliveries
+from esb.delivery.batch_body import BodyJoiner, batch_id, join_deliveries
 from esb.delivery.batch_collector import BatchCollector
 from esb.delivery.connection import TargetConnection
 from esb.delivery.delivery_builder import DeliveryBuilder
@@ -75,6 +75,7 @@ class BatchDeliveries:
         results: BatchResults,
         *,
         spec: BatchSpec,
+        joiner: BodyJoiner,
         target: str,
         flow: FlowControl,
         clock: Clock,
@@ -85,7 +86,7 @@ class BatchDeliveries:
         self._connection = connection
         self._builder = builder
         self._results = results
-        self._form = spec.form
+        self._joiner = joiner
         self._target = target
         self._clock = clock
         self._store = store
@@ -124,8 +125,7 @@ class BatchDeliveries:
             if len(results) != len(deliveries):
                 raise TypeError(f"deliver_many gave {len(results)} outcomes for {len(deliveries)} deliveries")
             return results
-        bodies = [await delivery.body() for delivery in deliveries]
-        joined = join_deliveries(batch.id, deliveries, bodies, self._form)
+        joined = await join_deliveries(batch.id, deliveries, self._joiner)
         joined.exchange.address, joined.exchange.batch = deliveries[0].exchange.address, batch.id
         for row in batch.rows:
             row.exchange = joined.exchange

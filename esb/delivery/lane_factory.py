@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from functools import partial
 
 from esb.config.model import Config, TargetSpec
+from esb.delivery.batch_body import joiner_for
 from esb.delivery.batch_deliveries import BatchDeliveries, BatchResults
 from esb.delivery.connection import TargetConnection
 from esb.delivery.delivery_builder import DeliveryBuilder, compile_templates
@@ -54,7 +55,7 @@ def make_lane(
         each = None if spec.batch.each is None else services.expression(spec.batch.each)
         results = BatchResults(each, answer_reader(services.codec))
         grouping = BatchDeliveries(
-            queue, sender, connection, builder, results,
+            queue, sender, connection, builder, results, joiner=joiner_for(spec.batch.form, spec, services.codec),
             spec=spec.batch, target=spec.name, flow=flow, clock=context.clock, store=context.store,
         )  # fmt: skip
     outage = OutageMonitor(settings, queue, context, may_defer=has_journal and key_owner is None)

@@ -210,6 +210,25 @@ class HeadedCodec(Codec, Protocol):
         ...
 
 
+class Envelope(Struct, frozen=True, kw_only=True):
+    """The batch that an `EnvelopeCodec` joins. `id` is the id of the batch, and `created` the time at which its oldest
+    message was accepted, in seconds since the epoch. Both are the same on every attempt."""
+
+    id: str
+    created: float
+
+
+@runtime_checkable
+class EnvelopeCodec(Codec, Protocol):
+    """A codec that joins several bodies between a head and a foot, for a target with `batch = { as = "FORMAT" }`. Its
+    `Component` declares `joins=True`."""
+
+    def join(self, bodies: Sequence[bytes], envelope: Envelope, /) -> bytes:
+        """One document with all bodies, in their order. The same arguments give the same bytes. Runs in a thread.
+        Raises `DecodeError` or `EncodeError` when the bodies do not fit into one envelope: the batch is then halved."""
+        ...
+
+
 @runtime_checkable
 class Step(Protocol):
     """A pure function from one message to none, one or several. It must not wait."""
@@ -534,7 +553,7 @@ class Component(Struct, Generic[O], frozen=True, kw_only=True):
     `sample`: a message and a stand-in for the other side, with which `esb plugin check` tries the component.
 
     For codecs: `heads` tells whether bodies with these options have a separate header. `reading` and `writing` are the
-    options that only a `read`, or only a `write`, uses.
+    options that only a `read`, or only a `write`, uses. `joins`: the codec is an `EnvelopeCodec`.
 
     For sources: `alone`: with these options it runs on one node, whatever its `placement` is. `answers`: the sender
     gets the `reply`. `shares`: several processes of one machine may run the source at once with these options, each
@@ -588,6 +607,7 @@ class Component(Struct, Generic[O], frozen=True, kw_only=True):
     rivals: Callable[[O, Mapping[str, str]], Sequence[str]] | None = None
     alone: Callable[[O], bool] | None = None
     sample: Sample | None = None
+    joins: bool = False
     api: int = 1
 
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from esb.config.model import BatchSpec, Config, Place, TargetSpec
+from esb.config.model import BATCH_FORMS, BatchSpec, Config, Place, TargetSpec
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.option_values import leaves
 from esb.config.sections.parse_context import ParseContext
 from esb.config.sections.unavailable import steps_before_delivery
 from esb.config.toml import structs as values
-from esb.config.toml.diagnostics import Diagnostics
+from esb.config.toml.diagnostics import Diagnostics, suggest_word
 from esb.plugin.option_types import Template
 
 MAX_WAIT_S = 600
@@ -31,6 +31,11 @@ def read_batch(context: ParseContext, value: Mapping[str, Any], place: Place) ->
     if found is not None and found.wait > MAX_WAIT_S:
         hint = f"write at most {MAX_WAIT_S}s, or use a gather step in the route"
         context.report_invalid((*here, "wait"), f"wait is too long: {found.wait}", hint)
+    forms = [*BATCH_FORMS, *context.components.envelope_formats()]
+    if found is not None and found.form not in forms:
+        context.report_invalid(
+            (*here, "as"), f'a batch cannot be sent as "{found.form}"', suggest_word(found.form, forms)
+        )
     return found
 
 

@@ -113,6 +113,10 @@ class ComponentReader:
         """The names of all components of one kind, sorted."""
         return sorted(self._known[kind])
 
+    def envelope_formats(self) -> list[str]:
+        """The names of the formats that join several bodies in one envelope, sorted."""
+        return sorted(name for name, codec in self._known["codec"].items() if codec.joins)
+
     def _check_installed(self, component: Component[Any], place: Place) -> bool:
         """Whether the packages that the component needs are installed. Reports a missing one with the command that
         installs it."""
