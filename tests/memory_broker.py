@@ -149,6 +149,9 @@ class MemoryBroker:
         self._cluster.queues[queue].consumers.append(Consumer(self, handler, prefetch))
         self._cluster.pump(queue)
 
+    def is_empty(self, queue: str) -> bool:
+        return bool(self._cluster.queues[queue].consumers) and not self._cluster.queues[queue].frames
+
     def _own(self, queue: str) -> list[Consumer]:
         return [item for item in self._cluster.queues[queue].consumers if item.node is self]
 

@@ -352,10 +352,12 @@ class StoredPause(Struct, frozen=True):
 
 
 class SettlementResult(Struct, frozen=True, kw_only=True):
-    """The result of a settlement: the message's state, and the rows that are due because of it."""
+    """The result of a settlement: the message's state, and the rows that are due because of it. `is_outdated`:
+    it changed nothing, and its delivery is still to be sent."""
 
     state: str
     promoted: Sequence[StoredDelivery] = ()
+    is_outdated: bool = False
 
 
 class OpenMessage(Struct, frozen=True, kw_only=True):

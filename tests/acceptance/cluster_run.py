@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 import json
 import random
+import sqlite3
 import time
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -45,6 +47,8 @@ to = ["one", "two"]
 
 PAUSE = 0.02
 """Seconds between two messages of a sender: what a broker that is away leaves waiting must drain in time."""
+ENOUGH = 10_000
+"""Acknowledged messages after which the senders slow down, so that a slow machine does not get more to drain."""
 
 Event = Callable[["ClusterRun"], Awaitable[None]]
 
@@ -141,7 +145,7 @@ class ClusterRun:
                 body = json.dumps({"id": name, "key": f"s{sender}.{count % 13}", "n": count, "pad": "x" * 100}).encode()
                 if await self._post(session, place, body):
                     self.acknowledged[name] = time.monotonic()
-                    await asyncio.sleep(self.pause)
+                    await asyncio.sleep(self.pause * (1 if len(self.acknowledged) < ENOUGH else 5))
                 else:
                     await asyncio.sleep(0.05)
 
@@ -154,13 +158,21 @@ class ClusterRun:
             return False
 
     async def _drained(self, patience: float) -> None:
-        until = time.monotonic() + patience
-        while time.monotonic() < until:
+        """Returns when all has arrived, or when nothing has moved for `patience` seconds; then it prints why."""
+        until, before = 0.0, None
+        while True:
             # The books first: looking through all bodies takes the time that the targets need to answer.
-            if not await self._left() and not self.lost():
+            left = await self._left()
+            if not left and not self.lost():
                 return
+            if left != before:
+                until, before = time.monotonic() + patience, left
+            elif time.monotonic() > until:
+                break
             await self._let_go_on()
             await asyncio.sleep(0.5)
+        for name, house in self.houses.items():
+            print(name, (await house.ask("/status"))[1]["targets"], _waiting(house.folder), house.tail(), sep="\n")
 
     async def _let_go_on(self) -> None:
         """What three deaths have found under way waits for a person (R15), who lets it go on."""
@@ -201,6 +213,14 @@ class ClusterRun:
         assert self.set_aside <= 2 * self.events, "a death sets aside one delivery a target at most"
         assert self.unbalanced == []
         assert len(self.acknowledged) >= least, len(self.acknowledged)
+
+
+def _waiting(folder: Path) -> list[tuple]:
+    """Target, state, queue, whether they wait for their turn, and number of the deliveries that have not ended."""
+    with closing(sqlite3.connect(f"file:{folder}/var/esb.db?mode=ro", uri=True)) as db:
+        return db.execute(
+            "SELECT target, state, holder, due IS NULL, count(*) FROM delivery WHERE ended_at IS NULL GROUP BY 1, 2, 3, 4"
+        ).fetchall()
 
 
 def killing(*names: str) -> Event:

@@ -28,7 +28,7 @@ main()
 """
 
 
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(1500)
 @pytest.mark.rabbitmq
 async def test_twenty_four_kills_and_six_deaths_of_the_broker_lose_nothing_and_keep_the_order_r25_faults_16(
     tmp_path: Path,

@@ -16,8 +16,8 @@ from memory_broker import Cluster
 from msgspec.structs import replace
 from nodes import PLAIN, Node, node, until
 
-from esb.cluster.rabbitmq.interfaces import Unconfirmed
-from esb.cluster.rabbitmq.wire_format import decode_deliveries, encode_deliveries
+from esb.cluster.rabbitmq.interfaces import ReceivedFrame, Unconfirmed
+from esb.cluster.rabbitmq.wire_format import DeliveryReceipt, decode_deliveries, encode_deliveries, encode_receipts
 from esb.errors import Rejected, StoreError, StoreFull
 from esb.message.message import Delivery
 from esb.plugin.interfaces import Reply
@@ -337,3 +337,83 @@ async def test_a_delivery_that_comes_again_while_an_outdated_copy_returns_is_not
         cluster.pump(f"{QUEUE}.0")
         await until(lambda: _state(one, second.id, "done"))
         assert len(one.targets["erp"].received) == 2
+
+
+async def test_what_another_node_may_have_begun_is_parked_after_it_came_back_unstarted_r16(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    begun, over = asyncio.Event(), asyncio.Event()
+
+    async def takes(delivery: Delivery) -> str:
+        begun.set()
+        await over.wait()
+        return "ok"
+
+    async with pair(tmp_path, cluster, PLAIN + '[retry.patient]\nunknown = {{ as = "park" }}\n') as (one, two):
+        two.targets["erp"].answer(takes)
+        await one.send("{}")
+        await begun.wait()
+        await one.bus.pauses.pause("target", "erp", "maintenance")
+        queue = cluster.queues[QUEUE]
+        for item in queue.consumers:  # the second node loses its connection, and the first gets the frame
+            item.stopped = item.node is not one.bus.cluster.node.broker
+            cluster.requeue(queue, item)
+        cluster.pump(QUEUE)
+        await until(lambda: not any(item.unacknowledged for item in queue.consumers))
+        await one.bus.pauses.resume("target", "erp")
+
+        async def ended() -> Any:
+            return one.targets["erp"].received or await _parked(one)
+
+        await until(ended)
+        received = list(one.targets["erp"].received)
+        over.set()
+        assert received == []
+
+
+ORDERED = PLAIN.replace('memory = "erp"', 'memory = "erp"\norder_by = "{{body.k}}"\npartitions = 1', 1)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+async def test_deliveries_whose_frame_the_broker_has_lost_are_sent_again_in_their_order_r23(
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, restarts: bool
+) -> None:
+    for name, value in (("CHECK_INTERVAL_S", 0.01), ("MIN_PATIENCE_S", 0.5), ("PATIENCE_TIMEOUTS", 0)):
+        monkeypatch.setattr(f"esb.cluster.nodes.lost_frames.{name}", value)
+    async with AsyncExitStack() as stack:
+        one = await stack.enter_async_context(node(tmp_path, URL, ORDERED, "g", "a"))
+        queue = cluster.queues[f"{QUEUE}.0"]
+        await until(lambda: queue.consumers)
+        consumer = queue.consumers.pop()
+        sent = [await one.send('{"k": 1}') for _ in range(3)]
+        await until(lambda: one.bus.store.query(broker_sent.has_forwarded, "erp", f"{QUEUE}.0"))
+        queue.frames.clear()
+        if restarts:
+            await stack.aclose()
+            one = await stack.enter_async_context(node(tmp_path, URL, ORDERED, "g", "a"))
+        else:
+            queue.consumers.append(consumer)
+        await until(lambda: _state(one, sent[-1].id, "done"))
+        assert list(dict.fromkeys(item.id for item in one.targets["erp"].taken)) == [f"{item.id}.erp" for item in sent]
+        assert one.targets["erp"].taken[0].maybe_sent
+
+
+async def test_the_next_of_a_key_goes_on_when_the_connection_is_lost_while_a_receipt_is_committed_r23(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    async with node(tmp_path, URL, ORDERED, "g", "a") as one:
+        queue = cluster.queues[f"{QUEUE}.0"]
+        await until(lambda: queue.consumers)
+        consumer = queue.consumers.pop()
+        await one.send('{"k": 1}')
+        await until(lambda: queue.frames)
+        second = await one.send('{"k": 1}')
+        [first] = decode_deliveries(queue.frames.pop()[0]).deliveries
+        queue.consumers.append(consumer)
+        receipts = encode_receipts("other", [DeliveryReceipt(first.row, first.uid, first.attempts, "delivered")])
+        name = one.bus.cluster.node.topology.receipt_queue(one.bus.store.node)
+        [receiver] = cluster.queues[name].consumers
+        handling = asyncio.ensure_future(receiver.handler(ReceivedFrame(name, receipts, 0, 0, False)))
+        await asyncio.sleep(0)
+        handling.cancel()
+        await until(lambda: _state(one, second.id, "done"))

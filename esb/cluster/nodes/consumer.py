@@ -395,8 +395,12 @@ class DeliveryConsumer:
         write_until_done(partial(self.settle, item), f"the outcome of {item.delivery.id}")
 
     def _return_row(self, row: StoredDelivery, after: float = 0.0) -> None:
-        """Returns a delivery that was not started to its origin node, which sends it again."""
-        self._settle_until_written(Settlement(delivery=row, state="due", due=self._clock.now() + after, counts=False))
+        """Returns a delivery that was not started to its origin node, which sends it again. If its frame was
+        redelivered, another node may have started it."""
+        entry = self._frames.get(row.row)
+        maybe_sent = entry is not None and entry[0].frame.redelivered
+        due = self._clock.now() + after
+        self._settle_until_written(Settlement(delivery=row, state="due", due=due, counts=False, maybe_sent=maybe_sent))
 
     def _return_waiting(self, key: str, node: str) -> None:
         """Returns the deliveries that wait behind a returned one of the same order key, so that their order starts anew

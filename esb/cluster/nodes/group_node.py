@@ -21,6 +21,7 @@ from esb.cluster.nodes.key_partitions import KeyPartitions
 from esb.cluster.nodes.key_routing import PartitionedConsumer, delivery_to_key_owner, is_owner_target
 from esb.cluster.nodes.lane_source import LaneSource
 from esb.cluster.nodes.leases import Leases
+from esb.cluster.nodes.lost_frames import LostFrames
 from esb.cluster.nodes.membership import Membership
 from esb.cluster.nodes.publisher import Publisher
 from esb.cluster.nodes.queue_drain import QueueDrain
@@ -328,6 +329,7 @@ class GroupNode:
             start_task(self.partitions.run(), "partitions")
         start_task(self.receipts.write_pending(), "receipts")
         start_task(self.receipts.send_stored(), "receipts out")
+        start_task(LostFrames(self.queues, self.sent_deliveries, self.broker).run(), "lost frames")
         for target in self.windows:
             self._start_publishing(target, start_task)
         for queue, target in self.queues.items():
@@ -343,9 +345,9 @@ class GroupNode:
             await self.broker.discard(frame)
             return
         futures = [self.sent_deliveries.settle(receipt, content.node) for receipt in content.receipts]
-        for receipt, result in zip(
-            content.receipts, await asyncio.gather(*futures, return_exceptions=True), strict=True
-        ):
+        # A lost connection cancels this handler. The commits go on, and so must what follows from them.
+        results = await asyncio.shield(asyncio.gather(*futures, return_exceptions=True))
+        for receipt, result in zip(content.receipts, results, strict=True):
             if isinstance(result, BaseException):
                 await write_until_done(partial(self.sent_deliveries.settle, receipt, content.node), "an outcome")
         await self.broker.acknowledge(frame)

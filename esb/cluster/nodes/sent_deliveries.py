@@ -4,6 +4,7 @@ arrives."""
 from __future__ import annotations
 
 import asyncio
+import itertools
 import logging
 from collections.abc import Callable, Collection, Mapping, Sequence
 
@@ -49,17 +50,36 @@ class SentDeliveries:
         self._replies = replies
         self._enqueue = enqueue
         self._sent: dict[int, StoredDelivery] = {}
+        self._sending_numbers: dict[int, int] = {}
+        self._numbers = itertools.count(1)
         self._settling: dict[tuple[int, DeliveryState], tuple[DeliveryReceipt, asyncio.Future[SettlementResult]]] = {}
 
     def mark_sent(self, row: StoredDelivery, queue: str) -> None:
         """Records that a row is on its way to the broker: a later receipt belongs to this sending."""
         row.holder = queue
         self._sent[row.row] = row
+        self._sending_numbers[row.row] = next(self._numbers)
 
     def unmark_sent(self, row: StoredDelivery) -> bool:
         """Records that the broker did not accept the row, or may not have. Returns whether its outcome is still to
         come."""
+        self._sending_numbers.pop(row.row, None)
         return self._sent.pop(row.row, None) is not None
+
+    async def list_in_queue(self, target: str, queue: str) -> Mapping[tuple[int, int], StoredDelivery]:
+        """The deliveries that were sent to a queue and have no receipt, by their row and the number of their sending,
+        which is 0 for an earlier run. Raises StoreError."""
+        stored = await self._store.query(broker_sent.read_forwarded, target, queue)
+        rows = {row.row: row for row in stored} | self._sent
+        return {(row.row, self._sending_numbers.get(row.row, 0)): row for row in rows.values() if row.holder == queue}
+
+    async def take_back(self, rows: Sequence[StoredDelivery]) -> None:
+        """Makes deliveries due again that a node may have begun. Raises StoreError."""
+        receipts = [
+            DeliveryReceipt(row.row, row.uid, row.attempts, "due", counts=False, maybe_sent=True, since=row.since)
+            for row in rows
+        ]
+        await asyncio.gather(*map(self.settle, receipts))
 
     async def has_in_queue(self, target: str, queue: str) -> bool:
         """Whether a delivery of this node for the target may still be in the queue, or on its way back from it."""
@@ -146,11 +166,11 @@ class SentDeliveries:
         if done.cancelled() or done.exception() is not None:
             return
         settled = done.result()
-        self._sent.pop(row.row, None)
+        self.unmark_sent(row)
         window = self._windows.get(row.target)
         if window is not None:
             window.release(row)
-            if receipt.state == "due":
+            if receipt.state == "due" or settled.is_outdated:
                 window.reschedule()
         if settled.promoted:
             self._enqueue(settled.promoted)
@@ -166,7 +186,7 @@ class SentDeliveries:
         count = 0
         for target in sent_targets if targets is None else targets:
             for row in [row for row in self._sent.values() if row.target == target]:
-                self._sent.pop(row.row)
+                self.unmark_sent(row)
                 if target in self._windows:
                     self._windows[target].release(row)
             count += await self._store.reclaim(target, agreed=confirmed)

@@ -176,6 +176,9 @@ class RabbitMQBroker:
         self._queues.forget(queue)
         self._consumers.forget_queue(queue)
 
+    def is_empty(self, queue: str) -> bool:
+        return self.connected and queue in self._queues.empty
+
     def consume(self, queue: str, handler: FrameHandler, *, prefetch: int) -> None:
         self._queues.recheck(queue)
         self._consumers.consume(queue, handler, prefetch=prefetch)

@@ -84,6 +84,10 @@ class Broker(Protocol):
         """Returns when the broker has confirmed the frame. Raises Rejected, Unconfirmed, Disconnected."""
         ...
 
+    def is_empty(self, queue: str) -> bool:
+        """Whether the queue had a consumer at its last check, and no frame that waited for one."""
+        ...
+
     def consume(self, queue: str, handler: FrameHandler, *, prefetch: int) -> None:
         """Passes frames of the queue to `handler` from now on, on every new connection too."""
         ...

@@ -27,7 +27,7 @@ its queue was deleted when the queue is declared again at once (tested)."""
 class DeclaredQueues:
     """The queues that one node checks. `refused` has the reason for each queue that cannot be used, `unchecked` are
     queues that were not checked yet. `on_lost` is called with queues that were missing; `lost_count` counts those that
-    disappeared while this node was connected."""
+    disappeared while this node was connected. `empty` are the queues with a consumer and no waiting frame."""
 
     def __init__(
         self,
@@ -46,6 +46,7 @@ class DeclaredQueues:
         self._connection: AbstractConnection | None = None
         self._channel: AbstractChannel | None = None
         self.refused: dict[str, str] = {}
+        self.empty: set[str] = set()
         self.lost_count = 0
         self._identity_due = 0.0
 
@@ -143,8 +144,11 @@ class DeclaredQueues:
         try:
             declared = await channel.declare_queue(queue, durable=True, passive=True, timeout=CONNECT_TIMEOUT_S)
         except aiormq.exceptions.ChannelNotFoundEntity:
+            self.empty.discard(queue)
             return None
-        return declared.declaration_result.consumer_count or 0
+        found = declared.declaration_result
+        (self.empty.add if found.consumer_count and not found.message_count else self.empty.discard)(queue)
+        return found.consumer_count or 0
 
     async def _open_channel(self) -> AbstractChannel:
         """The channel for checks. A refusal closes the channel, so that the next call opens another."""

@@ -20,6 +20,8 @@ SentRow = tuple[int, int, float]
 KEPT_BUNDLES = 1000
 """Bundles of receipts that are kept after they were sent: a repeated frame is recognised by them."""
 
+MAX_READ_FORWARDED = 1000
+
 _FORWARD = """UPDATE delivery SET state = 'forwarded', due = NULL, holder = ? WHERE id = ? AND state = 'due'
 AND attempts = ? AND due = ?"""
 _LINE = """SELECT id, state, due FROM delivery WHERE target = ? AND order_key = ? AND line IS NOT NULL
@@ -64,6 +66,18 @@ def has_forwarded(db: sqlite3.Connection, target: str, holder: str) -> bool:
         "SELECT 1 FROM delivery WHERE state = 'forwarded' AND target = ? AND holder = ? LIMIT 1", (target, holder)
     )
     return found.fetchone() is not None
+
+
+def read_forwarded(db: sqlite3.Connection, target: str, holder: str) -> list[StoredDelivery]:
+    """The first deliveries of this target that a queue has."""
+    found = db.execute(
+        "SELECT id FROM delivery WHERE state = 'forwarded' AND target = ? AND holder = ? LIMIT ?",
+        (target, holder, MAX_READ_FORWARDED),
+    )
+    rows = read_deliveries(db, [number for (number,) in found])
+    for row in rows:
+        row.holder = holder
+    return rows
 
 
 def read_sending_states(db: sqlite3.Connection, rows: Sequence[SentRow]) -> dict[int, SendingState]:

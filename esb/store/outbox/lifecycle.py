@@ -152,7 +152,7 @@ def settle(transaction: Transaction, item: Settlement) -> SettlementResult:
         return SettlementResult(state="done")
     state, attempts, line, key, size, accepted_at = found[:6]
     if state not in WAITING_STATES or (item.counts and attempts > row.attempts) or found[11] != row.target:
-        return SettlementResult(state=found[8])
+        return SettlementResult(state=found[8], is_outdated=state == "due")
     after = state if item.state == "due" and state == "parked" else item.state
     ended = transaction.now if after in END_SEVERITY else None
     mark = _fingerprint(item) if after in ("dead", "parked") else None
