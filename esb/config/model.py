@@ -45,6 +45,12 @@ class ReplySpec(Struct, frozen=True):
     timeout: float = 30.0
     late: Literal["expire", "deliver"] = "expire"
 
+    @property
+    def text(self) -> str:
+        """The short form, as in the configuration."""
+        when = self.kind if self.target is None else f"{self.kind}:{self.target}"
+        return when if self.kind == "from" else f"{self.status} after {when}"
+
 
 class ComponentSpec(Struct, frozen=True, kw_only=True):
     """A component with its options at one place of the configuration. `folder` is the folder of the file that holds

@@ -110,7 +110,8 @@ class Acceptor:
     async def _prepare(self, incoming: Incoming, now: float) -> Acceptance:
         """Admits and plans a message. Nothing of it is on disk yet, except the file of a large body."""
         planner = self._current_planner()
-        self._store.admit(planner.route.targets)
+        if not incoming.urgent:
+            self._store.admit(planner.route.targets)
         body, data = await self._store_body(planner, incoming)
         try:
             return await self._plan(planner, incoming, body, data, now)

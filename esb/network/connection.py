@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
-from esb.network.frames import FrameBuffer, Frames
+from esb.network.frames import BrokenFrame, FrameBuffer, Frames
 
 READ_AHEAD_BYTES: Final = 256 * 1024
 """Bytes that are read while nobody waits for a message. Then the sender has to wait."""
+LAST_READ_S: Final = 0.002
+"""After a pause the loop reads once more: it may have been too busy to see the bytes that came."""
 KEEPALIVE_S: Final = 60
 """Idle time after which the operating system tests whether the peer is still there."""
 
@@ -20,12 +23,17 @@ class Connection(asyncio.Protocol):
     """Sends and receives whole messages. `peer` is the other side's address. `on_open` is called when the connection
     stands, `on_send` before each message is written."""
 
+    read_ahead = READ_AHEAD_BYTES
+
     def __init__(self, frames: Frames, peer: str = "", on_open: Callable[[Connection], None] | None = None) -> None:
         self.peer = peer
         self.on_send: Callable[[], None] | None = None
         self._frames = frames
         self._on_open = on_open
         self._buffer = FrameBuffer(frames)
+        self._found: deque[bytes | BrokenFrame] = deque()
+        self._found_bytes = 0
+        self._pause_timer: asyncio.TimerHandle | None = None
         self._transport: Any = None
         self._arrived = asyncio.Event()
         self._writable = asyncio.Event()
@@ -42,7 +50,17 @@ class Connection(asyncio.Protocol):
     @property
     def is_stale(self) -> bool:
         """Whether bytes or the end have arrived that nobody asked for. They would be taken for the next answer."""
-        return not self.is_open or not self._buffer.is_empty
+        return not self.is_open or not self._buffer.is_empty or bool(self._found)
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether the source is ending, so that what has arrived must be stored now."""
+        return self._is_stopped
+
+    @property
+    def unread(self) -> int:
+        """The number of bytes that have arrived and were not received yet."""
+        return len(self._buffer) + self._found_bytes
 
     def take_skipped(self) -> int:
         """The number of bytes outside of frames since the last call."""
@@ -58,14 +76,14 @@ class Connection(asyncio.Protocol):
         read, and ConnectionError when the connection has ended."""
         loop = asyncio.get_running_loop()
         until = None if seconds is None else loop.time() + seconds
-        while (message := self._buffer.next()) is None:
+        while (message := self._next()) is None:
             if self._end is not None:
                 if (message := self._last_message()) is not None:
                     return message
                 raise self._end
             is_begun = self._buffer.is_begun
             try:
-                await self._wait_for_bytes(loop.time() + self._pause_limit() if is_begun else until)
+                await self._wait_for_bytes(self._frame_deadline() if is_begun else until)
             except TimeoutError:
                 if not is_begun:
                     raise
@@ -73,18 +91,76 @@ class Connection(asyncio.Protocol):
                     return message
         return message
 
-    def _pause_limit(self) -> float:
-        return self._frames.quiet or self._frames.patience
+    def take_arrived(self, count: int) -> list[bytes]:
+        """Up to `count` messages that are complete now. A broken frame ends them, and is left for `receive`."""
+        messages: list[bytes] = []
+        try:
+            while len(messages) < count and (message := self._next()) is not None:
+                messages.append(message)
+        except BrokenFrame as error:
+            self._found.appendleft(error)
+        return messages
+
+    async def receive_mark(self, marks: Sequence[bytes]) -> bytes:
+        """The one of these marks that arrives next without a frame, such as an ACK. Raises BrokenFrame for other
+        bytes, and ConnectionError."""
+        while (mark := self._buffer.next_mark(marks)) is None:
+            if self._end is not None:
+                raise self._end
+            await self._wait_for_bytes(None)
+        return mark
+
+    async def wait_for_end(self) -> None:
+        """Discards what arrives until the peer closes the connection. Raises ConnectionError when it is cut off."""
+        while self._end is None:
+            self._buffer = FrameBuffer(self._frames)
+            await self._wait_for_bytes(None)
+        if self._is_cut_off and not isinstance(self._end, ConnectionAbortedError):
+            raise self._end
+
+    def _next(self) -> bytes | None:
+        if not self._found:
+            return self._buffer.next()
+        if isinstance(found := self._found.popleft(), BrokenFrame):
+            raise found
+        self._found_bytes -= len(found)
+        return found
+
+    def _frame_deadline(self) -> float | None:
+        """When the begun frame is given up. With `quiet`, the timer of the pause ends it."""
+        return None if self._frames.quiet else asyncio.get_running_loop().time() + self._frames.patience
+
+    def _time_pause(self, *, is_last_read: bool = False) -> None:
+        """Pauses are timed as the bytes come, so that they separate messages also while nobody receives."""
+        if self._pause_timer is not None:
+            self._pause_timer.cancel()
+        if self._frames.quiet is None or self._is_paused or self._end is not None:
+            return
+        loop = asyncio.get_running_loop()
+        if is_last_read:
+            self._pause_timer = loop.call_later(LAST_READ_S, self._end_quiet_frame)
+        else:
+            self._pause_timer = loop.call_later(self._frames.quiet, lambda: self._time_pause(is_last_read=True))
+
+    def _end_quiet_frame(self) -> None:
+        try:
+            self._buffer.next()
+            if (message := self._buffer.finish("")) is not None:
+                self._found.append(message)
+                self._found_bytes += len(message)
+        except BrokenFrame as error:
+            self._found.append(error)
+        self._arrived.set()
 
     def _end_after_pause(self) -> bytes | None:
-        cause = f"no byte came for {self._pause_limit():g}s"
-        if self._frames.is_open_ended and self._frames.quiet is None:
+        cause = f"no byte came for {self._frames.patience:g}s"
+        if self._frames.is_open_ended and not self._frames.keep_rest:
             raise self._buffer.abandon(cause)
         return self._buffer.finish(cause)
 
     def _last_message(self) -> bytes | None:
         """Only an orderly end by the peer completes an open-ended frame."""
-        if self._is_cut_off and self._frames.is_open_ended and self._buffer.is_begun:
+        if self._is_cut_off and self._frames.is_open_ended and self._buffer.is_begun and not self._frames.keep_rest:
             raise self._buffer.abandon(str(self._end))
         return self._buffer.finish(str(self._end))
 
@@ -94,6 +170,7 @@ class Connection(asyncio.Protocol):
         if self._is_paused and not self._is_stopped:
             self._is_paused = False
             self._transport.resume_reading()
+            self._time_pause()
         try:
             async with asyncio.timeout_at(until):
                 await self._arrived.wait()
@@ -158,6 +235,7 @@ class Connection(asyncio.Protocol):
     def _set_end(self, error: OSError, *, is_cut_off: bool) -> None:
         if self._end is None:
             self._end, self._is_cut_off = error, is_cut_off
+        self._time_pause()
         self._arrived.set()
 
     # asyncio.Protocol
@@ -174,9 +252,11 @@ class Connection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         self._buffer.feed(data)
         self._arrived.set()
-        if len(self._buffer) > READ_AHEAD_BYTES and not self._is_receiving and not self._is_paused:
+        if self.unread > self.read_ahead and not self._is_receiving and not self._is_paused:
             self._is_paused = True
             self._transport.pause_reading()
+        if self._frames.quiet is not None:
+            self._time_pause()
 
     def eof_received(self) -> bool:
         """Stays open for writing: a sender may end its side and then wait for the answer."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final, Literal
 
 from msgspec import Struct
@@ -61,6 +62,7 @@ class Frames(Struct, frozen=True, kw_only=True):
     `length` may be the number of bytes of a big-endian prefix. `size` is for messages of one fixed length. Without
     `end`, `length` and `size`, a message ends with the connection, or after `quiet` seconds without a byte. `limit` is
     the size of the largest message. `patience` is the time in seconds for which a begun frame may get no byte.
+    `keep_rest`: a frame without a length that breaks off is a message all the same, as the last page of a printer is.
     """
 
     start: bytes = b""
@@ -68,6 +70,7 @@ class Frames(Struct, frozen=True, kw_only=True):
     length: LengthPrefix | int | None = None
     size: int | None = None
     quiet: float | None = None
+    keep_rest: bool = False
     limit: int = 10_000_000
     patience: float = 30.0
 
@@ -154,7 +157,24 @@ class FrameBuffer:
         if is_line and self._too_large is None and not self._bytes.strip(_BLANKS):
             self._remove(len(self._bytes))
             return None
+        if self._frames.keep_rest and self._too_large is None and self._prefix is None and self._frames.size is None:
+            return self._remove(len(self._bytes))
         raise self.abandon(cause)
+
+    def next_mark(self, marks: Sequence[bytes]) -> bytes | None:
+        """The mark that stands next, outside of a frame; None when it is not complete yet. Blanks before it are
+        skipped. Raises BrokenFrame for other bytes."""
+        while self._bytes:
+            for mark in marks:
+                if self._bytes.startswith(mark):
+                    return self._remove(len(mark))
+            if any(mark.startswith(self._bytes) for mark in marks):
+                break
+            if self._bytes[0] not in _BLANKS:
+                expected = " or ".join(mark.hex(" ") for mark in marks)
+                raise BrokenFrame(f"{self._bytes[:8].hex(' ')} is not {expected}", bytes(self._bytes), is_fatal=True)
+            del self._bytes[0]
+        return None
 
     def abandon(self, cause: str) -> BrokenFrame:
         """Removes the begun frame, and returns the error for it."""

@@ -42,11 +42,15 @@ def serve_frames(
 
 
 def dial_frames(
-    dial: Callable[[], Awaitable[Connection]], context: Context, handle: Handler, idle: float | None = None
+    dial: Callable[[], Awaitable[Connection]],
+    context: Context,
+    handle: Handler,
+    idle: float | None = None,
+    refuse: Refuse | None = None,
 ) -> Source:
     """A source that receives on the connection that `dial` returns, such as a serial line or one with a login. It dials
     again when the connection ends, or after `idle` seconds without a message."""
-    return DialingSource(dial, Receiver(context, handle, None, idle), context)
+    return DialingSource(dial, Receiver(context, handle, refuse, idle), context)
 
 
 def _with_listener(options: PortOptions, context: Context) -> PortOptions:

@@ -46,7 +46,8 @@ class Incoming(Struct, frozen=True, kw_only=True):
     until the source has acknowledged it; it recognises the repeat after a crash between our commit and that
     acknowledgement. `checkpoint`: a cursor that is committed with the message. `can_reject`: False when the source
     cannot leave an invalid message with its sender; `Accept.many` then quarantines the message. `on_stored` is
-    called once when the message is on disk, before `accept` waits for the route's reply.
+    called once when the message is on disk, before `accept` waits for the route's reply. `urgent`: the source
+    is ending and has the only copy; the message is stored although a backlog is full or the bus stops.
     """
 
     body: Body
@@ -59,6 +60,7 @@ class Incoming(Struct, frozen=True, kw_only=True):
     media_type: str = ""
     can_reject: bool = True
     on_stored: Callable[[], None] | None = None
+    urgent: bool = False
 
 
 class Reply(Struct, frozen=True, kw_only=True):
@@ -428,7 +430,7 @@ class Context(Struct, frozen=True, kw_only=True):
     `time_zone`: that of the bus. Only for sources: `encoding` is the encoding that the route's first read expects,
     `share` divides the work when several processes run the source, `taken` returns the message format of the route in
     the running configuration, and `subscription` is the name of a subscription to topics. `shares_ports`: other workers
-    of this bus listen on the same ports.
+    of this bus listen on the same ports. `reply` is that of a source: "202 after stored", "from:erp" and so on.
     """
 
     name: str

@@ -215,6 +215,7 @@ class BusServices:
             auth=None if auth is None else self.auths.get(auth),
             time_zone=self.config.bus.time_zone,
             id_header=getattr(spec, "id_header", None),
+            reply=spec.reply.text if isinstance(spec, SourceSpec) else None,
             subscription=(spec.name or "") if isinstance(spec, SourceSpec) else "",
             shares_ports={item.shared for item in self.config.listeners.values()} == {True},
         )

@@ -66,6 +66,11 @@ BESIDE = {
     "listener.tls": '[listener.x]\nbind = ":1"\ntls = {{ cert = "c", key = "k", {line} }}',
     "listener.tls cert": '[listener.x]\nbind = ":1"\ntls = {{ key = "k", {line} }}',
     "listener.tls key": '[listener.x]\nbind = ":1"\ntls = {{ cert = "c", {line} }}',
+    "tls": '[target.x]\ntcp = "host:1"\ntls = {{ {line} }}',
+    "tls cert": '[target.x]\ntcp = "host:1"\ntls = {{ key = "k", {line} }}',
+    "tls key": '[target.x]\ntcp = "host:1"\ntls = {{ cert = "c", {line} }}',
+    "tls client_ca": '[route.x]\nowner = "a"\nto = ["erp"]\n'
+    'from = {{ tcp = ":1", tls = {{ cert = "c", key = "k", {line} }} }}',
     "auth": "[auth.x]\n{line}",
     "auth basic": '[auth.x]\npassword = "secret:erp"\n{line}',
     "auth user": '[auth.x]\nbasic = true\npassword = "secret:erp"\n{line}',
@@ -251,6 +256,8 @@ def whole(kind: str, name: str, key: str, example: str) -> dict[str, str]:
         given["cron"] = known["cron"]["example"]
     if key in ("shares", "compare"):
         given |= {"by": '"share:{body.id}"', "shares": known["shares"]["example"]}
+    if key == "nak":
+        given["ack"] = known["ack"]["example"]
     if key == "weights":
         given["by"] = '"weight"'
     if key == "roll":

@@ -20,6 +20,7 @@ from esb.config import model
 from esb.config.policies import retry
 from esb.config.sections.decisions import DecisionOptions
 from esb.config.sections.lookups import LookupOptions
+from esb.network.tls import Tls
 from esb.plugin import option_types as units
 from esb.plugin.interfaces import Component
 from esb.plugin.registry import Registry, load_plugins
@@ -68,6 +69,8 @@ SECTIONS: Final[tuple[tuple[str, str, type[Struct] | None, str], ...]] = (
     ("listener", "`[listener.NAME]`", model.Listener, "An address that HTTP sources share."),
     ("listener.tls", "`tls = { ... }`", model.TlsOptions,
      "The certificates of a listener. They are read again when the files change."),
+    ("tls", "`tls = { ... }` of a source or target", Tls,
+     "`tls = {}` trusts the authorities of the system. The files are read again when they change."),
     ("retry.transient", "`[retry.NAME]` transient", retry.TransientPolicy,
      "For temporary errors: connection refused, network errors, status 5xx."),
     ("retry.throttled", "`[retry.NAME]` throttled", retry.ThrottledPolicy,

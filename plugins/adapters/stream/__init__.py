@@ -1,0 +1,21 @@
+"""The sources and targets `tcp` and `serial`: messages in a stream of bytes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from esb_plugins.adapters.stream.serial import SERIAL_SOURCE, SERIAL_TARGET
+from esb_plugins.adapters.stream.tcp import TCP_SOURCE, TCP_TARGET
+
+from esb import Component, hook
+
+
+@hook
+def esb_sources() -> Iterable[Component[Any]]:
+    return [SERIAL_SOURCE, TCP_SOURCE]
+
+
+@hook
+def esb_targets() -> Iterable[Component[Any]]:
+    return [SERIAL_TARGET, TCP_TARGET]

@@ -1,0 +1,114 @@
+"""What a source does with a frame: it stores the message, and answers as far as the dialect has answers."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Sequence
+from typing import Final
+
+import msgspec
+from esb_plugins.adapters.stream.framing import Dialect
+
+from esb import (
+    Accept,
+    Accepted,
+    BrokenFrame,
+    Connection,
+    Context,
+    EncodeError,
+    Incoming,
+    MessageError,
+    Refusal,
+    Reply,
+    StoreError,
+    describe,
+)
+
+log = logging.getLogger("esb.network")
+
+RETRY_DELAY_S: Final = 0.2
+"""Wait before a message that the bus could not take is offered again."""
+MAX_BATCH: Final = 500
+"""Messages of a sender that gets no answers are stored together, up to this number."""
+
+
+class Intake:
+    """Only a sender that understands `nak` can be refused. For any other, a message is held while the bus is busy, and
+    quarantined when it is invalid."""
+
+    def __init__(self, dialect: Dialect, context: Context) -> None:
+        self._dialect = dialect
+        self._context = context
+        reply = context.reply or "202 after stored"
+        self._waits, self._relays = not reply.endswith(" after stored"), reply.startswith("from:")
+        self._is_answering = bool(dialect.ack) or self._waits
+
+    async def handle(self, message: bytes, connection: Connection, accept: Accept) -> None:
+        if not self._is_answering:
+            messages = [message, *connection.take_arrived(MAX_BATCH - 1)]
+            await self._store([item for item in messages if item], connection, accept)
+        elif not message:
+            await connection.send_raw(self._dialect.ack)
+        elif not self._dialect.nak:
+            await self._answer((await self._store([message], connection, accept))[0], connection)
+        else:
+            try:
+                accepted = await accept(Incoming(body=message, about={"peer": connection.peer}))
+            except (MessageError, Refusal, StoreError) as error:
+                log.warning("%s: %s gets nak: %s %s", self._context.name, connection.peer, error.code, describe(error))
+                await connection.send_raw(self._dialect.nak)
+            else:
+                await self._answer(accepted, connection)
+
+    async def refuse(self, error: BrokenFrame, connection: Connection) -> None:
+        """Answers a frame that is too large. Without `nak`, a sender that waits learns it by the end of the
+        connection."""
+        if self._dialect.nak:
+            await connection.send_raw(self._dialect.nak)
+        elif self._is_answering:
+            raise error
+
+    async def _store(self, messages: Sequence[bytes], connection: Connection, accept: Accept) -> list[Accepted]:
+        """Returns when all messages are on disk, however long the bus is busy."""
+        stored: list[Accepted] = []
+        about, has_waited = {"peer": connection.peer}, False
+        try:
+            while messages:
+                urgent = connection.is_stopped
+                offers = [Incoming(body=body, about=about, can_reject=False, urgent=urgent) for body in messages]
+                results = await accept.many(offers)
+                stored += [result for result in results if isinstance(result, Accepted)]
+                messages = [body for body, end in zip(messages, results, strict=True) if isinstance(end, Exception)]
+                if error := next((result for result in results if isinstance(result, Exception)), None):
+                    has_waited = True
+                    self._context.health("degraded", f"messages wait in memory: {describe(error)}")
+                    await asyncio.sleep(RETRY_DELAY_S)
+        except asyncio.CancelledError:
+            text = "%s ends: %d messages and %d further bytes of %s may not be stored"
+            log.error(text, self._context.name, len(messages), connection.unread, connection.peer)
+            raise
+        if has_waited:
+            self._context.health("up")
+        return stored
+
+    async def _answer(self, accepted: Accepted, connection: Connection) -> None:
+        """Every message gets exactly one answer, so that a sender never takes one for that of another message."""
+        ack, nak = self._dialect.ack, self._dialect.nak
+        if not self._waits:
+            await connection.send_raw(ack)
+            return
+        reply = accepted.reply or Reply(status=422, body=msgspec.json.encode({"id": accepted.id, "state": "refused"}))
+        is_overdue = self._relays and reply.status == 202 and reply.headers.get("location", "").endswith(accepted.id)
+        has_failed = reply.status >= 300 or is_overdue
+        if has_failed and nak:
+            await connection.send_raw(nak)
+        elif ack and not self._relays:
+            await connection.send_raw(b"" if has_failed else ack)
+        else:
+            try:
+                await connection.send_raw(ack + self._dialect.frames.wrap(reply.body))
+            except EncodeError as error:
+                raise EncodeError(f"{accepted.id} is stored, but its reply does not fit a frame: {error}") from error
+            if self._dialect.ends_with_connection:
+                connection.close()

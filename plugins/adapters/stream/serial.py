@@ -1,0 +1,123 @@
+"""The source and the target `serial`."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Mapping
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from pathlib import Path
+from typing import Any, Final
+
+from esb_plugins.adapters.stream.line_options import LineOptions
+from esb_plugins.adapters.stream.receiving import Intake
+from esb_plugins.adapters.stream.sending import OnNak, StreamTarget
+from esb_plugins.adapters.stream.tcp import SAMPLE_BODY
+from msgspec.structs import replace
+
+from esb import (
+    Component,
+    ConnectionPool,
+    Context,
+    Duration,
+    PoolOptions,
+    Sample,
+    Script,
+    Size,
+    Source,
+    SourcePeer,
+    dial_frames,
+)
+
+NEEDS: Final = {"serial_asyncio_fast": "serial"}
+
+
+class SerialSourceOptions(LineOptions, frozen=True, kw_only=True):
+    max_body: Size = Size(10_000_000)
+    frame_timeout: Duration = Duration(30)
+
+
+class SerialTargetOptions(LineOptions, frozen=True, kw_only=True):
+    on_nak: OnNak = "retry"
+    answer: bool = False
+    max_reply: Size = Size(10_000_000)
+    idle_timeout: Duration = Duration(300)
+
+
+@asynccontextmanager
+async def _open_source(options: SerialSourceOptions, context: Context) -> AsyncIterator[Source]:
+    from esb_plugins.adapters.stream.serial_line import SerialLine
+
+    dialect = options.dialect()
+    frames = replace(dialect.frames, limit=int(options.max_body), patience=float(options.frame_timeout))
+    intake = Intake(dialect, context)
+    async with SerialLine(options, frames, context.folder) as line:
+        yield dial_frames(line.open, context, intake.handle, refuse=intake.refuse)
+
+
+@asynccontextmanager
+async def _open_pool(options: SerialTargetOptions, context: Context) -> AsyncIterator[ConnectionPool]:
+    from esb_plugins.adapters.stream.serial_line import SerialLine
+
+    frames = replace(options.dialect().frames, limit=int(options.max_reply))
+    single = PoolOptions(address=options.device, connections=1, idle_timeout=options.idle_timeout)
+    async with (
+        SerialLine(options, frames, context.folder) as line,
+        ConnectionPool(single, frames, context, dial=line.open) as pool,
+    ):
+        yield pool
+
+
+@asynccontextmanager
+async def _open_target(options: SerialTargetOptions, context: Context) -> AsyncIterator[StreamTarget]:
+    async with _open_pool(options, context) as pool:
+        yield StreamTarget(pool, options.dialect(), answer=options.answer, on_nak=options.on_nak)
+
+
+async def _probe(options: SerialTargetOptions, context: Context) -> str:
+    """Does not open the line: the running target may have it, and some devices restart when it is opened."""
+    from esb_plugins.adapters.stream.serial_line import check_device
+
+    return await context.thread(check_device, context.folder / options.device)  # type: ignore[no-any-return]
+
+
+def _source_peer(folder: Path) -> AbstractAsyncContextManager[SourcePeer]:
+    from esb_plugins.adapters.stream.serial_peers import source_peer
+
+    return source_peer()
+
+
+def _target_peer(script: Script) -> AbstractAsyncContextManager[Mapping[str, Any]]:
+    from esb_plugins.adapters.stream.serial_peers import target_peer
+
+    return target_peer(script)
+
+
+SERIAL_SOURCE: Final = Component(
+    kind="source",
+    name="serial",
+    about="Receives messages on a serial line",
+    options=SerialSourceOptions,
+    main="device",
+    open=_open_source,
+    check=SerialSourceOptions.check,
+    claims=SerialSourceOptions.claims,
+    needs=NEEDS,
+    placement="one node",
+    answers=True,
+    example='from = { serial = "/dev/ttyS0", baud = 9600, frame = "crlf" }',
+    sample=Sample(body=SAMPLE_BODY, source_peer=_source_peer),
+)
+
+SERIAL_TARGET: Final = Component(
+    kind="target",
+    name="serial",
+    about="Sends messages over a serial line, and takes an acknowledgement or a reply",
+    options=SerialTargetOptions,
+    main="device",
+    open=_open_target,
+    check=SerialTargetOptions.check,
+    claims=SerialTargetOptions.claims,
+    probe=_probe,
+    needs=NEEDS,
+    example='[target.labels]\nserial = "/dev/ttyS1"\nframe = "stx-etx"\nack = "<ACK>"\nnak = "<NAK>"',
+    sample=Sample(body=SAMPLE_BODY, target_peer=_target_peer, moves=("yes", "no", "silence")),
+)

@@ -1,0 +1,120 @@
+"""The source and the target `tcp`."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any, Final
+
+from esb_plugins.adapters.stream.framing import Frame, FrameName, read_dialect
+from esb_plugins.adapters.stream.receiving import Intake
+from esb_plugins.adapters.stream.sending import OnNak, StreamTarget
+
+from esb import (
+    Component,
+    ConnectionPool,
+    Context,
+    Frames,
+    OptionError,
+    PoolOptions,
+    PortOptions,
+    Sample,
+    Script,
+    Source,
+    SourcePeer,
+    framed_source_peer,
+    framed_target_peer,
+    serve_frames,
+)
+
+SAMPLE_BODY: Final = b"ST,GS,+0012.50kg"
+SAMPLE_FRAMES: Final = Frames(start=b"\x02", end=b"\x03")
+SAMPLE_OPTIONS: Final = {"frame": "stx-etx", "ack": "<STX>yes<ETX>", "nak": "<STX>no<ETX>"}
+
+
+class TcpSourceOptions(PortOptions, frozen=True, kw_only=True):
+    frame: Frame | FrameName | None = None
+    ack: str = ""
+    nak: str = ""
+
+    def check(self) -> None:
+        PortOptions.check(self)
+        read_dialect(self.frame, self.ack, self.nak)
+
+
+class TcpTargetOptions(PoolOptions, frozen=True, kw_only=True):
+    connections: int = 1
+    frame: Frame | FrameName | None = None
+    ack: str = ""
+    nak: str = ""
+    on_nak: OnNak = "retry"
+    answer: bool = False
+
+    def check(self) -> None:
+        PoolOptions.check(self)
+        dialect = read_dialect(self.frame, self.ack, self.nak)
+        if dialect.ends_with_connection and self.tls is not None and (self.answer or self.ack):
+            text = "over TLS no answer can follow a message that ends with its connection"
+            raise OptionError("tls", text, 'write a frame, for example frame = "stx-etx"')
+
+
+@asynccontextmanager
+async def _open_source(options: TcpSourceOptions, context: Context) -> AsyncIterator[Source]:
+    dialect = read_dialect(options.frame, options.ack, options.nak)
+    intake = Intake(dialect, context)
+    yield serve_frames(options, dialect.frames, context, intake.handle, intake.refuse)
+
+
+@asynccontextmanager
+async def _open_target(options: TcpTargetOptions, context: Context) -> AsyncIterator[StreamTarget]:
+    dialect = read_dialect(options.frame, options.ack, options.nak)
+    async with ConnectionPool(options, dialect.frames, context) as pool:
+        yield StreamTarget(pool, dialect, answer=options.answer, on_nak=options.on_nak)
+
+
+async def _probe(options: TcpTargetOptions, context: Context) -> str:
+    async with ConnectionPool(options, Frames(), context) as pool:
+        return await pool.probe()
+
+
+@asynccontextmanager
+async def _source_peer(folder: Path) -> AsyncIterator[SourcePeer]:
+    start = framed_source_peer("tcp", SAMPLE_FRAMES, lambda answer: "yes" if answer == b"yes" else "no")
+    async with start(folder) as peer:
+        yield SourcePeer({**peer.options, **SAMPLE_OPTIONS}, peer.send)
+
+
+@asynccontextmanager
+async def _target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
+    async with framed_target_peer("tcp", SAMPLE_FRAMES, lambda message, move: move.encode())(script) as options:
+        yield {**options, **SAMPLE_OPTIONS, "on_nak": "reject"}
+
+
+TCP_SOURCE: Final = Component(
+    kind="source",
+    name="tcp",
+    about="Receives messages on a TCP port, or from a device that it connects to",
+    options=TcpSourceOptions,
+    main="address",
+    open=_open_source,
+    check=TcpSourceOptions.check,
+    claims=TcpSourceOptions.claims,
+    alone=TcpSourceOptions.alone,
+    answers=True,
+    example='from = { tcp = "127.0.0.1:4001", frame = "stx-etx", ack = "<ACK>", nak = "<NAK>" }',
+    sample=Sample(body=SAMPLE_BODY, source_peer=_source_peer),
+)
+
+TCP_TARGET: Final = Component(
+    kind="target",
+    name="tcp",
+    about="Sends messages over TCP, and takes an acknowledgement or a reply",
+    options=TcpTargetOptions,
+    main="address",
+    open=_open_target,
+    check=TcpTargetOptions.check,
+    probe=_probe,
+    example='[target.host]\ntcp = "host.example.org:4001"\nframe = "stx-etx"\nack = "<ACK>"\nnak = "<NAK>"',
+    sample=Sample(body=SAMPLE_BODY, target_peer=_target_peer, moves=("yes", "no", "silence", "close", "late")),
+)
