@@ -1,7 +1,8 @@
-"""Keeps a spreadsheet from running the cells of rejected rows, in a way that can be undone.
+"""Keeps a spreadsheet from running or shortening the cells of rejected rows, in a way that can be undone.
 
-An apostrophe is put before a formula, and before apostrophes that stand before a formula. The text of a record is not
-parsed strictly, because its quotes can be wrong.
+An apostrophe is put before a formula, before digits that a spreadsheet would change (`00123`, 12 digits or more), and
+before apostrophes that stand before either. The text of a record is not parsed strictly, because its quotes can be
+wrong.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ import re
 from collections.abc import Callable
 from typing import Final
 
-_FORMULA: Final = re.compile(r"'*[ \n]*[=+\-@\t\r＝＋－＠]")
+_FORMULA: Final = re.compile(r"'*(?:[ \n]*[=+\-@\t\r＝＋－＠]|(?:0[0-9]+|[0-9]{12,})\Z)")
 _HARMLESS: Final = re.compile(
     r""" *[+-][-\d.,'()/ \xa0\u202f%$€£¥]*(?:(?<=\d)[eE][+-]?\d+|(?<=\d )[A-Z]{3})?|="[^"]*\""""
 )

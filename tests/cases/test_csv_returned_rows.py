@@ -158,3 +158,17 @@ def test_returned_lines_of_fixed_width_are_read(tmp_path: Path) -> None:
 def test_numbers_and_phone_numbers_get_no_apostrophe(value: str) -> None:
     bad = all_returned(csv_codec().encode({"id": "1", "value": value}))
     assert list(csv.reader(io.StringIO(bad.decode())))[1][1] == value
+
+
+def test_a_spreadsheet_cannot_shorten_the_digits_of_a_returned_row() -> None:
+    options: dict[str, Any] = {"columns": ["no", "ean", "qty"], "types": {"qty": "int"}}
+    bad = returned(b"no,ean,qty\n004712,4006381333931,three\n", **options)
+    saved = re.sub(rb"(?m)(?:^|(?<=,))\d+(?=,)", lambda cell: b"%g" % int(cell[0]), saved_by_a_spreadsheet(bad))
+    rows = csv_codec(**options).decode(saved.replace(b"three,2", b"3,2", 1)).tree["rows"]
+    assert rows == [{"no": "004712", "ean": "4006381333931", "qty": 3}]
+
+
+def test_a_row_whose_quotes_are_still_wrong_comes_back_with_one_apostrophe() -> None:
+    bad = returned(b'no,name\n007,"Nut"x\n8,Bolt\n')
+    assert b"\n'007," in bad
+    assert b"\n'007," in returned(bad)

@@ -73,7 +73,8 @@ def restore(record: CsvRecord, at: int, saved: CsvDialect, options: ReadOptions)
     """The record as the first file would have it. In a row with too many cells, line and reason are behind their
     columns."""
     if record.fault:
-        return _check_letters(replace(record, text=f"{CsvDialect.without_reason(record.text)}\n"), options.encoding)
+        text = saved.unguard_formulas(CsvDialect.without_reason(record.text))
+        return _check_letters(replace(record, text=f"{text}\n"), options.encoding)
     start = _find_reason(record.cells) or at
     raw = [saved.unguard_formulas(cell) for cell in saved.split_raw(record.text)]
     del raw[start : start + 2]
