@@ -42,6 +42,7 @@ from esb.message.tree import levels_of, rows_of, spell_tree
 from esb.message.tree_path import TreePath
 from esb.message.xml_doctype import split_doctype
 from esb.network.addresses import split_address
+from esb.network.components import pool_target, port_source
 from esb.network.connection import Connection
 from esb.network.dialing import connect, unreachable
 from esb.network.frames import BrokenFrame, FrameBuffer, Frames, LengthPrefix
@@ -214,6 +215,8 @@ __all__ = [
     "key_text",
     "levels_of",
     "one_line",
+    "pool_target",
+    "port_source",
     "read_moment",
     "refuse_other_format",
     "rows_of",

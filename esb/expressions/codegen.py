@@ -33,6 +33,7 @@ from esb.expressions.syntax_tree import (
 )
 from esb.expressions.values import NONE, DoubleLiteral, Optional
 from esb.message.element_text import TEXT_KEY, operand_text
+from esb.message.positions import is_position
 
 CODE_FILE_NAME: Final = "<expression>"
 NEVER_ABSORBED: Final = (BudgetExceeded, StepTimeout, MemoryError)
@@ -265,15 +266,25 @@ class ExpressionCompiler:
             return self.locals[node.name]
         return self.assign(f"s[{node.name!r}]", node)
 
+    def owner(self, node: Select) -> str:
+        """A name or a literal for the value that has the field."""
+        operand = self.atom(node.operand)
+        if not is_position(node.field):
+            return operand
+        return self.assign(f"position_owner({self.scope}, {operand})", node.operand)
+
     def _select(self, node: Select) -> str:
         if node.optional:
-            return self.assign(f"get_optional_field({self.atom(node.operand)}, {node.field!r})", node)
+            return self.assign(f"get_optional_field({self.owner(node)}, {node.field!r})", node)
         if node.field == TEXT_KEY:
             return self.assign(f"get_item({self.atom(node.operand)}, {TEXT_KEY!r})", node)
         fields: list[str] = []
         base: Any = node
         while isinstance(base, Select) and not base.optional:
             fields.insert(0, f"[{base.field!r}]")
+            if is_position(base.field):
+                start = self.owner(base)
+                return self.assign(start + "".join(fields), node, start)
             base = base.operand
         whole = isinstance(base, Name) and base.name not in self.locals
         start = f"s[{base.name!r}]" if whole else self.named(base)

@@ -13,6 +13,7 @@ from esb.expressions.suggestions import did_you_mean, is_money
 from esb.expressions.syntax_tree import Call, Index, Macro, Name, Select
 from esb.expressions.tree_access import KeyAbsent, NotBool, is_bare_element
 from esb.expressions.values import NUMBERS, describe_value
+from esb.message.positions import is_position
 from esb.redaction import is_secret
 
 _LOOP_OPERANDS = "lists and maps"
@@ -127,6 +128,8 @@ class ErrorMapper:
         while isinstance(node, Select) and not node.optional:
             steps.insert(0, node)
             node = node.operand
+            if is_position(steps[0].field):  # the generated code begins a new chain there
+                break
         if isinstance(node, Name) and not base:
             try:
                 value = scope[node.name]

@@ -21,6 +21,7 @@ _TOKEN: Final = re.compile(
     r"|(?P<name>[A-Za-z_][A-Za-z0-9_]*)|(?P<quoted>`[A-Za-z0-9_./ -]+`)"
     r"|(?P<operator>&&|\|\||[=!<>]=|[-+*/%<>!?:.,(){}\[\]])"
 )  # fmt: skip
+_POSITION: Final = re.compile(r"\.(\?)?([0-9]+)")
 _ESCAPE: Final = re.compile(r"\\(?:[xX]([0-9a-fA-F]{2})|u([0-9a-fA-F]{4})|U([0-9a-fA-F]{8})|([0-3][0-7]{2})|([\s\S]))")
 _CONTROL_ESCAPES: Final = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v"}
 _LITERAL_ESCAPES: Final = "\\?\"'`"
@@ -53,6 +54,10 @@ def tokenize(text: str, start: int = 0, *, placeholder: bool = False) -> list[To
     while place < len(text):
         if placeholder and depth == 0 and text[place] == "}":
             break
+        if found and _takes_field(found[-1], place) and (position := _POSITION.match(text, place)):
+            found += _position_tokens(position)
+            place = position.end()
+            continue
         match = _TOKEN.match(text, place)
         if match is None:
             raise _unknown_character(text, place)
@@ -65,6 +70,20 @@ def tokenize(text: str, start: int = 0, *, placeholder: bool = False) -> list[To
         place = match.end()
     found.append(Token("end", "", place, place))
     return found
+
+
+def _takes_field(token: Token, place: int) -> bool:
+    """Whether a dot at this place selects a field of the token before it. There `.5` is a field, not a number."""
+    if token.end != place:
+        return False
+    return token.text in ")]" if token.kind == "operator" else token.kind != "literal" and token.text != "in"
+
+
+def _position_tokens(position: re.Match[str]) -> list[Token]:
+    """The tokens of `.5` or `.?5`. The number is a field's name, as if it stood in backquotes."""
+    marks = range(position.start(), position.start(2))
+    operators = [Token("operator", position.string[at], at, at + 1) for at in marks]
+    return [*operators, Token("quoted", position[2], *position.span(2))]
 
 
 def _make_token(text: str, kind: str, lexeme: str, start: int) -> Token:

@@ -16,6 +16,8 @@ class Compiler(Protocol):
 
     def atom(self, node: Any) -> str: ...
 
+    def owner(self, node: Select) -> str: ...
+
     def value(self, node: Any) -> str: ...
 
     def condition(self, node: Any) -> str: ...
@@ -57,7 +59,7 @@ def compile_macro(compiler: Compiler, node: Macro) -> str:
 
 
 def _has(compiler: Compiler, node: Macro) -> str:
-    operand = compiler.atom(node.operand.operand)
+    operand = compiler.owner(node.operand)
     field = repr(node.operand.field)
     return compiler.assign(
         f"{field} in {operand} if type({operand}) is dict else has_field({operand}, {field})", node.operand, operand

@@ -10,6 +10,7 @@ from esb.errors import ExpressionError
 from esb.expressions.operators import ABSENT, Meter, TypeMismatch, find
 from esb.expressions.values import NONE, Optional, describe_value
 from esb.message.element_text import TEXT_KEY, element_text, is_attribute
+from esb.message.positions import POSITIONAL_FORMATS, numbered_parts
 from esb.redaction import shown
 
 
@@ -60,6 +61,15 @@ def get_item(operand: Any, key: Any) -> Any:
 def is_bare_element(operand: Any, key: Any) -> bool:
     """Whether the key asks a single value for its text or an attribute: it is an XML element without attributes."""
     return (key == TEXT_KEY or is_attribute(key)) and isinstance(operand, (str, int, Decimal))
+
+
+def position_owner(scope: Any, operand: Any) -> Any:
+    """The value in which a field's number is looked up. It is the operand itself, unless the format has positions."""
+    if getattr(scope, "format", "") not in POSITIONAL_FORMATS:
+        return operand
+    if type(operand) is Optional and operand.has_value:
+        return Optional(True, numbered_parts(operand.value))
+    return numbered_parts(operand)
 
 
 def list_index(key: Any) -> int:
@@ -211,5 +221,6 @@ def raise_unknown_function(name: str) -> NoReturn:
 FUNCTIONS: Final = (
     get_item, get_optional_field, get_optional_item, has_field, loop_items, loop_pairs, require_bool,
     require_optional, unwrap_optional, wrap_optional, build_list, build_map, raise_unknown_function, refuse_repeated,
+    position_owner,
 )  # fmt: skip
 """Generated code calls these functions by name."""

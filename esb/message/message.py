@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from esb.errors import MessageError
 from esb.message.exchange import Exchange
+from esb.message.positions import POSITIONAL_FORMATS
 from esb.message.tree import levels_of
 from esb.message.tree_path import TreePath
 
@@ -155,7 +156,7 @@ class Message(Struct, frozen=True, kw_only=True):
             text = f"{step}: the body has not been read; add a read before it"
             raise MessageError(text, code="M280", place=fields[0][0].text)
         for path, value in fields:
-            body = path.put(body, value)
+            body = path.put(body, value, has_positions=self.format in POSITIONAL_FORMATS)
         media_type = self.codec.media_type if self.codec is not None else self.media_type
         plain = self.plain and (plain or all(levels_of(value) for _, value in fields))
         return replace(self, body=body, changed=True, head=0, media_type=media_type, plain=plain)

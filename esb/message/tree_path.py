@@ -9,6 +9,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from esb.errors import MessageError, OptionError
+from esb.message.positions import is_position, numbered_parts
 
 _KEY: Final = re.compile(r"""\.([^.\[\]\s"']+)|\["([^"]*)"\]|\['([^']*)'\]""")
 _ROOT: Final = re.compile(r"[a-z]+")
@@ -51,22 +52,25 @@ class TreePath(Struct, frozen=True):
             raise OptionError(option, f"{option} names a field of the body", hint, code="E231")
         return path
 
-    def put(self, tree: Any, value: Any) -> Any:
-        """The tree with this value at the path. Maps along the path are copied, missing ones are created.
+    def put(self, tree: Any, value: Any, *, has_positions: bool = False) -> Any:
+        """The tree with this value at the path. Maps along the path are copied, missing ones are created. With
+        `has_positions` a text along the path becomes the first of its numbered parts.
 
         Raises MessageError when the path leads through a value that is not a map.
         """
-        return self._put(tree, 0, value)
+        return self._put(tree, 0, value, has_positions)
 
-    def _put(self, tree: Any, depth: int, value: Any) -> Any:
+    def _put(self, tree: Any, depth: int, value: Any, has_positions: bool) -> Any:
         if depth == len(self.keys):
             return value
         key = self.keys[depth]
         if tree is None:
-            return {key: self._put(None, depth + 1, value)}
+            tree = {}
+        elif has_positions and type(tree) is str and is_position(key):
+            tree = numbered_parts(tree)
         if not isinstance(tree, dict):
             raise self._not_a_map(tree, depth)
-        return {**tree, key: self._put(tree.get(key), depth + 1, value)}
+        return {**tree, key: self._put(tree.get(key), depth + 1, value, has_positions)}
 
     def drop(self, tree: Any) -> Any:
         """The tree without the value at the path; the same object when there is no such value."""

@@ -192,6 +192,18 @@ class Connection(asyncio.Protocol):
         if self._closed.is_set() and self._is_cut_off:
             raise ConnectionResetError(str(self._end))
 
+    def post(self, message: bytes) -> None:
+        """Sends a message without waiting, for a callback such as `Incoming.on_stored`. Does nothing when the peer is
+        gone. Raises EncodeError when it does not fit the framing."""
+        if not self._closed.is_set() and not self._transport.is_closing():
+            if self.on_send is not None:
+                self.on_send()
+            self._transport.write(self._frames.wrap(message))
+
+    async def flush(self) -> None:
+        """Returns when the operating system has what was posted, or the connection has ended."""
+        await self._writable.wait()
+
     async def request(self, message: bytes, seconds: float | None = None) -> bytes:
         """Sends a message and returns the next one that arrives."""
         await self.send(message)

@@ -16,8 +16,8 @@ LISTENER_PREFIX: Final = "listener:"
 
 
 class PortOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """The options of a source that listens at `address`, or connects to it with `dial`. Its `Component` has
-    `main="address"`, `check=PortOptions.check`, `claims=PortOptions.claims` and `alone=PortOptions.alone`.
+    """The options of a source that listens at `address`, or connects to it with `dial`. `port_source` makes its
+    `Component`.
 
     `listener:NAME` as the address takes port, certificates and limits from `[listener.NAME]`. `allow` lists the
     addresses and networks that may connect; empty means all."""
@@ -70,8 +70,8 @@ class PortOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
 
 
 class PoolOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """The options of a target that keeps connections to `address`. Its `Component` has `main="address"` and
-    `check=PoolOptions.check`. `connections` limits their number; `connect` is the time for opening one."""
+    """The options of a target that keeps connections to `address`. `pool_target` makes its `Component`.
+    `connections` limits their number; `connect` is the time for opening one."""
 
     address: str
     tls: Tls | None = None

@@ -52,6 +52,7 @@ class Receiver:
 
     async def _serve_next(self, connection: Connection, accept: Accept) -> bool:
         """Serves one frame. Returns whether another may follow."""
+        await connection.flush()  # answers must not pile up for a peer that does not read them
         try:
             message = await connection.receive(self._idle)
         except BrokenFrame as error:

@@ -1,0 +1,22 @@
+"""Fields by number, as in `body.PID.5.1`. In HL7 a field may come with or without components and repetitions, and its
+number must mean the same in each case."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+POSITIONAL_FORMATS: Final = frozenset({"hl7"})
+
+
+def is_position(key: str) -> bool:
+    """Whether a key is the number of a field."""
+    return key.isascii() and key.isdigit()
+
+
+def numbered_parts(value: Any) -> Any:
+    """The parts of a value by number: those of the first of several repetitions; a text is its own first part."""
+    if type(value) is list:
+        value = value[0] if value else ""
+    if type(value) is str:
+        return {"1": value} if value else {}
+    return value

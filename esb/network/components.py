@@ -1,0 +1,47 @@
+"""The `Component` of a source with `PortOptions`, and of a target with `PoolOptions`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
+from typing import Any, TypeVar
+
+from esb.network.frames import Frames
+from esb.network.options import PoolOptions, PortOptions
+from esb.network.pool import ConnectionPool
+from esb.plugin.interfaces import Component, Context
+
+Port = TypeVar("Port", bound=PortOptions)
+Pool = TypeVar("Pool", bound=PoolOptions)
+
+
+def port_source(
+    name: str,
+    about: str,
+    options: type[Port],
+    open: Callable[[Port, Context], AbstractAsyncContextManager[Any]],
+    **fields: Any,
+) -> Component[Port]:
+    """A source that serves a port and answers its senders. `fields` are further fields of the `Component`, at least
+    `example`."""
+    usual = {"main": "address", "check": options.check, "claims": options.claims, "alone": options.alone}
+    fields = {**usual, "answers": True, **fields}
+    return Component(kind="source", name=name, about=about, options=options, open=open, **fields)
+
+
+def pool_target(
+    name: str,
+    about: str,
+    options: type[Pool],
+    open: Callable[[Pool, Context], AbstractAsyncContextManager[Any]],
+    **fields: Any,
+) -> Component[Pool]:
+    """A target that keeps connections. Its probe only connects: a protocol with a login gives a `probe` of its own.
+    `fields` are further fields of the `Component`, at least `example`."""
+    fields = {"main": "address", "check": options.check, "probe": _connect, **fields}
+    return Component(kind="target", name=name, about=about, options=options, open=open, **fields)
+
+
+async def _connect(options: PoolOptions, context: Context) -> str:
+    async with ConnectionPool(options, Frames(), context) as pool:
+        return await pool.probe()

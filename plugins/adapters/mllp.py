@@ -1,0 +1,67 @@
+"""The source and the target `mllp`: HL7 v2 over TCP. The rules of acknowledgements are those of the format `hl7`."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
+from typing import Any
+
+from esb_plugins.formats.hl7.headers import MLLP
+from esb_plugins.formats.hl7.receiver import Receiver, ReceiverOptions
+from esb_plugins.formats.hl7.samples import MLLP_SAMPLE
+from esb_plugins.formats.hl7.sender import Sender, SenderOptions
+
+import esb
+
+
+def open_source(options: ReceiverOptions, context: esb.Context) -> AbstractAsyncContextManager[esb.Source]:
+    async def handle(message: bytes, connection: esb.Connection, accept: esb.Accept) -> None:
+        receiver = Receiver(message, options, context.clock, connection.post)
+        try:
+            receiver.confirm(await accept(receiver.incoming(connection.peer)))
+        except (esb.MessageError, esb.Refusal) as error:
+            receiver.refuse(error)
+
+    async def refuse(error: esb.BrokenFrame, connection: esb.Connection) -> None:
+        Receiver(error.head, options, context.clock, connection.post).refuse_frame(error)
+
+    return nullcontext(esb.serve_frames(options, MLLP, context, handle, refuse))
+
+
+class MllpTarget:
+    def __init__(self, options: SenderOptions, pool: esb.ConnectionPool, timeout: float) -> None:
+        self._options = options
+        self._pool = pool
+        self._result_wait = min(options.result_wait, timeout / 2)
+
+    async def deliver(self, delivery: esb.Delivery) -> esb.Receipt | None:
+        sender = Sender(await delivery.body(), delivery.id, self._options)
+        async with self._pool.connection(delivery) as connection:
+            await connection.send(sender.message)
+            while sender.receipt is None:
+                sender.read(await connection.receive())
+            try:
+                while sender.awaits_answer:
+                    sender.read(await asyncio.wait_for(connection.receive(), self._result_wait))
+            except OSError:  # the peer has stored the message; its late result must not answer the next one
+                connection.close()
+        return sender.receipt
+
+
+@asynccontextmanager
+async def open_target(options: SenderOptions, context: esb.Context) -> AsyncIterator[MllpTarget]:
+    async with esb.ConnectionPool(options, MLLP, context) as pool:
+        yield MllpTarget(options, pool, context.timeout)
+
+
+@esb.hook
+def esb_sources() -> list[esb.Component[Any]]:
+    about = "Receives HL7 v2 messages over MLLP and acknowledges them"
+    example = '[route.admissions]\nfrom = { mllp = "0.0.0.0:2575" }'
+    return [esb.port_source("mllp", about, ReceiverOptions, open_source, example=example, sample=MLLP_SAMPLE)]
+
+
+@esb.hook
+def esb_targets() -> list[esb.Component[Any]]:
+    about = "Sends HL7 v2 messages over MLLP and waits for their acknowledgements"
+    example = '[target.lab]\nmllp = "lab.local:2575"'
+    return [esb.pool_target("mllp", about, SenderOptions, open_target, example=example, sample=MLLP_SAMPLE)]

@@ -1,0 +1,124 @@
+"""Builds and reads acknowledgements (HL7 v2.5.1, chapter 2: 2.9 for the rules, 2.15 for MSA and ERR)."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from secrets import token_hex
+from typing import Final, NamedTuple
+
+from esb_plugins.formats.hl7.blocks import Block
+from esb_plugins.formats.hl7.headers import CONTROL_ID_LENGTH, Header, with_carriage_returns
+
+from esb import DecodeError, Problem
+
+CODES: Final = ("AA", "AE", "AR", "CA", "CE", "CR")
+MAX_ERRORS: Final = 20
+MAX_TEXT_LENGTH: Final = 80
+"""The length of MSA-3."""
+_SEGMENT_ERROR: Final = ("100", "Segment sequence error")
+_MISSING_FIELD: Final = ("101", "Required field missing")
+_DATA_ERROR: Final = ("102", "Data type error")
+_OTHER_ERROR: Final = ("207", "Application internal error")
+_CONDITIONS: Final = {
+    "M210": _SEGMENT_ERROR, "M251": _MISSING_FIELD, "M213": _DATA_ERROR, "M230": _DATA_ERROR, "M254": _DATA_ERROR,
+    "M240": ("200", "Unsupported message type"), "M270": ("205", "Duplicate key identifier"),
+}  # fmt: skip
+"""The error conditions of HL7 table 0357 for the codes of esb."""
+_PLACE: Final = re.compile(r"body\.([A-Z][A-Z0-9]{2})(?:\[([0-9]{1,9})\])?(?:\.([0-9]+))?")
+
+
+def acknowledge(header: Header, code: str, now: float, problems: Sequence[Problem] = ()) -> bytes:
+    """The ACK of a message, with its separators, version and charset, and an ERR for each problem."""
+    is_old = header.components(12)[0][:3] in ("2.0", "2.1", "2.2", "2.3", "2.4")
+    kind = ["ACK", header.components(9)[1], "" if is_old else "ACK"]
+    never = "NE" if header.is_enhanced else ""
+    lines = [
+        header.line(
+            "MSH", *(header.field(number) for number in (2, 5, 6, 3, 4)),
+            f"{datetime.fromtimestamp(now, UTC):%Y%m%d%H%M%S%z}", "",
+            header.separators.component.join(kind).rstrip(header.separators.component),
+            token_hex(CONTROL_ID_LENGTH // 2), header.field(11) or "P", header.field(12) or "2.5.1", "", "",
+            never, never, "", header.field(18),
+        ),
+        header.line(
+            "MSA", code, header.field(10), *(header.written(item.message[:MAX_TEXT_LENGTH]) for item in problems[:1])
+        ),
+    ]  # fmt: skip
+    return b"".join(lines + [_error_segment(header, item, is_old=is_old) for item in problems[:MAX_ERRORS]])
+
+
+def _error_segment(header: Header, problem: Problem, *, is_old: bool) -> bytes:
+    """Before version 2.5 ERR has only one field, with the place and the condition."""
+    component, subcomponent = header.separators.component, header.separators.subcomponent
+    found = _PLACE.match(problem.place)
+    place = [found[1], str(int(found[2] or 0) + 1), found[3] or ""] if found else ["", "", ""]
+    number, meaning = _CONDITIONS.get(problem.code, _OTHER_ERROR)
+    text = header.written(f"{problem.message}; {problem.hint}"[:250] if problem.hint else problem.message[:250])
+    if is_old:
+        condition = subcomponent.join([number, text, "HL70357"]) if subcomponent else number
+        return header.line("ERR", component.join([*place, condition]))
+    condition = component.join([number, meaning, "HL70357"])
+    return header.line("ERR", "", component.join(place).rstrip(component), condition, "E", problem.code, "", "", text)
+
+
+class Acknowledgement(NamedTuple):
+    """An answer with an MSA. `segments` have the fields as they are written."""
+
+    header: Header
+    segments: list[list[str]]
+
+    @classmethod
+    def read(cls, answer: bytes) -> Acknowledgement:
+        """Raises DecodeError for an answer without a valid MSA."""
+        header = Header.read(answer)
+        lines = with_carriage_returns(Block(answer, 1)).decode("latin-1").split("\r")[:-1]
+        found = cls(header, [line.split(header.separators.field) for line in lines])
+        if found.code not in CODES:
+            raise DecodeError("it has no MSA with an acknowledgement code")
+        return found
+
+    def _msa(self, number: int) -> str:
+        return next(("".join(fields[number : number + 1]) for fields in self.segments if fields[0] == "MSA"), "")
+
+    @property
+    def code(self) -> str:
+        return self._msa(1).strip()
+
+    @property
+    def is_positive(self) -> bool:
+        return self.code in ("AA", "CA")
+
+    @property
+    def control_id(self) -> str:
+        """The control id of the message that is answered, without escapes."""
+        return self.header.separators.unescape(self._msa(2)).strip()
+
+    def _errors(self) -> list[tuple[list[str], str]]:
+        """The condition of each ERR as its number and text, and the message for the user."""
+        marks, found = self.header.separators, []
+        for fields in ([*fields, *[""] * 8] for fields in self.segments if fields[0] == "ERR"):
+            old = "".join(fields[1].split(marks.component)[3:4]).split(marks.subcomponent or marks.field)
+            found.append((fields[3].split(marks.component) if fields[3] else old, fields[8] or fields[7]))
+        return found
+
+    @property
+    def blames_message(self) -> bool:
+        """Whether an ERR has a condition that another attempt cannot change: 100 to 205 of HL7 table 0357."""
+        return any(re.fullmatch("10[0-9]|20[0-5]", condition[0]) for condition, _ in self._errors())
+
+    @property
+    def reason(self) -> str:
+        """The code with the texts of MSA and ERR."""
+        texts = [self._msa(3), *(text or " ".join(condition[:2]) for condition, text in self._errors())]
+        said = "; ".join(self.header.readable(text) for text in dict.fromkeys(texts) if text.strip())
+        return f"{self.code}: {said[:500]}" if said else self.code
+
+    def for_sender(self, header: Header, code: str) -> bytes:
+        """This answer with another code, as the answer to the message of that header."""
+        control_id = header.field(10)
+        if header.separators.marks != self.header.separators.marks or self.header.separators.field in control_id:
+            control_id = self.header.written(header.readable(control_id))
+        segments = [["MSA", code, control_id, *item[3:]] if item[0] == "MSA" else item for item in self.segments]
+        return "".join(self.header.separators.field.join(fields) + "\r" for fields in segments).encode("latin-1")

@@ -1,0 +1,147 @@
+"""Divides the bytes of a body into blocks, and a block into lines. A block is a message, or one segment of an
+envelope (FHS, BHS, BTS, FTS). All bytes are kept, so that a block can be written again as it came."""
+
+from __future__ import annotations
+
+import codecs
+import re
+from collections.abc import Iterable, Iterator
+from typing import Final, NamedTuple
+
+from esb_plugins.formats.hl7.charsets import Charsets
+from esb_plugins.formats.hl7.separators import Separators, separators_of
+
+from esb import DecodeError, refuse_other_format
+
+HEADERS: Final = ("MSH", "BHS", "FHS")
+"""The segments that declare the separators."""
+TRAILERS: Final = ("BTS", "FTS")
+SEGMENT_NAME: Final = re.compile("[A-Z][A-Z0-9]{2}")
+LEAD: Final = re.compile(rb"(?:\xef\xbb\xbf|[ \t\r\n\x0b])*+")
+"""A byte order mark, blank lines, and the start of a frame in captured traffic."""
+
+_BOUNDARY: Final = re.compile(rb"[\r\n\x1c](?=(?:\xef\xbb\xbf[\r\n]{0,4}|[ \t\x0b]){0,4}(?:MSH|[BF][HT]S)(?![\w ]))")
+_BOUNDARY_BYTES: Final = 32
+_LINE_END: Final = re.compile(r"([\r\n\x1c][\r\n\x1c\x1a\0 \t]*|\x1a++\Z)")
+_FIRST_LINE: Final = re.compile(rb"[^\r\n\x1c]*")
+
+
+class Block(NamedTuple):
+    """`line` is the number of its first line in the body."""
+
+    raw: bytes
+    line: int
+
+    @property
+    def content(self) -> bytes:
+        """The bytes from the name of the first segment on."""
+        lead = LEAD.match(self.raw)
+        return self.raw[lead.end() if lead else 0 :]
+
+    @property
+    def name(self) -> str:
+        return self.content[:3].decode("latin-1")
+
+    @property
+    def first_line(self) -> bytes:
+        found = _FIRST_LINE.match(self.content)
+        return found[0] if found else b""
+
+
+class Lines(NamedTuple):
+    """A decoded block: the `texts` of its segments, what `ends` each of them, and the bytes before the first."""
+
+    lead: bytes
+    texts: list[str]
+    ends: list[str]
+    separators: Separators
+
+
+def read_blocks(chunks: Iterable[bytes], max_size: int) -> Iterator[Block]:
+    """Yields the blocks of a body. Raises DecodeError for one of over `max_size` bytes."""
+    buffer, searched, line = bytearray(), 0, 1
+    for chunk, is_last in _with_end(chunks):
+        buffer += chunk
+        start, sure = 0, len(buffer) - (0 if is_last else _BOUNDARY_BYTES)
+        for end in [found.end() for found in _BOUNDARY.finditer(buffer, searched) if found.start() < sure]:
+            if not LEAD.fullmatch(buffer, start, end):
+                block = Block(bytes(buffer[start:end]), line)
+                yield _within(block, max_size)
+                start, line = end, line + len(block.raw.splitlines())
+        del buffer[:start]
+        searched = max(sure - start, 0)
+        if is_last or len(buffer) > max_size + _BOUNDARY_BYTES:
+            yield _within(Block(bytes(buffer), line), max_size)
+
+
+def _with_end(chunks: Iterable[bytes]) -> Iterator[tuple[bytes, bool]]:
+    for chunk in chunks:
+        yield chunk, False
+    yield b"", True
+
+
+def _within(block: Block, max_size: int) -> Block:
+    if len(block.raw) > max_size:
+        raise DecodeError(f"a message of over {max_size} bytes (option max_size)", code="M215", line=block.line)
+    return block
+
+
+def require_header(block: Block) -> None:
+    """Raises DecodeError, with the likely cause, unless the block begins with MSH, BHS or FHS."""
+    if block.name in HEADERS:
+        return
+    refuse_other_format(block.raw[:64])
+    if block.raw.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE, b"M\0", b"\0M")):
+        raise DecodeError("the text is in UTF-16; save it as UTF-8", code="M213", line=block.line)
+    hint = '; for the XML form write form = "xml"' if block.name.startswith("<") else ""
+    raise DecodeError(f"this is not HL7 v2: it does not begin with MSH, BHS or FHS{hint}", line=block.line)
+
+
+def header_fields(block: Block) -> tuple[list[str], Separators]:
+    """The fields of a header as they are written, one character for each byte; MSH-10 has the index 9. Raises
+    DecodeError."""
+    require_header(block)
+    text = block.first_line.decode("latin-1")
+    fields = text.split(text[3]) if text[3:] else [text]
+    try:
+        return fields, separators_of(text[3:4], "".join(fields[1:2]), "latin-1")
+    except ValueError as error:
+        raise DecodeError(f"line {block.line}: {error}", line=block.line) from None
+
+
+def read_lines(block: Block, charsets: Charsets, before: Separators | None = None) -> Lines:
+    """Decodes a block. A trailer has the separators of the block `before` it. Raises DecodeError."""
+    fields, marks = ([], before) if before is not None and block.name in TRAILERS else header_fields(block)
+    names = fields[17].split(marks.repetition) if len(fields) > 17 else []
+    content = block.content
+    text, encoding = charsets.decode(content, names, block.line)
+    separators = separators_of(marks.field, marks.marks, encoding)
+    texts, ends = _split_segments(text, separators, block.line)
+    if block.name != "MSH" and len(texts) > 1:
+        raise DecodeError(f"line {block.line + 1}: {texts[1][:3]} is outside of a message", line=block.line + 1)
+    return Lines(block.raw[: len(block.raw) - len(content)], texts, ends, separators)
+
+
+def _split_segments(text: str, separators: Separators, line: int) -> tuple[list[str], list[str]]:
+    """Where segments end with a carriage return, a line feed that no segment follows is a part of its field."""
+    pieces = [*_LINE_END.split(text), ""]
+    segments: list[list[str]] = []
+    for at in range(0, len(pieces), 2):
+        piece = pieces[at]
+        may_continue = at > 0 and "\r" in pieces[1] and "\r" not in pieces[at - 1]
+        if SEGMENT_NAME.match(piece) and piece[3:4] in (separators.field, ""):
+            if may_continue and "\n" not in pieces[1]:
+                raise _fault("may be a segment or a part of a text; end all segments alike", pieces[:at], line)
+            segments.append(pieces[at : at + 2])
+        elif piece and may_continue:
+            segments[-1] += pieces[at : at + 2]
+        elif piece:
+            raise _fault("is not a segment; a line break in a text is written \\.br\\", pieces[:at], line)
+        if piece.find(f"MSH{separators.field}{separators.marks}", 1) > 0:
+            raise _fault("has the beginning of another message; a line end is missing before MSH", pieces[:at], line)
+    return ["".join(segment[:-1]) for segment in segments], [segment[-1] for segment in segments]
+
+
+def _fault(reason: str, before: list[str], line: int) -> DecodeError:
+    line += len(re.findall(r"\r\n?|\n", "".join(before)))
+    return DecodeError(f"line {line} {reason}", line=line)

@@ -1,0 +1,57 @@
+"""Chooses the encoding of a message by its MSH-18. The names are those of HL7 table 0211."""
+
+from __future__ import annotations
+
+import codecs
+from contextlib import suppress
+from typing import Final
+
+from msgspec import Struct
+
+from esb import ContentType, DecodeError
+
+_ENCODINGS: Final = {
+    **{f"8859/{number}": f"iso8859-{number}" for number in (*range(1, 10), 15)},
+    "UNICODE": "utf-8", "UNICODE UTF-8": "utf-8", "ISO IR100": "iso8859-1", "ISO IR192": "utf-8",
+    "ISO IR87": "iso2022_jp", "ISO IR159": "iso2022_jp_2", "GB 18030-2000": "gb18030", "KS X 1001": "euc_kr",
+    "BIG-5": "big5", "ISO IR6": "ascii",
+}  # fmt: skip
+
+
+class Charsets(Struct, frozen=True):
+    """`default` is the encoding where MSH-18 is empty, ASCII or unknown, and for all messages without `use_msh_18`."""
+
+    default: str = "utf-8"
+    use_msh_18: bool = True
+
+    def encoding(self, names: list[str]) -> str:
+        """The encoding for the repetitions of MSH-18. Japanese senders name theirs in a later one."""
+        found = (_encoding_named(name.strip().upper()) for name in names if self.use_msh_18)
+        return next(filter(None, found), self.default)
+
+    def decode(self, raw: bytes, names: list[str], line: int) -> tuple[str, str]:
+        """The text of a message and its encoding. Raises DecodeError when the bytes contradict the encoding."""
+        encoding = self.encoding(names)
+        advice = "write its encoding in the read step" + (
+            "" if encoding == self.default else ", and use_msh_18 = false"
+        )
+        try:
+            text = raw.decode(encoding)
+        except UnicodeError as error:
+            line += max(len(raw[: getattr(error, "start", 0) + 1].splitlines()) - 1, 0)
+            raise DecodeError(f"line {line} is not {encoding}; {advice}", code="M213", line=line) from None
+        if len(text) == len(raw) and not raw.isascii() and _is_utf_8(raw):
+            raise DecodeError(f"the message is in UTF-8, not in {encoding}; {advice}", code="M213", line=line)
+        return text, encoding
+
+
+def _encoding_named(name: str) -> str:
+    """ "" for ASCII, which many senders declare whatever they send, and for a name that is not usable."""
+    encoding = _ENCODINGS.get(name) or (name and ContentType.parse(f"text/plain; charset={name:.40}").encoding)
+    return encoding if encoding and encoding != "ascii" and "MSH\r".encode(encoding) == b"MSH\r" else ""
+
+
+def _is_utf_8(raw: bytes) -> bool:
+    with suppress(UnicodeDecodeError):
+        return bool(codecs.utf_8_decode(raw, None, True))
+    return False

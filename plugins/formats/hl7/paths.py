@@ -1,0 +1,88 @@
+"""The function `hl7(body, "PID-5.1")` of expressions."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from difflib import get_close_matches
+from functools import lru_cache
+from typing import Any, Final, NamedTuple
+
+from esb_plugins.formats.hl7.names import parts_of
+from esb_plugins.formats.hl7.separators import in_order
+from esb_plugins.formats.hl7.trees import MESSAGES, listed
+
+from esb import ExpressionError
+
+_INDEX: Final = r"(?:\[(\*|[0-9]{1,9})\])?"
+_PART: Final = r"([1-9][0-9]{0,3}|[a-z]\w*)"
+_PATH: Final = re.compile(rf"([A-Z][A-Z0-9]{{2}}){_INDEX}[-.]{_PART}{_INDEX}(?:[-.]{_PART})?(?:[-.]{_PART})?")
+
+
+class FieldPath(NamedTuple):
+    """`segments` and `repetitions` choose among several; `numbers` are field, component and subcomponent."""
+
+    segment: str
+    segments: slice
+    repetitions: slice
+    numbers: list[str]
+    gives_list: bool
+
+
+def hl7(tree: Any, path: Any) -> str | list[str]:
+    """The text at a path, "" when there is none; with `[*]` a list of texts. Raises ExpressionError."""
+    if not isinstance(tree, Mapping) or not isinstance(path, str):
+        raise ExpressionError('hl7 takes a body after read = "hl7", and a path: hl7(body, "PID-5.1")', code="M254")
+    found = _parse(path)
+    if found.segment not in tree and "MSH" not in tree and MESSAGES not in tree:
+        raise ExpressionError("hl7: this is not the tree of a whole HL7 message", code="M254")
+    if MESSAGES in tree and found.segment not in ("FHS", "BHS", "BTS", "FTS"):
+        raise ExpressionError(f'hl7: the body has several messages; add split = "body.{MESSAGES}"', code="M254")
+    texts = []
+    for segment in listed(tree.get(found.segment))[found.segments]:
+        values = listed(_part(segment, found.numbers[0]))[found.repetitions]
+        for value in values or ([] if found.repetitions == slice(None) else [""]):
+            for number in found.numbers[1:]:
+                value = _part(value, number)
+            texts.append(joined(value, "^&" if len(found.numbers) == 1 else "&"))
+    return texts if found.gives_list else "".join(texts)
+
+
+def _part(value: Any, number: str) -> Any:
+    if isinstance(value, Mapping):
+        return value.get(number)
+    return value if number == "1" else None
+
+
+def joined(value: Any, marks: str = "^&") -> str:
+    """A value as one text, with the usual separators between its parts."""
+    if isinstance(value, Mapping):
+        return marks[:1].join(joined(part, marks[1:]) for part in in_order(value, ""))
+    return "" if value is None else str(value)
+
+
+@lru_cache(512)
+def _parse(path: str) -> FieldPath:
+    found = _PATH.fullmatch(path)
+    if found is None:
+        hint = 'write for example "PID-5.1", "PID.patient_name.family_name", "PID-3[1].1" or "OBX[*]-5"'
+        raise ExpressionError(f'hl7: "{path:.80}" is not a path; {hint}')
+    segment, segments, field, repetitions, *below = found.groups()
+    numbers, owner = [], segment
+    for word in filter(None, (field, *below)):
+        parts = parts_of(owner)
+        number = int(word) if word.isdecimal() else _number_of(word, [name for name, _ in parts], path)
+        owner = parts[number - 1][1] if number <= len(parts) else ""
+        numbers.append(str(number))
+    return FieldPath(segment, _choice(segments), _choice(repetitions), numbers, "*" in path)
+
+
+def _number_of(word: str, names: list[str], path: str) -> int:
+    if word in names:
+        return names.index(word) + 1
+    hint = next((f'did you mean "{name}"?' for name in get_close_matches(word, names, 1)), "write its number")
+    raise ExpressionError(f'hl7: the name "{word:.40}" in "{path:.80}" is not known; {hint}')
+
+
+def _choice(index: str | None) -> slice:
+    return slice(None) if index == "*" else slice(int(index or 0), int(index or 0) + 1)

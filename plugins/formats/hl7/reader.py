@@ -1,0 +1,89 @@
+"""Reads ER7, the form of HL7 v2 with separators: one message, several, or a batch with its envelope."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Any, Final
+
+from esb_plugins.formats.hl7.blocks import Block, header_fields, read_lines
+from esb_plugins.formats.hl7.charsets import Charsets
+from esb_plugins.formats.hl7.separators import Separators
+from esb_plugins.formats.hl7.trees import MESSAGES, add_segment, listed, message_tree, read_segment, stated_count
+
+from esb import DecodeError
+
+_PREDECESSORS: Final = {
+    "FHS": ("",),
+    "BHS": ("", "FHS", "BTS"),
+    "MSH": ("", "FHS", "BHS", "MSH"),
+    "BTS": ("BHS", "MSH"),
+    "FTS": ("FHS", "BHS", "MSH", "BTS"),
+}
+"""What may stand before a block; "" is the beginning of the body."""
+
+
+def read_message(block: Block, charsets: Charsets) -> dict[str, Any]:
+    """The tree of one message. Raises DecodeError."""
+    lines = read_lines(block, charsets)
+    return message_tree(read_segment(text, lines.separators) for text in lines.texts)
+
+
+class BatchReader:
+    """Follows the envelope of one body. `envelope` has its segments so far."""
+
+    def __init__(self) -> None:
+        self.envelope: dict[str, Any] = {}
+        self._total = self._messages = self._batches = 0
+        self._last = ""
+
+    def messages(self, blocks: Iterable[Block], charsets: Charsets) -> Iterator[Block]:
+        """Yields the blocks that are messages. Raises DecodeError for a fault of the envelope."""
+        separators: Separators | None = None
+        before: Block | None = None
+        for block in blocks:
+            if block.name == "MSH":
+                self.count_message(block.line)
+                yield block
+            else:
+                if separators is None and before is not None:  # a trailer without its header
+                    separators = header_fields(before)[1]
+                lines = read_lines(block, charsets, separators)
+                separators = lines.separators
+                self.add_segment(*read_segment(lines.texts[0], separators), block.line)
+            before = block
+        self.finish()
+
+    def count_message(self, line: int) -> None:
+        """Counts a message. Raises DecodeError when it cannot stand here."""
+        self._advance("MSH", line)
+        self._total += 1
+        self._messages += 1
+        self._batches = self._batches or 1
+
+    def add_segment(self, name: str, fields: dict[str, Any], line: int) -> None:
+        """Adds a segment of the envelope. Raises DecodeError for a wrong count."""
+        self._advance(name, line)
+        count, counted = (self._batches, "batches") if name == "FTS" else (self._messages, "messages")
+        if name in ("BTS", "FTS") and "1" in fields and stated_count(fields) != count:
+            message = f"line {line}: {name}-1 says {fields['1']!s:.20} {counted}, and there are {count}"
+            raise DecodeError(message, line=line)
+        self._batches += name == "BHS"
+        self._messages = 0
+        add_segment(self.envelope, name, fields, self._total)
+
+    def _advance(self, name: str, line: int) -> None:
+        is_headless = name == "BHS" and self._total and "BHS" not in self.envelope
+        if self._last not in _PREDECESSORS[name] or is_headless:
+            raise DecodeError(f"line {line}: {name} follows {self._last}; the envelope is out of order", line=line)
+        self._last = name
+
+    def finish(self) -> None:
+        """Raises DecodeError when the last of several batches has no end."""
+        if 0 < len(listed(self.envelope.get("BTS"))) < self._batches:
+            raise DecodeError("the last batch has no BTS; the file seems to be cut off")
+
+    def tree(self, messages: list[dict[str, Any]], *, many: bool) -> dict[str, Any]:
+        """The tree of the body: that of its only message, or the envelope with the list of messages."""
+        if len(messages) == 1 and not self.envelope and not many:
+            return messages[0]
+        return {**self.envelope, MESSAGES: messages}

@@ -1,0 +1,124 @@
+"""The side that receives HL7 messages: what is stored, and which acknowledgements the sender gets. Nothing here
+waits."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from hashlib import sha256
+from typing import Literal
+
+import msgspec
+from esb_plugins.formats.hl7.acknowledgements import Acknowledgement, acknowledge
+from esb_plugins.formats.hl7.headers import Header
+
+from esb import Accepted, BrokenFrame, Clock, DecodeError, Incoming, MessageError, PortOptions, Problem, Refusal, Reply
+
+
+class ReceiverOptions(PortOptions, frozen=True, kw_only=True):
+    """`mode`: whether MSH-15 and MSH-16 choose the acknowledgements, or each message gets exactly one. `repeats`: what
+    happens to a message that comes again with the same MSH-10 and the same bytes."""
+
+    mode: Literal["as asked", "original"] = "as asked"
+    repeats: Literal["recognise", "accept"] = "recognise"
+
+
+class _Failure(msgspec.Struct):
+    """The body of a reply that the bus has made."""
+
+    id: str = ""
+    state: str = ""
+    code: str = "D460"
+    detail: str = ""
+
+
+class Receiver:
+    """Decides about one received message. `send` is called with each acknowledgement."""
+
+    def __init__(self, message: bytes, options: ReceiverOptions, clock: Clock, send: Callable[[bytes], None]) -> None:
+        self._message = message
+        self._options = options
+        self._clock = clock
+        self._send = send
+        self._header = Header()
+        self._is_enhanced = False
+
+    def incoming(self, peer: str) -> Incoming:
+        """The message for `accept`. Raises DecodeError when it has no MSH."""
+        header = self._read_header()
+        kind, event = header.components(9)[:2]
+        fields = {"type": kind, "event": event, "control_id": header.field(10)}
+        fields |= {"application": header.components(3)[0], "facility": header.components(4)[0]}
+        about = {name: header.readable(text[:200]) for name, text in fields.items()}
+        # Counters start again, and several senders count alike: only the same bytes are the same message.
+        once = f"{about['control_id']}:{sha256(self._message).hexdigest()[:32]}"
+        return Incoming(
+            body=self._message,
+            about={**about, "peer": peer},
+            once=once if header.field(10) and self._options.repeats == "recognise" else None,
+            media_type=Header.MEDIA_TYPE,
+            can_reject=self._hears_errors,
+            on_stored=self._on_stored,
+        )
+
+    def _read_header(self) -> Header:
+        self._header = Header.read(self._message)
+        self._is_enhanced = self._header.is_enhanced and self._options.mode == "as asked"
+        return self._header
+
+    @property
+    def _hears_errors(self) -> bool:
+        return self._asks_for(15, success=False) or self._asks_for(16, success=False)
+
+    def _asks_for(self, number: int, *, success: bool) -> bool:
+        """The original mode has the acknowledgement of the application (MSH-16) and no other."""
+        return self._header.asks_for(number, success=success) if self._is_enhanced else number == 16
+
+    def _on_stored(self) -> None:
+        if self._asks_for(15, success=True):
+            self._acknowledge("CA")
+
+    def confirm(self, accepted: Accepted) -> None:
+        """Answers a stored message with the result that its route has waited for."""
+        reply = accepted.reply or Reply()
+        with suppress(DecodeError):
+            answer = Acknowledgement.read(reply.body)
+            code = "AE" if reply.status >= 400 and answer.code in ("AA", "CA", "CE", "CR") else "A" + answer.code[1]
+            if self._asks_for(16, success=code == "AA"):
+                self._send(answer.for_sender(self._header, code))
+            return
+        code, problems = _result(reply, accepted.id)
+        if self._asks_for(16, success=code == "AA"):
+            self._acknowledge(code, problems)
+
+    def refuse(self, error: MessageError | Refusal) -> None:
+        """Answers a message that was not stored. Raises the error when the sender has asked for no such answer."""
+        if not self._hears_errors:
+            raise error
+        is_final = isinstance(error, MessageError)
+        problems = error.errors if isinstance(error, MessageError) else [Problem(error.code, str(error))]
+        if self._asks_for(15, success=False):
+            self._acknowledge("CR" if is_final else "CE", problems)
+        else:
+            self._acknowledge("AE" if is_final and self._header.field(9) else "AR", problems)
+
+    def refuse_frame(self, error: BrokenFrame) -> None:
+        """Answers a message of which only the beginning was kept."""
+        with suppress(DecodeError):
+            self._read_header()
+        self.refuse(error)
+
+    def _acknowledge(self, code: str, problems: Sequence[Problem] = ()) -> None:
+        self._send(acknowledge(self._header, code, self._clock.now(), problems))
+
+
+def _result(reply: Reply, uid: str) -> tuple[str, list[Problem]]:
+    """The code for a reply that is not HL7. An outcome that is not known yet is no success."""
+    failure = _Failure()
+    with suppress(msgspec.DecodeError, UnicodeDecodeError):
+        failure = msgspec.json.decode(reply.body, type=_Failure)
+    if reply.status == 202 and (failure.id, failure.state) == (uid, "open"):
+        return "AR", [Problem("D450", f"not delivered in time; the message is {uid}")]
+    if reply.status < 400:
+        return "AA", []
+    return "AE", [Problem("D460", failure.detail or f"not delivered: {failure.state or f'status {reply.status}'}")]

@@ -1,0 +1,132 @@
+"""The tree of a message: segments by name, fields by number. The key `at` of a segment is its position, so that the
+order of the segments stays known wherever the tree goes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from math import inf
+from typing import Any, Final
+
+from esb_plugins.formats.hl7.blocks import HEADERS, SEGMENT_NAME, TRAILERS
+from esb_plugins.formats.hl7.separators import Separators
+
+from esb import EncodeError
+
+POSITION: Final = "at"
+MESSAGES: Final = "messages"
+REPEATING: Final = frozenset({
+    "AIG", "AIL", "AIP", "AIS", "AL1", "DG1", "ERR", "FT1", "GT1", "IAM", "IN1", "IN2", "IN3", "NK1", "NTE", "OBR",
+    "OBX", "ORC", "PR1", "PRT", "RGS", "ROL", "RXA", "RXC", "RXE", "RXO", "RXR", "SPM", "TQ1",
+})  # fmt: skip
+"""Segments that are a list also when a message has only one of them."""
+
+Segment = tuple[str, dict[str, Any]]
+
+
+def read_segment(text: str, separators: Separators) -> Segment:
+    """The name of a segment, and its fields that are not empty."""
+    name, *texts = text.split(separators.field)
+    fields: dict[str, Any] = {}
+    first = 1
+    if name in HEADERS:
+        fields, first = {"1": separators.field, "2": texts.pop(0)}, 3
+    for number, item in enumerate(texts, first):
+        if item and (value := separators.read(item)):
+            fields[str(number)] = value
+    return name, fields
+
+
+def message_tree(segments: Iterable[Segment]) -> dict[str, Any]:
+    """The tree of a message of these segments."""
+    tree: dict[str, Any] = {}
+    for position, (name, fields) in enumerate(segments, 1):
+        add_segment(tree, name, fields, position)
+    return tree
+
+
+def add_segment(tree: dict[str, Any], name: str, fields: dict[str, Any], position: int) -> None:
+    """Adds a segment to a tree that is being built."""
+    fields[POSITION] = position
+    if name not in tree:
+        tree[name] = [fields] if name in REPEATING else fields
+    elif type(tree[name]) is list:
+        tree[name].append(fields)
+    else:
+        tree[name] = [tree[name], fields]
+
+
+def listed(value: Any) -> list[Any]:
+    """The segments of one name, or the repetitions of a field."""
+    return value if isinstance(value, list) else [] if value is None or value == "" else [value]
+
+
+def ordered_segments(tree: Any, place: str) -> list[Segment]:
+    """The segments of a message in their order. One without a position follows the segment of its name before it, or
+    else stands where its name is in the tree. Raises EncodeError."""
+    if not isinstance(tree, Mapping) or not isinstance(tree.get("MSH"), Mapping):
+        raise EncodeError("an HL7 message is a map of segments, with one MSH", place=place)
+    placed: list[tuple[float, Segment]] = []
+    following = inf
+    for name in reversed(list(tree)):
+        segments = _checked_segments(name, tree[name], place)
+        known = [fields[POSITION] for fields in segments if POSITION in fields]
+        position = following = known[0] if known else following
+        group = []
+        for fields in segments:
+            position = fields.get(POSITION, position)
+            group.append((-inf if name == "MSH" else position, (name, fields)))
+        placed += reversed(group)
+    placed.reverse()
+    return [segment for _, segment in sorted(placed, key=lambda item: item[0])]
+
+
+def _checked_segments(name: Any, value: Any, place: str, allowed: tuple[str, ...] = ()) -> list[dict[str, Any]]:
+    is_inner = isinstance(name, str) and SEGMENT_NAME.fullmatch(name) and name not in (*HEADERS[1:], *TRAILERS)
+    if not (name in allowed if allowed else is_inner):
+        raise EncodeError(f'"{name!s:.40}" is not the name of a segment here', code="M224", place=place)
+    segments = listed(value)
+    if not all(isinstance(fields, dict) and type(fields.get(POSITION, 0)) is int for fields in segments):
+        message = f"a segment is a map of fields by number, and {POSITION} is a whole number"
+        raise EncodeError(message, place=f"{place}.{name}")
+    return segments
+
+
+def ordered_blocks(tree: Any) -> Iterator[tuple[str, Any, str]]:
+    """The messages and envelope segments of a body, each with its name and place. The counts in BTS-1 and FTS-1 are
+    those of the tree. Raises EncodeError."""
+    if isinstance(tree, list):
+        tree = {MESSAGES: tree}
+    if not isinstance(tree, Mapping) or MESSAGES not in tree:
+        yield "MSH", tree, "body"
+        return
+    messages = batches = 0
+    for name, value, place in _batch_in_order(tree):
+        batches += name == "BHS" or (name == "MSH" and not batches)
+        messages = messages + 1 if name == "MSH" else 0 if name == "BHS" else messages
+        count = batches if name == "FTS" else messages
+        if name in TRAILERS and "1" in value and stated_count(value) != count:
+            value = {**value, "1": count}
+        messages = 0 if name == "BTS" else messages
+        yield name, value, place
+
+
+def _batch_in_order(tree: Mapping[str, Any]) -> Iterator[tuple[str, Any, str]]:
+    """The position of a BHS or a BTS is the number of messages before it. It counts only between two batches."""
+    names = ("FHS", "BHS", "BTS", "FTS")
+    segments = {name: _checked_segments(name, tree[name], "body", names) for name in tree if name != MESSAGES}
+    messages = listed(tree[MESSAGES])
+    placed = [((at, inf, 0), "MSH", item, f"body.{MESSAGES}[{at}]") for at, item in enumerate(messages)]
+    for name, found in segments.items():
+        for number, fields in enumerate(found):
+            is_first = name == "FHS" or (name == "BHS" and len(found) == 1)
+            is_last = name == "FTS" or (name == "BTS" and number == len(found) - 1)
+            position = -1 if is_first else len(messages) + 1 if is_last else fields.get(POSITION, 0)
+            rank = {"FHS": -inf, "FTS": inf}.get(name, number)
+            placed.append(((position, rank, names.index(name)), name, fields, f"body.{name}"))
+    return (item[1:] for item in sorted(placed, key=lambda item: item[0]))
+
+
+def stated_count(trailer: Mapping[str, Any]) -> int | None:
+    """The count in the first field of BTS or FTS; None when there is no number."""
+    text = str(trailer.get("1", "")).strip()
+    return int(text) if text.isdecimal() and len(text) < 20 else None

@@ -1,0 +1,99 @@
+"""Writes ER7. A field that has its old value is written with its old text, and a segment with its old line end."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict, deque
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from esb_plugins.formats.hl7.blocks import HEADERS, TRAILERS, Block, Lines, read_lines
+from esb_plugins.formats.hl7.charsets import Charsets
+from esb_plugins.formats.hl7.separators import STANDARD_MARKS, Separators, in_order, separators_of
+from esb_plugins.formats.hl7.trees import POSITION, listed, ordered_blocks, ordered_segments
+
+from esb import EncodeError
+
+
+class Writer:
+    """Writes one body. `newline` replaces all line ends. `originals` are the blocks that the tree was read from."""
+
+    def __init__(self, charsets: Charsets, newline: str | None = None, originals: Iterable[Lines] = ()) -> None:
+        self._charsets = charsets
+        self._newline = newline
+        self._separators = separators_of(encoding=charsets.default)
+        self._envelope: Separators | None = None
+        self._originals: dict[str, deque[Lines]] = defaultdict(deque)
+        for lines in originals:
+            self._originals[lines.texts[0][:3]].append(lines)
+
+    def write(self, tree: Any) -> bytes:
+        """The bytes of a message or a batch. Raises EncodeError."""
+        blocks = [self._write_block(*block) for block in ordered_blocks(tree)]
+        return b"".join([*(_ended(block) for block in blocks[:-1]), *blocks[-1:]])
+
+    def _write_block(self, name: str, value: Any, place: str) -> bytes:
+        segments = ordered_segments(value, place) if name == "MSH" else [(name, {**value, POSITION: 1})]
+        separators = self._choose_separators(name, segments[0][1], place)
+        old = self._originals[name].popleft() if self._originals[name] else Lines(b"", [], ["\r"], separators)
+        is_alike = (old.separators.field, old.separators.marks) == (separators.field, separators.marks)
+        usual = self._newline or next(iter(re.findall(r"\r\n?|\n", old.ends[0])), "\r")
+        pieces = []
+        for segment, fields in segments:
+            at = fields.get(POSITION, 0) - 1
+            before = old.texts[at] if is_alike and 0 <= at < len(old.texts) else ""
+            if self._newline is not None and "\n" in before:
+                before = before.replace("\n", separators.write("\n", place))
+            where = f"{place}.{segment}" if name == "MSH" else place
+            pieces.append(write_segment(segment, fields, separators, where, before))
+            pieces.append(old.ends[at] if self._newline is None and 0 <= at < len(old.texts) - 1 else usual)
+        pieces[-1] = self._newline or old.ends[-1]
+        return (b"" if self._newline else old.lead) + _encode("".join(pieces), separators.encoding, place)
+
+    def _choose_separators(self, name: str, header: Mapping[str, Any], place: str) -> Separators:
+        if name in TRAILERS:
+            return self._envelope or self._separators
+        encoding = self._charsets.encoding([str(item) for item in listed(header.get("18"))])
+        try:
+            found = separators_of(str(header.get("1") or "|"), str(header.get("2") or STANDARD_MARKS), encoding)
+        except ValueError as error:
+            raise EncodeError(str(error), place=place) from None
+        self._separators, self._envelope = found, self._envelope if name == "MSH" else found
+        return found
+
+
+def original_lines(blocks: Iterable[Block], charsets: Charsets) -> list[Lines]:
+    """The lines of a body that was read before."""
+    found: list[Lines] = []
+    envelope = None
+    for block in blocks:
+        found.append(read_lines(block, charsets, envelope or (found[-1].separators if found else None)))
+        envelope = envelope if block.name == "MSH" else found[-1].separators
+    return found
+
+
+def write_segment(name: str, fields: Mapping[str, Any], separators: Separators, place: str, before: str = "") -> str:
+    """The text of a segment. `before` is the text that it was read from. Raises EncodeError."""
+    values = in_order({key: value for key, value in fields.items() if key != POSITION}, place)
+    olds = before.split(separators.field)[1:] if before[:3] == name else []
+    texts, first = [name], 1
+    if name in HEADERS:
+        texts, values, olds, first = [name, separators.marks], values[2:], olds[1:], 3
+    for at in range(max(len(values), len(olds))):
+        value = values[at] if at < len(values) else ""
+        is_kept = at < len(olds) and separators.read(olds[at]) == ("" if value is None else value)
+        texts.append(olds[at] if is_kept else separators.write(value, f"{place}.{at + first}"))
+    return separators.field.join(texts)
+
+
+def _encode(text: str, encoding: str, place: str) -> bytes:
+    try:
+        return text.encode(encoding)
+    except UnicodeEncodeError as error:
+        message = f'U+{ord(text[error.start]):04X} is not in {encoding}; set MSH-18 to "UNICODE UTF-8"'
+        raise EncodeError(message, code="M225", place=place) from None
+
+
+def _ended(block: bytes) -> bytes:
+    """A block that another one follows."""
+    return block if block.endswith((b"\r", b"\n", b"\x1c")) else block + b"\r"
