@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 from collections.abc import Mapping
-from contextlib import nullcontext
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 
 import click
 
@@ -19,6 +17,7 @@ from esb.cli.terminal import print_line
 from esb.config.locations import find_config
 from esb.config.tools.plugin_usage import PluginUsage, find_plugin_usage
 from esb.errors import ConfigError
+from esb.plugin.interfaces import Kind
 from esb.plugin.registry import PluginFile
 
 
@@ -101,26 +100,26 @@ def new(name: str, kind: str, folder: Path, as_json: bool) -> None:
 
 
 @plugin.command("check", epilog="Example: esb plugin check adapters/fax.py")
-@click.argument("path", type=click.Path(exists=True, path_type=Path))
-@click.option("--connect", is_flag=True, help="Let the plugin reach the system in its example: a target sends to it.")
+@click.argument("path", type=click.Path(path_type=Path))
+@click.option("--connect", is_flag=True, help="Let a plugin without a peer reach the system in its example.")
 @table_options
 def check(path: Path, connect: bool, as_json: bool) -> None:
-    """Check a plugin file against the rules for plugins. No test has to be written. Exits with 1 when a rule is
-    broken."""
-    from esb.testing.no_connections import refuse_connections
-    from esb.testing.plugin_checks import check_plugin
+    """Check a plugin against the rules for plugins, with the peer of its sample. No test has to be written. PATH is
+    its file, or KIND:NAME for a shipped component, such as target:http. Exits with 1 when a rule is broken."""
+    from esb.testing.plugin_checks import check_plugin, check_shipped
 
+    kind, _, name = str(path).partition(":")
+    if not path.exists() and kind not in (*get_args(Kind), "function"):
+        raise click.BadParameter(f"'{path}' does not exist. A shipped component is named like target:http.")
     try:
-        with nullcontext(()) if connect else refuse_connections() as refused:
-            findings = asyncio.run(check_plugin(path))
+        findings = check_plugin(path, connect=connect) if path.exists() else check_shipped(kind, name)
     except ConfigError as error:
         raise CommandError(str(error), 1) from error
     rows = [
-        {"component": item.component, "law": item.rule, "kept": item.passed, "said": item.detail} for item in findings
+        {"component": item.component, "law": item.rule, "kept": item.passed, "tried": item.tried, "said": item.detail}
+        for item in findings
     ]
     print_response({"findings": rows}, as_json, _print_findings)
-    if refused:
-        print_line("not tried: the system in the example. With a test system there, add --connect", err=True)
     if not rows:
         print_line(
             f"{path} has no component to check. Functions for python steps are not checked: docs/plugins.md", err=True
@@ -131,7 +130,12 @@ def check(path: Path, connect: bool, as_json: bool) -> None:
 
 def _print_findings(response: Any) -> None:
     rows = [
-        ["ok" if item["kept"] else "BROKEN", item["component"], item["law"], item["said"]]
+        [
+            "BROKEN" if not item["kept"] else "ok" if item["tried"] else "not tried",
+            item["component"],
+            item["law"],
+            item["said"],
+        ]
         for item in response["findings"]
     ]
     if rows:

@@ -67,17 +67,19 @@ def framed_source_peer(
     async def peer(folder: Path) -> AsyncIterator[SourcePeer]:
         with socket.create_server((LOOPBACK, 0)) as probe:
             address = f"{LOOPBACK}:{probe.getsockname()[1]}"
+        answers: list[bytes] = []
 
         async def send(message: bytes) -> Verdict:
             connection = await _connect_when_open(address, frames)
             try:
-                return verdict(await connection.request(message))
+                answers.append(await connection.request(message))
+                return verdict(answers[-1])
             except (OSError, BrokenFrame):
                 return "none"
             finally:
                 connection.abort()
 
-        yield SourcePeer({name: address}, send)
+        yield SourcePeer({name: address}, send, answers=answers)
 
     return peer
 

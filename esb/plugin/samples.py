@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Any, Final, Literal, get_args
@@ -44,19 +44,37 @@ class Script:
 class SourcePeer(Struct, frozen=True):
     """The peer of a source. `options` lead the source to it, and replace those of the example. `send` hands over one
     message and waits for the verdict. For a source that fetches, it returns "yes" when the item is deleted, moved or
-    marked."""
+    marked.
+
+    `sections` are further keys of the configuration: `{"bus": {"http": "127.0.0.1:8080"}}`. `answers` is a list to
+    which `send` appends what the source has answered; it is searched for secrets."""
 
     options: Mapping[str, Any]
     send: Callable[[bytes], Awaitable[Verdict]]
+    sections: Mapping[str, Mapping[str, Any]] = {}
+    answers: Sequence[bytes] = ()
 
 
 class Sample(Struct, frozen=True, kw_only=True):
     """`body` is a message that the component takes; a codec must read it and write it again unchanged.
 
     `target_peer(script)` starts a stand-in on the loopback, and yields the options that lead the target to it, as in
-    the configuration. `moves` are those that the protocol has. `source_peer(folder)` does the same for a source."""
+    the configuration. `moves` are those that the protocol has. `source_peer(folder)` does the same for a source.
+
+    `other` is a second message with another id. `files` are written beside the configuration. `options` change those
+    of the example, before those of a peer do; None removes one. For codecs: `parts` is a path at which the body can be
+    split, and `writes` is False for a format that is only read. `secret` is the value of each `secret:NAME`,
+    unless the peer writes the file `secrets/NAME` into the folder. `verdicts` are the answers that the protocol of a
+    source has: without "later" its one refusal asks for a repeat too, and without any it acknowledges nothing."""
 
     body: bytes
+    other: bytes = b""
+    files: Mapping[str, str | bytes] = {}
+    options: Mapping[str, Any] = {}
+    parts: str | None = None
+    writes: bool = True
+    secret: str = "sample-secret-7Qx2"
+    verdicts: tuple[Verdict, ...] = ("yes", "no", "later")
     media_type: str = ""
     target_peer: Callable[[Script], AbstractAsyncContextManager[Mapping[str, Any]]] | None = None
     moves: tuple[Move, ...] = ALL_MOVES

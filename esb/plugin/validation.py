@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import Any, get_args, get_type_hints
 
 import pluggy
 from msgspec import Struct
@@ -20,6 +20,7 @@ HOOK_KINDS: Mapping[str, Kind] = {
     "esb_targets": "target",
 }
 FUNCTIONS_HOOK = "esb_functions"
+_CHOICES = {field: get_args(get_type_hints(Component)[field]) for field in ("idempotent", "placement")}
 
 
 class Contributions(Struct):
@@ -92,6 +93,10 @@ def _check_component(component: Component[Any], kind: Kind, plugin: str) -> None
                 f"{PLUGIN_API_VERSION}",
             )
         )
+    for field, allowed in _CHOICES.items():
+        if (value := getattr(component, field)) not in allowed:
+            hint = "write " + " or ".join(f'"{word}"' for word in allowed)
+            raise ConfigError(Problem("E135", f'{plugin}: "{component.name}" has {field}={value!r}', hint))
     fields = set(component.options.__struct_encode_fields__)
     if component.main not in component.options.__struct_fields__:
         raise ConfigError(

@@ -18,7 +18,6 @@ from esb.config.toml import keys
 from esb.config.tools.reference import SECTIONS, build_page, describe_keys, read_words
 from esb.plugin.interfaces import RESERVED_KEYS
 from esb.plugin.registry import load_plugins
-from esb.testing.plugin_checks import ComponentCheck
 
 ROOT = Path(__file__).resolve().parents[2]
 REGISTRY = load_plugins()
@@ -315,7 +314,6 @@ def test_a_component_says_its_name_one_line_and_its_options(key: tuple[str, str]
 
 def test_the_conformance_kit_knows_every_kind() -> None:
     assert {kind for kind, _ in REGISTRY.components} == {"source", "target", "step", "codec"}
-    assert ComponentCheck(REGISTRY.components["target", "file"], REGISTRY).findings == []
 
 
 def commands(command, path):

@@ -104,7 +104,7 @@ SERIAL_SOURCE: Final = Component(
     placement="one node",
     answers=True,
     example='from = { serial = "/dev/ttyS0", baud = 9600, frame = "crlf" }',
-    sample=Sample(body=SAMPLE_BODY, source_peer=_source_peer),
+    sample=Sample(body=SAMPLE_BODY, source_peer=_source_peer, verdicts=("yes", "no")),
 )
 
 SERIAL_TARGET: Final = Component(

@@ -103,7 +103,7 @@ TCP_SOURCE: Final = Component(
     alone=TcpSourceOptions.alone,
     answers=True,
     example='from = { tcp = "127.0.0.1:4001", frame = "stx-etx", ack = "<ACK>", nak = "<NAK>" }',
-    sample=Sample(body=SAMPLE_BODY, source_peer=_source_peer),
+    sample=Sample(body=SAMPLE_BODY, source_peer=_source_peer, verdicts=("yes", "no")),
 )
 
 TCP_TARGET: Final = Component(

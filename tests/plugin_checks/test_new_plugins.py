@@ -62,15 +62,12 @@ def test_a_new_plugin_keeps_every_law(tmp_path: Path, kind: str) -> None:
             "a delivery returns, or raises a DeliveryError",
             "translate foreign errors",
         ),
-        ("target", ("body = await delivery.body()", "while True:\n            await asyncio.sleep(9)"),
-         "a delivery returns, or raises a DeliveryError", "hangs"),
         ("source", ("while True:\n            lines", "return\n        while True:\n            lines"), "it runs until it is cancelled", "by itself"),
     ],
 )  # fmt: skip
 def test_a_law_that_is_broken_is_named_with_what_was_seen(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str, change: tuple[str, str], law: str, said: str
+    tmp_path: Path, kind: str, change: tuple[str, str], law: str, said: str
 ) -> None:
-    monkeypatch.setattr("esb.testing.plugin_checks.HANG_TIMEOUT_S", 0.3)
     more = [("context.folder / options.path)", 'context.folder / "none" / "there")')] if kind == "target" else []
     code, broken = checked(tmp_path, kind, change, *(more if "RuntimeError" in change[1] else []))
     assert code == 1

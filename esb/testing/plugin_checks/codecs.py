@@ -1,0 +1,137 @@
+"""The rules for codecs: the sample is read and written without loss, and bad input gives the right errors."""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from typing import Any, Final
+
+from esb.errors import DecodeError, EncodeError, EsbError, MessageError, describe
+from esb.message.message import Part
+from esb.plugin.interfaces import RESERVED_KEYS, Codec
+from esb.testing.plugin_checks.examples import Example
+from esb.testing.plugin_checks.findings import NotTried, Stuck, Violation
+from esb.testing.plugin_checks.trial import OPENS, Trial
+
+MAX_DAMAGED_PLACES: Final = 60
+ODD_TREES: Final[tuple[Any, ...]] = (None, 7, "text", [], {}, [None], [[1]], {"a": None}, {"a": [{"b": 1}]})
+
+
+async def check_codec(trial: Trial) -> None:
+    """Tries the rules for codecs."""
+    report, sample = trial.report, trial.sample
+    codec: Codec | None = None
+    with report.rule(OPENS):
+        codec = _open(trial)
+    if codec is None:
+        return
+    with report.rule("its sample is read and written unchanged"), _no_error(trial):
+        _try_round_trip(trial, codec)
+    with report.rule("the tree alone has all values"), _no_error(trial):
+        _try_tree_alone(trial, codec)
+    with report.rule("parts do not depend on the chunks"), _no_error(trial):
+        _try_parts(trial, codec)
+    with report.rule("damaged bytes are read, or raise DecodeError"):
+        for body in _damaged(sample.body):
+            _expect(trial, DecodeError, partial(codec.decode, body), body)
+            if sample.parts is not None:
+                _expect(trial, DecodeError, partial(_read_parts, codec, [body], sample.parts), body)
+            await asyncio.sleep(0)
+    with report.rule("any tree is written, or raises EncodeError"):
+        for tree in ODD_TREES:
+            _expect(trial, EncodeError, partial(codec.encode, tree), tree)
+
+
+def _open(trial: Trial) -> Codec:
+    table = Example(trial.component).change(trial.sample.options).options
+    options = {key: value for key, value in table.items() if key not in {"read", "write", *RESERVED_KEYS["codec"]}}
+    services = trial.configure(trial.new_folder())
+    try:
+        return services.codec(trial.component.name, options)
+    except (EsbError, OSError) as error:
+        raise NotTried(f"{describe(error)}; files of the example belong into Sample.files") from error
+    except Exception as error:
+        raise Stuck(trial.fault(error)) from error
+
+
+@contextmanager
+def _no_error(trial: Trial) -> Iterator[None]:
+    """The codec must take its own sample."""
+    try:
+        yield
+    except (Violation, NotTried):
+        raise
+    except Exception as error:
+        raise Violation(trial.fault(error)) from error
+
+
+def _expect(trial: Trial, expected: type[MessageError], call: Callable[[], object], given: object) -> None:
+    try:
+        call()
+    except expected:
+        return
+    except Exception as error:
+        raise Violation(f"{trial.fault(error)} for {given!r:.60}") from error
+
+
+def _sample_bodies(trial: Trial) -> list[bytes]:
+    if trial.component.sample is None:
+        raise NotTried("it has no sample")
+    return [trial.body(0), trial.body(1)]
+
+
+def _try_round_trip(trial: Trial, codec: Codec) -> None:
+    for body in _sample_bodies(trial):
+        decoded = codec.decode(body)
+        if not trial.sample.writes:
+            raise NotTried("it was read; the format is not written")
+        tree = copy.deepcopy(decoded.tree)
+        for written in (codec.encode(decoded.tree, decoded.memory) for _ in range(2)):
+            if written != body:
+                at = next((n for n, pair in enumerate(zip(body, written, strict=False)) if len(set(pair)) > 1), None)
+                at = min(len(body), len(written)) if at is None else at
+                raise Violation(f"at byte {at}, {body[at : at + 20]!r} became {written[at : at + 20]!r}")
+        if decoded.tree != tree:
+            raise Violation("encode has changed its tree")
+
+
+def _try_tree_alone(trial: Trial, codec: Codec) -> None:
+    """A tree that was stored or mapped comes without the `memory` of its document."""
+    for body in _sample_bodies(trial):
+        tree = codec.decode(body).tree
+        try:
+            written = codec.encode(tree)
+        except EncodeError as error:
+            raise NotTried(f"it is not written: {error}") from error
+        if (again := codec.decode(written).tree) != tree:
+            raise Violation(f"{tree!r:.80} became {again!r:.80}")
+
+
+def _read_parts(codec: Codec, chunks: list[bytes], path: str) -> list[Any]:
+    return list(codec.parts(iter(chunks), path))
+
+
+def _try_parts(trial: Trial, codec: Codec) -> None:
+    body, path = trial.sample.body, trial.sample.parts
+    if path is None:
+        raise NotTried("its sample names no parts")
+    whole = _read_parts(codec, [body], path)
+    single = _read_parts(codec, [body[at : at + 1] for at in range(len(body))], path)
+    if not whole or not all(isinstance(part, Part) for part in (*whole, *single)):
+        raise Violation("the sample has no parts, or bad ones")
+    if [part.tree for part in whole] != [part.tree for part in single]:
+        raise Violation("byte by byte it gives other parts than in one chunk")
+    for part in whole:
+        if (tree := codec.decode_part(part.raw).tree) != part.tree:
+            raise Violation(f"decode_part gives {tree!r:.80} for the part {part.tree!r:.80}")
+
+
+def _damaged(body: bytes) -> Iterator[bytes]:
+    """The body cut off, with a byte missing or replaced, and other bytes altogether."""
+    yield from (b"", b"\n", b"text", b"\x00\xff\xfe", body * 2)
+    for at in range(0, len(body), len(body) // MAX_DAMAGED_PLACES + 1):
+        yield from (body[:at], body[at + 1 :], body[:at] + body[at + 1 :])
+        yield from (body[:at] + byte + body[at + 1 :] for byte in (b"\xff", b"\n", b"9"))

@@ -1,0 +1,101 @@
+"""Makes a whole configuration of a component's example, which may be as short as the component itself."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import tomli
+import tomlkit
+
+from esb.config.loader import load_with_problems
+from esb.config.model import Config
+from esb.errors import ConfigError, Problem
+from esb.plugin.interfaces import Component
+from esb.plugin.registry import Registry
+from esb.plugin.samples import Sample
+
+
+class Example:
+    """`document` is the configuration, and `options` the table of the component in it. Raises ConfigError for an
+    example that is no TOML, or does not use the component."""
+
+    def __init__(self, component: Component[Any]) -> None:
+        self._component = component
+        self.document = _complete(component.kind, _parse(component.kind, component.example.strip()))
+        found = next(_tables_of(component, self.document), None)
+        if found is None:
+            raise ConfigError(f"the example does not use the {component.kind} {component.name}")
+        self.options = found
+
+    def change(self, options: Mapping[str, Any], sections: Mapping[str, Any] = {}) -> Example:
+        """Sets these options, and keys of other sections. None removes an option."""
+        for key, value in options.items():
+            self.options[key] = msgspec.to_builtins(value, enc_hook=str)
+            if value is None:
+                del self.options[key]
+        for name, keys in sections.items():
+            self.document.setdefault(name, {}).update(keys)
+        return self
+
+    def load(self, folder: Path, registry: Registry, *, own_secrets: bool = False) -> Config:
+        """Writes the configuration and loads it. Each secret is a file in the folder `secrets`, unless the example's
+        `own_secrets` are to be used. Raises ConfigError."""
+        sample = self._component.sample or Sample(body=b"")
+        secrets = self.document.setdefault("secrets", {})
+        used = re.findall(r"secret:([\w.-]+)", repr(self.document))
+        made = {name for name in (*secrets, *used) if not (own_secrets and name in secrets)}
+        secrets.update({name: f"file:secrets/{name}" for name in made})
+        files = {f"secrets/{name}": sample.secret for name in made} | dict(sample.files)
+        for name, content in {**files, "routes.toml": tomlkit.dumps(self.document)}.items():
+            if not (path := folder / name).exists():
+                path.parent.mkdir(parents=True, exist_ok=True)
+                path.write_bytes(content.encode() if isinstance(content, str) else content)
+        config, problems = load_with_problems(folder / "routes.toml", registry, {})
+        errors = [Problem(p.code, p.message, p.hint, place=p.place) for p in problems if p.severity == "error"]
+        if errors or config is None:
+            raise ConfigError(errors)
+        return config
+
+
+def _parse(kind: str, example: str) -> dict[str, Any]:
+    if example.startswith(("{", "[{", "[ {")):
+        steps = example if example.startswith("[") else f"[{example}]"
+        example = f"from = {example}" if kind == "source" else f"do = {steps}"
+    try:
+        return tomli.loads(example)
+    except tomli.TOMLDecodeError as error:
+        raise ConfigError(f"the example is not TOML: {error}") from error
+
+
+def _complete(kind: str, document: dict[str, Any]) -> dict[str, Any]:
+    """Adds what the example leaves out: a route around the component, an owner, and a free port for HTTP."""
+    if kind == "target" and "target" not in document:
+        sections = {key: document.pop(key) for key in ("secrets", "auth") if isinstance(document.get(key), dict)}
+        document = {**sections, "target": {"out": document}}
+    if "route" not in document:
+        document["route"] = {"check": {key: document.pop(key) for key in ("from", "do") if key in document}}
+    document.setdefault("target", {}).setdefault("sink", {"memory": "check"})
+    for name, route in document["route"].items():
+        route.setdefault("from", {"memory": name})
+        if "cases" not in route:
+            route.setdefault("to", ["sink"])
+    document.setdefault("defaults", {}).setdefault("owner", "check")
+    document.setdefault("bus", {}).setdefault("http", "127.0.0.1:0")
+    return {"esb": 1, **document}
+
+
+def _tables_of(component: Component[Any], document: dict[str, Any]) -> Iterator[dict[str, Any]]:
+    """The tables of the configuration that use the component."""
+    if component.kind == "target":
+        yield from (table for table in document["target"].values() if component.name in table)
+        return
+    for route in document["route"].values():
+        given = route.get("from" if component.kind == "source" else "do", [])
+        for table in given if isinstance(given, list) else [given]:
+            keys = (table.get("read"), table.get("write")) if component.kind == "codec" else table
+            if component.name in keys:
+                yield table

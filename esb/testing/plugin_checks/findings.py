@@ -1,0 +1,117 @@
+"""The results of a check, and the lines by which its process reports them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+from msgspec import Struct
+
+from esb.errors import Problem
+
+
+class Finding(Struct, frozen=True, tag=True):
+    """One rule, and whether the component keeps it. A rule that was not `tried` counts as `passed`; `detail` has the
+    reason."""
+
+    component: str
+    rule: str
+    passed: bool
+    detail: str = ""
+    tried: bool = True
+
+
+class Request(Struct, frozen=True, kw_only=True):
+    """What one process checks: the `component` ("target fax") of the plugin at `path`, or a shipped one when there is
+    no path. Without a component it checks the first one. `connect` lets it reach the system in its example."""
+
+    path: str = ""
+    component: str = ""
+    connect: bool = False
+
+
+class Loaded(Struct, frozen=True, tag=True):
+    """The plugin is loaded, and has these components and functions."""
+
+    components: tuple[str, ...]
+
+
+class Refused(Struct, frozen=True, tag=True):
+    """The plugin cannot be loaded."""
+
+    problems: tuple[Problem, ...]
+
+
+class Begun(Struct, frozen=True, tag=True):
+    """This rule is tried now."""
+
+    component: str
+    rule: str
+
+
+class Alive(Struct, frozen=True, tag=True):
+    """The event loop runs."""
+
+
+class Finished(Struct, frozen=True, tag=True):
+    """All rules are reported."""
+
+
+Event = Finding | Loaded | Refused | Begun | Alive | Finished
+
+
+class Violation(Exception):
+    """The component breaks a rule: the one that is being tried, unless `rule` names another."""
+
+    def __init__(self, detail: str, rule: str = "") -> None:
+        super().__init__(detail)
+        self.rule = rule
+
+
+class Stuck(Violation):
+    """A violation that leaves code of the component running, so that nothing more can be tried."""
+
+
+class NotTried(Exception):
+    """A rule cannot be tried, for this reason."""
+
+
+class Abandoned(Exception):
+    """The check of a component ends early."""
+
+
+class Report:
+    """Reports each rule of one component once. `mask` hides secrets in details."""
+
+    def __init__(self, component: str, emit: Callable[[Event], None]) -> None:
+        self.mask: Callable[[str], str] = str
+        self._component = component
+        self._emit = emit
+        self._reported: dict[str, bool] = {}
+
+    def record(self, rule: str, passed: bool, detail: str = "", *, tried: bool = True) -> None:
+        """Reports a rule. A second result is reported only when it is the first violation."""
+        if rule not in self._reported or (self._reported[rule] and not passed):
+            self._reported[rule] = passed
+            self._emit(Finding(self._component, rule, passed, self.mask(detail), tried))
+
+    def skip(self, rule: str, reason: str) -> None:
+        """Reports that a rule is not tried."""
+        self.record(rule, True, reason, tried=False)
+
+    @contextmanager
+    def rule(self, rule: str) -> Iterator[list[str]]:
+        """Tries a rule in the block, which may append what it saw to the list. Raises Abandoned after Stuck."""
+        self._emit(Begun(self._component, rule))
+        seen: list[str] = []
+        try:
+            yield seen
+        except NotTried as reason:
+            self.skip(rule, str(reason))
+        except Violation as violation:
+            self.record(violation.rule or rule, False, str(violation))
+            self.skip(rule, f'"{violation.rule}" is broken')
+            if isinstance(violation, Stuck):
+                raise Abandoned("code of the component still runs") from violation
+        else:
+            self.record(rule, True, "; ".join(seen))

@@ -1,0 +1,117 @@
+"""Watches the code of a component: its tasks and sockets, how long it holds the event loop, and what it logs. It
+changes the whole process, so only the process of a check uses it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import logging
+import socket
+import sys
+import threading
+import time
+from collections.abc import Coroutine
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final, TypeVar
+from weakref import WeakSet
+
+T = TypeVar("T")
+
+NOTABLE_HOLD_S: Final = 0.05
+_SIDE: Final[contextvars.ContextVar[str]] = contextvars.ContextVar("side", default="")
+"""Whose code runs: "component", "check" (with the peer), or "" in a thread that does not tell."""
+
+
+class Observer(logging.Handler):
+    """`holds` are the seconds of the longer callbacks of the component. `texts` has what it has shown, with the
+    place."""
+
+    def __init__(self) -> None:
+        super().__init__(logging.INFO)
+        self.holds: list[float] = []
+        self.texts: list[tuple[str, str]] = []
+        self._tasks: WeakSet[asyncio.Task[Any]] = WeakSet()
+        self._sockets: WeakSet[socket.socket] = WeakSet()
+
+    def install(self) -> None:
+        """Begins to watch, for the rest of the process."""
+        _SIDE.set("check")
+        logging.basicConfig(level=logging.INFO, handlers=[self], force=True)
+        asyncio.get_running_loop().set_task_factory(self._create_task)
+        sys.addaudithook(self._audit)
+        run = asyncio.Handle._run
+
+        def measured(handle: Any) -> None:
+            if handle._context.get(_SIDE) != "component":
+                return run(handle)
+            modules, begun = len(sys.modules), _own_seconds()
+            run(handle)
+            if (held := _own_seconds() - begun) > NOTABLE_HOLD_S and len(sys.modules) == modules:  # imports happen once
+                self.holds.append(held)
+            return None
+
+        asyncio.Handle._run = measured  # type: ignore[method-assign,assignment]
+
+    def start(self, call: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        """Runs code of the component. All tasks and sockets that it creates count as its own."""
+        context = contextvars.copy_context()
+        context.run(_SIDE.set, "component")
+        return asyncio.create_task(call, context=context)
+
+    def emit(self, record: logging.LogRecord) -> None:
+        if _SIDE.get() != "check":
+            self.texts.append(("the log", self.format(record)))
+
+    def show(self, place: str, *texts: object) -> None:
+        """Records texts that an operator or a sender would see."""
+        self.texts += [(place, str(text)) for text in texts]
+
+    @property
+    def is_listening(self) -> bool:
+        """Whether the component has a port open."""
+        return any(item.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN) for item in self._open_sockets())
+
+    def leftovers(self) -> list[str]:
+        """The tasks and sockets of the component that are still open."""
+        tasks = [f"task {getattr(task.get_coro(), '__qualname__', '')}" for task in self._tasks if not task.done()]
+        return tasks + ["a socket"] * len(self._open_sockets())
+
+    def forget_leftovers(self) -> None:
+        """Keeps a leak from being reported again."""
+        self._tasks.clear()
+        self._sockets.clear()
+
+    def _open_sockets(self) -> list[socket.socket]:
+        return [item for item in self._sockets if item.fileno() != -1]
+
+    def _create_task(self, loop: asyncio.AbstractEventLoop, call: Any, /, **options: Any) -> asyncio.Task[Any]:
+        task = asyncio.Task(call, loop=loop, **options)
+        if _SIDE.get() == "component":
+            self._tasks.add(task)
+        return task
+
+    def _audit(self, event: str, arguments: tuple[Any, ...]) -> None:
+        if event == "socket.__new__" and _SIDE.get() == "component" and isinstance(arguments[0], socket.socket):
+            self._sockets.add(arguments[0])
+
+
+def _own_seconds() -> float:
+    """A clock that stands still while this thread waits for a processor."""
+    with suppress(OSError):
+        for _ in range(3):
+            waited, now = _waited_seconds(), time.monotonic()
+            if waited == _waited_seconds():
+                return now - waited
+        return time.monotonic() - _waited_seconds()
+    return time.monotonic()
+
+
+def _waited_seconds() -> float:
+    return int(Path("/proc/thread-self/schedstat").read_bytes().split()[1]) / 1e9
+
+
+def count_resources() -> tuple[int, int]:
+    """The numbers of open files and threads of this process, without the threads of the default pool, which stay."""
+    pool = sum(thread.name.startswith("asyncio_") for thread in threading.enumerate())
+    return len(list(Path("/dev/fd").iterdir())), threading.active_count() - pool

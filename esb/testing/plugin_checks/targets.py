@@ -1,0 +1,292 @@
+"""The rules for targets: what `deliver` says must agree with what the peer saw."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Coroutine, Mapping
+from contextlib import asynccontextmanager, nullcontext, suppress
+from functools import partial
+from typing import Any, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from esb.delivery.delivery_builder import compile_templates
+from esb.errors import DeliveryError, MaybeSent, MessageError, Rejected, Throttled, Unavailable, describe
+from esb.message.exchange import Exchange
+from esb.message.ids import new_uid
+from esb.message.message import Delivery, Headers, Message
+from esb.plugin.interfaces import BatchTarget, Receipt
+from esb.plugin.samples import Move, Script
+from esb.routing.compiled_route import fill_template
+from esb.routing.component_services import BusServices
+from esb.testing.no_connections import refuse_connections
+from esb.testing.plugin_checks.findings import NotTried, Violation
+from esb.testing.plugin_checks.trial import ENDS, NotOpened, Trial
+from esb.testing.plugin_checks.waiting import END_S, QUIET_S, WORK_S, wait_until
+
+RETURNS: Final = "a delivery returns, or raises a DeliveryError"
+ONCE: Final = "the peer gets each message once"
+NO_PEER: Final = "its sample has no target_peer"
+UNANSWERED: Final = ("silence", "late", "other", "close")
+
+MOVE_RULES: Final[Mapping[Move, tuple[str, tuple[type[DeliveryError], ...]]]] = {
+    "no": ("a refusal is Rejected", (Rejected,)),
+    "later": ("a refusal for now is Throttled or Unavailable", (Throttled, Unavailable)),
+    "silence": ("no answer is MaybeSent", (MaybeSent,)),
+    "close": ("a connection that ends after sending is MaybeSent", (MaybeSent,)),
+    "other": ("the answer to another message is MaybeSent", (MaybeSent,)),
+}
+"""For a move of the peer: the rule, and the errors that keep it."""
+
+
+class Session:
+    """An open target and the script of its peer. A result is the error of a delivery; None when it was delivered."""
+
+    def __init__(self, trial: Trial, services: BusServices, target: Any, script: Script) -> None:
+        self.target = target
+        self.script = script
+        self.count = 0
+        self._trial = trial
+        self._services = services
+        self._spec = trial.spec(services.config)
+
+    @property
+    def may_repeat(self) -> bool:
+        """Whether a message that arrives twice does no harm."""
+        component = self._trial.component
+        return component.idempotent == "yes" or bool(component.harmless and component.harmless(self._spec.options))
+
+    def new_delivery(self) -> Delivery:
+        """The next delivery, with a body of the sample and an id of its own."""
+        now, body = time.time(), self._trial.body(self.count)
+        uid, self.count = new_uid(now), self.count + 1
+        return Delivery(
+            id=f"{uid}.{self._spec.name}", message_id=uid, route="check", target=self._spec.name, created=now,
+            content=body, size=len(body), media_type=self._trial.sample.media_type, values=self._values(uid, body, now),
+        )  # fmt: skip
+
+    def _values(self, uid: str, body: bytes, now: float) -> dict[str, str]:
+        """The templates of the options, filled from the message. The id replaces what the message lacks."""
+        tree: Any = body
+        with suppress(ValueError):
+            tree = msgspec.json.decode(body)
+        message = Message(uid=uid, route="check", accepted_at=now, body=tree, raw=body, headers=Headers({}), source={})
+        values = {}
+        for path, (program, quote) in compile_templates(
+            self._spec, self._services.environment.compile_template
+        ).items():
+            try:
+                values[path] = str(self._services.template(program.text).fill(message, quote))
+            except MessageError:
+                values[path] = fill_template(program, quote, _Always(uid))
+        return values
+
+    async def deliver(self, delivery: Delivery | None = None, seconds: float = WORK_S) -> DeliveryError | None:
+        """Delivers as the bus does. The timeout is over after `seconds`, or soon after a move without an answer."""
+        delivery = delivery or self.new_delivery()
+        result = await self.call(self.target.deliver(delivery), delivery, seconds)
+        return self.judge(result)
+
+    async def call(self, call: Coroutine[Any, Any, Any], delivery: Delivery, seconds: float = WORK_S) -> Any:
+        """The result or the error of a call of the target."""
+        seen, before = self.script.seen, len(self.script.seen)
+        task = self._trial.observer.start(call)
+        if await wait_until(lambda: task.done() or any(move in UNANSWERED for _, move in seen[before:]), seconds):
+            await wait_until(task.done, QUIET_S)
+        is_late = not task.done()
+        if is_late:
+            await self._trial.cancel(task)
+        self._trial.observer.show("the address of the exchange", delivery.exchange.address)
+        if task.cancelled():
+            return Unavailable("timeout before sending") if delivery.exchange.is_unsent else MaybeSent("timeout")
+        if is_late and task.exception() is None and all(move != "yes" for _, move in seen[before:]):
+            raise Violation("it was cancelled and returned, which counts as delivered", ENDS)
+        return task.exception() or task.result()
+
+    def judge(self, result: object) -> DeliveryError | None:
+        """The error of a result. Raises Violation for a foreign one."""
+        if isinstance(result, DeliveryError):
+            self._trial.observer.show("an error", result, result.evidence)
+            return result
+        if isinstance(result, BaseException):
+            self._trial.observer.show("an error", result)
+            raise Violation(f"{self._trial.fault(result)} (translate foreign errors)")
+        if isinstance(result, Receipt):
+            self._trial.observer.show("a note", result.note)
+            self._trial.observer.show("a reply", result.reply)
+        elif result is not None:
+            raise Violation(f"it returned {type(result).__name__}, not a Receipt or None")
+        return None
+
+    async def deliver_accepted(self) -> None:
+        """Delivers a message that the peer accepts. A target may fail a few times before it sends it."""
+        delivery, before = self.new_delivery(), len(self.script.seen)
+        for attempt in range(1, 20):
+            error = await self.deliver(replace(delivery, attempt=attempt, exchange=Exchange()))
+            if not isinstance(error, Unavailable) or len(self.script.seen) > before:
+                break
+            await asyncio.sleep(attempt * 0.02)
+        if error is not None:
+            raise Violation(f"a message that the peer accepts ends as {_spell(error)}")
+
+
+class _Always(dict[str, str]):
+    """Has one value for every key."""
+
+    def __init__(self, value: str) -> None:
+        self._value = value
+
+    def __missing__(self, key: str) -> str:
+        return self._value
+
+
+def _spell(error: DeliveryError | None) -> str:
+    return "delivered" if error is None else f"{type(error).__name__}: {describe(error)}"
+
+
+@asynccontextmanager
+async def _session(trial: Trial, *moves: Move, refused: list[Any] | None = None) -> AsyncIterator[Session]:
+    """The target against a new peer, or with its example when it has none. With `refused` no connection succeeds, and
+    the list gets the addresses."""
+    script, peer = Script(trial.new_folder(), *moves), trial.sample.target_peer
+    async with trial.peer(partial(peer, script)) if peer else nullcontext() as options:
+        services = trial.configure(script.folder, options)
+        is_free = trial.request.connect and peer is None and refused is None
+        with nullcontext() if is_free else refuse_connections(refused, loopback=bool(peer) and refused is None):
+            async with trial.opened(services) as target:
+                yield Session(trial, services, target, script)
+
+
+async def check_target(trial: Trial) -> None:
+    """Tries the rules for targets."""
+    report = trial.report
+    if trial.component.targets is not None:
+        report.skip(RETURNS, "it is a group: its members deliver")
+        return
+    with report.rule(RETURNS) as seen:
+        async with _session(trial) as session:
+            seen.append(_spell(await session.deliver(seconds=WORK_S if trial.sample.target_peer else END_S)))
+        await trial.mark_resources()
+    with report.rule("a repeat with the same id is accepted too"):
+        await _try_repeat(trial)
+    with report.rule("a peer that cannot be reached is Unavailable"):
+        await _try_unreachable(trial)
+    if trial.sample.target_peer is None:
+        hint = "" if trial.request.connect else "; with a test system in the example, add --connect"
+        report.skip("nothing is lost or sent twice", NO_PEER + hint)
+    else:
+        await _check_moves(trial)
+    with report.rule(ENDS):
+        async with _session(trial) as session:
+            task = trial.observer.start(session.target.deliver(session.new_delivery()))
+            await asyncio.sleep(0)
+            await trial.cancel(task)
+            session.judge(None if task.cancelled() else task.exception())
+
+
+async def _check_moves(trial: Trial) -> None:
+    has_batches = False
+    with trial.report.rule(ONCE):
+        has_batches = isinstance((await _try_accepted(trial)).target, BatchTarget)
+    for move, (rule, expected) in MOVE_RULES.items():
+        with trial.report.rule(rule):
+            await _try_move(trial, move, expected)
+    with trial.report.rule("a late answer is not taken for the next message"):
+        await _try_late(trial)
+    if has_batches:
+        with trial.report.rule("a refused batch does not count as delivered"):
+            await _try_batch(trial)
+
+
+async def _try_repeat(trial: Trial) -> None:
+    async with _session(trial) as session:
+        seconds = WORK_S if trial.sample.target_peer else 1.0
+        delivery = session.new_delivery()
+        if error := await session.deliver(delivery, seconds):
+            raise NotTried(f"the first attempt ends as {type(error).__name__}")
+        repeat = replace(delivery, attempt=2, maybe_sent=True, exchange=Exchange())
+        if isinstance(error := await session.deliver(repeat, seconds), Rejected):
+            raise Violation(_spell(error))
+
+
+async def _try_unreachable(trial: Trial) -> None:
+    refused: list[Any] = []
+    error: BaseException | None
+    try:
+        async with _session(trial, refused=refused) as session:
+            error = await session.deliver(seconds=END_S if trial.sample.target_peer else 1.0)
+    except NotOpened as failure:
+        error = failure.__cause__
+    if not refused:
+        raise NotTried("it opens no connection with Python's sockets")
+    if not isinstance(error, Unavailable):
+        raise Violation("it counts as delivered" if error is None else f"nothing was sent, but {trial.fault(error)}")
+
+
+async def _try_accepted(trial: Trial) -> Session:
+    try:
+        async with _session(trial) as session:
+            for _ in range(3):
+                await session.deliver_accepted()
+            await wait_until(lambda: len(session.script.seen) >= session.count, END_S)
+            await wait_until(lambda: len(session.script.seen) > session.count, QUIET_S)
+    except NotOpened as error:
+        raise Violation(f"the peer runs, but {error}") from error
+    if (arrived := len(session.script.seen)) != session.count:
+        effect = "lost" if arrived < session.count else "sent twice"
+        raise Violation(f"{effect}: {session.count} messages count as delivered, and the peer got {arrived}")
+    return session
+
+
+def _require_move(trial: Trial, move: Move) -> None:
+    if move not in trial.sample.moves:
+        raise NotTried(f'its peer has no move "{move}"')
+
+
+async def _try_move(trial: Trial, move: Move, expected: tuple[type[DeliveryError], ...]) -> None:
+    """The peer makes the move, and accepts the next message."""
+    _require_move(trial, move)
+    async with _session(trial, move) as session:
+        error = await session.deliver()
+        moves = [made for _, made in session.script.seen]
+        is_free = session.may_repeat and move in UNANSWERED
+        if len(moves) > 1 and move in UNANSWERED and not is_free:
+            raise Violation(f"sent twice: the peer got the message {len(moves)} times in one attempt")
+        if error is None and (moves[-1:] != ["yes"] or move == "no"):
+            raise Violation(f'lost: the move of the peer is "{move}", and the message counts as delivered')
+        if not moves:
+            raise Violation(f"the peer got nothing: {_spell(error)}")
+        if error is not None and not isinstance(error, (*expected, Unavailable) if is_free else expected):
+            raise Violation(f'the peer got the message and its move is "{move}", but it ends as {_spell(error)}')
+        await session.deliver_accepted()
+
+
+async def _try_late(trial: Trial) -> None:
+    """The acceptance of the first message comes while the target waits for the answer to the second."""
+    _require_move(trial, "late")
+    second: Move = "no" if "no" in trial.sample.moves else "silence"
+    _require_move(trial, second)
+    async with _session(trial, "late", second) as session:
+        try:
+            if await session.deliver() is None:
+                raise Violation("lost: the message counts as delivered before the peer has answered")
+            asyncio.get_running_loop().call_later(0.05, session.script.overdue.set)
+            if await session.deliver() is None:
+                raise Violation(f'lost: the next message counts as delivered, but the move of the peer is "{second}"')
+        finally:
+            session.script.overdue.set()
+
+
+async def _try_batch(trial: Trial) -> None:
+    _require_move(trial, "no")
+    refusals: list[Move] = ["no"] * 9
+    async with _session(trial, *refusals) as session:
+        batch = [session.new_delivery(), session.new_delivery()]
+        results = await session.call(session.target.deliver_many(batch), batch[0])
+        results = [results] * 2 if isinstance(results, BaseException) else list(results or ())
+        if len(results) != len(batch):
+            raise Violation(f"{len(results)} results for {len(batch)} deliveries")
+        if None in [session.judge(result) for result in results]:
+            raise Violation("lost: the peer refuses everything, and a message counts as delivered")
