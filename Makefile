@@ -37,13 +37,14 @@ fix: $(DEV)
 	$(VENV)/bin/ruff format .
 
 bench: $(DEV)
-	.ci/packages nginx-light rabbitmq-server
+	.ci/packages nginx-light rabbitmq-server openssl socat postgresql mariadb-server openssh-server vsftpd dovecot-imapd
 	$(PY) benchmarks/expressions.py
 	$(PY) benchmarks/onebox.py
 	$(PY) benchmarks/tested.py
 	$(PY) benchmarks/workers.py
 	$(PY) benchmarks/cluster.py
 	$(PY) benchmarks/amqp.py
+	$(PY) benchmarks/adapters.py
 	$(PY) benchmarks/change.py
 	$(PY) benchmarks/reloads.py
 	$(PY) benchmarks/decisions.py

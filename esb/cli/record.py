@@ -1,0 +1,120 @@
+"""`esb record`: writes the traffic of a route or target to a folder, without its personal data."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import time
+from collections import Counter
+from pathlib import Path
+from typing import Literal
+
+import click
+
+from esb.cli.config_files import load_config
+from esb.cli.options import config_option
+from esb.cli.output import CommandError, print_next
+from esb.cli.terminal import print_line
+from esb.clock import SystemClock
+from esb.config.model import Config, StepSpec
+from esb.config.pseudonyms import build_mask, load_key
+from esb.errors import MessageError, StoreError
+from esb.plugin.registry import Registry
+from esb.redaction import printable
+from esb.routing.component_services import BusServices
+from esb.testing.recordings.anonymizer import Anonymizer
+from esb.testing.recordings.capture import Replacer, read_traffic
+from esb.testing.recordings.folder import Recorded, Recording, write_recording
+
+POLL_INTERVAL_S = 0.5
+
+
+@click.command(epilog="Example: esb record erp --count 20 --replace Remark")
+@click.argument("name", metavar="TARGET|ROUTE")
+@click.option("-o", "--output", type=click.Path(path_type=Path), help="An empty folder. Default: fixtures/NAME.")
+@click.option("--count", type=click.IntRange(1, 10_000), default=50, help="The number of messages.")
+@click.option("--wait", is_flag=True, help="Record the next messages, not the last ones. Ctrl-C ends it early.")
+@click.option("--replace", "replaced", multiple=True, metavar="FIELD", help="Also replace this field or path.")
+@click.option("--keep", "kept", multiple=True, metavar="FIELD", help="Do not replace this field or path.")
+@click.option("--as-text", is_flag=True, help="Also record bodies in which no field can be found. Check them yourself.")
+@config_option
+def record(
+    name: str, output: Path | None, count: int, wait: bool, replaced: tuple[str, ...], kept: tuple[str, ...],
+    as_text: bool, file: Path | None,
+) -> None:  # fmt: skip
+    """Save what the sources of a route received, or what a target got and answered, as files for `esb mock`. Personal
+    data is replaced. If a route and a target have the same name, write route:NAME for the route."""
+    config, registry = load_config(file)
+    kind, name = _resolve(config, name)
+    folder = output or Path("fixtures") / name
+    if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
+        raise CommandError(f"{folder} is not empty; remove it, or name another folder with -o", 2)
+    try:
+        traffic = (
+            _wait_for(config, kind, name, count) if wait else read_traffic(config.data_folder, kind, name, 0, count)
+        )
+        key = load_key(config.data_folder) or secrets.token_bytes(32)
+        anonymizer = Anonymizer(key, build_mask(config).hides, replaced, kept)
+        messages = asyncio.run(_anonymize(config, registry, _steps(config, kind, name), traffic, anonymizer, as_text))
+        if not messages:
+            cause = "" if traffic else "; the store has none of it (see `retain`), and batches are not recorded"
+            raise CommandError(f"no message of {kind} {name} was recorded{cause}", 1)
+        write_recording(Recording(kind, name, messages), folder)
+    except (StoreError, OSError) as error:
+        raise CommandError(str(error), 3) from error
+    print_line(f"{folder}: {len(messages)} of {len(traffic)} messages of {kind} {name}")
+    fields = printable(", ".join(sorted(anonymizer.fields))) or "no field"
+    print_line(f"replaced: {fields}. Read the files before you pass them on")
+    print_next({"next": f"esb mock {folder}"})
+
+
+def _resolve(config: Config, name: str) -> tuple[Literal["route", "target"], str]:
+    if name in config.targets:
+        return "target", name
+    if (route := name.removeprefix("route:")) in config.routes:
+        return "route", route
+    known = ", ".join([*config.targets, *config.routes])
+    raise CommandError(f"there is no target or route {name}; there is {known}", 2)
+
+
+def _wait_for(config: Config, kind: str, name: str, count: int) -> list[Recorded]:
+    since = time.time()
+    print_line(f"waiting for {count} messages; Ctrl-C records those that have come", err=True)
+    try:
+        while len(read_traffic(config.data_folder, kind, name, since, count)) < count:
+            time.sleep(POLL_INTERVAL_S)
+    except KeyboardInterrupt:
+        pass
+    return read_traffic(config.data_folder, kind, name, since, count)
+
+
+def _steps(config: Config, kind: str, name: str) -> list[StepSpec]:
+    """The steps that may have read or written the bodies, the most likely first."""
+    if kind == "route":
+        return list(config.routes[name].do)
+    steps = list(reversed(config.targets[name].do))
+    for route in config.routes.values():
+        for recipient in (item for item in route.recipients if item.target == name):
+            steps += reversed([*route.do, *recipient.do])
+    return steps
+
+
+async def _anonymize(
+    config: Config, registry: Registry, steps: list[StepSpec], traffic: list[Recorded], anonymizer: Anonymizer,
+    as_text: bool,
+) -> list[Recorded]:  # fmt: skip
+    """The messages whose personal data could be replaced. The others are counted with their reasons."""
+    messages: list[Recorded] = []
+    left_out: Counter[str] = Counter()
+    async with BusServices(config, registry, SystemClock()) as services:
+        replacer = Replacer(anonymizer, services, steps, as_text=as_text)
+        for item in traffic:
+            replacer.learn(item)
+        for item in traffic:
+            try:
+                messages.append(replacer.replace(item))
+            except MessageError as error:
+                left_out[str(error)] += 1
+    for reason, number in left_out.items():
+        print_line(f"! {number} left out: {reason}{'' if as_text else '; see --as-text'}", err=True)
+    return messages

@@ -1,0 +1,144 @@
+"""Reads the newest traffic of a route or target from the stores of a bus, and replaces its personal data."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+from urllib.parse import quote, unquote, urlsplit
+
+from msgspec.structs import replace
+
+from esb.config.model import StepSpec
+from esb.errors import DecodeError, MessageError
+from esb.message.message import Decoded
+from esb.plugin.interfaces import Codec
+from esb.redaction import is_login_header
+from esb.routing.component_services import BusServices
+from esb.store import open_reader
+from esb.store.operator import recent_traffic
+from esb.store.sqlite.body_files import BodyFiles
+from esb.store.sqlite.locations import find_stores
+from esb.testing.recordings.anonymizer import Anonymizer
+from esb.testing.recordings.folder import Recorded
+
+MAX_PLAIN_ANSWER_BYTES: Final = 20
+"""An answer up to this size, such as `OK`, needs no format."""
+_FORMAT_OF_START: Final = {
+    b"{": "json", b"[": "json", b"<": "xml", b"MSH": "hl7", b"FHS": "hl7", b"BHS": "hl7", b"UNA": "edifact",
+    b"UNB": "edifact", b"ISA": "x12",
+}  # fmt: skip
+_OF_ONE_REQUEST: Final = ("content-length", "content-encoding", "host", "idempotency-key", "x-forwarded-for")
+
+
+def read_traffic(data: Path, kind: str, name: str, since: float, limit: int) -> list[Recorded]:
+    """The newest messages of all workers, the oldest first. Raises StoreError."""
+    found: list[tuple[float, Recorded]] = []
+    for folder in find_stores(data).values():
+        with open_reader(folder) as reader:
+            read = _read_received if kind == "route" else _read_sent
+            found += reader.query(read, BodyFiles(folder / "bodies", durable=True), name, since, limit)
+    return [item for _, item in sorted(found, key=lambda pair: pair[0])][-limit:]
+
+
+def _read_received(
+    db: sqlite3.Connection, bodies: BodyFiles, route: str, since: float, limit: int
+) -> list[tuple[float, Recorded]]:
+    found = []
+    for item in recent_traffic.read_received(db, route, since, limit):
+        body = bodies.read(item.body_file) if item.body_file else item.body
+        headers = {
+            name: value
+            for name, value in item.headers.items()
+            if not is_login_header(name) and name not in _OF_ONE_REQUEST and not name.startswith("esb-")
+        }
+        source = {name: value for name, value in item.source.items() if value is not None}
+        if body is not None:
+            recorded = Recorded(body=body, media_type=item.media, headers=headers, source=source)
+            found.append((item.message.accepted_at, recorded))
+    return found
+
+
+def _read_sent(
+    db: sqlite3.Connection, bodies: BodyFiles, target: str, since: float, limit: int
+) -> list[tuple[float, Recorded]]:
+    found = []
+    for record, is_dead, data, file in recent_traffic.read_sent(db, target, since, limit):
+        body = b"" if record.size is None else bodies.read(file) if file else data
+        if body is None or record.batch or record.answer_size > len(record.answer):
+            continue
+        url = urlsplit(record.address.rpartition(" ")[2])
+        path = url._replace(scheme="", netloc="").geturl() if url.scheme in ("http", "https") else ""
+        status = record.status or (422 if is_dead else 200)
+        recorded = Recorded(
+            body=body, media_type=record.media, path=path, rejected=is_dead, status=status, answer=record.answer
+        )
+        found.append((record.at, recorded))
+    return found
+
+
+class Replacer:
+    """Replaces personal data in recorded messages. `steps` are those whose formats the bodies may have. With `as_text`
+    a body without a format is searched as a text."""
+
+    def __init__(
+        self, anonymizer: Anonymizer, services: BusServices, steps: Sequence[StepSpec], *, as_text: bool
+    ) -> None:
+        self._anonymizer = anonymizer
+        self._services = services
+        self._as_text = as_text
+        self._configured = [
+            services.codec(step.options.format, step.options.codec_options)
+            for step in steps
+            if step.component.name in ("read", "write")
+        ]
+
+    def learn(self, item: Recorded) -> None:
+        """Remembers the personal words of a message."""
+        for body, is_answer in ((item.body, False), (item.answer, True)):
+            for codec, decoded in self._readings(body, is_answer=is_answer):
+                self._anonymizer.learn([decoded.tree, decoded.about], getattr(codec, "personal", ()))
+                break
+
+    def replace(self, item: Recorded) -> Recorded:
+        """The message without personal data. Raises MessageError when the fields of a body cannot be found."""
+        text = self._anonymizer.text
+        return replace(
+            item,
+            body=self._replace_body(item.body, is_answer=False),
+            answer=self._replace_body(item.answer, is_answer=True),
+            headers=self._anonymizer.tree(item.headers),
+            source=self._replace_source(item.source),
+            path=item.path if (path := text(unquote(item.path))) == unquote(item.path) else quote(path, "/?&=:,"),
+        )
+
+    def _replace_source(self, source: Any) -> Any:
+        """The `name` of a source is that of a file, on which a route may decide."""
+        replaced = self._anonymizer.tree({key: value for key, value in source.items() if key != "name"})
+        return {**replaced, "name": self._anonymizer.text(str(source["name"]))} if "name" in source else replaced
+
+    def _replace_body(self, body: bytes, *, is_answer: bool) -> bytes:
+        for codec, decoded in self._readings(body, is_answer=is_answer):
+            tree = self._anonymizer.tree(decoded.tree, getattr(codec, "personal", ()))
+            is_same = tree == decoded.tree and not isinstance(tree, str)
+            return self._replace_text(body) if is_same else codec.encode(tree, decoded.memory)
+        if body and not self._as_text and not (is_answer and len(body) <= MAX_PLAIN_ANSWER_BYTES):
+            raise MessageError(f"no field can be found in {'an answer' if is_answer else 'a body'}")
+        return self._replace_text(body)
+
+    def _replace_text(self, body: bytes) -> bytes:
+        encoding = "utf-8" if body == body.decode("utf-8", "ignore").encode() else "latin-1"
+        return self._anonymizer.text(body.decode(encoding)).encode(encoding)
+
+    def _readings(self, body: bytes, *, is_answer: bool) -> Iterator[tuple[Codec, Decoded]]:
+        """The body in each format that finds fields in it, first in the one that it begins like."""
+        start = body.removeprefix(b"\xef\xbb\xbf").lstrip()[:3]
+        name = _FORMAT_OF_START.get(start) or _FORMAT_OF_START.get(start[:1])
+        evident = [self._services.codec(name, {})] if name and self._services.registry.get("codec", name) else []
+        for codec in [*evident, *(() if is_answer else self._configured)] if body else ():
+            with suppress(DecodeError):
+                decoded = codec.decode(body)
+                if isinstance(decoded.tree, (dict, list)) and decoded.tree not in ({"rows": []}, []):
+                    yield codec, decoded

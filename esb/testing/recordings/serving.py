@@ -1,0 +1,75 @@
+"""Stands in for the recorded target of a framed protocol on the loopback, by the source of the same protocol."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from typing import Any
+from uuid import uuid4
+
+import msgspec
+
+from esb.clock import SystemClock
+from esb.config.model import ComponentSpec, Config, TargetSpec
+from esb.network.options import PoolOptions, PortOptions
+from esb.plugin.interfaces import Accepted, Component, Incoming, Reply
+from esb.plugin.registry import Registry
+from esb.routing.component_services import BusServices
+from esb.testing.recordings.folder import Recorded, Recording, media_type_of
+
+_OF_ONE_SIDE = frozenset({*PoolOptions.__struct_fields__, *PortOptions.__struct_fields__})
+
+
+def find_listener(spec: TargetSpec, registry: Registry) -> Component[Any] | None:
+    """The source that listens for what this target sends; None when there is none."""
+    source = registry.get("source", spec.component.name)
+    is_framed = source is not None and issubclass(source.options, PortOptions) and isinstance(spec.options, PoolOptions)
+    return source if is_framed else None
+
+
+class RecordedAnswers:
+    """An `accept` that stores nothing, and replies what `answer` finds for a body. `reply` is the `reply` of a source
+    that passes these answers on."""
+
+    def __init__(self, recording: Recording, answer: Callable[[bytes], Recorded]) -> None:
+        self.reply = "202 after stored"
+        if any(item.answer and not item.rejected for item in recording.messages):
+            self.reply = f"from:{recording.name}"
+        elif any(item.rejected for item in recording.messages):
+            self.reply = "200 after delivered"
+        self._answer = answer
+
+    async def __call__(self, message: Incoming, /) -> Accepted:
+        assert isinstance(message.body, bytes)
+        item = self._answer(message.body)
+        if message.on_stored is not None:
+            message.on_stored()
+        status = 502 if item.rejected else item.status
+        return Accepted(
+            id=uuid4().hex, reply=Reply(status=status, body=item.answer, media_type=media_type_of(item.answer))
+        )
+
+    async def many(self, messages: Sequence[Incoming], /) -> Sequence[Accepted | Exception]:
+        return [await self(message) for message in messages]
+
+
+async def serve_framed(
+    config: Config, registry: Registry, spec: TargetSpec, port: int, answers: RecordedAnswers, over: asyncio.Event
+) -> None:
+    """Listens with the framing of the target until `over` is set. Raises OSError."""
+    component = find_listener(spec, registry)
+    assert component is not None
+    shared = set(component.options.__struct_fields__) - _OF_ONE_SIDE
+    given = {name: value for name, value in msgspec.structs.asdict(spec.options).items() if name in shared}
+    options = component.options(address=f"127.0.0.1:{port}", **given)
+    async with BusServices(config, registry, SystemClock()) as services:
+        context = services.context(ComponentSpec(component=component, options=options, place=spec.place), spec.name)
+        async with component.open(options, msgspec.structs.replace(context, reply=answers.reply)) as source:
+            tasks = [asyncio.ensure_future(source.run(answers)), asyncio.ensure_future(over.wait())]
+            try:
+                for ended in (await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED))[0]:
+                    ended.result()
+            finally:
+                for task in tasks:
+                    task.cancel()
+                await asyncio.gather(*tasks, return_exceptions=True)

@@ -1,0 +1,159 @@
+"""`esb record` saves traffic without its personal data, and `esb mock` stands in for the recorded systems."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import subprocess
+from contextlib import asynccontextmanager
+from decimal import Decimal
+
+import aiohttp
+import pytest
+from click.testing import CliRunner
+from house_process import ESB, is_open
+from nodes import until
+from ports import free_port
+
+from esb import Frames, Rejected, Reply, connect
+from esb.cli import esb
+from esb.config.loader import load
+from esb.plugin.registry import load_plugins
+from esb.testing.harness import open_config_harness
+from esb.testing.recordings.anonymizer import Anonymizer
+from esb.testing.recordings.folder import read_recording
+
+CONFIG = """esb = 1
+[bus]
+hide = ["account"]
+[defaults]
+owner = "tests@example.org"
+[target.erp]
+TARGET
+[route.orders]
+from = { http = "POST /orders" }
+do = [STEPS]
+to = ["erp"]
+"""
+HTTP = 'http = "POST http://127.0.0.1:1/orders"'
+TO_JSON = '{ read = "xml" }, { write = "json" }'
+ORDER = (
+    "<Order><Id>ID</Id><Name>Jürgen Quandt</Name><Account>DE-778899</Account><BirthDate>1961-07-23</BirthDate>"
+    "<Remark>ring at Quandt, or jq@home.example</Remark></Order>"
+)
+PERSONAL = ("Jürgen", "Quandt", "778899", "07-23", "jq@home", "hunter2")
+
+
+def typed(*words):
+    result = CliRunner().invoke(esb, list(words), prog_name="esb")
+    assert result.exception is None or isinstance(result.exception, SystemExit), result.exception
+    return result.exit_code, result.output
+
+
+@pytest.fixture
+def run(tmp_path, monkeypatch):
+    """Runs messages through a bus whose store stays in the current folder."""
+    monkeypatch.chdir(tmp_path)
+
+    async def send(target, steps, bodies, answers):
+        (tmp_path / "routes.toml").write_text(CONFIG.replace("TARGET", target).replace("STEPS", steps))
+        registry = load_plugins()
+        async with open_config_harness(load(tmp_path / "routes.toml", registry), registry, tmp_path) as bus:
+            bus.targets["erp"].answer(*answers)
+            for body in bodies:
+                await bus.send("orders", body, headers={"authorization": "Bearer hunter2", "x-plant": "north"})
+                await bus.settled()
+
+    return lambda target, steps, bodies, answers=(): asyncio.run(send(target, steps, bodies, answers))
+
+
+def all_text(folder):
+    return "".join(file.read_bytes().decode() for file in sorted(folder.rglob("*.*")))
+
+
+def record_two_orders(run):
+    answers = [Reply(status=201, body=b'{"booked": "for Quandt"}'), Rejected("422", evidence=b'{"error": "no stock"}')]
+    run(HTTP, TO_JSON, [ORDER.replace("ID", "4711"), ORDER.replace("ID", "4712")], answers)
+    for name in ("orders", "erp"):
+        code, said = typed("record", name)
+        assert (code, "2 of 2 messages" in said, "Account, BirthDate, Name" in said) == (0, True, True), said
+
+
+@asynccontextmanager
+async def mocking(folder, count):
+    port = free_port()
+    words = [*ESB, "mock", folder, "--port", str(port), "--count", str(count)]
+    with subprocess.Popen(words, stdout=subprocess.DEVNULL) as process:
+        try:
+            await until(lambda: is_open(port))
+            yield port
+            assert await asyncio.to_thread(process.wait, 60) == 0
+        finally:
+            process.kill()
+
+
+def test_recordings_have_no_personal_data_and_still_fit_together(run, tmp_path):
+    record_two_orders(run)
+    text = all_text(tmp_path / "fixtures")
+    assert [word for word in PERSONAL if word in text] == []
+    assert all(word in text for word in ("4711", "ring at", "north", "1961-"))
+    code, said = typed("mock", "fixtures/orders", "fixtures/erp")
+    assert code == 0
+    assert [line for line in said.splitlines() if line.startswith(("->", "=>"))] == [
+        "-> erp  accepted as message 1", "=> done", "-> erp  rejected as message 2", "=> dead",
+    ]  # fmt: skip
+
+
+def test_a_recorded_http_target_answers_on_its_port(run, tmp_path):
+    record_two_orders(run)
+    first, second = read_recording(tmp_path / "fixtures" / "erp").messages
+    name = json.loads(first.body)["Order"]["Name"].split()[1]
+
+    async def ask():
+        async with mocking("fixtures/erp", 2) as port, aiohttp.ClientSession() as session:
+            answers = [
+                await session.post(f"http://127.0.0.1:{port}/", data=body) for body in (first.body, second.body + b" ")
+            ]
+            return [(answer.status, await answer.json()) for answer in answers]
+
+    assert asyncio.run(ask()) == [(201, {"booked": f"for {name}"}), (422, {"error": "no stock"})]
+
+
+def test_a_body_without_fields_is_recorded_only_on_request_and_served_in_its_frames(run, tmp_path):
+    target = 'tcp = "127.0.0.1:1"\nframe = "stx-etx"\nanswer = true'
+    run(target, "", [b"PRICE 17 jq@home.example"], [Reply(body=b"17 12.50")])
+    code, said = typed("record", "erp")
+    assert (code, "1 left out: no field can be found in a body; see --as-text" in said) == (1, True)
+    assert typed("record", "erp", "--as-text")[0] == 0
+    assert "jq@home" not in all_text(tmp_path / "fixtures")
+
+    async def ask():
+        async with mocking("fixtures/erp", 1) as port:
+            connection = await connect(f"127.0.0.1:{port}", Frames(start=b"\x02", end=b"\x03"))
+            try:
+                return await connection.request(b"PRICE 17")
+            finally:
+                await connection.aclose()
+
+    assert asyncio.run(ask()) == b"17 12.50"
+
+
+def test_a_file_keeps_its_format_and_fields_can_be_named(run, tmp_path):
+    steps = '{ read = "csv", delimiter = ";" }, { split = "body.rows" }, { write = "json" }'
+    run(HTTP, steps, ["no;product_name;buyer;email\n1;Bolt;Quandt;jq@home.example\n"])
+    assert typed("record", "orders", "--keep", "product_name", "--replace", "buyer")[0] == 0
+    text = (tmp_path / "fixtures/orders/001.txt").read_text()
+    assert text.startswith("no;product_name;buyer;email\n1;Bolt;")
+    assert [word for word in PERSONAL if word in text] == []
+    assert typed("record", "orders") == (
+        2,
+        "fixtures/orders is not empty; remove it, or name another folder with -o\n",
+    )
+
+
+def test_values_keep_their_type_and_form():
+    tree = {"address": {"zip": "01067", "country": "DE", "floor": 12, "area": Decimal("81.50"), "since": "23.07.1961"}}
+    found = Anonymizer(b"key", lambda name: False).tree(tree)["address"]
+    assert [name for name, value in found.items() if value == tree["address"][name]] == ["country"]
+    assert (found["zip"][0], len(found["zip"]), found["since"][-5:]) == ("0", 5, ".1961")
+    assert (10 <= found["floor"] <= 99, found["area"].as_tuple().exponent) == (True, -2)
