@@ -110,6 +110,9 @@ class FakeServices:
     async def checkpoint(self, source: str, name: str, /) -> bytes | None:
         return self.cursors.get((source, name))
 
+    async def save_checkpoint(self, source: str, checkpoint: bytes, /) -> None:
+        self.cursors[source, ""] = checkpoint
+
     def set_aside(self, uid: str, data: bytes, /) -> str:
         return uid
 

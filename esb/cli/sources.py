@@ -44,7 +44,7 @@ def reset_source(
     context: click.Context, name: str, pairs: tuple[str, ...], reason: str | None, file: Path | None, as_json: bool
 ) -> None:
     """Let a source poll now, from its first page and with the values of `start`. If its `state` uses `item`, it
-    recognizes the items that it has taken before. Otherwise they are delivered again."""
+    recognizes the items that it has taken before. Otherwise they are delivered again, as are the rows of `sql`."""
     if any("=" not in pair for pair in pairs):
         raise click.BadParameter("write NAME=VALUE", param_hint="--set")
     values = {key.strip(): value.strip() for key, _, value in (pair.partition("=") for pair in pairs)}

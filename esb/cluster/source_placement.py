@@ -30,8 +30,8 @@ class SourcePlacement:
             share = Share()
             if runs_on_one_node(state.spec):
                 share = await stack.enter_async_context(self._share(state))
-                # An API keeps its items, and a second node would read them all again: it has a position of its own.
-                lease = self._leases.lease(state.name, can_wait=state.spec.component.name == "poll")
+                rereads = state.spec.component.rereads
+                lease = self._leases.lease(state.name, can_wait=rereads is not None and rereads(state.spec.options))
                 leased = await stack.enter_async_context(lease)
                 share = leased if self._leases.is_clustered else share
             yield share

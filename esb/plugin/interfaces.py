@@ -407,6 +407,8 @@ class Services(Protocol):
 
     async def checkpoint(self, source: str, name: str, /) -> bytes | None: ...
 
+    async def save_checkpoint(self, source: str, checkpoint: bytes, /) -> None: ...
+
     async def whereabouts(self, uid: str, /) -> Any: ...
 
     def events(self, subscription: str, /) -> AbstractAsyncContextManager[Events]: ...
@@ -509,6 +511,10 @@ class Context(Struct, frozen=True, kw_only=True):
         """The cursor that was last committed with a message of this source."""
         return await self.services.checkpoint(self.name, name)
 
+    async def save_checkpoint(self, checkpoint: bytes) -> None:
+        """Commits the cursor of this source without a message. Raises StoreError."""
+        await self.services.save_checkpoint(self.name, checkpoint)
+
     async def whereabouts(self, uid: str) -> Any:
         """What a sender may know about a message: `route`, `caller`, `state`; None when the message is unknown."""
         return await self.services.whereabouts(uid)
@@ -553,6 +559,7 @@ class Component(Struct, Generic[O], frozen=True, kw_only=True):
     anything is opened. `claims`: names that only one place of the configuration may use, such as a path on a port; `*`
     in a name matches any text, `?` any character, and `{here}` is the folder that relative paths count from.
     `sample`: a message and a stand-in for the other side, with which `esb plugin check` tries the component.
+    `needs_with`: like `needs`, for packages that only some options need.
 
     For codecs: `heads` tells whether bodies with these options have a separate header. `reading` and `writing` are the
     options that only a `read`, or only a `write`, uses. `joins`: the codec is an `EnvelopeCodec`.
@@ -561,7 +568,9 @@ class Component(Struct, Generic[O], frozen=True, kw_only=True):
     gets the `reply`. `shares`: several processes of one machine may run the source at once with these options, each
     with its `Context.share`. `closed`: tells senders that the route is paused or off; `gone` ends that when a new
     configuration has no such source. `position`: where the source stands, as texts by name, from its checkpoint and the
-    checkpoint "reset" that `esb sources reset` saves; raises ValueError for a wrong reset.
+    checkpoint "reset" that `esb sources reset` saves; raises ValueError for a wrong reset. `rereads`: with these
+    options only its node knows what it has read, and another node would read all of it again; so no other node takes it
+    over while the broker is away.
 
     For targets: `harmless`: a repeated delivery has no further effect with these options, even when the target does not
     recognise its id. `heads`: the header is written once for all bodies that the target joins. `rivals`: the targets
@@ -590,9 +599,11 @@ class Component(Struct, Generic[O], frozen=True, kw_only=True):
     placement: Literal["every node", "one node"] = "every node"
     blocking: bool = False
     needs: Mapping[str, str] = {}
+    needs_with: Callable[[O], Mapping[str, str]] | None = None
     probe: Callable[[O, Context], Awaitable[str]] | None = None
     ping: Callable[[O, Context], Awaitable[tuple[bool, str]]] | None = None
     position: Callable[[O, bytes | None, bytes | None], Mapping[str, str]] | None = None
+    rereads: Callable[[O], bool] | None = None
     check: Callable[[O], None] | None = None
     claims: Callable[[O], Sequence[str]] | None = None
     heads: Callable[[O], bool] | None = None

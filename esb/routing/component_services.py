@@ -152,6 +152,7 @@ class BusServices:
         self.open_connections: Counter[str] = Counter()
         self.auths: dict[str, Auth] = {}
         self.subscriptions: Callable[[str], AbstractAsyncContextManager[Events]] | None = None
+        self.checkpoint_writer: Callable[[str, bytes], Awaitable[None]] | None = None
         self._checkpoint = checkpoint
         self._whereabouts = whereabouts
         self._stack = AsyncExitStack()
@@ -166,7 +167,7 @@ class BusServices:
         services = BusServices(config, registry, self.clock, checkpoint=self._checkpoint, whereabouts=self._whereabouts)
         services.healths, services._shared, services._stack = self.healths, self._shared, self._stack
         services._left_behind, services.open_connections = self._left_behind, self.open_connections
-        services.subscriptions = self.subscriptions
+        services.subscriptions, services.checkpoint_writer = self.subscriptions, self.checkpoint_writer
         if config.secrets == self.config.secrets:
             services.secrets = self.secrets  # it has the values that must be masked
             same = {name for name, spec in config.auth.items() if spec == self.config.auth.get(name)}
@@ -314,6 +315,10 @@ class BusServices:
 
     async def checkpoint(self, source: str, name: str, /) -> bytes | None:
         return None if self._checkpoint is None else await self._checkpoint(source, name)
+
+    async def save_checkpoint(self, source: str, checkpoint: bytes, /) -> None:
+        if self.checkpoint_writer is not None:
+            await self.checkpoint_writer(source, checkpoint)
 
     async def whereabouts(self, uid: str, /) -> Any:
         return None if self._whereabouts is None else await self._whereabouts(uid)

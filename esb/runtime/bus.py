@@ -306,6 +306,7 @@ async def open_bus(
             BusServices(config, registry, clock, checkpoint=known.checkpoint, whereabouts=known.sender_status)
         )
         tasks = await stack.enter_async_context(watched_tasks())
+        services.checkpoint_writer = known.save_checkpoint
         services.open_auths()
         bus = Bus(
             RunningConfig(config, registry, services), store, clock, tasks,

@@ -22,7 +22,7 @@ from esb.store.maintenance import RetentionRule, StoreMaintenance
 from esb.store.operator import dead_letters, retarget
 from esb.store.operator.dead_letters import OperatorAction
 from esb.store.operator.message_queries import Journey, MessageRow
-from esb.store.outbox import aggregates, engine_queries, ordering, step_requests
+from esb.store.outbox import aggregates, engine_queries, idempotency, ordering, step_requests
 from esb.store.outbox.accounting import AccountingCheck
 from esb.store.outbox.aggregates import AggregationCommit
 from esb.store.outbox.continuation import commit_progress
@@ -459,6 +459,10 @@ class Store:
     async def checkpoint(self, source: str, name: str = "") -> bytes | None:
         """The stored position of a source."""
         return await self._readers.read(engine_queries.checkpoint, source, name)
+
+    async def save_checkpoint(self, source: str, checkpoint: bytes) -> None:
+        """Commits the position of a source without a message."""
+        await self.write(lambda transaction: idempotency.save_checkpoint(transaction, source, checkpoint))
 
     # Pauses
 

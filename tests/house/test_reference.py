@@ -248,12 +248,21 @@ def body(given: dict[str, str]) -> str:
     return "".join(f"{key} = {value}\n" for key, value in given.items())
 
 
+SQL_BESIDE = {
+    "source": {"": ("table", "growing"), "query": ("growing",), "mark": ("table", "where"), "delete": ("table",)},
+    "target": {"": ("table", "id_column"), "procedure": (), "arguments": ("procedure",), "statement": ()},
+}
+"""The options that an option of `sql` needs beside it."""
+
+
 def whole(kind: str, name: str, key: str, example: str) -> dict[str, str]:
     """A component with one option: what else it must have comes from words.toml."""
     component = REGISTRY.components[kind, name]  # type: ignore[index]
     must = [field for field, (_, preset) in describe_keys(component.options).items() if preset == "required"]
     known = WORDS[f"{kind}.{name}"]
     given = {word: known[word]["example"] for word in (name if field == component.main else field for field in must)}
+    if name == "sql":
+        given |= {word: known[word]["example"] for word in SQL_BESIDE[kind].get(key, SQL_BESIDE[kind][""])}
     if name == "timer":
         given["cron"] = known["cron"]["example"]
     if key in ("shares", "compare"):

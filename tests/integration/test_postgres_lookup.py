@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-import os
-import shutil
-import subprocess
-import tempfile
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from ports import free_port
+from sql_server import PASSWORD, postgresql_server
 
 from esb.config.loader import load
 from esb.config.sections.lookups import read_queries
@@ -38,57 +34,16 @@ from = {{ memory = "in" }}
 do = [{{ read = "json" }}, {{ enrich = "products", with = "{{body.sku}}", into = "body.product" }}]
 to = ["out"]
 """
-PASSWORD = "k4tze"
 
 
 @pytest.fixture(scope="module")
 def port() -> Iterator[int]:
-    """Where a server listens that has one user, `esb`, with a password. Its own user must reach its folder, which it
-    could not among those of pytest."""
-    programs = max(Path("/usr/lib/postgresql").glob("*/bin"), key=lambda path: int(path.parent.name))
-    user = ["setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups"] if os.getuid() == 0 else []
-    port = free_port()
-    with tempfile.TemporaryDirectory() as folder:
-        data, secret = Path(folder) / "data", Path(folder) / "password"
-        secret.write_text(PASSWORD)
-        for path in (folder, secret) if user else ():
-            shutil.chown(path, "postgres", "postgres")
-        making = [
-            programs / "initdb",
-            "-U",
-            "esb",
-            "-A",
-            "scram-sha-256",
-            f"--pwfile={secret}",
-            "--no-sync",
-            "-D",
-            data,
-        ]
-        made = subprocess.run([*user, *making], capture_output=True, check=False, cwd="/", env={"LC_ALL": "C.UTF-8"})
-        assert made.returncode == 0, made.stderr.decode()
-        serving = [programs / "postgres", "-D", data, "-k", "", "-h", "127.0.0.1", "-p", str(port), "-F"]
-        with subprocess.Popen(
-            [*user, *serving], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, cwd="/"
-        ) as server:
-            try:
-                _fill(port, programs)
-                yield port
-            finally:
-                server.terminate()
-
-
-def _fill(port: int, programs: Path) -> None:
-    said = (
-        "CREATE TABLE product (sku text, price numeric(9, 2), since date, sold boolean);"
-        "INSERT INTO product VALUES ('B', 1.10, '2026-03-01', true), ('A', NULL, NULL, false);"
-    )
-    asking = [programs / "psql", "-v", "ON_ERROR_STOP=1", "-h", "127.0.0.1", "-p", str(port), "-U", "esb", "postgres"]
-    for _ in range(900):
-        done = subprocess.run([*asking, "-c", said], env={"PGPASSWORD": PASSWORD}, capture_output=True, check=False)
-        if done.returncode == 0:
-            return
-        time.sleep(0.1)
-    raise AssertionError(done.stderr.decode())
+    with postgresql_server() as server:
+        server.run(
+            "CREATE TABLE product (sku text, price numeric(9, 2), since date, sold boolean);"
+            "INSERT INTO product VALUES ('B', 1.10, '2026-03-01', true), ('A', NULL, NULL, false);"
+        )
+        yield server.port
 
 
 def test_rows_come_from_postgresql_with_the_password_by_reference(port: int, tmp_path: Path) -> None:

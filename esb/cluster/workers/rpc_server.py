@@ -80,6 +80,11 @@ class AllWorkers:
         """The newest position of a source, whichever worker ran it."""
         return (None if name else self._workers.read_checkpoint(source)) or await self._store.checkpoint(source, name)
 
+    async def save_checkpoint(self, source: str, checkpoint: bytes) -> None:
+        """Commits the position of a source, and saves it for the worker that runs the source next."""
+        await self._store.save_checkpoint(source, checkpoint)
+        self._workers.save_checkpoint(source, checkpoint)
+
     async def _whereabouts_at(self, number: int, uid: str) -> SenderStatus | None:
         try:
             return await self._workers.request(number, WhereaboutsRequest(uid), SenderStatus | None)  # type: ignore[arg-type]

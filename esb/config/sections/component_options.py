@@ -54,7 +54,12 @@ class ComponentReader:
         options = {key: item for key, item in value.items() if key not in reserved and key != component.name}
         options[component.main] = value[component.name]
         result = self._convert_options(component, options, place)
-        return None if result is None else ParsedComponent(component, result, common)
+        if result is None:
+            return None
+        needs = {} if component.needs_with is None else component.needs_with(result)
+        if not self._check_installed(component, (*place, component.name), needs):
+            return None
+        return ParsedComponent(component, result, common)
 
     def _select_component(self, kind: Kind, value: Mapping[str, Any], place: Place) -> Component[Any] | None:
         known = self._known[kind]
@@ -117,10 +122,10 @@ class ComponentReader:
         """The names of the formats that join several bodies in one envelope, sorted."""
         return sorted(name for name, codec in self._known["codec"].items() if codec.joins)
 
-    def _check_installed(self, component: Component[Any], place: Place) -> bool:
+    def _check_installed(self, component: Component[Any], place: Place, also: Mapping[str, str] = {}) -> bool:
         """Whether the packages that the component needs are installed. Reports a missing one with the command that
         installs it."""
-        for module, extra in component.needs.items():
+        for module, extra in {**component.needs, **also}.items():
             if importlib.util.find_spec(module.partition(".")[0]) is None:
                 message = f'{message_prefix(place)}"{component.name}" needs a package that is not installed'
                 reason = f"{component.name} needs the package {module}: pip install 'esb[{extra}]'"

@@ -84,7 +84,12 @@ def save_checkpoints(transaction: Transaction, drafts: Sequence[Draft]) -> None:
     for item in drafts:
         acceptance = item.acceptance
         if acceptance is not None and acceptance.checkpoint is not None and isinstance(item.outcome, Stored):
-            transaction.db.execute(_CURSOR, acceptance.checkpoint)
+            save_checkpoint(transaction, *acceptance.checkpoint)
+
+
+def save_checkpoint(transaction: Transaction, source: str, checkpoint: bytes) -> None:
+    """Saves the position of one source."""
+    transaction.db.execute(_CURSOR, (source, checkpoint))
 
 
 def _find_first(

@@ -37,6 +37,7 @@ POLL: Final = Component(
     open=open_source,
     check=check_options,
     position=describe_position,
+    rereads=lambda options: True,
     placement="one node",
     example="""
 esb = 1

@@ -1,0 +1,123 @@
+"""The source and the target `sql`: read and write the rows of PostgreSQL, MariaDB, SQLite and ODBC databases.
+
+Begin with source.py and target.py. database.py is the interface of a connection; each driver has a file of its own.
+Only this module and the options are imported before a component is opened.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterable, Mapping
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from pathlib import Path
+from typing import Any, Final
+
+from esb_plugins.adapters.sql.options import SqlSource, SqlTarget, check_source, check_target, driver_of
+
+from esb import Component, Context, Sample, Script, Source, SourcePeer, Target, hook
+
+
+@asynccontextmanager
+async def open_source(options: SqlSource, context: Context) -> AsyncIterator[Source]:
+    from esb_plugins.adapters.sql.source import RowSource
+
+    check_source(options)
+    yield RowSource(options, context)
+
+
+@asynccontextmanager
+async def open_target(options: SqlTarget, context: Context) -> AsyncIterator[Target]:
+    from esb_plugins.adapters.sql.target import RowTarget
+
+    check_target(options)
+    target = RowTarget(options, context)
+    try:
+        yield target
+    finally:
+        await target.close()
+
+
+async def probe(options: SqlSource | SqlTarget, context: Context) -> str:
+    from esb_plugins.adapters.sql.connecting import probe_database
+
+    return await probe_database(options, context)
+
+
+def position(options: SqlSource, checkpoint: bytes | None, reset: bytes | None) -> Mapping[str, str]:
+    from esb_plugins.adapters.sql.position import describe_position
+
+    return describe_position(options, checkpoint, reset)
+
+
+def source_peer(folder: Path) -> AbstractAsyncContextManager[SourcePeer]:
+    from esb_plugins.adapters.sql.stand_ins import outbox_table
+
+    return outbox_table(folder)
+
+
+def target_peer(script: Script) -> AbstractAsyncContextManager[Mapping[str, Any]]:
+    from esb_plugins.adapters.sql.stand_ins import scripted_server
+
+    return scripted_server(script)
+
+
+SAMPLE_ROW: Final = b'{"sku":"A-1"}'
+TARGET_MOVES: Final = ("yes", "no", "later", "silence", "close", "late")
+
+SOURCE: Final = Component(
+    kind="source",
+    name="sql",
+    about="Reads the rows of a database: by a growing column, by marking or deleting them, or on a notification",
+    options=SqlSource,
+    main="sql",
+    open=open_source,
+    check=check_source,
+    needs_with=driver_of,
+    probe=probe,
+    position=position,
+    rereads=lambda options: options.growing is not None,
+    placement="one node",
+    sample=Sample(body=SAMPLE_ROW, media_type="application/json", source_peer=source_peer),
+    example="""
+esb = 1
+
+[defaults]
+owner = "integration@example.org"
+
+[target.out]
+memory = "out"
+
+[route.orders]
+from = { sql = "sqlite:///shop.db", table = "outbox", delete = true, every = "2s" }
+to = ["out"]
+""",
+)
+
+TARGET: Final = Component(
+    kind="target",
+    name="sql",
+    about="Writes each message to a database: inserts or updates rows, calls a procedure, or runs a statement",
+    options=SqlTarget,
+    main="sql",
+    open=open_target,
+    check=check_target,
+    needs_with=driver_of,
+    probe=probe,
+    harmless=lambda options: options.id_column is not None or bool(options.upsert),
+    sample=Sample(body=SAMPLE_ROW, media_type="application/json", target_peer=target_peer, moves=TARGET_MOVES),
+    example="""
+[target.out]
+sql = "sqlite:///shop.db"
+table = "orders"
+id_column = "delivery_id"
+""",
+)
+
+
+@hook
+def esb_sources() -> Iterable[Component[Any]]:
+    return [SOURCE]
+
+
+@hook
+def esb_targets() -> Iterable[Component[Any]]:
+    return [TARGET]

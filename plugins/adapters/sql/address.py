@@ -1,0 +1,79 @@
+"""Reads the address of a database. Pure functions."""
+
+from __future__ import annotations
+
+import re
+from typing import Final, Literal
+from urllib.parse import unquote, urlsplit
+
+from msgspec import Struct
+
+from esb import OptionError
+
+Kind = Literal["postgresql", "mariadb", "sqlite", "odbc"]
+
+_SCHEMES: Final[dict[str, Kind]] = {
+    "postgresql": "postgresql",
+    "postgres": "postgresql",
+    "mariadb": "mariadb",
+    "mysql": "mariadb",
+    "sqlite": "sqlite",
+    "odbc": "odbc",
+}
+_HINT: Final = 'write "postgresql://USER@HOST/NAME", "mariadb://USER@HOST/NAME", "sqlite:///FILE" or "odbc:DSN=NAME"'
+_ODBC_PASSWORD: Final = re.compile(r"(?:^|;)\s*(?:pwd|password)\s*=", re.IGNORECASE)
+
+
+class Address(Struct, frozen=True):
+    """`name` is the name of the database, the file of SQLite, or the connection string of ODBC. A `host` that begins
+    with a slash is the path of a local socket."""
+
+    kind: Kind
+    name: str
+    host: str = ""
+    port: int = 0
+    user: str = ""
+
+    def __str__(self) -> str:
+        if self.kind == "odbc":
+            return "the ODBC database"  # a connection string may have tokens under any name
+        return f"{self.host}:{self.port}/{self.name}" if self.host else self.name
+
+
+def kind_of(url: str) -> Kind | None:
+    """The kind of database that the scheme names."""
+    return _SCHEMES.get(url.partition(":")[0].lower())
+
+
+def parse_address(url: str) -> Address:
+    """Raises OptionError. The message never repeats the address, which may have a password in it."""
+    kind, rest = kind_of(url), url.partition(":")[2]
+    if kind is None or not rest.strip("/") or (kind == "sqlite" and re.match("//[^/]", rest)):
+        raise OptionError("sql", "this is not the address of a database", _HINT)
+    if kind == "sqlite":
+        return Address(kind, rest.removeprefix("///"))
+    if kind == "odbc":
+        if _ODBC_PASSWORD.search(rest):
+            raise _password_error()
+        return Address(kind, rest)
+    return _server_address(kind, url)
+
+
+def _server_address(kind: Kind, url: str) -> Address:
+    try:
+        parts = urlsplit(url)
+        port = parts.port or (5432 if kind == "postgresql" else 3306)
+    except ValueError:
+        raise OptionError("sql", "the host or the port of the database is not valid", _HINT) from None
+    if parts.password is not None:
+        raise _password_error()
+    if parts.query or parts.fragment:
+        raise OptionError("sql", "the address of a database takes no parameters", "for TLS write tls = {}")
+    name = unquote(parts.path.removeprefix("/"))
+    if not (parts.hostname and parts.username and name):
+        raise OptionError("sql", "the address needs a user, a host and the name of the database", _HINT)
+    return Address(kind, name, unquote(parts.hostname), port, unquote(parts.username))
+
+
+def _password_error() -> OptionError:
+    return OptionError("sql", "the address has a password in it", 'remove it, and write password = "secret:NAME"')

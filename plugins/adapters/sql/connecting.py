@@ -1,0 +1,71 @@
+"""Opens a connection with the driver that the address names. A driver is imported when it is first used."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from esb_plugins.adapters.sql.address import Address, parse_address
+from esb_plugins.adapters.sql.database import CONNECT_TIMEOUT_S, Database
+from esb_plugins.adapters.sql.options import SqlOptions
+
+from esb import Context, unreachable
+
+
+async def connect(options: SqlOptions, context: Context) -> Database:
+    """Connects and logs in. Raises Unavailable or Unauthorized."""
+    address = parse_address(options.sql)
+    try:
+        async with asyncio.timeout(CONNECT_TIMEOUT_S):
+            database = await _connect(address, options, context)
+    except OSError as error:
+        raise unreachable(error, str(address), CONNECT_TIMEOUT_S, host=address.host) from error
+    context.count_connections(1)
+    return database
+
+
+async def disconnect(database: Database, context: Context) -> None:
+    """Closes a connection that `connect` has opened."""
+    context.count_connections(-1)
+    await database.close()
+
+
+@asynccontextmanager
+async def connected(options: SqlOptions, context: Context) -> AsyncIterator[Database]:
+    """A connection for the duration of the block."""
+    database = await connect(options, context)
+    try:
+        yield database
+    finally:
+        await disconnect(database, context)
+
+
+async def probe_database(options: SqlOptions, context: Context) -> str:
+    """Logs in, and looks for the table."""
+    async with connected(options, context) as database:
+        if options.table is None:
+            return "connected"
+        return f"connected; {options.table} has {len(await database.columns(options.table))} columns"
+
+
+async def _connect(address: Address, options: SqlOptions, context: Context) -> Database:
+    password = None if options.password is None else context.secret(options.password)
+    tls = None if options.tls is None else options.tls.client(context.folder)
+    match address.kind:
+        case "postgresql":
+            from esb_plugins.adapters.sql.postgresql import connect_postgresql
+
+            return await connect_postgresql(address, password, tls)
+        case "mariadb":
+            from esb_plugins.adapters.sql.mariadb import connect_mariadb
+
+            return await connect_mariadb(address, password, tls)
+        case "sqlite":
+            from esb_plugins.adapters.sql.sqlite import connect_sqlite
+
+            return await connect_sqlite(context.folder / address.name)
+        case "odbc":
+            from esb_plugins.adapters.sql.odbc import connect_odbc
+
+            return await connect_odbc(address.name, password)

@@ -1,0 +1,81 @@
+"""The interface of a connection to a database, and what its errors mean."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final, Protocol
+
+from esb_plugins.adapters.sql.columns import Column
+from esb_plugins.adapters.sql.statements import Dialect
+from msgspec import Struct
+
+from esb import DeliveryError, Rejected, Unauthorized, Unavailable
+
+CONNECT_TIMEOUT_S: Final = 10.0
+
+Values = Sequence[Any]
+
+_NOT_ABOUT_THE_ROW: Final = ("0A", "25", "3D", "3F", "40", "42", "53", "55", "57", "58", "72", "HY", "IM", "S1", "XX")
+"""Classes of SQLSTATE for a busy or broken database, and for a missing table or another fault of the configuration."""
+_ABOUT_THE_ROW: Final = ("40002", "428C9")
+"""Exceptions from those: a deferred constraint, and a value for a generated column."""
+
+
+class ConnectionLost(Unavailable):
+    """The connection has ended. The database undoes a transaction that was not committed."""
+
+    def __init__(self, reason: object) -> None:
+        super().__init__(f"the connection to the database has ended: {reason}", code="D411")
+
+
+class Rows(Struct, frozen=True):
+    """The result of a query."""
+
+    names: Sequence[str]
+    values: Sequence[Values]
+
+
+class Database(Protocol):
+    """One connection, for one task at a time. A call raises Rejected when the database refuses a value,
+    ConnectionLost, or another DeliveryError. After a cancelled call the connection can only be closed."""
+
+    dialect: Dialect
+
+    async def fetch(self, sql: str, values: Values, count: int, /) -> Rows:
+        """The first `count` rows of a query."""
+        ...
+
+    async def execute(self, sql: str, values: Values, /) -> int:
+        """Runs a statement. Returns the number of rows that it has changed, or -1 if that is unknown."""
+        ...
+
+    async def execute_many(self, sql: str, rows: Sequence[Values], /) -> None: ...
+
+    async def columns(self, table: str, /) -> Sequence[Column]:
+        """The columns of a table. Raises Unavailable when there is no such table, or when it has no transactions."""
+        ...
+
+    async def parameters(self, sql: str, /) -> Sequence[Column]:
+        """The types of a statement's parameters; none if the database does not tell them."""
+        ...
+
+    async def begin(self) -> None: ...
+
+    async def commit(self) -> None: ...
+
+    async def rollback(self) -> None: ...
+
+    async def close(self) -> None:
+        """Ends the connection at once, and with it an open transaction. Never raises."""
+        ...
+
+
+def error_of(state: str, message: str) -> DeliveryError:
+    """The error for an SQLSTATE."""
+    if state.startswith(("08", "57P")):
+        return ConnectionLost(message)
+    if state.startswith("28") or state == "42501":
+        return Unauthorized(f"the database refuses the user: {message}")
+    if state.startswith(_NOT_ABOUT_THE_ROW) and state not in _ABOUT_THE_ROW:
+        return Unavailable(f"the database answered: {message}")
+    return Rejected(f"the database refuses the row: {message}")

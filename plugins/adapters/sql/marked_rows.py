@@ -1,0 +1,86 @@
+"""Reads the rows of a table and marks or deletes them, a page in one transaction."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+from esb_plugins.adapters.sql.database import Database
+from esb_plugins.adapters.sql.handover import hand_over
+from esb_plugins.adapters.sql.options import SqlSource
+from esb_plugins.adapters.sql.pages import Page, Pages, Row, in_time
+from esb_plugins.adapters.sql.statements import where
+from msgspec import Struct
+
+from esb import Accept, Context, Rejected, Unavailable
+
+
+class Progress(Struct, frozen=True):
+    """The checkpoint. `round` counts the complete passes that have taken rows.
+
+    It is part of each source message id. A row that was stored but not marked is read again in the same round, and is
+    recognised. An equal row in a later round is a new message: an outbox may use a key again, and an operator may
+    remove a mark."""
+
+    round: int = 0
+
+
+class MarkedRows:
+    """Locks a page, marks it, stores its messages, and only then commits."""
+
+    def __init__(self, options: SqlSource, context: Context, checkpoint: bytes | None) -> None:
+        self._options = options
+        self._context = context
+        self._round = 0 if checkpoint is None else msgspec.json.decode(checkpoint, type=Progress).round
+        self._is_round_used = True
+        self._problem = ""
+
+    async def read(self, database: Database, accept: Accept, *, is_poll: bool) -> str:
+        """Hands over all rows. Returns the description of rows that need attention."""
+        pages = Pages(self._options, database)
+        self._problem = await pages.unordered() if is_poll else self._problem
+        # Without a row to take, no transaction is begun: in SQLite it would lock the whole file.
+        last, has_more = None, bool((await pages.read(None, 1)).rows)
+        while has_more:
+            self._is_round_used = True
+            page = await self._take(database, pages, accept, last, self._options.page)
+            last, has_more = page.rows[-1] if page.rows else last, page.has_more
+        if self._is_round_used:
+            await self._context.save_checkpoint(msgspec.json.encode(Progress(self._round + 1)))
+            self._round, self._is_round_used = self._round + 1, False
+        return self._problem
+
+    async def _take(self, database: Database, pages: Pages, accept: Accept, after: Row | None, count: int) -> Page:
+        """Takes the page that follows a row. If the database refuses to mark one of its rows, only the first half is
+        taken; a single row that is refused stays in the table."""
+        await in_time(database.begin())
+        page = await pages.read(after, count, lock=True)
+        try:
+            await self._mark(database, pages, page.rows, after)
+        except Rejected as refusal:
+            await in_time(database.rollback())
+            if len(page.rows) > 1:
+                return await self._take(database, pages, accept, after, len(page.rows) // 2)
+            self._problem = f"a row is not read, because it cannot be marked or deleted: {refusal}"
+            return page
+        prefix = f"{self._options.table} {self._round}"
+        messages = [pages.message(row, f"{prefix} {row.digest(with_content=True).hex()}") for row in page.rows]
+        try:
+            await hand_over(accept, messages)
+        except Exception:
+            await in_time(database.rollback())
+            raise
+        await in_time(database.commit())
+        return page
+
+    async def _mark(self, database: Database, pages: Pages, rows: Sequence[Row], after: Row | None) -> None:
+        """Raises Unavailable when a row would be read again in every poll."""
+        if not rows:
+            return
+        mark = self._options.mark
+        change = f"DELETE FROM {pages.origin}" if mark is None else f"UPDATE {pages.origin} SET {mark}\n"
+        sql = change + where([database.dialect.equal(pages.order), *pages.conditions])
+        await in_time(database.execute_many(sql, [row.place for row in rows]))
+        places = {tuple(row.place) for row in rows}
+        if any(tuple(row.place) in places for row in (await pages.read(after, len(rows))).rows):
+            raise Unavailable("a row is still there to be read after it was marked or deleted: check mark and where")

@@ -1,0 +1,141 @@
+"""The options of the source and the target `sql`, and their checks."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Annotated, Final
+
+from esb_plugins.adapters.sql.address import Kind, kind_of, parse_address
+from esb_plugins.adapters.sql.statements import PARAMETER, bind_names
+from msgspec import Meta, Struct
+
+from esb import Duration, OptionError, Secret, Tls
+
+_DRIVERS: Final[Mapping[Kind | None, Mapping[str, str]]] = {
+    "postgresql": {"asyncpg": "postgres"},
+    "mariadb": {"asyncmy": "mariadb"},
+    "odbc": {"pyodbc": "odbc"},
+}
+DEFAULT_OVERLAP: Final = Duration(60)
+
+
+class SqlOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """The database and the login."""
+
+    sql: str
+    password: Secret | None = None
+    tls: Tls | None = None
+    table: str | None = None
+
+
+class SqlSource(SqlOptions, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """One of `growing`, `mark` and `delete` says which rows are new."""
+
+    query: str | None = None
+    where: str | None = None
+    key: str | tuple[str, ...] = "id"
+    growing: str | None = None
+    overlap: Duration = DEFAULT_OVERLAP
+    start: int | str | None = None
+    mark: str | None = None
+    delete: bool = False
+    listen: str | None = None
+    payload: str | None = None
+    page: Annotated[int, Meta(ge=1, le=10_000)] = 500
+
+
+class SqlTarget(SqlOptions, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """One of `table`, `procedure` and `statement` says what is done with a row."""
+
+    upsert: str | tuple[str, ...] = ()
+    procedure: str | None = None
+    arguments: tuple[str, ...] = ()
+    statement: str | None = None
+    id_column: str | None = None
+    id_table: str | None = None
+    ignore: tuple[str, ...] = ()
+    connections: Annotated[int, Meta(ge=1, le=100)] = 4
+
+
+def names_of(option: str | tuple[str, ...]) -> tuple[str, ...]:
+    """An option that is one name or a list of names, as a list."""
+    return (option,) if isinstance(option, str) else option
+
+
+def driver_of(options: SqlOptions) -> Mapping[str, str]:
+    """The package that the scheme needs, with the extra that installs it."""
+    return _DRIVERS.get(kind_of(options.sql), {})
+
+
+def check_source(options: SqlSource) -> None:
+    """Raises OptionError."""
+    kind = _check_database(options)
+    if options.listen is not None and kind != "postgresql":
+        raise OptionError("listen", "only PostgreSQL sends notifications", "leave it out, and set every")
+    if options.listen is not None and options == SqlSource(
+        sql=options.sql, password=options.password, tls=options.tls, listen=options.listen
+    ):
+        return
+    _need_one(options, "table", "query")
+    _need_one(options, "growing", "mark", "delete")
+    _need_beside(options, "query", "growing")
+    _need_beside(options, "start", "growing")
+    _need_beside(options, "mark", "where")
+    if options.overlap != DEFAULT_OVERLAP and options.growing is None:
+        raise OptionError("overlap", "overlap needs growing", "leave it out")
+    if not names_of(options.key):
+        raise OptionError("key", "key names no column", 'write for example key = "id"')
+    for option in ("query", "where", "mark"):
+        if names := bind_names(getattr(options, option) or "", kind)[1]:
+            raise OptionError(option, f"{option} takes no parameters, but has :{names[0]}", "write the value itself")
+
+
+def check_target(options: SqlTarget) -> None:
+    """Raises OptionError."""
+    kind = _check_database(options)
+    _need_one(options, "table", "procedure", "statement")
+    _need_beside(options, "upsert", "table")
+    _need_beside(options, "arguments", "procedure")
+    _need_beside(options, "id_table", "id_column")
+    if options.table is None:
+        _need_beside(options, "id_column", "id_table")
+    if options.procedure is not None and kind == "sqlite":
+        raise OptionError("procedure", "SQLite has no procedures", "write a statement")
+    if options.statement is not None and not bind_names(options.statement, kind)[1]:
+        raise OptionError("statement", "the statement takes no value of the message", "name a field as :NAME")
+
+
+def _check_database(options: SqlOptions) -> Kind:
+    kind = parse_address(options.sql).kind
+    for option in options.__struct_fields__:
+        value = getattr(options, option)
+        for text in value if isinstance(value, tuple) else (value,):
+            if isinstance(text, str) and (not text.strip() or PARAMETER in text):
+                raise OptionError(option, f"{option} is empty, or has a NUL character")
+    if options.password is not None and kind == "sqlite":
+        raise OptionError("password", "SQLite has no login", "leave it out")
+    if options.tls is not None:
+        if kind in ("sqlite", "odbc"):
+            raise OptionError("tls", "tls is for PostgreSQL and MariaDB", "ODBC takes it in the connection string")
+        options.tls.check(listens=False)
+        if options.tls.server_name is not None:
+            raise OptionError("tls", "the drivers take no server_name", "write the certificate's name in the address")
+    return kind
+
+
+def _is_given(options: SqlOptions, option: str) -> bool:
+    value = getattr(options, option)
+    return value is not None and value is not False and value != ()
+
+
+def _need_one(options: SqlOptions, *choices: str) -> None:
+    given = [option for option in choices if _is_given(options, option)]
+    if len(given) > 1:
+        raise OptionError(given[1], f"{given[0]} and {given[1]} exclude each other", "keep one")
+    if not given:
+        raise OptionError("sql", f"sql needs one of {', '.join(choices)}", "see docs/adapters/sql.md")
+
+
+def _need_beside(options: SqlOptions, option: str, needed: str) -> None:
+    if _is_given(options, option) and not _is_given(options, needed):
+        raise OptionError(option, f"{option} needs {needed}", f"add {needed}, or leave {option} out")

@@ -1,0 +1,116 @@
+"""Reads the rows of a source page by page, in an order that has no ties."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Sequence
+from hashlib import blake2b
+from itertools import pairwise
+from typing import Any, Final, TypeVar
+
+from esb_plugins.adapters.sql.database import Database, Values
+from esb_plugins.adapters.sql.options import SqlSource, names_of
+from esb_plugins.adapters.sql.row_bodies import JSON, payload_body, row_body, row_text
+from msgspec import Raw, Struct
+
+from esb import Incoming, Unavailable
+
+T = TypeVar("T")
+
+QUERY_TIMEOUT_S: Final = 120.0
+
+
+class Row(Struct, frozen=True):
+    """`place` has the values of the columns by which the rows are ordered."""
+
+    names: Sequence[str]
+    values: Values
+    place: Values
+
+    def digest(self, *, with_content: bool) -> bytes:
+        """Tells this row from all others; `with_content` also from its other versions."""
+        values = self.values if with_content else self.place
+        text = repr([bytes(value) if isinstance(value, Raw) else value for value in values])
+        return blake2b(text.encode(), digest_size=16).digest()
+
+
+class Page(Struct, frozen=True):
+    rows: Sequence[Row]
+    has_more: bool
+
+
+class Pages:
+    """The table or query of a source. `order` is its growing column, if it has one, and then its key."""
+
+    def __init__(self, options: SqlSource, database: Database) -> None:
+        self._options = options
+        self._database = database
+        self._dialect = dialect = database.dialect
+        self.order = list(dict.fromkeys(name for name in (options.growing, *names_of(options.key)) if name))
+        query = (options.query or "").strip().removesuffix(";")
+        self.origin = f"({query}\n) esb_rows" if options.table is None else dialect.path(options.table)
+        self.conditions = [] if options.where is None else [options.where]
+        self._is_unordered = " OR ".join(f"{dialect.name(name)} IS NULL" for name in self.order)
+
+    async def read(
+        self, after: Row | None, count: int, *, bound: tuple[str, Any] | None = None, lock: bool = False
+    ) -> Page:
+        """The rows that follow a row. The first page begins at `bound`, a condition and its parameter. Raises
+        Unavailable when two rows have the same key: one of them could be left out."""
+        conditions = [*self.conditions, f"NOT ({self._is_unordered})"]
+        values: list[Any] = []
+        if after is not None:
+            condition, values = self._dialect.after(self.order, after.place)
+            conditions.append(condition)
+        elif bound is not None:
+            conditions, values = [*conditions, bound[0]], [bound[1]]
+        sql = self._dialect.select(self.origin, conditions, self.order, count + 1)
+        found = await in_time(self._database.fetch(sql + self._dialect.lock if lock else sql, values, count + 1))
+        if not found.values:
+            return Page([], False)
+        if len(set(found.names)) < len(found.names):
+            raise Unavailable("two columns of the query have the same name: rename one with AS")
+        indexes = [_index(found.names, name) for name in self.order]
+        rows = [Row(found.names, row, [row[index] for index in indexes]) for row in found.values]
+        if any(row.place == following.place for row, following in pairwise(rows)):
+            raise Unavailable(f"two rows have the same {', '.join(self.order)}: set key to columns that are unique")
+        return Page(rows[:count], len(rows) > count)
+
+    async def unordered(self) -> str:
+        """Describes the rows that cannot be read because they have no place in the order; "" if there are none."""
+        sql = self._dialect.select(self.origin, [*self.conditions, self._is_unordered], (), 1)
+        found = await in_time(self._database.fetch(sql, (), 1))
+        return f"rows without a value in {' or '.join(self.order)} are not read" if found.values else ""
+
+    def message(self, row: Row, claim: str, checkpoint: bytes | None = None) -> Incoming:
+        """The message for a row. With `payload` the other columns are in `source.row`."""
+        about: dict[str, Any] = {"table": self._options.table or ""}
+        if self._options.payload is None:
+            body, media_type = row_body(row.names, row.values), JSON
+        else:
+            index = _index(row.names, self._options.payload)
+            body, media_type = payload_body(row.values[index], self._options.payload), ""
+            about["row"] = {
+                name: row_text(value, name)
+                for place, (name, value) in enumerate(zip(row.names, row.values, strict=True))
+                if place != index
+            }
+        return Incoming(
+            body=body, media_type=media_type, about=about, claim=claim, checkpoint=checkpoint, can_reject=False
+        )
+
+
+async def in_time(call: Awaitable[T]) -> T:
+    """Awaits a call of the database. Raises Unavailable when it takes too long, as it may behind a lock."""
+    try:
+        async with asyncio.timeout(QUERY_TIMEOUT_S):
+            return await call
+    except TimeoutError:
+        raise Unavailable(f"the database did not answer within {QUERY_TIMEOUT_S:g}s") from None
+
+
+def _index(names: Sequence[str], name: str) -> int:
+    found = [index for index, known in enumerate(names) if known.lower() == name.lower()]
+    if not found:
+        raise Unavailable(f"the rows have no column {name}; they have {', '.join(names)}")
+    return names.index(name) if name in names else found[0]

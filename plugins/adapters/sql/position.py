@@ -1,0 +1,138 @@
+"""Where a source stands in its growing column. Pure functions.
+
+A transaction takes its value of the column first, and commits later. So a row can appear below the highest value that
+was read, but only within `overlap` after that value was first seen. Each poll therefore begins at the `floor`: the
+highest value that was seen more than `overlap` before the last complete poll began.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import UTC, date, datetime
+from decimal import Decimal, InvalidOperation
+from typing import Any, Final
+
+import msgspec
+from esb_plugins.adapters.sql.options import SqlSource, names_of
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb import read_moment
+
+SHARED_VALUE_S: Final = 30 * 86400.0
+"""How long new rows may get the same value as the floor, as they do in a column of dates. Afterwards the rows at the
+floor are not read again: the bus recognises a row for 90 days only."""
+MAX_OFFSET_S: Final = 15 * 3600.0
+"""A time without an offset may be that far ahead of UTC."""
+
+_READERS: Final[dict[str, Callable[[str], Any]]] = {
+    "int": int,
+    "float": float,
+    "Decimal": Decimal,
+    "datetime": read_moment,
+    "date": date.fromisoformat,
+    "bytes": bytes.fromhex,
+}
+_DATE: Final = re.compile(r"\d{4}-\d\d-\d\d")
+
+
+class Mark(Struct, frozen=True):
+    """A value of the column as its type and text, and the time at which it was first seen."""
+
+    kind: str
+    text: str
+    at: float = 0.0
+
+    @property
+    def value(self) -> Any:
+        return _READERS.get(self.kind, str)(self.text)
+
+    def equals(self, other: Mark | None) -> bool:
+        return other is not None and self.text == other.text
+
+
+class Position(Struct, frozen=True, kw_only=True):
+    """`latest` is the highest value that was read, `pending` the next floor. `is_closed`: the rows at the floor itself
+    are complete. `column` tells which table and column the values are of. `reset` is the id and time of the last
+    reset."""
+
+    column: str = ""
+    floor: Mark | None = None
+    pending: Mark | None = None
+    latest: Mark | None = None
+    is_closed: bool = False
+    reset: tuple[str, int] = ("", 0)
+
+    def with_latest(self, value: Any, now: float) -> Position:
+        """The position after a row with this value was read."""
+        mark = Mark(type(value).__name__, value.hex() if isinstance(value, bytes) else str(value), now)
+        mark = next((known for known in (self.latest, self.pending) if known and mark.equals(known)), mark)
+        return replace(self, latest=mark, pending=self.pending or mark)
+
+    def after_poll(self, begun: float, options: SqlSource) -> Position:
+        """The position after a poll that began at this time and has read all rows from the floor."""
+        ripe = [mark for mark in (self.latest, self.pending) if mark and mark.at + options.overlap <= begun]
+        if not ripe:
+            return self
+        is_unique = names_of(options.key) == (options.growing,)
+        is_closed = is_unique or ripe[0].at + options.overlap + SHARED_VALUE_S <= begun
+        return replace(self, floor=ripe[0], pending=self.latest, is_closed=is_closed)
+
+
+class Reset(Struct, frozen=True):
+    """The checkpoint "reset". Each worker saves it with the same `id` and its own time `at`."""
+
+    id: str
+    at: int
+    values: dict[str, str]
+
+
+def read_position(options: SqlSource, checkpoint: bytes | None, reset: bytes | None) -> Position:
+    """The position to continue from. Raises ValueError for a wrong reset, and for the position of another column."""
+    column = f"{options.table or 'a query'}.{options.growing}"
+    start = None if options.start is None else Mark(type(options.start).__name__, str(options.start))
+    saved = Position() if checkpoint is None else msgspec.json.decode(checkpoint, type=Position)
+    wanted = None if reset is None else msgspec.json.decode(reset, type=Reset)
+    if wanted is not None and wanted.id != saved.reset[0] and wanted.at >= saved.reset[1]:
+        like = (saved.latest or saved.floor if saved.column == column else None) or start
+        floor = _parse_mark(str(options.growing), wanted.values, like) if wanted.values else start
+        return Position(column=column, floor=floor, reset=(wanted.id, wanted.at))
+    if saved.column not in ("", column):
+        raise ValueError(f"the saved position is that of {saved.column}; set a new one with `esb sources reset`")
+    return saved if saved.column else Position(column=column, floor=start, reset=saved.reset)
+
+
+def describe_position(options: SqlSource, checkpoint: bytes | None, reset: bytes | None) -> dict[str, str]:
+    """The highest value that was read, for `esb sources`."""
+    if options.growing is None:
+        if reset is not None:
+            raise ValueError("only a source with growing has a position that can be reset")
+        return {"position": "in the table" if options.table else "none"}
+    position = read_position(options, checkpoint, reset)
+    mark = position.latest or position.floor
+    return {options.growing: "the first row" if mark is None else mark.text}
+
+
+def is_in_the_future(value: Any, now: float) -> bool:
+    """Whether the value is a time that has not come yet. As a position it would hide all rows until then."""
+    if isinstance(value, date) or (isinstance(value, str) and _DATE.match(value)):
+        with suppress(ValueError):
+            moment = value if isinstance(value, datetime) else read_moment(str(value))
+            if moment.tzinfo is None:
+                return moment.replace(tzinfo=UTC).timestamp() > now + MAX_OFFSET_S
+            return moment.timestamp() > now
+    return bool(value == "infinity")
+
+
+def _parse_mark(column: str, values: dict[str, str], like: Mark | None) -> Mark:
+    if unknown := [name for name in values if name != column]:
+        raise ValueError(f'the position has no "{unknown[0]:.40}"; it has {column}')
+    text = values[column]
+    mark = Mark(like.kind if like else "int" if text.isdecimal() else "str", text)
+    try:
+        _ = mark.value
+    except (ValueError, InvalidOperation):
+        raise ValueError(f'{column} is a value such as {like.text if like else 1}, not "{text:.40}"') from None
+    return mark

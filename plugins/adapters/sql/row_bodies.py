@@ -1,0 +1,71 @@
+"""Writes a row as the body of a message. Pure functions."""
+
+from __future__ import annotations
+
+import json
+from base64 import b64encode
+from collections.abc import Sequence
+from datetime import date, time
+from decimal import Decimal
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
+from math import isfinite
+from typing import Any, Final
+from uuid import UUID
+
+from esb_plugins.adapters.sql.database import Values
+from msgspec import Raw
+from msgspec.json import Encoder
+
+from esb import Unavailable
+
+JSON: Final = "application/json"
+_encode: Final = Encoder().encode
+
+
+def row_body(names: Sequence[str], row: Values) -> bytes:
+    """A JSON object with a field for each column. Raises Unavailable for a type that JSON has no form for."""
+    return _encode({name: _field(value, name) for name, value in zip(names, row, strict=True)})
+
+
+def payload_body(value: Any, name: str) -> bytes:
+    """The content of one column, as it is. NULL is an empty body."""
+    if isinstance(value, str):
+        return value.encode(errors="surrogateescape")
+    if isinstance(value, bytes | Raw):
+        return bytes(value)
+    return b"" if value is None else _encode(_field(value, name))
+
+
+def row_text(value: Any, name: str) -> str | int | None:
+    """A value for `source.row`: a whole number, a text, or null."""
+    if value is None or isinstance(value, int):
+        return value
+    field = value if isinstance(value, str) else _field(value, name)
+    return payload_body(field, name).decode(errors="backslashreplace")
+
+
+def _field(value: Any, name: str) -> Any:
+    if value is None or isinstance(value, int | Raw):
+        return value
+    match value:
+        case str():
+            return value if value.isascii() else _text(value)
+        case Decimal():
+            return Raw(f"{value:f}") if value.is_finite() else str(value)
+        case float():
+            return value if isfinite(value) else str(Decimal(value))
+        case date() | time():
+            return value.isoformat().replace("+00:00", "Z")
+        case bytes() | bytearray():
+            return b64encode(value).decode()
+        case list():
+            return [_field(item, name) for item in value]
+        case UUID() | IPv4Address() | IPv6Address() | IPv4Network() | IPv6Network():
+            return str(value)
+    raise Unavailable(f"JSON has no form for the {type(value).__name__} of column {name}: cast it to text in a view")
+
+
+def _text(value: str) -> Raw:
+    """SQLite may hold bytes that are not UTF-8. They stay as they are, so that reading the body fails for this row
+    alone."""
+    return Raw(json.dumps(value, ensure_ascii=False).encode(errors="surrogateescape"))

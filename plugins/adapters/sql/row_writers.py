@@ -1,0 +1,147 @@
+"""Turns the rows of a message into statements with parameters, and runs them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from itertools import groupby
+from typing import Any, Final, Protocol
+
+from esb_plugins.adapters.sql.address import parse_address
+from esb_plugins.adapters.sql.columns import Column, fit
+from esb_plugins.adapters.sql.database import Database, Values
+from esb_plugins.adapters.sql.options import SqlTarget, names_of
+from esb_plugins.adapters.sql.statements import bind_names, parameters
+
+from esb import Rejected, Unavailable
+
+DELIVERY_ID: Final = "delivery_id"
+"""The name of the parameter that takes the id of the delivery."""
+
+BoundRow = tuple[tuple[str, ...], Values]
+"""The names of columns or parameters, and their values."""
+
+
+class Writer(Protocol):
+    def bind(self, row: Mapping[str, Any], row_id: str, /) -> BoundRow:
+        """Raises Rejected for a field that has no place, or does not fit it."""
+        ...
+
+    async def write(self, rows: Sequence[BoundRow], /) -> str:
+        """Writes rows in the open transaction. Returns a remark for the operator, or ""."""
+        ...
+
+
+async def open_writer(options: SqlTarget, database: Database) -> Writer:
+    """The writer for one connection, with the types that the database has now."""
+    if options.table is not None:
+        return TableWriter(options, database, await database.columns(options.table))
+    if options.procedure is not None:
+        names = options.arguments
+        sql = database.dialect.call.format(database.dialect.path(options.procedure), parameters(len(names)))
+    else:
+        sql, names = bind_names(str(options.statement), parse_address(options.sql).kind)
+    types = await database.parameters(sql) or [Column("")] * len(names)
+    return StatementWriter(options, database, sql, names, types)
+
+
+class TableWriter:
+    """Inserts or updates. Each field goes to the column of its name, in any case if that is unambiguous."""
+
+    def __init__(self, options: SqlTarget, database: Database, columns: Sequence[Column]) -> None:
+        self._options = options
+        self._database = database
+        self._table = str(options.table)
+        self._columns = {column.name: column for column in columns}
+        folded = [column.name.lower() for column in columns]
+        self._folded = {name: column for name, column in zip(folded, columns, strict=True) if folded.count(name) == 1}
+        self._key = [self._configured(name) for name in names_of(options.upsert)]
+        has_id = options.id_column is not None and options.id_table is None
+        self._id_column = self._configured(str(options.id_column)) if has_id else None
+
+    def bind(self, row: Mapping[str, Any], row_id: str) -> BoundRow:
+        values: dict[str, Any] = {}
+        for field, value in row.items():
+            if field in self._options.ignore:
+                continue
+            column = self._columns.get(field) or self._folded.get(field.lower())
+            if column is None:
+                _refuse_unused(field, f"the table {self._table} has no column", self._options)
+            elif column.name in values or column.name == self._id_column:
+                raise Rejected(f"the field {field!r:.80} is a second value for the column {column.name}")
+            else:
+                values[column.name] = _fit(field, value, column)
+        if not values:
+            raise Rejected("the row has no field to write")
+        if self._id_column is not None:
+            values[self._id_column] = row_id
+        if missing := [name for name in self._key if values.get(name) is None]:
+            raise Rejected(f"the row has no value for its key {missing[0]}")
+        return tuple(values), list(values.values())
+
+    async def write(self, rows: Sequence[BoundRow]) -> str:
+        dialect = self._database.dialect
+        if self._key and not dialect.merges:
+            for names, values in rows:
+                await self._update_or_insert(dict(zip(names, values, strict=True)))
+            return ""
+        for names, alike in groupby(rows, key=lambda row: row[0]):
+            sql = dialect.insert(self._table, names, self._key)
+            await self._database.execute_many(sql, [values for _, values in alike])
+        return ""
+
+    async def _update_or_insert(self, row: Mapping[str, Any]) -> None:
+        """MariaDB's own upsert is not used: it would change a row that has another key, if any unique column agrees."""
+        database, dialect = self._database, self._database.dialect
+        table, has_key, key = dialect.path(self._table), dialect.equal(self._key), [row[name] for name in self._key]
+        changes = {name: value for name, value in row.items() if name not in self._key}
+        if not (await database.fetch(f"SELECT 1 FROM {table} WHERE {has_key}{dialect.lock}", key, 1)).values:
+            await database.execute(dialect.insert(self._table, list(row)), list(row.values()))
+        elif changes:
+            sql = f"UPDATE {table} SET {dialect.equal(list(changes), ', ')} WHERE {has_key}"
+            await database.execute(sql, [*changes.values(), *key])
+
+    def _configured(self, name: str) -> str:
+        column = self._columns.get(name) or self._folded.get(name.lower())
+        if column is None:
+            raise Unavailable(f"the table {self._table} has no column {name}")
+        return column.name
+
+
+class StatementWriter:
+    """Runs a statement, or calls a procedure, once for each row."""
+
+    def __init__(
+        self, options: SqlTarget, database: Database, sql: str, names: tuple[str, ...], types: Sequence[Column]
+    ) -> None:
+        self._options = options
+        self._database = database
+        self._sql = sql
+        self._names = names
+        self._types = types
+
+    def bind(self, row: Mapping[str, Any], row_id: str) -> BoundRow:
+        for field in row:
+            if field not in self._options.ignore and (field not in self._names or field == DELIVERY_ID):
+                _refuse_unused(field, "there is no parameter for the field", self._options)
+        given = {**row, DELIVERY_ID: row_id}
+        if missing := [name for name in self._names if name not in given]:
+            raise Rejected(f"the row has no field {missing[0]}; set it to null if it has no value")
+        return self._names, [_fit(name, given[name], kind) for name, kind in zip(self._names, self._types, strict=True)]
+
+    async def write(self, rows: Sequence[BoundRow]) -> str:
+        counts = [await self._database.execute(self._sql, values) for _, values in rows]
+        if self._options.statement is None or 0 not in counts:
+            return ""
+        return f"; the statement changed nothing for {counts.count(0)} of the {len(counts)} rows of its transaction"
+
+
+def _refuse_unused(field: str, reason: str, options: SqlTarget) -> None:
+    if "*" not in options.ignore:
+        raise Rejected(f"{reason} {field!r:.80}; add one, or name the field in ignore")
+
+
+def _fit(field: str, value: Any, column: Column) -> Any:
+    try:
+        return fit(value, column)
+    except ValueError as error:
+        raise Rejected(f"the field {field!r:.80} does not fit: {error}") from None

@@ -1,0 +1,104 @@
+"""The source `sql`: keeps a connection, and reads at an interval and on notifications."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final, Protocol
+
+from esb_plugins.adapters.sql.connecting import connected
+from esb_plugins.adapters.sql.database import Database
+from esb_plugins.adapters.sql.growing_column import GrowingColumn
+from esb_plugins.adapters.sql.marked_rows import MarkedRows
+from esb_plugins.adapters.sql.notifications import Notifications
+from esb_plugins.adapters.sql.options import SqlSource
+from esb_plugins.adapters.sql.pages import in_time
+from esb_plugins.adapters.sql.position import read_position
+
+from esb import Accept, Busy, Context, DeliveryError, EsbError, StoreError, Unauthorized
+
+DEFAULT_EVERY_S: Final = 10.0
+RETRY_DELAY_S: Final = 1.0
+"""Wait before rows that the bus has refused for now are read again."""
+MAX_RECONNECT_DELAY_S: Final = 30.0
+REFUSED_LOGIN_DELAY_S: Final = 60.0
+"""Wait after a refused login, so that the account is not locked."""
+
+
+class Reader(Protocol):
+    async def read(self, database: Database, accept: Accept, *, is_poll: bool) -> str:
+        """Hands over what is new. `is_poll` is false after a notification. Returns what needs attention, or ""."""
+        ...
+
+
+class RowSource:
+    """Runs one Reader. What a failure has interrupted is read again, and recognised by its source message ids."""
+
+    def __init__(self, options: SqlSource, context: Context) -> None:
+        self._options = options
+        self._context = context
+        self._every = context.every or DEFAULT_EVERY_S
+        self._notified = asyncio.Event()
+        self._notifications = Notifications(context.name, options.listen or "")
+
+    async def run(self, accept: Accept) -> None:
+        reader = await self._open_reader()
+        while True:
+            try:
+                async with connected(self._options, self._context) as database:
+                    await self._prepare(database)
+                    await self._read_forever(reader, database, accept)
+            except DeliveryError as error:
+                self._context.health("down", f"{error.code} {error}")
+                self._notifications.disconnected()
+                is_refused = isinstance(error, Unauthorized)
+                delay = REFUSED_LOGIN_DELAY_S if is_refused else min(self._every, MAX_RECONNECT_DELAY_S)
+            await self._context.clock.sleep(delay)
+
+    async def _open_reader(self) -> Reader:
+        options, context = self._options, self._context
+        if options.growing is None:
+            return MarkedRows(options, context, await context.checkpoint()) if options.table else self._notifications
+        try:
+            position = read_position(options, await context.checkpoint(), await context.checkpoint("reset"))
+        except ValueError as error:
+            raise EsbError(str(error)) from error
+        return GrowingColumn(options, context, position)
+
+    async def _prepare(self, database: Database) -> None:
+        if self._options.table is not None and self._options.growing is None:
+            await in_time(database.columns(self._options.table))  # refuses a table without transactions
+        if self._options.listen is not None:
+            from esb_plugins.adapters.sql.postgresql import Postgresql
+
+            assert isinstance(database, Postgresql)
+            await in_time(database.listen(self._options.listen, self._on_notification, self._notified.set))
+
+    def _on_notification(self, payload: str) -> None:
+        if self._options.table is None and self._options.query is None:
+            self._notifications.add(payload)
+        self._notified.set()
+
+    async def _read_forever(self, reader: Reader, database: Database, accept: Accept) -> None:
+        clock, next_poll = self._context.clock, 0.0
+        while True:
+            self._notified.clear()
+            is_poll = not 0 < next_poll - clock.now() <= self._every
+            try:
+                problem = await reader.read(database, accept, is_poll=is_poll)
+            except (Busy, StoreError) as error:
+                self._context.health("degraded", f"{error.code} {error}")
+                await clock.sleep(RETRY_DELAY_S)
+                continue
+            self._context.health("degraded" if problem else "up", problem)
+            next_poll = clock.now() + self._every if is_poll else next_poll
+            if not await self._is_notified_within(next_poll - clock.now()):
+                next_poll = 0.0
+
+    async def _is_notified_within(self, seconds: float) -> bool:
+        waits = [asyncio.ensure_future(wait) for wait in (self._context.clock.sleep(seconds), self._notified.wait())]
+        try:
+            await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            for wait in waits:
+                wait.cancel()
+        return self._notified.is_set()

@@ -1,0 +1,89 @@
+"""A connection to an SQLite file."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Sequence
+from decimal import Decimal
+from pathlib import Path
+from typing import Any, Final
+
+from esb_plugins.adapters.sql.columns import Column, Kind
+from esb_plugins.adapters.sql.statements import Dialect
+from esb_plugins.adapters.sql.threaded import ThreadedDatabase
+
+from esb import DeliveryError, Rejected, Unavailable
+
+LOCK_TIMEOUT_S: Final = 5.0
+
+DIALECT: Final = Dialect("`", merges=True)
+"""SQLite takes an unknown name in double quotes for a text, but not one in back quotes."""
+_AFFINITIES: Final[Sequence[tuple[tuple[str, ...], Kind]]] = (
+    (("INT",), "double"),
+    (("CHAR", "CLOB", "TEXT", "JSON"), "text"),
+    (("BLOB",), "binary"),
+    (("REAL", "FLOA", "DOUB", "ANY"), "any"),
+)
+
+
+class SqliteDriver:
+    """The file must exist: a misspelt name would otherwise become an empty database."""
+
+    error: type[Exception] = sqlite3.Error
+
+    def __init__(self, file: Path) -> None:
+        self._file = file
+
+    def connect(self) -> tuple[Any, Dialect]:
+        if not self._file.is_file():
+            raise Unavailable(f"there is no file {self._file}")
+        address = f"{self._file.resolve().as_uri()}?mode=rw"
+        connection = sqlite3.connect(address, uri=True, timeout=LOCK_TIMEOUT_S, isolation_level=None)
+        connection.text_factory = lambda text: text.decode(errors="surrogateescape")
+        connection.execute("PRAGMA foreign_keys = ON")
+        return connection, DIALECT
+
+    def begin(self, connection: Any) -> None:
+        connection.execute("BEGIN IMMEDIATE")
+
+    def end(self, connection: Any) -> None:
+        """Does nothing: outside of BEGIN each statement commits itself."""
+
+    def interrupt(self, connection: Any, cursor: Any) -> None:
+        connection.interrupt()
+
+    def columns(self, cursor: Any, table: str) -> Sequence[Column]:
+        return sqlite_columns(cursor, table)
+
+    def parameter(self, value: Any) -> Any:
+        return sqlite_parameter(value)
+
+    def error_of(self, error: Exception) -> DeliveryError:
+        if isinstance(error, sqlite3.IntegrityError | sqlite3.DataError):
+            return Rejected(f"the database refuses the row: {error}")
+        return Unavailable(f"the database answered: {error}")
+
+
+async def connect_sqlite(file: Path) -> ThreadedDatabase:
+    """Raises Unavailable."""
+    return await ThreadedDatabase(SqliteDriver(file)).open()
+
+
+def sqlite_columns(cursor: Any, table: str) -> Sequence[Column]:
+    """The columns of a table by their declared types."""
+    found = cursor.execute(f"PRAGMA table_info({table.rpartition('.')[2]})").fetchall()
+    if not found:
+        raise Unavailable(f"the database has no table {table[1:-1]}")
+    return [Column(column[1], _kind_of(column[2].upper())) for column in found]
+
+
+def sqlite_parameter(value: Any) -> Any:
+    """A number for which SQLite has no type is bound as its digits."""
+    if isinstance(value, Decimal) or (isinstance(value, int) and not -(2**63) <= value < 2**63):
+        return f"{Decimal(value):f}"
+    return value
+
+
+def _kind_of(declared: str) -> Kind:
+    kinds = (kind for words, kind in _AFFINITIES if any(word in declared for word in words))
+    return next(kinds, "double" if declared else "any")

@@ -1,0 +1,87 @@
+"""The other side for `esb plugin check`: an outbox table in SQLite, and a server that speaks a little of MariaDB's
+protocol (https://mariadb.com/kb/en/clientserver-protocol/)."""
+
+from __future__ import annotations
+
+import asyncio
+import sqlite3
+import struct
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager, closing, suppress
+from pathlib import Path
+from typing import Any, Final
+
+from esb import Script, SourcePeer, Verdict
+
+_QUERY, _PREPARE, _EXECUTE = b"\x03", b"\x16", b"\x17"
+_CAPABILITIES: Final = 0xA20D
+"""Protocol 4.1 with its login, and transactions."""
+_GREETING: Final = b"\x0a10.11.0-MariaDB\0" + struct.pack(
+    "<I8sxHBHHB10x12sx", 1, b"x" * 8, _CAPABILITIES, 45, 2, 0, 21, b"x" * 12
+)
+_OK: Final = b"\x00\x01\x00\x02\x00\x00\x00"
+_PREPARED: Final = (struct.pack("<xIHHxH", 1, 0, 1, 0), b"\x03def", b"\xfe\x00\x00\x02\x00")
+"""A statement with one parameter."""
+_REFUSALS: Final = {
+    "no": b"\xff" + struct.pack("<H", 1062) + b"#23000a constraint has failed",
+    "later": b"\xff" + struct.pack("<H", 1213) + b"#40001a deadlock was found",
+}
+
+
+@asynccontextmanager
+async def outbox_table(folder: Path) -> AsyncIterator[SourcePeer]:
+    """A message is acknowledged when its row is gone."""
+
+    def run(sql: str, *values: Any) -> list[Any]:
+        with closing(sqlite3.connect(folder / "shop.db", timeout=60, isolation_level=None)) as database:
+            return database.execute(sql, values).fetchall()
+
+    async def send(body: bytes) -> Verdict:
+        ((key,),) = await asyncio.to_thread(run, "INSERT INTO outbox (body) VALUES (?) RETURNING id", body)
+        while await asyncio.to_thread(run, "SELECT 1 FROM outbox WHERE id = ?", key):  # noqa: ASYNC110
+            await asyncio.sleep(0.02)
+        return "yes"
+
+    await asyncio.to_thread(run, "CREATE TABLE outbox (id INTEGER PRIMARY KEY AUTOINCREMENT, body BLOB)")
+    options = {"sql": "sqlite:///shop.db", "table": "outbox", "delete": True, "payload": "body", "every": "20ms"}
+    yield SourcePeer(options, send)
+
+
+@asynccontextmanager
+async def scripted_server(script: Script) -> AsyncIterator[Mapping[str, Any]]:
+    """Makes its move when a transaction with a row is committed."""
+    sessions: set[asyncio.Task[None]] = set()
+
+    def on_connection(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        sessions.add(session := asyncio.ensure_future(_serve(script, reader, writer)))
+        session.add_done_callback(lambda done: writer.close())
+
+    async with await asyncio.start_server(on_connection, "127.0.0.1", 0) as server:
+        try:
+            port = server.sockets[0].getsockname()[1]
+            yield {"sql": f"mariadb://esb@127.0.0.1:{port}/shop", "statement": "CALL add_item(:sku)"}
+        finally:
+            for session in sessions:
+                session.cancel()
+            await asyncio.gather(*sessions, return_exceptions=True)
+
+
+async def _serve(script: Script, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    def send(number: int, *packets: bytes) -> None:
+        for sequence, packet in enumerate(packets, number):
+            writer.write(struct.pack("<I", len(packet) | sequence << 24) + packet)
+
+    rows = b""
+    send(0, _GREETING)
+    with suppress(EOFError, OSError):
+        while True:
+            head = await reader.readexactly(4)
+            packet = await reader.readexactly(int.from_bytes(head[:3], "little"))
+            move = script.receive(rows) if packet == _QUERY + b"COMMIT" and rows else "yes"
+            rows = rows + packet if packet.startswith(_EXECUTE) else b"" if packet.startswith(_QUERY) else rows
+            if move == "close":
+                return
+            if move == "late":
+                await script.overdue.wait()
+            if move != "silence":
+                send(head[3] + 1, *(_PREPARED if packet.startswith(_PREPARE) else [_REFUSALS.get(move, _OK)]))

@@ -1,0 +1,88 @@
+"""Builds the text of statements. A value is never part of it: `PARAMETER` stands where one is bound. Pure functions."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Any, Final
+
+from esb_plugins.adapters.sql.address import Kind
+from msgspec import Struct
+
+PARAMETER: Final = "\0"
+"""Each driver replaces it by its own mark. Unlike `?` or `%s` it cannot be part of a name, a text or an operator."""
+
+_COMMON: Final = r"""'[^']*'|"[^"]*"|--[^\n]*|/\*.*?\*/|(?<![:\w]):(?P<name>[^\W\d]\w*)"""
+_ESCAPED: Final = r"'(?:[^'\\]|\\.)*'"
+_TOKENS: Final[dict[Kind, str]] = {
+    "postgresql": rf"\b[eE]{_ESCAPED}|(?P<tag>\$(?:[^\W\d]\w*)?\$).*?(?P=tag)|{_COMMON}",
+    "mariadb": rf"{_ESCAPED}|`[^`]*`|#[^\n]*|{_COMMON}",
+    "sqlite": rf"`[^`]*`|\[[^]]*]|{_COMMON}",
+    "odbc": rf"`[^`]*`|\[[^]]*]|{_COMMON}",
+}
+
+
+def bind_names(text: str, kind: Kind) -> tuple[str, tuple[str, ...]]:
+    """The statement with a parameter for each `:name` outside of quotes and comments, and the names in order."""
+    tokens = re.compile(_TOKENS[kind], re.DOTALL)
+    names = tuple(token["name"] for token in tokens.finditer(text) if token["name"])
+    return tokens.sub(lambda token: PARAMETER if token["name"] else token[0], text), names
+
+
+def parameters(count: int) -> str:
+    """A list of so many parameters."""
+    return ", ".join(PARAMETER * count)
+
+
+class Dialect(Struct, frozen=True):
+    """What differs between databases. `quote` encloses a name. `limits`: it knows LIMIT. `lock` ends a SELECT that
+    locks its rows. `merges`: it knows ON CONFLICT. `call` is the statement for a procedure and its parameters."""
+
+    quote: str
+    limits: bool = True
+    lock: str = ""
+    merges: bool = False
+    call: str = "CALL {}({})"
+
+    def name(self, name: str) -> str:
+        """The quoted name of a column."""
+        return self.quote + name.replace(self.quote, self.quote * 2) + self.quote
+
+    def names(self, names: Sequence[str]) -> str:
+        return ", ".join(map(self.name, names))
+
+    def path(self, name: str) -> str:
+        """The quoted name of a table or a procedure, which may begin with its schema."""
+        return ".".join(map(self.name, name.split(".")))
+
+    def equal(self, names: Sequence[str], joint: str = " AND ") -> str:
+        """Compares, or sets, each column with a parameter."""
+        return joint.join(f"{self.name(name)} = {PARAMETER}" for name in names)
+
+    def after(self, names: Sequence[str], values: Sequence[Any]) -> tuple[str, list[Any]]:
+        """The condition for the rows that follow a row in the order of these columns, and its parameters. Not every
+        database compares lists of values."""
+        first = self.name(names[0])
+        if len(names) == 1:
+            return f"{first} > {PARAMETER}", [values[0]]
+        rest, others = self.after(names[1:], values[1:])
+        return f"{first} >= {PARAMETER} AND ({first} > {PARAMETER} OR ({rest}))", [values[0], values[0], *others]
+
+    def select(self, origin: str, conditions: Sequence[str], order: Sequence[str], count: int) -> str:
+        """Reads the first rows that meet all conditions."""
+        text = f"SELECT * FROM {origin}{where(conditions)}"
+        text += f" ORDER BY {self.names(order)}" if order else ""
+        return f"{text} LIMIT {count}" if self.limits else text
+
+    def insert(self, table: str, columns: Sequence[str], key: Sequence[str] = ()) -> str:
+        """Inserts a row. With `key` it updates the row that has this key, if there is one."""
+        text = f"INSERT INTO {self.path(table)} ({self.names(columns)}) VALUES ({parameters(len(columns))})"
+        if not key:
+            return text
+        changes = ", ".join(f"{self.name(name)} = excluded.{self.name(name)}" for name in columns if name not in key)
+        return f"{text} ON CONFLICT ({self.names(key)}) DO {f'UPDATE SET {changes}' if changes else 'NOTHING'}"
+
+
+def where(conditions: Sequence[str]) -> str:
+    """The clause for all conditions. The line break ends a comment at the end of one."""
+    return " WHERE " + " AND ".join(f"({condition}\n)" for condition in conditions) if conditions else ""

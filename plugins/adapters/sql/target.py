@@ -1,0 +1,183 @@
+"""The target `sql`: writes the deliveries of a batch in one transaction."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from itertools import count
+from typing import Any, Final
+
+from esb_plugins.adapters.sql.address import parse_address
+from esb_plugins.adapters.sql.connecting import connect, disconnect
+from esb_plugins.adapters.sql.database import ConnectionLost, Database
+from esb_plugins.adapters.sql.options import SqlTarget
+from esb_plugins.adapters.sql.row_writers import BoundRow, Writer, open_writer
+from esb_plugins.adapters.sql.statements import parameters
+from msgspec import Struct
+
+from esb import Context, DecodeError, Delivery, DeliveryError, MaybeSent, Receipt, Rejected
+
+MAX_BODY_BYTES: Final = 64_000_000
+MAX_IDS_PER_QUERY: Final = 256
+
+Result = Receipt | Exception
+
+
+class Session(Struct):
+    """A connection with its writer."""
+
+    database: Database
+    writer: Writer
+
+
+class Item(Struct):
+    """A delivery, its rows, and its result when it has one."""
+
+    delivery: Delivery
+    rows: Sequence[Mapping[str, Any]] = ()
+    bound: Sequence[BoundRow] = ()
+    result: Result | None = None
+
+
+class RowTarget:
+    """All rows of a delivery are written, or none. A transaction that the database refuses is halved until the
+    delivery with the bad row is alone."""
+
+    def __init__(self, options: SqlTarget, context: Context) -> None:
+        self._options = options
+        self._context = context
+        self._json = context.codec("json")
+        address = parse_address(options.sql)
+        self._address = f"{address} {options.table or options.procedure or 'statement'}"
+        self._free = asyncio.Semaphore(1 if address.kind == "sqlite" else options.connections)
+        self._idle: list[Session] = []
+
+    async def deliver(self, delivery: Delivery) -> Receipt:
+        (result,) = await self.deliver_many([delivery])
+        if isinstance(result, Exception):
+            raise result
+        return result
+
+    async def deliver_many(self, batch: Sequence[Delivery]) -> Sequence[Result]:
+        for delivery in batch:
+            delivery.exchange.request(self._address)
+            delivery.exchange.is_unsent = True
+        items = [await self._read(delivery) for delivery in batch]
+        try:
+            if any(item.result is None for item in items):
+                async with self._free:
+                    await self._deliver(items)
+        except DeliveryError as error:
+            if all(item.result is None for item in items):
+                raise
+            return [item.result or error for item in items]
+        return [item.result for item in items if item.result is not None]
+
+    async def close(self) -> None:
+        while self._idle:
+            await disconnect(self._idle.pop().database, self._context)
+
+    async def _read(self, delivery: Delivery) -> Item:
+        if delivery.size > MAX_BODY_BYTES:
+            return Item(delivery, result=Rejected(f"the body is larger than {MAX_BODY_BYTES // 10**6} MB; split it"))
+        try:
+            tree = self._json.decode(await delivery.body()).tree
+        except DecodeError as error:
+            return Item(delivery, result=Rejected(f'the body is not JSON; add {{ write = "json" }}: {error}'))
+        if isinstance(tree, dict):
+            tree = tree["rows"] if list(tree) == ["rows"] and isinstance(tree["rows"], list) else [tree]
+        if not isinstance(tree, list) or not all(isinstance(row, dict) for row in tree):
+            return Item(delivery, result=Rejected("the body is neither an object nor a list of objects"))
+        return Item(delivery, tree)
+
+    async def _deliver(self, items: Sequence[Item]) -> None:
+        """Gives each item its result, or raises. The connection is kept only if nothing was raised."""
+        session = await self._begin()
+        try:
+            waiting = [item for item in items if item.result is None]
+            if not _bind_all(session.writer, waiting):
+                session.writer = await open_writer(self._options, session.database)  # the table may have changed
+                _bind_all(session.writer, waiting)
+            await self._write(session, [item for item in waiting if item.result is None])
+        except BaseException:
+            await disconnect(session.database, self._context)
+            raise
+        self._idle.append(session)
+
+    async def _begin(self) -> Session:
+        """A connection with an open transaction. One that has ended while it was idle is replaced."""
+        while True:
+            idle = self._idle.pop() if self._idle else None
+            database = await connect(self._options, self._context) if idle is None else idle.database
+            try:
+                session = idle or Session(database, await open_writer(self._options, database))
+                await database.begin()
+                return session
+            except BaseException as error:
+                await disconnect(database, self._context)
+                if idle is None or not isinstance(error, ConnectionLost):
+                    raise
+
+    async def _write(self, session: Session, items: Sequence[Item], *, is_last_try: bool = False) -> None:
+        """Writes the items in the open transaction, and ends it. A single item is tried twice if it may have met
+        another connection that wrote the same key."""
+        try:
+            await self._commit(session, items)
+        except Rejected as refusal:
+            await session.database.rollback()
+            _set_unsent(items, True)
+            has_key = self._options.id_column is not None or bool(self._options.upsert)
+            if len(items) == 1 and (is_last_try or not has_key):
+                items[0].result = refusal
+                return
+            for half in filter(None, (items[: len(items) // 2], items[len(items) // 2 :])):
+                await session.database.begin()
+                await self._write(session, half, is_last_try=True)
+
+    async def _commit(self, session: Session, items: Sequence[Item]) -> None:
+        known = await self._register(session.database, [item.delivery.id for item in items])
+        # Until the commit the database undoes everything, but a procedure or a statement may commit by itself.
+        is_undone = self._options.table is not None
+        try:
+            _set_unsent(items, is_undone)
+            remark = await session.writer.write([row for i in items if i.delivery.id not in known for row in i.bound])
+            _set_unsent(items, is_undone := False)
+            await session.database.commit()
+        except ConnectionLost as error:
+            if is_undone:
+                raise
+            raise MaybeSent(str(error), code="D453") from error
+        for item in items:
+            note = f"{len(item.rows)} row{'' if len(item.rows) == 1 else 's'}{remark}"
+            item.result = Receipt(note="the database has it already" if item.delivery.id in known else note)
+
+    async def _register(self, database: Database, ids: Sequence[str]) -> set[str]:
+        """Returns the ids that the database has already. Writes the others to `id_table`, if there is one."""
+        options, dialect, known = self._options, database.dialect, set[str]()
+        if options.id_column is None:
+            return known
+        column, table = dialect.name(options.id_column), dialect.path(options.id_table or str(options.table))
+        for begin in range(0, len(ids), MAX_IDS_PER_QUERY):
+            part = list(ids[begin : begin + MAX_IDS_PER_QUERY])
+            part += part[-1:] * ((1 << (len(part) - 1).bit_length()) - len(part))  # so that few statements are prepared
+            sql = f"SELECT DISTINCT {column} FROM {table} WHERE {column} IN ({parameters(len(part))})"
+            known.update(str(row[0]).rstrip() for row in (await database.fetch(sql, part, len(part))).values)
+        if options.id_table is not None and (new := [[name] for name in ids if name not in known]):
+            await database.execute_many(dialect.insert(options.id_table, [options.id_column]), new)
+        return known
+
+
+def _bind_all(writer: Writer, items: Sequence[Item]) -> bool:
+    """Binds the rows of each item, or gives it its refusal. Returns whether all fit."""
+    for item in items:
+        ids = (f"{item.delivery.id}/{n}" if n > 1 else item.delivery.id for n in count(1))
+        try:
+            item.bound, item.result = [writer.bind(row, next(ids)) for row in item.rows], None
+        except Rejected as refusal:
+            item.result = refusal
+    return all(item.result is None for item in items)
+
+
+def _set_unsent(items: Sequence[Item], is_unsent: bool) -> None:
+    for item in items:
+        item.delivery.exchange.is_unsent = is_unsent

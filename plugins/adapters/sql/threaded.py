@@ -1,0 +1,139 @@
+"""A connection of a blocking DB-API driver. All its calls run in one thread of its own."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+from typing import Any, Protocol, TypeVar
+
+from esb_plugins.adapters.sql.columns import Column
+from esb_plugins.adapters.sql.database import Rows, Values
+from esb_plugins.adapters.sql.statements import PARAMETER, Dialect
+
+from esb import DeliveryError
+
+T = TypeVar("T")
+
+
+class Driver(Protocol):
+    """What differs between blocking drivers. `error` is the base of the driver's errors."""
+
+    error: type[Exception]
+
+    def connect(self) -> tuple[Any, Dialect]: ...
+
+    def begin(self, connection: Any, /) -> None: ...
+
+    def end(self, connection: Any, /) -> None:
+        """Called after a commit or a rollback."""
+        ...
+
+    def interrupt(self, connection: Any, cursor: Any, /) -> None:
+        """Ends the running statement. Called in another thread."""
+        ...
+
+    def columns(self, cursor: Any, table: str, /) -> Sequence[Column]:
+        """The columns of a table, whose name is quoted."""
+        ...
+
+    def parameter(self, value: Any, /) -> Any: ...
+
+    def error_of(self, error: Exception, /) -> DeliveryError: ...
+
+
+class ThreadedDatabase:
+    """A Database over a Driver."""
+
+    dialect: Dialect
+
+    def __init__(self, driver: Driver) -> None:
+        self._driver = driver
+        self._thread = ThreadPoolExecutor(1, "esb-sql")
+        self._connection: Any = None
+        self._cursor: Any = None
+
+    async def open(self) -> ThreadedDatabase:
+        def connect() -> None:
+            self._connection, self.dialect = self._driver.connect()
+
+        try:
+            await self._call(connect)
+        except BaseException:
+            await self.close()
+            raise
+        return self
+
+    async def fetch(self, sql: str, values: Values, count: int) -> Rows:
+        def read(cursor: Any) -> Rows:
+            cursor.execute(sql.replace(PARAMETER, "?"), self._bound(values))
+            return Rows([column[0] for column in cursor.description], [tuple(row) for row in cursor.fetchmany(count)])
+
+        return await self._with_cursor(read)
+
+    async def execute(self, sql: str, values: Values) -> int:
+        def run(cursor: Any) -> int:
+            count = int(cursor.execute(sql.replace(PARAMETER, "?"), self._bound(values)).rowcount)
+            while hasattr(cursor, "nextset") and cursor.nextset():
+                pass  # the error of a procedure may follow its first results
+            return count
+
+        return await self._with_cursor(run)
+
+    async def execute_many(self, sql: str, rows: Sequence[Values]) -> None:
+        text = sql.replace(PARAMETER, "?")
+        await self._with_cursor(lambda cursor: cursor.executemany(text, [self._bound(row) for row in rows]))
+
+    async def columns(self, table: str) -> Sequence[Column]:
+        return await self._with_cursor(lambda cursor: self._driver.columns(cursor, self.dialect.path(table)))
+
+    async def parameters(self, sql: str) -> Sequence[Column]:
+        return ()
+
+    async def begin(self) -> None:
+        await self._call(lambda: self._driver.begin(self._connection))
+
+    async def commit(self) -> None:
+        await self._call(lambda: self._end(self._connection.commit))
+
+    async def rollback(self) -> None:
+        await self._call(lambda: self._end(self._connection.rollback))
+
+    async def close(self) -> None:
+        is_busy = self._connection is None or self._cursor is not None
+        if (cursor := self._cursor) is not None:
+            with suppress(self._driver.error):
+                self._driver.interrupt(self._connection, cursor)
+        closed = self._thread.submit(self._close)
+        self._thread.shutdown(wait=False)
+        if not is_busy:  # a call that ignores the interruption must not hold up the caller
+            await asyncio.shield(asyncio.wrap_future(closed))
+
+    def _end(self, end: Callable[[], None]) -> None:
+        end()
+        self._driver.end(self._connection)
+
+    def _close(self) -> None:
+        if self._connection is not None:
+            with suppress(self._driver.error), closing(self._connection):
+                self._connection.rollback()
+
+    def _bound(self, values: Values) -> list[Any]:
+        return [self._driver.parameter(value) for value in values]
+
+    async def _with_cursor(self, use: Callable[[Any], T]) -> T:
+        def run() -> T:
+            with closing(self._connection.cursor()) as self._cursor:
+                try:
+                    return use(self._cursor)
+                finally:
+                    self._cursor = None
+
+        return await self._call(run)
+
+    async def _call(self, call: Callable[[], T]) -> T:
+        try:
+            return await asyncio.get_running_loop().run_in_executor(self._thread, call)
+        except self._driver.error as error:
+            raise self._driver.error_of(error) from error
