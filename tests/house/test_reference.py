@@ -263,6 +263,8 @@ def whole(kind: str, name: str, key: str, example: str) -> dict[str, str]:
     given = {word: known[word]["example"] for word in (name if field == component.main else field for field in must)}
     if name == "sql":
         given |= {word: known[word]["example"] for word in SQL_BESIDE[kind].get(key, SQL_BESIDE[kind][""])}
+    if name == "sftp":
+        return {**given, **{word: known[word]["example"] for word in ("host_key", "key")}, key: example}
     if name == "timer":
         given["cron"] = known["cron"]["example"]
     if key in ("shares", "compare"):

@@ -15,11 +15,16 @@ def is_json_lines(name: str) -> bool:
 
 
 def write_rejected(folder: Path, name: str, rejected: Sequence[tuple[int | None, bytes, str]]) -> None:
-    """Writes `NAME.bad.jsonl` with the lines as they came, and `NAME.bad.jsonl.reason.txt` with their reasons."""
+    """Writes the files of `format_rejected`."""
+    for file_name, content in format_rejected(name, rejected).items():
+        durable_files.write_new_file(folder, file_name, content)
+
+
+def format_rejected(name: str, rejected: Sequence[tuple[int | None, bytes, str]]) -> dict[str, bytes]:
+    """`NAME.bad.jsonl` with the lines as they came, and `NAME.bad.jsonl.reason.txt` with their reasons."""
     stem, _, ending = name.rpartition(".")
     encoding = "utf-16" if rejected[0][1].startswith(codecs.BOM_UTF16) else "latin-1"  # latin-1 keeps any bytes
     lines = "".join(f"{raw.decode(encoding)}\n" for _, raw, _ in rejected).encode(encoding)
     name = durable_files.fit_name(stem, f".bad.{ending}")
-    durable_files.write_new_file(folder, name, lines)
     reasons = "".join(f"{reason}\n" if line is None else f"line {line}: {reason}\n" for line, _, reason in rejected)
-    durable_files.write_new_file(folder, durable_files.fit_name(name, ".reason.txt"), reasons.encode())
+    return {name: lines, durable_files.fit_name(name, ".reason.txt"): reasons.encode()}

@@ -311,12 +311,7 @@ def check_options(options: FileOptions) -> None:
     if "*" in options.folder:
         hint = f'write file = "{folder or "."}", match = "{pattern}"'
         raise OptionError("folder", f'"{options.folder}" is a pattern, but file must be a folder', hint)
-    for text in file_names.as_patterns(options.match) or ("",):
-        try:
-            file_names.check_pattern(text)
-        except ValueError as error:
-            message, _, hint = str(error).rpartition("; ")
-            raise OptionError("match", message, hint) from None
+    check_match(options.match)
     for name in ("done", "bad"):
         text = getattr(options, name).replace(TODAY_PLACEHOLDER, "")
         place = Path(text)
@@ -328,14 +323,29 @@ def check_options(options: FileOptions) -> None:
                 "it may contain {today}",
                 code="E240",
             )
-    if options.trigger is not None and not is_marker_name(options.trigger):
+    check_trigger(options.trigger)
+    if isinstance(options.unpack, Unpack) and min(options.unpack.files, options.unpack.size, options.unpack.ratio) < 1:
+        raise OptionError("unpack", "a limit must be 1 or more", "leave out a limit to keep its default")
+
+
+def check_match(match: str | Sequence[str]) -> None:
+    """Raises OptionError for a pattern that can match no file."""
+    for text in file_names.as_patterns(match) or ("",):
+        try:
+            file_names.check_pattern(text)
+        except ValueError as error:
+            message, _, hint = str(error).rpartition("; ")
+            raise OptionError("match", message, hint) from None
+
+
+def check_trigger(trigger: str | None) -> None:
+    """Raises OptionError for a trigger that cannot be the name of a file."""
+    if trigger is not None and not is_marker_name(trigger):
         raise OptionError(
             "trigger",
             "trigger must be the name of a marker file",
             'write "all.ok", "NAME.ok" for one marker per file, or "STEM.ok" for its name without the ending',
         )
-    if isinstance(options.unpack, Unpack) and min(options.unpack.files, options.unpack.size, options.unpack.ratio) < 1:
-        raise OptionError("unpack", "a limit must be 1 or more", "leave out a limit to keep its default")
 
 
 def claims(options: FileOptions) -> list[str]:

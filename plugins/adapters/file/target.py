@@ -54,8 +54,7 @@ class FileTarget:
 
     async def deliver(self, delivery: Delivery) -> Receipt:
         name = delivery.values["name"]
-        if not name or _NOT_IN_NAME.search(name) or name.startswith((".", "-")) or len(os.fsencode(name)) > 255:
-            raise Rejected(f"{name[:40]!r} cannot be a file's name", code="D470")
+        check_name(name)
         self._record_file(delivery, name)
         try:
             if self._options.append:
@@ -160,6 +159,12 @@ class FileTarget:
         for unused in islice(reversed(self._journals.values()), _MAX_OPEN_INDEXES, _MAX_OPEN_INDEXES + 1):
             unused.close_index()
         return journal
+
+
+def check_name(name: str) -> None:
+    """Raises Rejected for a text that cannot be the name of a file."""
+    if not name or _NOT_IN_NAME.search(name) or name.startswith((".", "-")) or len(os.fsencode(name)) > 255:
+        raise Rejected(f"{name[:40]!r} cannot be a file's name", code="D470")
 
 
 @asynccontextmanager

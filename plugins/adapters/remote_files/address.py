@@ -1,0 +1,70 @@
+"""The URL of a folder on a server, and paths on that server."""
+
+from __future__ import annotations
+
+import posixpath
+from typing import Final
+from urllib.parse import unquote, urlsplit
+
+from msgspec import Struct
+
+from esb import OptionError
+
+DEFAULT_PORTS: Final = {"sftp": 22, "ftp": 21, "ftps": 21}
+IMPLICIT_TLS_PORT: Final = 990
+
+
+class Address(Struct, frozen=True):
+    """`folder` is absolute, or begins with `~`, the folder in which the user is after the login."""
+
+    scheme: str
+    user: str
+    host: str
+    port: int
+    folder: str
+
+    @property
+    def server(self) -> str:
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+    def __str__(self) -> str:
+        return f"{self.scheme}://{self.user}@{self.server}/{self.folder.lstrip('/')}"
+
+
+def parse_address(url: str, schemes: tuple[str, ...], *, implicit: bool = False) -> Address:
+    """Raises OptionError, which never repeats the URL: it could contain a password."""
+    hint = f'write "{schemes[0]}://USER@HOST/FOLDER"'
+    try:
+        parts = urlsplit(url, allow_fragments=False)
+        port = parts.port
+    except ValueError:
+        raise OptionError("url", "the host or the port of the URL is not valid", hint) from None
+    if parts.password is not None:
+        raise OptionError("url", "the URL contains a password", 'write password = "secret:NAME" beside it')
+    if parts.scheme not in schemes or not parts.hostname or port == 0:
+        raise OptionError("url", f"this is not the URL of a folder on an {schemes[0].upper()} server", hint)
+    if not parts.username:
+        raise OptionError("url", "the URL has no user", hint)
+    user, path = unquote(parts.username), unquote(parts.path)
+    if "?" in url or "*" in path:
+        raise OptionError("url", "the URL must end with a folder", "a source takes a pattern of names in match")
+    if ".." in path.split("/") or not (url + user + path).isprintable():
+        raise OptionError("url", "the URL cannot contain .. or control characters", hint)
+    folder = posixpath.normpath("/" + path.lstrip("/")) if path else "/~"
+    port = port or (IMPLICIT_TLS_PORT if implicit else DEFAULT_PORTS[parts.scheme])
+    return Address(parts.scheme, user, parts.hostname, port, folder[1:] if _is_in_home(folder[1:]) else folder)
+
+
+def resolve(path: str, home: str, parent: str = "/") -> str:
+    """The absolute form of a path that is absolute, begins with `~`, or counts from `parent`."""
+    if _is_in_home(path):
+        return posixpath.normpath(posixpath.join(home, path[2:]))
+    return posixpath.normpath(posixpath.join(parent, path))
+
+
+def is_relative(path: str) -> bool:
+    return not path.startswith("/") and not _is_in_home(path)
+
+
+def _is_in_home(path: str) -> bool:
+    return path == "~" or path.startswith("~/")

@@ -1,0 +1,134 @@
+"""Declares the sources and targets. The libraries and the logic are imported when one of them is opened."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import aclosing, asynccontextmanager
+from functools import partial
+from importlib import import_module
+from typing import Any, Final
+
+from esb_plugins.adapters.remote_files.address import resolve
+from esb_plugins.adapters.remote_files.options import (
+    FtpSourceOptions,
+    FtpTargetOptions,
+    ServerOptions,
+    SftpOptions,
+    SftpSourceOptions,
+    SftpTargetOptions,
+    SourceOptions,
+    TargetOptions,
+    address_of,
+    check_options,
+    claims,
+)
+from esb_plugins.adapters.remote_files.session import Refused, Session, Sessions
+
+from esb import Component, Context, Sample, Source, Target, Unavailable, describe
+
+PACKAGE: Final = "esb_plugins.adapters.remote_files"
+
+
+async def log_in(options: ServerOptions, context: Context) -> Session:
+    """Raises Unavailable or Unauthorized."""
+    name = "sftp" if isinstance(options, SftpOptions) else "ftp"
+    protocol = await context.thread(import_module, f"{PACKAGE}.{name}")  # the import would block the event loop
+    session: Session = await protocol.log_in(options, context)
+    return session
+
+
+@asynccontextmanager
+async def open_source(options: SourceOptions, context: Context) -> AsyncIterator[Source]:
+    check_options(options)
+    async with (
+        aclosing(Sessions(partial(log_in, options, context), 1, context)) as sessions,
+        import_module(f"{PACKAGE}.source").open_source(options, sessions, context) as source,
+    ):
+        yield source
+
+
+@asynccontextmanager
+async def open_target(options: TargetOptions, context: Context) -> AsyncIterator[Target]:
+    check_options(options)
+    async with aclosing(Sessions(partial(log_in, options, context), options.connections, context)) as sessions:
+        yield import_module(f"{PACKAGE}.target").RemoteTarget(options, sessions, context)
+
+
+async def probe(options: ServerOptions, context: Context) -> str:
+    """Logs in; a source also lists its folder. Raises DeliveryError."""
+    address = address_of(options)
+    async with aclosing(await log_in(options, context)) as session:
+        if isinstance(options, SourceOptions):
+            try:
+                await session.entries(resolve(address.folder, session.home), lambda name: False)
+            except (Refused, OSError) as error:
+                raise Unavailable(f"{address} cannot be listed: {describe(error)}") from error
+    return f"logged in at {address.server} as {address.user}"
+
+
+def _example(section: str) -> str:
+    head = 'esb = 1\n\n[defaults]\nowner = "integration@example.org"\n\n[secrets]\nlogin = "file:secrets/login"'
+    return f"{head}\n\n{section}\n"
+
+
+def _sample(protocol: str) -> Sample:
+    return Sample(
+        body=b"UNH+1+ORDERS:D:96A:UN'UNT+2+1'",
+        other=b"UNH+2+ORDERS:D:96A:UN'UNT+2+2'",
+        target_peer=lambda script: import_module(f"{PACKAGE}.peers").target_peer(protocol, script),
+        moves=("yes", "later", "silence", "close"),
+        source_peer=lambda folder: import_module(f"{PACKAGE}.peers").source_peer(protocol, folder),
+    )
+
+
+def _source(name: str, about: str, options: type[Any], library: str, server: str) -> Component[Any]:
+    keys = ", ".join([*server.splitlines(), 'match = "*.edi"'])
+    return Component(
+        kind="source",
+        name=name,
+        about=f"Fetches files from a folder on an {about} server",
+        options=options,
+        main="url",
+        open=open_source,
+        check=check_options,
+        claims=claims,
+        probe=probe,
+        needs={library: name},
+        placement="one node",
+        sample=_sample(name),
+        example=_example(f'[target.out]\nmemory = "out"\n\n[route.orders]\nfrom = {{ {keys} }}\nto = ["out"]'),
+    )
+
+
+def _target(name: str, about: str, options: type[Any], library: str, server: str) -> Component[Any]:
+    return Component(
+        kind="target",
+        name=name,
+        about=f"Writes each delivery as a file into a folder on an {about} server",
+        options=options,
+        main="url",
+        open=open_target,
+        check=check_options,
+        probe=probe,
+        needs={library: name},
+        idempotent="by id",
+        sample=_sample(name),
+        example=_example(f'[target.partner]\n{server}\nname = "{{message.id}}.edi"'),
+    )
+
+
+_SFTP_SERVER: Final = (
+    'sftp = "sftp://esb@files.example.org/orders"\n'
+    'host_key = "SHA256:Zm3k0b1TqUuVq0n8yXc5wR7dLh2sJp9aGe4iKo6NfBA"\n'
+    'key = "secret:login"'
+)
+_FTP_SERVER: Final = 'ftp = "ftps://esb@files.example.org/orders"\npassword = "secret:login"'
+
+SOURCES: Final = (
+    _source("ftp", "FTP or FTPS", FtpSourceOptions, "aioftp", _FTP_SERVER),
+    _source("sftp", "SFTP", SftpSourceOptions, "asyncssh", _SFTP_SERVER),
+)
+TARGETS: Final = (
+    _target("ftp", "FTP or FTPS", FtpTargetOptions, "aioftp", _FTP_SERVER),
+    _target("sftp", "SFTP", SftpTargetOptions, "asyncssh", _SFTP_SERVER),
+)

@@ -1,0 +1,312 @@
+"""A `Session` over FTP, with or without TLS. aioftp holds the control connection."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import ssl
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
+from datetime import UTC, datetime
+from posixpath import dirname, join
+from typing import Any, Final, TypeVar
+
+import aioftp
+from aioftp.common import Code, SSLSessionBoundContext
+from esb_plugins.adapters.remote_files import ftp_listing
+from esb_plugins.adapters.remote_files.address import Address
+from esb_plugins.adapters.remote_files.options import FtpOptions, address_of, is_implicit
+from esb_plugins.adapters.remote_files.session import (
+    CHUNK_BYTES,
+    Entry,
+    Refused,
+    Session,
+    Sink,
+    check_count,
+    is_name,
+    read_secret,
+    within,
+)
+from msgspec.structs import replace
+
+from esb import Context, Tls, Unauthorized, Unavailable, one_line, unreachable
+
+T = TypeVar("T")
+MAX_REPLY_LINES: Final = 1000
+MAX_LINE_BYTES: Final = 4096
+WIRE_ENCODING: Final = "latin-1"
+"""Keeps any bytes, so that a name in another encoding than UTF-8 finds its file again."""
+
+
+class NegativeReply(Refused):
+    def __init__(self, code: str, text: str) -> None:
+        super().__init__(f"{code} {one_line(text)[:200]}")
+        self.code = code
+
+    @property
+    def is_unknown_command(self) -> bool:
+        return self.code.startswith("50")
+
+
+class _Client(aioftp.Client):
+    """Limits the lines of a reply."""
+
+    _lines = 0
+
+    async def parse_response(self) -> tuple[Code, list[str]]:
+        self._lines = 0
+        return await super().parse_response()
+
+    async def parse_line(self) -> tuple[Code, str]:
+        self._lines += 1
+        if self._lines > MAX_REPLY_LINES:
+            raise ValueError(f"more than {MAX_REPLY_LINES} lines")
+        return await super().parse_line()
+
+
+class FtpSession:
+    """Transfers are passive and binary. Data connections go to the host of the control connection, whatever address the
+    server names. `server_name` is the name that its certificate must have."""
+
+    def __init__(self, client: aioftp.Client, server_name: str, seconds: float) -> None:
+        self.home = "/"
+        self._client = client
+        self._server_name = server_name
+        self._seconds = seconds
+        self._unknown_commands: set[str] = set()
+
+    async def start(self, address: Address, password: str, explicit_tls: ssl.SSLContext | None) -> None:
+        """Connects and logs in. Raises Unauthorized, Unavailable for a server without TLS, Refused and OSError."""
+        await self._call(self._client.connect(address.host, address.port))
+        if explicit_tls is not None:
+            try:
+                await self._command("AUTH TLS", "234")
+            except NegativeReply as error:
+                raise Unavailable(f"no TLS with {address.server}: {error}", code="D413") from error
+            await self._client.stream.writer.start_tls(explicit_tls, server_hostname=self._server_name)
+        try:
+            await self._call(self._client.login(_to_wire(address.user), _to_wire(password)))
+        except Refused as error:
+            if isinstance(error, NegativeReply) and error.code.startswith("4"):
+                raise
+            reason = str(error).replace(password, "***") if password else error
+            raise Unauthorized(f'{address.server} refuses the login of "{address.user}": {reason}') from None
+        if address.scheme == "ftps":
+            await self._command("PBSZ 0")
+            await self._command("PROT P")
+        with suppress(NegativeReply):
+            await self._command("OPTS UTF8 ON")
+        await self._command("TYPE I")
+        self.home = join("/", str(self._client.parse_directory_response(await self._command("PWD"))))
+
+    async def entries(self, folder: str, is_dated: Callable[[str], bool], /) -> list[Entry]:
+        await self._command(f"CWD {folder}")  # as an argument of LIST the name would be read as a pattern
+        if (lines := await self._if_known("MLSD", self._lines)) is not None:
+            return [entry for entry in map(ftp_listing.parse_facts, lines) if entry and is_name(entry.name)]
+        now = datetime.now(UTC)
+        listed = [ftp_listing.parse_line(line, now) for line in await self._lines("LIST")]
+        return [
+            await self._with_exact_time(entry) if not entry.is_folder and is_dated(entry.name) else entry
+            for entry in listed
+            if entry and is_name(entry.name)
+        ]
+
+    async def size(self, path: str, /) -> int | None:
+        try:
+            reply = await self._command(f"SIZE {path}")
+        except NegativeReply as error:
+            if error.code == "550":
+                return None
+            if not error.is_unknown_command:
+                raise
+            return await self._listed_size(path)
+        if not reply.isdecimal():
+            raise Refused(f"the reply to SIZE is no number: {reply[:100]!r}")
+        return int(reply)
+
+    async def download(self, path: str, sink: Sink, /) -> None:
+        async with self._transfer(f"RETR {path}") as (reader, _):
+            while chunk := await self._call(reader.read(CHUNK_BYTES)):
+                await sink(chunk)
+
+    async def upload(self, path: str, chunks: AsyncIterator[bytes], offset: int = 0, /) -> None:
+        async with self._transfer(f"STOR {path}", offset) as (_, writer):
+            try:
+                async for chunk in chunks:
+                    writer.write(chunk)
+                    await self._call(writer.drain())
+                writer.close()
+                await self._call(writer.wait_closed())
+            except ConnectionError:
+                await self._command(None)  # the reply has the reason, such as a full disk
+                raise
+
+    async def rename(self, path: str, new_path: str, /) -> None:
+        await self._command(f"RNFR {path}", "350")
+        await self._command(f"RNTO {new_path}")
+
+    async def replace(self, path: str, new_path: str, /) -> None:
+        await self._command(f"RNFR {path}", "350")
+        try:
+            await self._command(f"RNTO {new_path}")
+        except NegativeReply as error:
+            if not error.code.startswith("55") or await self.size(new_path) is None:
+                raise
+            await self.remove(new_path)
+            await self.rename(path, new_path)
+
+    async def remove(self, path: str, /) -> None:
+        await self._command(f"DELE {path}")
+
+    async def make_folder(self, path: str, /) -> None:
+        if path == dirname(path) or await self._is_folder(path):
+            return
+        await self.make_folder(dirname(path))
+        try:
+            await self._command(f"MKD {path}")
+        except NegativeReply:
+            if not await self._is_folder(path):  # another session may have been faster
+                raise
+
+    async def ping(self) -> None:
+        await self._command("NOOP")
+
+    async def aclose(self) -> None:
+        with suppress(OSError):
+            writer = self._client.stream.writer
+            if not writer.is_closing():
+                writer.write(b"QUIT\r\n")
+            await _abort(writer)
+
+    async def _with_exact_time(self, entry: Entry) -> Entry:
+        try:
+            return replace(entry, mtime=ftp_listing.parse_time(await self._command(f"MDTM ./{entry.name}")))
+        except Refused:  # the file is gone, or the server knows no MDTM
+            return entry
+
+    async def _is_folder(self, path: str) -> bool:
+        try:
+            await self._command(f"CWD {path}")
+        except NegativeReply:
+            return False
+        return True
+
+    async def _listed_size(self, path: str) -> int | None:
+        """For servers without the command SIZE."""
+        folder, _, name = path.rpartition("/")
+        entries = await self.entries(folder or "/", lambda name: False) if await self._is_folder(folder or "/") else []
+        return next((entry.size for entry in entries if entry.name == name), None)
+
+    async def _if_known(self, command: str, send: Callable[[str], Awaitable[T]]) -> T | None:
+        """None when the server does not have the command; then it is not sent again."""
+        try:
+            return None if command in self._unknown_commands else await send(command)
+        except NegativeReply as error:
+            if not error.is_unknown_command and error.code != "550":
+                raise
+            self._unknown_commands.add(command)
+            return None
+
+    async def _lines(self, command: str) -> list[str]:
+        lines: list[str] = []
+        async with self._transfer(command) as (reader, _):
+            while line := await self._call(reader.readline()):
+                lines.append(os.fsdecode(line.removesuffix(b"\n").removesuffix(b"\r")))
+                check_count(len(lines))
+                if len(line) > MAX_LINE_BYTES:
+                    raise ConnectionError(f"a line of the listing has more than {MAX_LINE_BYTES} bytes")
+        return [line for line in lines if line]
+
+    @asynccontextmanager
+    async def _transfer(
+        self, command: str, offset: int = 0
+    ) -> AsyncIterator[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
+        """The data connection of a command. Its TLS begins after the command, because most servers answer no earlier,
+        and continues the TLS session of the control connection, as many servers demand."""
+        control = self._client.stream.writer
+        host, secured = control.get_extra_info("peername")[0], control.get_extra_info("ssl_object")
+        reader, writer = await self._call(asyncio.open_connection(host, await self._passive_port()))
+        try:
+            if offset:
+                await self._command(f"REST {offset}", "350")
+            await self._command(command, "1xx")
+            if secured is not None:
+                context = SSLSessionBoundContext(
+                    ssl.PROTOCOL_TLS_CLIENT, context=secured.context, session=secured.session
+                )
+                await self._call(writer.start_tls(context, server_hostname=self._server_name))
+            yield reader, writer
+            if not writer.is_closing():
+                writer.close()
+            await self._command(None)
+        finally:
+            await _abort(writer)
+
+    async def _passive_port(self) -> int:
+        try:
+            if (reply := await self._if_known("EPSV", self._command)) is not None:
+                port = self._client.parse_epsv_response(reply)[1]
+            else:
+                port = self._client.parse_pasv_response(await self._command("PASV"))[1]
+        except (ValueError, IndexError):
+            port = 0
+        if not 0 < port < 65536:
+            raise ConnectionError("the server names no port for the data connection")
+        return port
+
+    async def _command(self, command: str | None, expected: str = "2xx") -> str:
+        """Sends a command, or with None only waits for a reply. Returns the last line of the reply."""
+        text, waits = command and _to_wire(command), () if expected == "1xx" else ("1xx",)
+        _, lines = await self._call(self._client.command(text, expected, waits))
+        return _from_wire(lines[-1]).strip()
+
+    async def _call(self, request: Awaitable[T]) -> T:
+        try:
+            return await within(self._seconds, request)
+        except aioftp.StatusCodeError as error:
+            code = str(error.received_codes[-1])
+            reply = NegativeReply(code, _from_wire(" ".join(line.strip() for line in error.info)))
+            if code == "421" or not code.startswith(("4", "5")):
+                raise ConnectionError(f"the server answers {reply}") from None
+            raise reply from None
+        except aioftp.errors.InvalidCommand:
+            raise Refused("FTP cannot send a text with a line break") from None
+        except OSError:  # ssl has errors that are a ValueError too
+            raise
+        except ValueError as error:
+            raise ConnectionError(f"the reply is not FTP: {error}") from error
+
+
+async def _abort(writer: asyncio.StreamWriter) -> None:
+    with suppress(AttributeError):  # a TLS transport of Python 3.11 that is closed twice has no protocol any more
+        writer.transport.abort()
+    await asyncio.sleep(0)  # the socket is closed in the next turn of the event loop
+
+
+def _to_wire(text: str) -> str:
+    return os.fsencode(text).decode(WIRE_ENCODING)
+
+
+def _from_wire(text: str) -> str:
+    return text.encode(WIRE_ENCODING).decode(errors="replace")
+
+
+async def log_in(options: FtpOptions, context: Context) -> Session:
+    """Raises Unavailable or Unauthorized."""
+    address, tls = address_of(options), options.tls or Tls()
+    password = read_secret(options.password, context) or ""
+    secure = await context.thread(tls.client, context.folder) if address.scheme == "ftps" else None
+    name = tls.server_name or address.host
+    implicit: dict[str, Any] = {"ssl": secure, "server_hostname": name} if is_implicit(options) else {}
+    session = FtpSession(_Client(encoding=WIRE_ENCODING, **implicit), name, float(options.answer_timeout))
+    try:
+        async with asyncio.timeout(options.connect):
+            await session.start(address, password, None if implicit else secure)
+    except BaseException as error:
+        await session.aclose()
+        if isinstance(error, Refused):
+            raise Unavailable(f"{address.server} answers {error}") from error
+        if isinstance(error, OSError):
+            raise unreachable(error, address.server, options.connect, host=address.host) from error
+        raise
+    return session

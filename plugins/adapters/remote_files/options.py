@@ -1,0 +1,178 @@
+"""The options of `sftp` and `ftp`, and their checks."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import re
+from typing import Annotated, Final, Literal
+
+from esb_plugins.adapters.file import file_names
+from esb_plugins.adapters.file.outcome_folders import TODAY_PLACEHOLDER
+from esb_plugins.adapters.file.source import check_match, check_trigger
+from esb_plugins.adapters.remote_files.address import IMPLICIT_TLS_PORT, Address, parse_address, resolve
+from msgspec import Meta, Struct
+
+from esb import Duration, NameTemplate, OptionError, Secret, Size, Tls
+
+_FINGERPRINT: Final = re.compile(r"(?<!\S)SHA256:[A-Za-z0-9+/]{43}(?==?(?!\S))")
+_PUBLIC_KEY: Final = re.compile(r"(?<!\S)AAAA(?:[A-Za-z0-9+/]{4}){8,}(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?(?!\S)")
+
+
+class ServerOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """`connect` limits connecting and logging in, `answer_timeout` each later wait for the server."""
+
+    url: str
+    password: Secret | None = None
+    connect: Duration = Duration(20)
+    answer_timeout: Duration = Duration(60)
+
+
+class SourceOptions(ServerOptions, frozen=True, kw_only=True):
+    """`after`: what happens to a file that is stored. `rename`: a file gets a name of esb's own before it is read."""
+
+    match: str | tuple[str, ...] = "*"
+    settled: Duration = Duration(10)
+    order: Literal["name", "mtime"] = "name"
+    trigger: str | None = None
+    recursive: bool = False
+    after: Literal["move", "delete", "leave"] = "move"
+    rename: bool = True
+    done: str = "done"
+    bad: str = "bad"
+    max_size: Size = Size(10_000_000_000)
+
+    @property
+    def renames(self) -> bool:
+        return self.rename and self.after != "leave"
+
+
+class TargetOptions(ServerOptions, frozen=True, kw_only=True):
+    """`exists` says what happens when the file name exists. `receipts`: a folder that remembers the deliveries."""
+
+    name: NameTemplate = NameTemplate("{message.id}")
+    exists: Literal["error", "replace", "number"] = "error"
+    receipts: str | None = None
+    connections: Annotated[int, Meta(ge=1)] = 2
+
+
+class SftpSourceOptions(SourceOptions, frozen=True, kw_only=True):
+    host_key: str | tuple[str, ...] = ()
+    key: Secret | None = None
+    passphrase: Secret | None = None
+
+
+class SftpTargetOptions(TargetOptions, frozen=True, kw_only=True):
+    host_key: str | tuple[str, ...] = ()
+    key: Secret | None = None
+    passphrase: Secret | None = None
+
+
+class FtpSourceOptions(SourceOptions, frozen=True, kw_only=True):
+    tls: Tls | None = None
+    implicit: bool | None = None
+
+
+class FtpTargetOptions(TargetOptions, frozen=True, kw_only=True):
+    tls: Tls | None = None
+    implicit: bool | None = None
+
+
+SftpOptions = SftpSourceOptions | SftpTargetOptions
+FtpOptions = FtpSourceOptions | FtpTargetOptions
+
+
+def address_of(options: ServerOptions) -> Address:
+    """Raises OptionError."""
+    if isinstance(options, FtpOptions):
+        return parse_address(options.url, ("ftps", "ftp"), implicit=bool(options.implicit))
+    return parse_address(options.url, ("sftp",))
+
+
+def is_implicit(options: FtpOptions) -> bool:
+    """Whether TLS begins with the first byte, and not with the command AUTH TLS."""
+    address = address_of(options)
+    by_port = address.scheme == "ftps" and address.port == IMPLICIT_TLS_PORT
+    return by_port if options.implicit is None else options.implicit
+
+
+def pinned_fingerprints(options: SftpOptions) -> frozenset[str]:
+    """The fingerprints of `host_key`, which may be given as such or as public keys. Raises OptionError."""
+    address = address_of(options)
+    hint = (
+        'write host_key = "SHA256:..." as the owner of the server tells it; '
+        f"`ssh-keyscan -p {address.port} {address.host} | ssh-keygen -lf -` shows what the server presents"
+    )
+    if not options.host_key:
+        raise OptionError("url", "host_key is missing: without it anybody could pose as the server", hint)
+    found = set()
+    for text in file_names.as_patterns(options.host_key):
+        if fingerprint := _FINGERPRINT.search(text):
+            found.add(fingerprint[0])
+        elif key := _PUBLIC_KEY.search(text):
+            digest = hashlib.sha256(base64.b64decode(key[0])).digest()
+            found.add("SHA256:" + base64.b64encode(digest).decode().rstrip("="))
+        else:
+            raise OptionError("host_key", "host_key is neither a SHA256 fingerprint nor a public key", hint)
+    return frozenset(found)
+
+
+def check_options(options: ServerOptions) -> None:
+    """Raises OptionError."""
+    address = address_of(options)
+    if isinstance(options, SftpOptions):
+        _check_sftp(options)
+    if isinstance(options, FtpOptions):
+        _check_ftp(options, address)
+    if isinstance(options, SourceOptions):
+        _check_source(options, address)
+    if isinstance(options, TargetOptions) and options.receipts is not None:
+        _check_other_folder("receipts", options.receipts, address)
+
+
+def _check_sftp(options: SftpOptions) -> None:
+    pinned_fingerprints(options)
+    if options.key is None and options.password is None:
+        raise OptionError("url", "the login is missing", 'write key = "secret:NAME" or password = "secret:NAME"')
+    if options.key is None and options.passphrase is not None:
+        raise OptionError("passphrase", "passphrase is for a key", "for the password of the user write password")
+
+
+def _check_ftp(options: FtpOptions, address: Address) -> None:
+    if address.scheme == "ftp" and (options.tls is not None or options.implicit):
+        raise OptionError("url", "ftp:// is not encrypted, so tls and implicit have no effect", "write ftps://")
+    if options.tls is not None:
+        options.tls.check(listens=False)
+
+
+def _check_source(options: SourceOptions, address: Address) -> None:
+    check_match(options.match)
+    check_trigger(options.trigger)
+    _check_other_folder("done", options.done.replace(TODAY_PLACEHOLDER, "today"), address)
+    _check_other_folder("bad", options.bad.replace(TODAY_PLACEHOLDER, "today"), address)
+    if options.after != "move" and options.done != "done":
+        raise OptionError("done", f'done has no effect with after = "{options.after}"', "leave out one of them")
+    if not options.renames and options.bad != "bad":
+        raise OptionError("bad", "bad has no effect when files are not renamed", "leave it out")
+    if not options.rename and options.after == "move":
+        raise OptionError("rename", "a file cannot be moved without renaming it", 'write after = "delete" or "leave"')
+    if not options.rename and options.after == "delete" and options.trigger is not None:
+        raise OptionError("trigger", "a trigger file cannot be removed safely with rename = false", "use settled")
+
+
+def _check_other_folder(option: str, path: str, address: Address) -> None:
+    own = resolve(address.folder, "/~")
+    if ".." in path.split("/") or "{" in path or not path.isprintable() or resolve(path, "/~", own) == own:
+        hint = 'write a subfolder, or a path that begins with "/" or "~/"'
+        raise OptionError(
+            option, f"{option} must be another folder than that of the URL, without ..", hint, code="E240"
+        )
+
+
+def claims(options: SourceOptions) -> list[str]:
+    """The files that a source removes, for the check that no other source removes the same."""
+    if options.after == "leave":
+        return []
+    place = str(address_of(options)).rstrip("/")
+    claimed = [f"{pattern.lower()} in folder {place}" for pattern in file_names.as_patterns(options.match)]
+    return [*claimed, *(f"{files}/*" for files in claimed)] if options.recursive else claimed

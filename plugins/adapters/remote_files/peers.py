@@ -1,0 +1,48 @@
+"""Stand-ins for the other side, for `esb plugin check`. A file has arrived when it is renamed."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from importlib import import_module
+from itertools import count
+from pathlib import Path
+from typing import Any, Final
+
+from esb import Move, Script, SourcePeer, Verdict
+
+CHECK_INTERVAL_S: Final = 0.01
+
+OnRename = Callable[[Path], Move]
+"""Gets the file that is to be renamed, and returns what the server does."""
+
+
+def _server(protocol: str, folder: Path, on_rename: OnRename) -> AbstractAsyncContextManager[Mapping[str, Any]]:
+    """Serves the subfolder `server`, and yields the options that lead to it."""
+    (folder / "server").mkdir()
+    module = import_module(f"esb_plugins.adapters.remote_files.{protocol}_peer")
+    server: AbstractAsyncContextManager[Mapping[str, Any]] = module.serve(folder / "server", on_rename)
+    return server
+
+
+def target_peer(protocol: str, script: Script) -> AbstractAsyncContextManager[Mapping[str, Any]]:
+    return _server(protocol, script.folder, lambda path: script.receive(path.read_bytes()))
+
+
+@asynccontextmanager
+async def source_peer(protocol: str, folder: Path) -> AsyncIterator[SourcePeer]:
+    numbers = count(1)
+
+    async def send(message: bytes) -> Verdict:
+        name = f"{next(numbers)}.edi"
+        (folder / "part").write_bytes(message)
+        (folder / "part").rename(folder / "server" / name)
+        while not (folder / "server" / "done" / name).exists():
+            if (folder / "server" / "bad" / name).exists():
+                return "no"
+            await asyncio.sleep(CHECK_INTERVAL_S)
+        return "yes"
+
+    async with _server(protocol, folder, lambda path: "yes") as options:
+        yield SourcePeer({**options, "settled": "10ms", "every": "50ms"}, send)

@@ -1,0 +1,51 @@
+"""A file on the server, and the name that it has while esb reads it."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+from posixpath import join
+from typing import Final
+
+from esb_plugins.adapters.remote_files.session import Entry
+from msgspec import Struct
+
+KEY_BYTES: Final = 12
+_CLAIMED: Final = re.compile(r"(.+)\.esb-([0-9a-f]{16})\.tmp", re.DOTALL)
+"""Not hidden, because many FTP servers do not list hidden files."""
+
+
+class RemoteFile(Struct, frozen=True):
+    """`name` is the one that the sender gave it. `claim` is the id in its present name; "" before it is renamed."""
+
+    folder: str
+    name: str
+    size: int
+    mtime: float
+    claim: str = ""
+
+    @classmethod
+    def of(cls, folder: str, entry: Entry) -> RemoteFile:
+        name, claim = split_claimed(entry.name)
+        return cls(folder, name, entry.size, entry.mtime, claim)
+
+    @property
+    def path(self) -> str:
+        """Where it is now."""
+        return join(self.folder, f"{self.name}.esb-{self.claim}.tmp" if self.claim else self.name)
+
+    @property
+    def key(self) -> bytes:
+        """Recognises a file that is not renamed."""
+        return hashlib.sha256(os.fsencode(f"{self.path}/{self.size}/{self.mtime:.3f}")).digest()[:KEY_BYTES]
+
+
+def split_claimed(name: str) -> tuple[str, str]:
+    """The name that the sender gave, and the claim id or ""."""
+    found = _CLAIMED.fullmatch(name)
+    return (found[1], found[2]) if found else (name, "")
+
+
+def new_claim() -> str:
+    return os.urandom(8).hex()

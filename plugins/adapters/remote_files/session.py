@@ -1,0 +1,169 @@
+"""What source and target need of a server, whatever its protocol is, and the pool of such sessions."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
+from typing import Final, Protocol, TypeVar
+
+from msgspec import Struct
+
+from esb import Context, EsbError, Secret, Unauthorized
+
+MAX_ENTRIES: Final = 100_000
+"""The most entries of one folder."""
+CHUNK_BYTES: Final = 1 << 20
+"""The most bytes of a file that are under way at once."""
+CHECK_AFTER_S: Final = 1.0
+"""A session that was idle for longer is tried before it is used."""
+
+T = TypeVar("T")
+Sink = Callable[[bytes], Awaitable[None]]
+
+
+class Refused(Exception):
+    """The server refuses an operation, or its result cannot be used. The session can go on."""
+
+
+class Entry(Struct, frozen=True):
+    """A regular file or a folder. `mtime` is in seconds since the epoch, by the clock of the server."""
+
+    name: str
+    size: int = 0
+    mtime: float = 0.0
+    is_folder: bool = False
+
+
+class Session(Protocol):
+    """One login, for one operation at a time. Paths are absolute. Each operation raises `Refused`, or OSError when the
+    connection is lost or the server is silent."""
+
+    home: str
+
+    async def entries(self, folder: str, is_dated: Callable[[str], bool], /) -> list[Entry]:
+        """Lists a folder, without links and devices. Only the names that `is_dated` need an exact `mtime`; for
+        the others the day is enough."""
+        ...
+
+    async def size(self, path: str, /) -> int | None:
+        """None when there is no such file."""
+        ...
+
+    async def download(self, path: str, sink: Sink, /) -> None:
+        """When `sink` raises, the session is not used again."""
+        ...
+
+    async def upload(self, path: str, chunks: AsyncIterator[bytes], offset: int = 0, /) -> None:
+        """Writes a file from `offset` on. A chunk has at most CHUNK_BYTES."""
+        ...
+
+    async def rename(self, path: str, new_path: str, /) -> None:
+        """If `new_path` exists, some servers refuse and others replace it."""
+        ...
+
+    async def replace(self, path: str, new_path: str, /) -> None:
+        """Renames over an existing file, in one step where the server can."""
+        ...
+
+    async def remove(self, path: str, /) -> None: ...
+
+    async def make_folder(self, path: str, /) -> None:
+        """Creates a folder with its parents, unless it exists."""
+        ...
+
+    async def ping(self) -> None: ...
+
+    async def aclose(self) -> None:
+        """Ends the session without waiting for the server. Raises nothing."""
+        ...
+
+
+class Sessions:
+    """At most `limit` sessions, each used by one caller at a time. `log_in` raises DeliveryError."""
+
+    def __init__(self, log_in: Callable[[], Awaitable[Session]], limit: int, context: Context) -> None:
+        self._log_in = log_in
+        self._context = context
+        self._slots = asyncio.Semaphore(limit)
+        self._idle: list[tuple[Session, float]] = []
+
+    @asynccontextmanager
+    async def session(self) -> AsyncIterator[Session]:
+        """A session that works. It is used again unless the block ends in the middle of an operation."""
+        async with self._slots:
+            session = await self._take_idle() or await self._open()
+            is_sound = False
+            try:
+                yield session
+                is_sound = True
+            except (Refused, EsbError):
+                is_sound = True
+                raise
+            finally:
+                if is_sound:
+                    self._idle.append((session, time.monotonic()))
+                else:
+                    await self._discard(session)
+
+    async def aclose(self) -> None:
+        while self._idle:
+            await self._discard(self._idle.pop()[0])
+
+    async def _open(self) -> Session:
+        session = await self._log_in()
+        self._context.count_connections(1)
+        return session
+
+    async def _take_idle(self) -> Session | None:
+        while self._idle:
+            session, since = self._idle.pop()
+            is_sound = time.monotonic() - since < CHECK_AFTER_S
+            try:
+                with suppress(OSError, Refused):
+                    if not is_sound:
+                        await session.ping()
+                    is_sound = True
+                    return session
+            finally:
+                if not is_sound:
+                    await self._discard(session)
+        return None
+
+    async def _discard(self, session: Session) -> None:
+        self._context.count_connections(-1)
+        await session.aclose()
+
+
+async def within(seconds: float, request: Awaitable[T]) -> T:
+    """Waits for an answer of the server. Raises TimeoutError."""
+    try:
+        async with asyncio.timeout(seconds):
+            return await request
+    except TimeoutError:
+        raise TimeoutError(f"no answer in {seconds:g}s") from None
+
+
+def read_secret(reference: Secret | None, context: Context) -> str | None:
+    """Raises Unauthorized when the secret cannot be read."""
+    try:
+        return None if reference is None else context.secret(reference)
+    except EsbError as error:
+        raise Unauthorized(str(error), code="D432") from error
+
+
+def check_count(count: int) -> None:
+    """Raises OSError, because the rest of the listing stays unread."""
+    if count > MAX_ENTRIES:
+        raise OSError(f"the folder has more than {MAX_ENTRIES} entries; move old files away")
+
+
+def is_name(name: str) -> bool:
+    """Whether an entry of a listing names something inside of the folder."""
+    return name not in ("", ".", "..") and "/" not in name
+
+
+async def chunks_of(content: bytes) -> AsyncIterator[bytes]:
+    for start in range(0, len(content), CHUNK_BYTES):
+        yield content[start : start + CHUNK_BYTES]
