@@ -277,6 +277,10 @@ def test_the_page_of_more_formats(reader: Reader) -> None:
     walk(DOCS / "more-formats.md", reader, {})
 
 
+def test_the_page_of_edi(reader: Reader) -> None:
+    walk(DOCS / "edi.md", reader, {})
+
+
 def test_the_page_of_contracts(reader: Reader) -> None:
     walk(DOCS / "contracts.md", reader, {})
 

@@ -1,0 +1,93 @@
+"""The codecs `edifact` and `x12`, the step `acknowledge`, and the functions `edi...` of expressions.
+
+Both formats share all code; `standards` has their differences. Bytes pass `scanner` (segments) and `reader` (envelopes)
+and become a tree in `codec`; `heads` and `writer` go the other way. Begin with `codec`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import AbstractAsyncContextManager, nullcontext
+from typing import Any
+
+from esb_plugins.formats.edi import paths
+from esb_plugins.formats.edi.ack_results import ack_result
+from esb_plugins.formats.edi.options import (
+    AcknowledgeOptions,
+    EdifactOptions,
+    X12Options,
+    check_options,
+    check_reading,
+)
+
+from esb import Codec, Component, Context, Sample, Step, hook
+
+_EDIFACT = b"UNA:+.? 'UNB+UNOC:3+SHOP+MILL+260301:0930+7'UNH+1+ORDERS:D:96A:UN'BGM+220+A?+1'UNT+3+1'UNZ+1+7'"
+_X12 = (
+    b"ISA*00*          *00*          *ZZ*SHOP           *ZZ*MILL           *260301*0930*U*00401*000000007*0*P*:~"
+    b"GS*PO*SHOP*MILL*20260301*0930*7*X*004010~ST*850*0001~BEG*00*SA*A1**20260301~SE*3*0001~GE*1*7~IEA*1*000000007~"
+)
+
+
+def _open_codec(options: EdifactOptions | X12Options, context: Context) -> AbstractAsyncContextManager[Codec]:
+    from esb_plugins.formats.edi.codec import EdiCodec
+
+    check_options(options)
+    return nullcontext(EdiCodec(options))
+
+
+def _open_step(options: AcknowledgeOptions, context: Context) -> AbstractAsyncContextManager[Step]:
+    from esb_plugins.formats.edi.acknowledge import Acknowledge
+
+    check_reading(options)
+    return nullcontext(Acknowledge(options))
+
+
+@hook
+def esb_codecs() -> list[Component[Any]]:
+    formats = (("edifact", "UN/EDIFACT", EdifactOptions, _EDIFACT), ("x12", "ASC X12", X12Options, _X12))
+    return [
+        Component(
+            kind="codec",
+            name=name,
+            about=f"{title} interchanges: envelopes, messages, segments and elements",
+            options=options,
+            main="format",
+            reading=frozenset({"max_size", "tolerate"}),
+            writing=frozenset({"newline", "separators"}),
+            joins=True,
+            open=_open_codec,
+            sample=Sample(body=sample),
+            example=f'do = [{{ read = "{name}" }}, {{ split = "body.messages" }}, {{ write = "json" }}]',
+        )
+        for name, title, options, sample in formats
+    ]
+
+
+@hook
+def esb_steps() -> list[Component[Any]]:
+    return [
+        Component(
+            kind="step",
+            name="acknowledge",
+            about="Replaces an EDIFACT or X12 interchange by its acknowledgement: CONTRL, 997 or 999.",
+            options=AcknowledgeOptions,
+            main="kind",
+            open=_open_step,
+            sample=Sample(body=_EDIFACT),
+            example='do = [{ acknowledge = "contrl" }]',
+        )
+    ]
+
+
+@hook
+def esb_functions() -> Mapping[str, Callable[..., Any]]:
+    return {
+        "edi": paths.find_text,
+        "ediAck": ack_result,
+        "ediAll": paths.find_all,
+        "ediBefore": paths.segments_before,
+        "ediLoops": paths.find_loops,
+        "ediNumber": paths.find_number,
+        "ediReference": paths.make_reference,
+    }

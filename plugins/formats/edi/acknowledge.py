@@ -1,0 +1,138 @@
+"""The step `acknowledge`: answers an interchange with CONTRL, or with TA1 and 997 or 999.
+
+It says what a split of the same bytes does: a faulty message is rejected alone, and a faulty group or interchange
+rejects the whole body. The codes are those of data element 0085 (EDIFACT) and of 716, 718 and I18 (X12).
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import UTC, datetime
+from typing import Any, Final
+
+from esb_plugins.formats.edi.options import AcknowledgeOptions, CodecOptions
+from esb_plugins.formats.edi.paths import make_reference
+from esb_plugins.formats.edi.reader import Unit, read_units
+from esb_plugins.formats.edi.scanner import Fault
+from esb_plugins.formats.edi.separators import Segment
+from esb_plugins.formats.edi.standards import EDIFACT, X12
+from esb_plugins.formats.edi.writer import write_tree
+
+from esb import Dropped, Message
+
+_CONTRL_CODES: Final = {"count": "29", "reference": "28", "end": "13", "cut": "13", "letter": "21", "syntax": "18"}
+_MESSAGE_CODES: Final = {"cut": "2", "reference": "3", "count": "4", "letter": "5", "syntax": "5"}
+_GROUP_CODES: Final = {"end": "3", "reference": "4", "count": "5"}
+_INTERCHANGE_CODES: Final = {"reference": "001", "count": "021", "end": "023", "cut": "023"}
+_ACKNOWLEDGEMENTS: Final = ("CONTRL", "997", "999", "TA1")
+_COPIED: Final = ("syntax", "version", "standard", "test", "usage", "decimal_mark", "1.3", "1.4", "1.5")
+_VERSION_999: Final = "005010X231A1"
+
+
+class Acknowledge:
+    """Raises DecodeError for a body without a head to answer to, and Dropped for one that is an acknowledgement."""
+
+    def __init__(self, options: AcknowledgeOptions) -> None:
+        self._options = options
+        self._standard = EDIFACT if options.kind == "contrl" else X12
+
+    def apply(self, message: Message) -> Sequence[Message]:
+        body = message.body if type(message.body) is bytes and message.tree is None else message.raw
+        findings = _Findings(body, self._options)
+        now = datetime.fromtimestamp(message.accepted_at, UTC)
+        answers = []
+        for number, interchange in enumerate(findings.inner[None]):
+            reference = make_reference(f"{message.uid} {number}", self._standard.reference_digits)
+            head = {**_answer_head(interchange.fields), "date": now, "reference": reference}
+            made = _contrl(interchange, findings) if self._standard is EDIFACT else _x12(interchange, findings)
+            if items := [{**item, "interchange": head} for item in made]:
+                options = CodecOptions(encoding=self._options.encoding)
+                answers.append(write_tree({"messages": items}, self._standard, options, interchange.head.style))
+        if not answers:
+            raise Dropped("an acknowledgement is not acknowledged")
+        fields = {"format": "", "codec": None, "memory": None, "tree": None, "changed": True}
+        return (message.with_(body=b"".join(answers), media_type=self._standard.media_type, **fields),)
+
+
+class _Findings:
+    """The units of a body without their segments. `inner` has them by the unit that they are in."""
+
+    def __init__(self, body: bytes, options: AcknowledgeOptions) -> None:
+        standard = EDIFACT if options.kind == "contrl" else X12
+        self.options = options
+        self.inner: defaultdict[Unit | None, list[Unit]] = defaultdict(list)
+        self.is_refused = False
+        for unit in read_units([body], standard, options):
+            unit.segments, unit.raw = [], []
+            self.inner[unit.parent].append(unit)
+            self.is_refused = self.is_refused or (unit.level is not standard.message and bool(self.faults(unit)))
+
+    def faults(self, unit: Unit) -> list[Fault]:
+        return unit.refusals(self.options)
+
+    def is_answer(self, unit: Unit) -> bool:
+        """Whether the unit has only acknowledgements. Two partners would answer each other for ever."""
+        if unit.level.name == "message":
+            return unit.fields["type"] in _ACKNOWLEDGEMENTS
+        return bool(self.inner[unit]) and all(map(self.is_answer, self.inner[unit]))
+
+
+def _answer_head(head: Mapping[str, str]) -> dict[str, str]:
+    """The head with sender and recipient exchanged."""
+    pairs = [("sender", "recipient"), ("sender_qualifier", "recipient_qualifier"), ("2.3", "3.3"), ("2.4", "3.4")]
+    swapped = {to: head[of] for pair in pairs for of, to in (pair, pair[::-1]) if of in head}
+    return {name: head[name] for name in _COPIED if name in head} | swapped
+
+
+def _contrl(interchange: Unit, findings: _Findings) -> Iterator[dict[str, Any]]:
+    if not findings.is_answer(interchange):
+        version, release = ("4", "1") if interchange.fields["version"] >= "4" else ("D", "3")
+        segments = list(_contrl_segments(interchange, findings))
+        yield {"type": "CONTRL", "version": version, "release": release, "segments": segments}
+
+
+def _contrl_segments(unit: Unit, findings: _Findings) -> Iterator[Segment]:
+    """UCI, UCF or UCM. A rejection covers everything in the unit, so nothing follows it."""
+    faults, head = findings.faults(unit), unit.head.segment
+    tag, subject = ("UCM", head[2:3]) if unit.level is EDIFACT.message else ("UCF" if unit.parent else "UCI", head[2:4])
+    named = [tag, unit.fields["reference"], *subject, *[""] * ((1 if tag == "UCM" else 2) - len(subject))]
+    if faults or findings.is_refused:
+        faults = faults or [fault for item in findings.inner[unit] if item.inner for fault in findings.faults(item)]
+        where = faults[0].tag if faults and faults[0].tag in (unit.level.head, unit.level.foot) else ""
+        yield [*named, "4", _CONTRL_CODES[faults[0].kind] if faults else "18", where]
+        return
+    yield [*named, "7"]
+    for item in findings.inner[unit]:
+        yield from _contrl_segments(item, findings)
+
+
+def _x12(interchange: Unit, findings: _Findings) -> Iterator[dict[str, Any]]:
+    """TA1 for a faulty interchange, or on request; a 997 or 999 for each group of a sound one."""
+    head, faults = interchange.fields, findings.faults(interchange)
+    groups = [unit for unit in findings.inner[interchange] if not findings.is_answer(unit)]
+    if findings.is_answer(interchange):
+        return
+    if faults or head["ack_requested"] == "1" or not groups:
+        verdict = ["R", _INTERCHANGE_CODES.get(faults[0].kind, "024")] if faults else ["A", "000"]
+        yield {"type": "TA1", "segments": [["TA1", head["reference"], head["date"], head["time"], *verdict]]}
+    kind = findings.options.kind
+    for group in () if faults else groups:
+        version = _VERSION_999 if kind == "999" else group.fields["version"][:6]
+        answer = {"sender": group.fields["recipient"], "recipient": group.fields["sender"], "version": version}
+        segments = list(_group_segments(group, findings))
+        yield {"type": kind, "version": version if kind == "999" else "", "group": answer, "segments": segments}
+
+
+def _group_segments(group: Unit, findings: _Findings) -> Iterator[Segment]:
+    is_999, messages = findings.options.kind == "999", findings.inner[group]
+    yield ["AK1", group.fields["type"], group.fields["reference"], group.fields["version"] if is_999 else ""]
+    accepted = 0
+    for message in () if findings.is_refused else messages:
+        codes = sorted({_MESSAGE_CODES[fault.kind] for fault in findings.faults(message)})
+        accepted += not codes
+        yield ["AK2", message.fields["type"], message.fields["reference"], message.fields["version"] if is_999 else ""]
+        yield ["IK5" if is_999 else "AK5", "R" if codes else "A", *codes]
+    verdict = "A" if accepted == len(messages) and not findings.is_refused else "P" if accepted else "R"
+    codes = sorted({_GROUP_CODES[fault.kind] for fault in findings.faults(group) if fault.kind in _GROUP_CODES})
+    yield ["AK9", verdict, group.stated if group.stated.isdigit() else len(messages), len(messages), accepted, *codes]

@@ -1,0 +1,140 @@
+"""The codec of both formats.
+
+A body is `{"messages": [...], "faults": [...]}`. Each message has the fields of its own head, `interchange` and `group`
+with those of its envelopes, and `segments`. So a part of a split is complete by itself.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import UTC, datetime
+from typing import Any, NamedTuple
+
+from esb_plugins.formats.edi.options import EdifactOptions, X12Options
+from esb_plugins.formats.edi.paths import make_reference
+from esb_plugins.formats.edi.reader import Unit, read_units
+from esb_plugins.formats.edi.scanner import Style
+from esb_plugins.formats.edi.standards import STANDARDS
+from esb_plugins.formats.edi.writer import envelope_writer, write_tree
+
+from esb import BadPart, Decoded, DecodeError, EncodeError, Envelope, Part
+
+_OF_ONE_SENDING = ("reference", "date", "time")
+"""The fields of heads that a batch gets anew."""
+
+
+class Original(NamedTuple):
+    """A body as it was read."""
+
+    tree: Any
+    raw: bytes
+    style: Style
+
+
+class EdiCodec:
+    """Reads and writes EDIFACT or X12."""
+
+    whole = True
+
+    def __init__(self, options: EdifactOptions | X12Options) -> None:
+        self._options = options
+        self._standard = STANDARDS[options.format]
+        self.media_type = self._standard.media_type
+
+    def decode(self, body: bytes, /) -> Decoded:
+        """Raises DecodeError for the first fault that is not tolerated."""
+        if len(body) > self._options.max_size:
+            text = f"a document of over {self._options.max_size} bytes (option max_size); a split reads larger ones"
+            raise DecodeError(text, code="M215", line=1)
+        units = list(read_units([body], self._standard, self._options))
+        if refusals := [fault for unit in units for fault in unit.refusals(self._options)]:
+            raise min(refusals, key=lambda fault: fault.number).error()
+        tree = {
+            "messages": [self._tree(unit) for unit in units if unit.level is self._standard.message],
+            "faults": [fault.text for unit in units for fault in unit.faults],
+        }
+        return Decoded(tree, memory=Original(tree, body, units[0].head.style), plain=True)
+
+    def decode_part(self, raw: bytes, /) -> Decoded:
+        """The one message of an interchange."""
+        units = list(read_units([raw], self._standard, self._options))
+        for fault in (fault for unit in units for fault in unit.refusals(self._options)):
+            raise fault.error()
+        messages = [unit for unit in units if unit.level is self._standard.message]
+        if len(messages) != 1:
+            raise DecodeError(f"a part has one message, this one has {len(messages)}", line=1)
+        tree = self._tree(messages[0])
+        return Decoded(tree, memory=Original(tree, raw, messages[0].head.style), plain=True)
+
+    def parts(self, chunks: Iterable[bytes], path: str, /) -> Iterator[Part | BadPart]:
+        """Yields each message in an interchange of its own. A fault of a group or an interchange ends the parts."""
+        if path != "messages":
+            text = f'there are only "body.messages" to split, not "{path or "body"}"'
+            raise DecodeError(text, code="M219", place=f"body.{path}".rstrip("."))
+        outer: dict[str, Any] = {"messages": [], "faults": []}
+        for unit in read_units(chunks, self._standard, self._options):
+            is_message = unit.level is self._standard.message
+            for envelope in unit.envelopes if is_message else [unit]:
+                for fault in envelope.refusals(self._options):
+                    raise fault.error()
+            if is_message:
+                yield self._part(unit, outer)
+
+    def encode(self, tree: Any, memory: Any = None, /) -> bytes:
+        """A tree that has not changed gives the bytes that were read, unless an option asks for another style."""
+        if not isinstance(memory, Original):
+            return write_tree(tree, self._standard, self._options)
+        options = self._options
+        is_same_style = options.separators is options.newline is None and options.encoding in (
+            None,
+            memory.style.encoding,
+        )
+        if is_same_style and (tree is memory.tree or tree == memory.tree):
+            return memory.raw
+        return write_tree(tree, self._standard, options, memory.style)
+
+    def keeps(self, codec: object) -> bool:
+        """`encode` decides that: the bytes of a part that was taken from a tree are JSON."""
+        return False
+
+    def join(self, bodies: Sequence[bytes], envelope: Envelope, /) -> bytes:
+        """One interchange with the messages of all bodies. They keep their references if these differ."""
+        decoded = [self.decode(body) for body in bodies]
+        messages = [message for item in decoded for message in item.tree["messages"]]
+        if not all(item.tree["messages"] for item in decoded):
+            raise EncodeError("an interchange has no message")
+        first = _lasting(messages[0]["interchange"])
+        for other in (_lasting(message["interchange"]) for message in messages):
+            if names := [name for name in first | other if first.get(name) != other.get(name)]:
+                raise EncodeError(f"the interchanges differ in {', '.join(names)}")
+        reference = make_reference(envelope.id, self._standard.reference_digits)
+        head = {**first, "reference": reference, "date": datetime.fromtimestamp(envelope.created, UTC)}
+        renumbered = {} if len({message["reference"] for message in messages}) == len(messages) else {"reference": ""}
+        joined = [
+            {**message, **renumbered, "interchange": head, "group": message.get("group") and _lasting(message["group"])}
+            for message in messages
+        ]
+        return write_tree({"messages": joined}, self._standard, self._options, decoded[0].memory.style)
+
+    def _tree(self, message: Unit) -> dict[str, Any]:
+        envelopes = {unit.level.name: dict(unit.fields) for unit in message.envelopes}
+        faults = [fault.text for fault in message.faults]
+        return {**message.fields, **envelopes, "segments": message.segments, "faults": faults}
+
+    def _part(self, message: Unit, outer: Any) -> Part | BadPart:
+        raw, tree = self._alone(message), self._tree(message)
+        for fault in message.refusals(self._options):
+            return BadPart(raw, fault.error(), message.head.line, tree)
+        return Part(tree, raw, message.head.line, outer, memory=Original(tree, raw, message.head.style))
+
+    def _alone(self, message: Unit) -> bytes:
+        """The bytes of a message and of its heads, with feet that count only this message."""
+        style, envelopes = message.head.style, message.envelopes
+        text = "".join([*(unit.head.raw for unit in envelopes), *message.raw]) + style.newline
+        writer, count = envelope_writer(self._standard, style), int(message.head.tag != self._standard.lone)
+        feet = [writer.write([unit.level.foot, count, unit.fields["reference"]], "body") for unit in envelopes]
+        return text.encode("latin-1") + b"".join(reversed(feet))
+
+
+def _lasting(head: Mapping[str, str]) -> dict[str, str]:
+    return {name: value for name, value in head.items() if name not in _OF_ONE_SENDING}

@@ -1,0 +1,137 @@
+"""Completes the heads of a tree that is written: a map names the partners, the rest has defaults."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import date, datetime, timedelta
+from decimal import Decimal
+from typing import Any, Final
+
+from esb_plugins.formats.edi.standards import POSITION, X12, Level, Standard
+
+from esb import EncodeError, element_text, read_moment, spell_number
+
+Head = dict[str, str]
+
+ISA_WIDTHS: Final = (2, 10, 2, 10, 2, 15, 2, 15, 6, 4, 1, 5, 9, 1, 1)
+_ISA_DEFAULTS: Final = {
+    "authorization_qualifier": "00", "password_qualifier": "00", "sender_qualifier": "ZZ", "recipient_qualifier": "ZZ",
+    "ack_requested": "0", "usage": "P",
+}  # fmt: skip
+_GROUP_TYPES: Final = {
+    "204": "SM", "210": "IM", "214": "QM", "270": "HS", "271": "HB", "276": "HR", "277": "HN", "810": "IN", "820": "RA",
+    "834": "BE", "835": "HP", "837": "HC", "846": "IB", "850": "PO", "855": "PR", "856": "SH", "860": "PC", "940": "OW",
+    "945": "SW", "997": "FA", "999": "FA",
+}  # fmt: skip
+"""The functional identifier (GS01) of common X12 messages."""
+_STYLE_FIELDS: Final = {"UNB": "decimal_mark", "ISA": "separators"}
+_HINTS: Final = {"reference": "; for example ediReference(message.id)", "date": "; for example now"}
+
+
+def spell_value(value: Any, place: str, decimal_mark: str = ".") -> str:
+    """The text of one value. Raises EncodeError for a value that has no single spelling in EDI."""
+    value = element_text(value)
+    if value is None or isinstance(value, str):
+        return value or ""
+    if isinstance(value, (int, float, Decimal)) and not isinstance(value, bool):
+        try:
+            exact = Decimal(repr(value)) if isinstance(value, float) else value
+            return spell_number(exact).replace(".", decimal_mark)
+        except ValueError as error:
+            raise EncodeError(f"{place}: {error}", code="M226", place=place) from None
+    hint = '; use formatDate(t, "%Y%m%d")' if isinstance(value, (date, timedelta)) else ""
+    raise EncodeError(f"{place} must be a text or a number{hint}", place=place)
+
+
+def interchange_head(standard: Standard, given: Any, group: Any, place: str) -> Head:
+    """UNB or ISA. ISA takes its version from the `group`."""
+    given = _as_map(given, place)
+    is_long = standard is not X12 and spell_value(given.get("version"), place) >= "4"
+    head = _spell_head(standard.interchange, given, place, long_year=is_long)
+    if standard is X12:
+        version = spell_value(group.get("version"), place) if isinstance(group, Mapping) else ""
+        head = _with_defaults(head, {**_ISA_DEFAULTS, "version": version[:5]})
+    else:
+        head = _with_defaults(head, {"syntax": "UNOC", "version": "3"})
+    _require(head, place, "sender", "recipient", "date", "reference")
+    if standard is X12:
+        hint = '; write group.version, for example "004010"'
+        _require(head, place, "time", "version", hint=hint if head["time"] else "")
+        _require_number(head, place)
+        head["reference"] = head["reference"].zfill(9)
+        for name, width in zip(standard.interchange.positions, ISA_WIDTHS, strict=True):
+            _require_width(head, name, width, place)
+    else:
+        _require(head, place, *(() if "time" in given else ("time",)))
+        _require_width(head, "reference", standard.reference_digits, place)
+    return head
+
+
+def group_head(standard: Standard, given: Any, interchange: Head, message_type: str, place: str) -> Head:
+    """UNG or GS. Its reference stays empty when the tree has none."""
+    is_long = standard is X12 or interchange["version"] >= "4"
+    head = _spell_head(standard.group, _as_map(given, place), place, long_year=is_long)
+    defaults = {name: interchange[name] for name in ("sender", "recipient", "date", "time")}
+    if standard is not X12:
+        return _with_defaults(head, {**defaults, "type": message_type, "agency": "UN"})
+    defaults |= {"date": f"20{interchange['date']}", "type": _GROUP_TYPES.get(message_type, ""), "agency": "X"}
+    head = _with_defaults(head, defaults)
+    _require(head, place, "type", "version")
+    _require_number(head, place)
+    return head
+
+
+def message_head(standard: Standard, given: Mapping[str, Any], place: str) -> Head:
+    """UNH or ST. Its reference stays empty when the tree has none."""
+    head = _spell_head(standard.message, given, place, long_year=False)
+    _require(head, place, "type")
+    if standard is X12:
+        return head
+    _require(head, place, "version", "release", hint='; for example version "D" and release "96A"')
+    return _with_defaults(head, {"agency": "UN"})
+
+
+def _as_map(given: Any, place: str) -> Mapping[str, Any]:
+    if not isinstance(given, Mapping):
+        raise EncodeError(f"{place} must be an object with the fields of the envelope", place=place)
+    return given
+
+
+def _spell_head(level: Level, given: Mapping[str, Any], place: str, *, long_year: bool) -> Head:
+    """All fields as texts. A `date` that is a timestamp gives the `time` too."""
+    for name in given:
+        is_extra = name == _STYLE_FIELDS.get(level.head) or (level.head != "ISA" and POSITION.fullmatch(str(name)))
+        if name not in level.positions and not is_extra:
+            text = f"{place}.{name!s:.60} is no field of {level.head}; its fields are {', '.join(level.positions)}"
+            raise EncodeError(text, code="M224", place=place)
+    moment = given.get("date")
+    if isinstance(moment, str) and moment[4:5] == "-":  # a timestamp that was stored as JSON
+        try:
+            moment = read_moment(moment)
+        except ValueError:
+            raise EncodeError(f"{place}.date is not a date", place=f"{place}.date") from None
+    if isinstance(moment, datetime):
+        given = {**given, "date": f"{moment:%Y%m%d}"[0 if long_year else 2 :], "time": f"{moment:%H%M}"}
+    spelled = {name: spell_value(value, f"{place}.{name}") for name, value in given.items()}
+    return dict.fromkeys(level.positions, "") | spelled
+
+
+def _with_defaults(head: Head, defaults: Mapping[str, str]) -> Head:
+    return head | {name: value for name, value in defaults.items() if not head[name]}
+
+
+def _require(head: Head, place: str, *names: str, hint: str = "") -> None:
+    for name in names:
+        if not head[name]:
+            raise EncodeError(f"{place}.{name} is missing{hint or _HINTS.get(name, '')}", place=f"{place}.{name}")
+
+
+def _require_width(head: Head, name: str, width: int, place: str) -> None:
+    if len(head[name]) > width:
+        raise EncodeError(f"{place}.{name} has more than {width} characters", code="M389", place=f"{place}.{name}")
+
+
+def _require_number(head: Head, place: str) -> None:
+    if head["reference"].strip("0123456789") or len(head["reference"]) > 9:
+        text = f"{place}.reference must be a number of up to 9 digits; for example ediReference(message.id, 9)"
+        raise EncodeError(text, code="M389", place=f"{place}.reference")

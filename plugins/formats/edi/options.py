@@ -1,0 +1,69 @@
+"""The options of the EDI formats and of the step `acknowledge`."""
+
+from __future__ import annotations
+
+import codecs
+from typing import Literal
+
+from msgspec import Struct
+
+from esb import Encoding, OptionError, Size
+
+Tolerated = Literal["count", "reference", "end"]
+
+
+class ReadOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """`encoding` replaces the character set that an interchange declares. `tolerate` are the faults of envelopes that
+    are only noted. `line_breaks`: what happens to a line break within a segment."""
+
+    encoding: Encoding | None = None
+    tolerate: tuple[Tolerated, ...] = ()
+    line_breaks: Literal["refuse", "remove", "keep"] | None = None
+    max_size: Size = Size(16_000_000)
+
+
+class CodecOptions(ReadOptions, frozen=True, kw_only=True):
+    """`separators` and `newline` are for writing. Without them a body that was read keeps its own."""
+
+    separators: str | None = None
+    newline: Literal["", "\n", "\r\n"] | None = None
+
+
+class EdifactOptions(CodecOptions, frozen=True, kw_only=True):
+    """`separators` are the six characters of UNA."""
+
+    format: Literal["edifact"] = "edifact"
+
+
+class X12Options(CodecOptions, frozen=True, kw_only=True):
+    """`separators` are those of elements, components, repetitions and segments."""
+
+    format: Literal["x12"] = "x12"
+
+
+class AcknowledgeOptions(ReadOptions, frozen=True, kw_only=True):
+    """`kind` is the message that is made. The other options should be those of the read of the same interchange."""
+
+    kind: Literal["contrl", "997", "999"]
+
+
+def check_reading(options: ReadOptions) -> None:
+    """Raises OptionError for an encoding in which a byte of a letter can look like a separator."""
+    name = codecs.lookup(options.encoding or "ascii").name
+    if name != "utf-8" and not name.startswith(("ascii", "iso8859", "cp125", "cp437", "cp85", "koi8", "mac-")):
+        hint = "use UTF-8, or an encoding with one byte a character that contains ASCII"
+        raise OptionError("encoding", f"EDI cannot be read or written in {name}", hint)
+
+
+def check_options(options: EdifactOptions | X12Options) -> None:
+    """Raises OptionError for a wrong encoding or wrong separators."""
+    check_reading(options)
+    given, usual = options.separators, ":+.? '" if options.format == "edifact" else "*:^~"
+    if given is None:
+        return
+    fits = len(set(given)) == len(given) == len(usual) and given.isascii() and not any(map(str.isalnum, given))
+    if options.format == "edifact":
+        fits = fits and given[2] in ".," and " " not in given[:2] + given[5]
+    if not fits or (options.format == "x12" and " " in given):
+        message = f"separators must be {len(usual)} different signs of ASCII"
+        raise OptionError("separators", message, f'write them in the order of "{usual}"')

@@ -1,0 +1,215 @@
+"""Divides bytes into segments, with the separators and the character set of each interchange.
+
+The bytes are held as ISO-8859-1, one character for each byte. A segment is decoded when its end is found.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from functools import lru_cache
+from typing import Final, Literal, NamedTuple
+
+from esb_plugins.formats.edi.options import ReadOptions, Tolerated
+from esb_plugins.formats.edi.separators import Segment, Separators
+from esb_plugins.formats.edi.standards import CHARACTER_SETS, STANDARDS, TAG, X12, Standard, keeps_line_breaks
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb import DecodeError, LineEncoding, refuse_other_format, shown
+
+MAX_SEGMENT_BYTES: Final = 1_000_000
+BYTE_ORDER_MARK: Final = "\xef\xbb\xbf"
+_OPENING_BYTES: Final = 512
+_GAP: Final = re.compile(r"(?:[ \t\r\n\0\x1a]++|\xef\xbb\xbf)*+")
+_LINE_BREAK: Final = re.compile(r"[\r\n]")
+
+FaultKind = Tolerated | Literal["cut", "syntax", "letter"]
+
+
+class Fault(NamedTuple):
+    """What is wrong at a segment. "end" is a group or an interchange without its foot, "cut" such a message."""
+
+    kind: FaultKind
+    text: str
+    tag: str
+    number: int
+    line: int
+
+    def error(self) -> DecodeError:
+        code = {"syntax": "M210", "letter": "M213"}.get(self.kind, "M730")
+        hint = f'; to accept this from a partner, write tolerate = ["{self.kind}"]'
+        text = f"segment {self.number}: {self.text}{hint if self.kind in ('count', 'reference', 'end') else ''}"
+        return DecodeError(text, code=code, line=self.line)
+
+
+class Style(Struct, frozen=True):
+    """How an interchange is written. `has_advice`: it begins with UNA."""
+
+    separators: Separators
+    encoding: str = ""
+    has_advice: bool = True
+    newline: str = ""
+
+
+class Scanned(NamedTuple):
+    """One segment. `raw` has its bytes with the gap, and the UNA, before it. `fields` are those of a head."""
+
+    tag: str
+    segment: Segment
+    raw: str
+    number: int
+    line: int
+    style: Style
+    fields: dict[str, str] | None = None
+    fault: Fault | None = None
+
+
+class Scanner:
+    """Reads one body once."""
+
+    def __init__(self, chunks: Iterable[bytes], standard: Standard, options: ReadOptions) -> None:
+        self._chunks = iter(chunks)
+        self._standard = standard
+        self._options = options
+        self._heads = {level.head: level for level in (standard.interchange, standard.group, standard.message)}
+        self._text, self._at, self._line, self._number = "", 0, 1, 0
+        self._style = Style(standard.usual)
+        self._has_mark = self._keeps_breaks = False
+
+    def __iter__(self) -> Iterator[Scanned]:
+        """Raises DecodeError when the rest cannot be divided."""
+        gap = self._take_gap()
+        self._has_mark = BYTE_ORDER_MARK in gap
+        self._require_opener()
+        while self._at < len(self._text):
+            if self._text.startswith(self._standard.openers, self._at):
+                yield self._open_interchange(gap)
+            else:
+                yield self._take_segment(gap)
+            gap = self._take_gap()
+
+    def _fill(self) -> bool:
+        """Appends a chunk to what is not read yet. False at the end of the body."""
+        if len(self._text) - self._at > MAX_SEGMENT_BYTES:
+            raise self._too_long()
+        chunk = next(self._chunks, None)
+        if chunk is not None:
+            chunk = chunk.translate(None, b"\r\n") if self._options.line_breaks == "remove" else chunk
+            self._text, self._at = self._text[self._at :] + chunk.decode("latin-1"), 0
+        return chunk is not None
+
+    def _too_long(self) -> DecodeError:
+        text = f"segment {self._number + 1} has no end within {MAX_SEGMENT_BYTES} bytes"
+        return DecodeError(text, code="M215", line=self._line)
+
+    def _take(self, end: int) -> str:
+        taken, self._at = self._text[self._at : end], end
+        self._line += taken.count("\n")
+        return taken
+
+    def _take_gap(self) -> str:
+        """Takes the blanks before a segment, and makes sure that the beginning of the segment is there."""
+        while True:
+            found = _GAP.match(self._text, self._at)
+            assert found is not None
+            if len(self._text) - found.end() >= _OPENING_BYTES or not self._fill():
+                return self._take(found.end())
+
+    def _require_opener(self) -> None:
+        start = self._text[self._at : self._at + _OPENING_BYTES]
+        if start.startswith(self._standard.openers):
+            return
+        refuse_other_format(start.encode("latin-1"))
+        if start.startswith(("\xff\xfe", "\xfe\xff")) or start[1:2] == "\0":
+            raise DecodeError("this is UTF-16; save it in the character set of the interchange", code="M213", line=1)
+        other = next((name for name, item in STANDARDS.items() if start.startswith(item.openers)), "")
+        found = f'this is {other}: write read = "{other}"' if other else f"this one begins with {shown(start[:20])}"
+        text = (
+            f"an interchange begins with {' or '.join(self._standard.openers)}; {found if start else 'this is empty'}"
+        )
+        raise DecodeError(text, line=self._line)
+
+    def _open_interchange(self, gap: str) -> Scanned:
+        """Takes UNA and the head, and sets the style for the segments that follow."""
+        standard, start = self._standard, self._text[self._at : self._at + _OPENING_BYTES]
+        try:
+            opening = standard.open(start)
+        except ValueError as error:
+            hint = '; if the lines are wrapped, write line_breaks = "remove"' if "\n" in start[4:100] else ""
+            raise DecodeError(f"segment {self._number + 1}: {error}{hint}", line=self._line) from None
+        if opening.advice:
+            gap += self._take(self._at + opening.advice) + self._take_gap()
+        start = self._text[self._at : self._at + _OPENING_BYTES]
+        if not start.startswith(standard.interchange.head + opening.separators.element):
+            text = f"{standard.interchange.head}{opening.separators.element} is expected, not {shown(start[:20])}"
+            raise DecodeError(f"segment {self._number + 1}: {text}", line=self._line)
+        declared = CHARACTER_SETS.get(start[4:8], "ascii") if standard is not X12 else "utf-8"
+        encoding = self._options.encoding or ("utf-8" if self._has_mark else declared)
+        self._style, self._keeps_breaks = Style(opening.separators, encoding, bool(opening.advice)), False
+        head = self._take_segment(gap)
+        fields = _interchange_fields(standard, head.fields or {}, opening.separators)
+        separators = opening.separators if standard.repeats(fields) else replace(opening.separators, repetition="")
+        newline = re.match(r"\r?\n|", self._text[self._at : self._at + 2])
+        self._style = replace(self._style, separators=separators, newline=newline[0] if newline else "")
+        self._keeps_breaks = keeps_line_breaks(self._options.line_breaks, fields)
+        return head._replace(fields=fields, style=self._style)
+
+    def _take_segment(self, gap: str) -> Scanned:
+        pattern, line = _segment_pattern(self._style.separators), self._line
+        while (found := pattern.match(self._text, self._at)) is None and self._fill():
+            pass
+        end = len(self._text) if found is None else found.end()
+        if end - self._at > MAX_SEGMENT_BYTES:
+            raise self._too_long()
+        raw = self._take(end)
+        self._number += 1
+        text, problem = self._decode(raw.rstrip(" \t\r\n\0\x1a") if found is None else raw[:-1], line)
+        tag = text.partition(self._style.separators.element)[0]
+        if found is None and tag != self._standard.interchange.foot:
+            problem = "cut", f"the last segment has no {self._style.separators.terminator!r} at its end"
+        elif not self._keeps_breaks and _LINE_BREAK.search(text):
+            hint = 'write line_breaks = "remove" for wrapped lines, or "keep" if it belongs to the value'
+            problem = "syntax", f"a line break stands within the segment {shown(tag[:3])}; {hint}"
+        elif not TAG.fullmatch(tag):
+            problem = "syntax", f"{shown(tag[:20])} is not the tag of a segment"
+        fault = None if problem is None else Fault(*problem, tag, self._number, line)
+        level, separators = self._heads.get(tag), self._style.separators
+        if level is None:
+            return Scanned(tag, separators.split(text), gap + raw, self._number, line, self._style, None, fault)
+        segment = head_separators(self._standard, separators).split(text)
+        return Scanned(tag, segment, gap + raw, self._number, line, self._style, level.fields(segment), fault)
+
+    def _decode(self, raw: str, line: int) -> tuple[str, tuple[FaultKind, str] | None]:
+        if raw.isascii():
+            return raw, None
+        data, encoding = raw.encode("latin-1"), self._style.encoding
+        if problem := LineEncoding(encoding).find_fault(data.decode(encoding, "surrogateescape"), line):
+            return raw, (
+                "letter",
+                problem if "encoding =" in problem else f"{problem}; the option encoding names another",
+            )
+        return data.decode(encoding), None
+
+
+def head_separators(standard: Standard, separators: Separators) -> Separators:
+    """The separators within a head. No head has repetitions, and those of X12 have no components."""
+    return replace(separators, repetition="", component="" if standard is X12 else separators.component)
+
+
+def _interchange_fields(standard: Standard, fields: dict[str, str], separators: Separators) -> dict[str, str]:
+    """ISA loses its padding. The tree gets what its values depend on: the separators of X12, which no value can
+    contain, and the decimal mark of EDIFACT."""
+    if standard is not X12:
+        return {**fields, "decimal_mark": separators.decimal_mark}
+    named = {name: fields[name].strip(" ") for name in standard.interchange.positions}
+    named["separators"] = (
+        separators.element + separators.component + (separators.repetition or " ") + separators.terminator
+    )
+    return {**named, "standard": ""} if separators.repetition else named
+
+
+@lru_cache(maxsize=64)
+def _segment_pattern(separators: Separators) -> re.Pattern[str]:
+    end, release = re.escape(separators.terminator), re.escape(separators.release)
+    return re.compile(f"(?:[^{end}{release}]++|{release}.)*+{end}" if release else f"[^{end}]*+{end}", re.DOTALL)

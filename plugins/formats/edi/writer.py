@@ -1,0 +1,244 @@
+"""Writes a tree as interchanges. Feet are not in the tree: their counts and references are made here."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import groupby
+from typing import Any, NamedTuple
+
+from esb_plugins.formats.edi.heads import ISA_WIDTHS, Head, group_head, interchange_head, message_head, spell_value
+from esb_plugins.formats.edi.options import CodecOptions
+from esb_plugins.formats.edi.scanner import Style, head_separators
+from esb_plugins.formats.edi.separators import Segment, Separators, occurrences
+from esb_plugins.formats.edi.standards import (
+    CHARACTER_SETS,
+    POSITION,
+    TAG,
+    X12,
+    Level,
+    Standard,
+    are_signs,
+    edifact_separators,
+    keeps_line_breaks,
+    x12_separators,
+)
+from msgspec.structs import replace
+
+from esb import EncodeError
+
+MAX_LOOP_DEPTH = 20
+_BESIDE_HEAD = ("interchange", "group", "segments", "faults")
+
+
+class _Message(NamedTuple):
+    interchange: Head
+    group: Head | None
+    head: Head
+    segments: Sequence[Any]
+    place: str
+
+
+def write_tree(tree: Any, standard: Standard, options: CodecOptions, read: Style | None = None) -> bytes:
+    """Writes one message, or `{"messages": [...]}`. Neighbours with equal heads share an envelope. `read` is the style
+    of the body that the tree came from. Raises EncodeError."""
+    messages = [_complete(standard, item, place) for item, place in _messages_of(tree)]
+    return b"".join(
+        _InterchangeWriter(standard, head, options, read).write(list(items))
+        for head, items in groupby(messages, lambda item: item.interchange)
+    )
+
+
+def _messages_of(tree: Any) -> Iterator[tuple[Any, str]]:
+    """The messages with their places. An `interchange` or `group` beside the list holds for all of them."""
+    if not isinstance(tree, Mapping) or "messages" not in tree:
+        yield tree, "body"
+        return
+    if other := next((name for name in tree if name not in ("messages", "interchange", "group", "faults")), None):
+        raise EncodeError(f"body.{other!s:.60} cannot stand beside body.messages", code="M224", place="body")
+    if not isinstance(tree["messages"], (list, tuple)) or not tree["messages"]:
+        raise EncodeError("body.messages must be a list with at least one message", place="body.messages")
+    for number, item in enumerate(tree["messages"]):
+        common = {name: tree[name] for name in ("interchange", "group") if isinstance(item, Mapping) and name in tree}
+        merged = {name: _merged(item.get(name), head) for name, head in common.items()}
+        yield {**item, **merged} if merged else item, f"body.messages[{number}]"
+
+
+def _merged(own: Any, common: Any) -> Any:
+    return {**own, **common} if isinstance(own, Mapping) and isinstance(common, Mapping) else common
+
+
+def _complete(standard: Standard, item: Any, place: str) -> _Message:
+    if not isinstance(item, Mapping) or not isinstance(item.get("segments"), (list, tuple)):
+        text = f"{place} is no message of {standard.name}: it needs interchange, type and the list segments"
+        raise EncodeError(text, place=place)
+    head = message_head(standard, {name: item[name] for name in item if name not in _BESIDE_HEAD}, place)
+    group, segments = item.get("group"), list(_flattened(item["segments"]))
+    interchange = interchange_head(standard, item.get("interchange"), group, f"{place}.interchange")
+    if head["type"] == standard.lone or (group is None and standard is not X12):
+        return _Message(interchange, None, head, segments, place)
+    group = group_head(standard, group or {}, interchange, head["type"], f"{place}.group")
+    return _Message(interchange, group, head, segments, place)
+
+
+def _flattened(items: Sequence[Any], depth: int = MAX_LOOP_DEPTH) -> Iterator[Any]:
+    """The segments of a list that may have loops: lists of segments in place of a segment."""
+    for item in items:
+        if depth and isinstance(item, (list, tuple)) and (not item or isinstance(item[0], (list, tuple))):
+            yield from _flattened(item, depth - 1)
+        else:
+            yield item
+
+
+class SegmentWriter:
+    """Writes segments in one style. Empty components and elements at the end are left out."""
+
+    def __init__(self, style: Style, *, keeps_breaks: bool = False) -> None:
+        self._style = style
+        signs = self._signs = style.separators
+        self._releases = {ord(sign): signs.release + sign for sign in signs.reserved if signs.release}
+        refused = ("" if signs.release else signs.reserved) + ("" if keeps_breaks else "\r\n")
+        self._refused = re.compile(f"[{re.escape(refused)}]" if refused else "(?!)")
+
+    def write(self, segment: Segment, place: str) -> bytes:
+        elements = [self._element(item, f"{place}[{at}]") for at, item in enumerate(segment)]
+        return self.line(_joined(self._signs.element, elements), place)
+
+    def line(self, text: str, place: str) -> bytes:
+        """The text with the terminator and the line end."""
+        end, encoding = self._signs.terminator, self._style.encoding
+        try:
+            return text.encode(encoding) + (end + ("" if end == "\n" else self._style.newline)).encode("latin-1")
+        except UnicodeEncodeError as error:
+            hint = "name another character set in interchange.syntax, or with the option encoding"
+            message = f"{place}: U+{ord(error.object[error.start]):04X} is not in {encoding}; {hint}"
+            raise EncodeError(message, code="M225", place=place) from None
+
+    def _element(self, element: Any, place: str) -> str:
+        if type(element) is str:
+            return self.value(element, place)
+        items = [[self.value(value, place) for value in item] for item in occurrences(element)]
+        if len(items) > 1 and not self._signs.repetition:
+            raise EncodeError(f"{place} is repeated, but this interchange has no separator for that", place=place)
+        if not self._signs.component and any(len(item) > 1 for item in items):
+            raise EncodeError(f"{place} cannot have components", place=place)
+        return _joined(self._signs.repetition, [_joined(self._signs.component, item) for item in items])
+
+    def value(self, value: Any, place: str) -> str:
+        text = value if type(value) is str else spell_value(value, place, self._signs.decimal_mark)
+        if found := self._refused.search(text):
+            hint = (
+                "replace it, or choose other separators" if found[0] not in "\r\n" else "replace it, as squeeze() does"
+            )
+            raise EncodeError(f"{place} contains {found[0]!r}; {hint}", code="M225", place=place)
+        return text.translate(self._releases) if self._releases else text
+
+
+def _joined(separator: str, texts: list[str]) -> str:
+    while texts and not texts[-1]:
+        texts.pop()
+    return separator.join(texts)
+
+
+def _choose_style(standard: Standard, head: Head, options: CodecOptions, read: Style | None) -> Style:
+    """An option counts first, then the tree, then the body that was read, then what is usual."""
+    style = read or Style(standard.usual, "utf-8" if standard is X12 else "ascii")
+    signs: Separators = style.separators
+    if options.separators is not None:
+        signs = (x12_separators if standard is X12 else edifact_separators)(options.separators)
+    elif own := head.get("separators"):
+        if len(own) != 4 or max(own) > "\xff" or not are_signs(x12_separators(own)):
+            raise EncodeError('separators are four different signs, as "*:^~"', place="body.interchange.separators")
+        signs = x12_separators(own)
+    spare = "" if standard.usual.repetition in signs.reserved else standard.usual.repetition
+    mark = head.get("decimal_mark") or signs.decimal_mark
+    if mark not in (".", ","):
+        raise EncodeError('the decimal_mark is "." or ","', place="body.interchange.decimal_mark")
+    signs = replace(signs, decimal_mark=mark, repetition=(signs.repetition or spare) if standard.repeats(head) else "")
+    encoding = options.encoding or CHARACTER_SETS.get(head.get("syntax", ""), style.encoding)
+    newline = style.newline if options.newline is None else options.newline
+    return Style(signs, encoding, standard is not X12 and (style.has_advice or signs != style.separators), newline)
+
+
+class _InterchangeWriter:
+    def __init__(self, standard: Standard, head: Head, options: CodecOptions, read: Style | None) -> None:
+        self._standard = standard
+        self._head = head
+        self._envelope_tags = standard.envelope_tags
+        style = self._style = _choose_style(standard, head, options, read)
+        self._segments = SegmentWriter(style, keeps_breaks=keeps_line_breaks(options.line_breaks, head))
+        self._heads = envelope_writer(standard, style)
+
+    def write(self, messages: Sequence[_Message]) -> bytes:
+        place = f"{messages[0].place}.interchange"
+        lone = [item for item in messages if item.head["type"] == self._standard.lone]
+        others = [item for item in messages if item.head["type"] != self._standard.lone]
+        groups = [(head, list(items)) for head, items in groupby(others, lambda item: item.group)]
+        if len(groups) > 1 and any(head is None for head, _ in groups):
+            raise EncodeError("all messages of an interchange have a group, or none has", place=place)
+        lines = [self._opening(place), *(line for item in lone for line in self._content(item))]
+        for number, (head, items) in enumerate(groups):
+            lines += self._messages(items) if head is None else self._group(head, items, number)
+        count = len(others) if groups and groups[0][0] is None else len(groups)
+        return b"".join([*lines, self._foot(self._standard.interchange, count, self._head)])
+
+    def _opening(self, place: str) -> bytes:
+        signs, head = self._style.separators, self._head
+        if self._standard is not X12:
+            advice = f"UNA{signs.component}{signs.element}{signs.decimal_mark}{signs.release or ' '}"
+            first = self._heads.line(advice + (signs.repetition or " "), place) if self._style.has_advice else b""
+            return first + self._head_segment(self._standard.interchange, head, place)
+        values = {name: self._heads.value(head[name], f"{place}.{name}") for name in X12.interchange.positions}
+        values["standard"] = signs.repetition or values["standard"] or "U"
+        padded = [text.ljust(width) for text, width in zip(values.values(), ISA_WIDTHS, strict=True)]
+        if not "".join(padded).isascii():
+            raise EncodeError(f"{place} must be ASCII: ISA has a fixed length", code="M225", place=place)
+        return self._heads.line(signs.element.join(["ISA", *padded, signs.component]), place)
+
+    def _group(self, head: Head, messages: Sequence[_Message], number: int) -> list[bytes]:
+        """A 997 names only the group, so the reference of an X12 group follows from that of its interchange."""
+        first = int(self._head["reference"]) if self._standard is X12 else 1
+        head = {**head, "reference": head["reference"] or str((first + number) % 10**9)}
+        level, place = self._standard.group, f"{messages[0].place}.group"
+        return [
+            self._head_segment(level, head, place),
+            *self._messages(messages),
+            self._foot(level, len(messages), head),
+        ]
+
+    def _messages(self, messages: Sequence[_Message]) -> list[bytes]:
+        lines, level = [], self._standard.message
+        for number, item in enumerate(messages, 1):
+            reference = item.head["reference"] or str(number)
+            head = {**item.head, "reference": reference.zfill(4) if self._standard is X12 else reference}
+            lines.append(self._head_segment(level, head, item.place))
+            lines += [*self._content(item), self._foot(level, len(item.segments) + 2, head)]
+        return lines
+
+    def _content(self, message: _Message) -> Iterator[bytes]:
+        for number, segment in enumerate(message.segments):
+            place = f"{message.place}.segments[{number}]"
+            tag = segment[0] if isinstance(segment, (list, tuple)) and segment else None
+            if not isinstance(tag, str) or not TAG.fullmatch(tag):
+                raise EncodeError(f'{place} must be a list that begins with a tag, as ["QTY", 5]', place=place)
+            if tag in self._envelope_tags:
+                raise EncodeError(f"{place}: leave out {tag}; the envelopes are made when writing", place=place)
+            yield self._segments.write(segment, place)
+
+    def _head_segment(self, level: Level, head: Head, place: str) -> bytes:
+        unnamed = {name: (int(found[1]), int(found[2])) for name in head if (found := POSITION.fullmatch(name))}
+        segment: Segment = [level.head]
+        for name, (element, component) in {**level.positions, **unnamed}.items():
+            segment += [[] for _ in range(element + 1 - len(segment))]
+            segment[element] += [""] * (component - len(segment[element]))
+            segment[element][component - 1] = head[name]
+        return self._heads.write(segment, place)
+
+    def _foot(self, level: Level, count: int, head: Head) -> bytes:
+        return self._heads.write([level.foot, count, head["reference"]], "body")
+
+
+def envelope_writer(standard: Standard, style: Style) -> SegmentWriter:
+    """The writer of heads and feet. Those of X12 have no components, so their values may contain that separator."""
+    signs = head_separators(standard, style.separators) if standard is X12 else style.separators
+    return SegmentWriter(replace(style, separators=signs))
