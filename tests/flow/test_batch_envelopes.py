@@ -95,3 +95,12 @@ def test_a_format_without_envelopes_is_refused(tmp_path: Path) -> None:
     _, (problem,) = load_with_problems(file, load_plugins(extra=[Plugin()]), {})
     assert (problem.code, problem.line) == ("E112", 9)
     assert "sack" in problem.hint
+
+
+async def test_a_batch_is_one_file_that_has_the_name_of_its_first_message(tmp_path: Path) -> None:
+    text = CONFIG.replace('memory = "erp"', 'file = "out"\nname = "sack-{message.id}.txt"')
+    async with open_harness(text, plugins=[Plugin()], folder=tmp_path, real=["erp"]) as bus:
+        ids = [(await bus.send("r", letter)).id for letter in "abcdef"]
+        await bus.advance(5)
+    files = {file.name: file.read_text().partition("|")[2] for file in (tmp_path / "out").glob("sack-*")}
+    assert files == {f"sack-{ids[0]}.txt": "a|b|c|END 3", f"sack-{ids[3]}.txt": "d|e|f|END 3"}

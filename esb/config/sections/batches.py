@@ -12,7 +12,7 @@ from esb.config.sections.parse_context import ParseContext
 from esb.config.sections.unavailable import steps_before_delivery
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, suggest_word
-from esb.plugin.option_types import Template
+from esb.plugin.option_types import NameTemplate, Template
 
 MAX_WAIT_S = 600
 """How long a delivery may wait for others. Longer groups are built by a gather step."""
@@ -59,7 +59,7 @@ def _find_conflicts(config: Config, target: TargetSpec) -> Iterator[tuple[str, s
     for group in config.targets.values():
         if target.name in group.members:
             yield f"{group.name} sends it one delivery at a time", "remove batch"
-    varying = next((text for _, text in leaves(target.options) if isinstance(text, Template) and "{" in text), None)
+    varying = next((text for _, text in leaves(target.options) if _depends_on_message(text, target.batch)), None)
     if varying is not None:
         yield f'"{varying}" depends on the message', "write a value that is the same for all messages, or remove batch"
     for route in config.routes.values():
@@ -68,3 +68,10 @@ def _find_conflicts(config: Config, target: TargetSpec) -> Iterator[tuple[str, s
             yield f"the senders of {route.name} get its response", hint
         if any(target.name in step.callees for step in steps_before_delivery(route, config.targets)):
             yield f"a step of {route.name} calls it", hint
+
+
+def _depends_on_message(value: object, batch: BatchSpec | None) -> bool:
+    """The file of an envelope needs a name of its own, which `{message.id}` of its first message gives."""
+    if isinstance(value, NameTemplate) and batch is not None and batch.form not in BATCH_FORMS:
+        return "{" in value.replace("{message.id}", "")
+    return isinstance(value, Template) and "{" in value
