@@ -1,7 +1,8 @@
-"""Formats a value for a template, and escapes it for a URL, a header or a file name."""
+"""Formats a value for a template, and escapes it for a URL, a header, HTML or a file name."""
 
 from __future__ import annotations
 
+import html
 from datetime import datetime, timedelta
 from decimal import Decimal
 from typing import Any, Literal
@@ -12,7 +13,7 @@ from esb.expressions.conversions import to_string
 from esb.expressions.values import Optional, describe_value
 from esb.message.element_text import element_text
 
-Quote = Literal["url", "header", "file"]
+Quote = Literal["url", "header", "html", "file"]
 _FORBIDDEN = {"header": "\r\n\0", "file": "/\\\0"}
 
 
@@ -46,11 +47,14 @@ def placeholder_text(value: Any, quote: str | None, text: str, offset: int = 0) 
 
 
 def escape(plain: str, quote: str | None, text: str, offset: int = 0) -> str:
-    """Escapes a text. `url` percent-encodes. `header` and `file` raise ExpressionError for special characters."""
+    """Escapes a text. `url` percent-encodes, `html` writes entities. `header` and `file` raise ExpressionError for
+    special characters."""
     if quote is None:
         return plain
     if quote == "url":
         return percent(plain, safe="")
+    if quote == "html":
+        return html.escape(plain)
     bad = next((letter for letter in plain if letter in _FORBIDDEN[quote]), None)
     if bad is None and quote == "file" and (not plain or plain[0] in ".-"):
         bad = plain[:1]

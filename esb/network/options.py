@@ -61,6 +61,17 @@ class PortOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
         """Only one node dials, since the peer would send each message to both."""
         return self.dial
 
+    def refusal(self, host: str, open_count: int) -> str:
+        """Why a connection from this IP address is refused while `open_count` others are open; "" when it is not."""
+        if self.allow:
+            address = ipaddress.ip_address(host)
+            address = getattr(address, "ipv4_mapped", None) or address
+            if not any(address in network for network in self.networks()):
+                return f"a connection of {host} was refused: it is not in allow"
+        if open_count >= self.max_connections:
+            return f"a connection of {host} was refused: max_connections is {self.max_connections}"
+        return ""
+
     def networks(self) -> list[ipaddress.IPv4Network | ipaddress.IPv6Network]:
         """The networks of `allow`. Raises OptionError."""
         try:

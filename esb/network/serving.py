@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import ipaddress
 from collections.abc import Awaitable, Callable, Collection
 from functools import partial
 from typing import Any, Final
@@ -76,7 +75,6 @@ class ListeningSource:
         self._frames = frames
         self._receiver = receiver
         self._context = context
-        self._networks = options.networks()
         self._tasks: dict[Connection, asyncio.Task[None]] = {}
 
     async def run(self, accept: Accept) -> None:
@@ -106,25 +104,13 @@ class ListeningSource:
     def _admit(self, accept: Accept, connection: Connection) -> None:
         if not self.port:
             connection.abort()
-        elif refusal := self._refusal(connection):
+        elif refusal := self._options.refusal((connection.detail("peername") or ("::",))[0], len(self._tasks)):
             self._receiver.report(refusal)
             connection.abort()
         else:
             task = asyncio.create_task(self._receiver.serve(connection, accept), name=f"peer {connection.peer}")
             self._tasks[connection] = task
             task.add_done_callback(lambda _: self._tasks.pop(connection))
-
-    def _refusal(self, connection: Connection) -> str:
-        """Why a connection is refused; "" when it is not."""
-        host = (connection.detail("peername") or ("::",))[0]
-        if self._networks:
-            address = ipaddress.ip_address(host)
-            address = getattr(address, "ipv4_mapped", None) or address
-            if not any(address in network for network in self._networks):
-                return f"a connection of {host} was refused: it is not in allow"
-        if len(self._tasks) >= self._options.max_connections:
-            return f"a connection of {host} was refused: max_connections is {self._options.max_connections}"
-        return ""
 
 
 class DialingSource:

@@ -205,6 +205,12 @@ class HeaderTemplate(Template):
     __slots__ = ()
 
 
+class HtmlTemplate(Template):
+    """A template for HTML: its values are escaped, so that they stay text."""
+
+    __slots__ = ()
+
+
 class NameTemplate(Template):
     """A template for a file name: its values may not contain separators, NUL, or a leading dot or dash."""
 
@@ -215,6 +221,7 @@ QUOTING: Final[dict[type[Template], str | None]] = {
     Template: None,
     UrlTemplate: "url",
     HeaderTemplate: "header",
+    HtmlTemplate: "html",
     NameTemplate: "file",
 }
 

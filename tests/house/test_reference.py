@@ -285,6 +285,10 @@ def whole(kind: str, name: str, key: str, example: str) -> dict[str, str]:
         given["set"] = known["set"]["example"]
     if name == "gather":
         given["until"] = known["until"]["example"]
+    if name in ("imap", "smtp") and key in ("user", "password"):
+        given |= {word: known[word]["example"] for word in ("user", "password")}
+    if name == "imap":
+        given |= {"starttls": {"imap": '"imap://mail.example.org"'}, "flag": {"after": '"mark"'}}.get(key, {})
     if key in ("cert", "key") and "cert" in known:
         given |= {word: known[word]["example"] for word in ("cert", "key")}
     return {**given, key: example}

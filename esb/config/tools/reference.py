@@ -35,6 +35,7 @@ _UNITS: Final = {
     units.Template: "text with `{CEL}`",
     units.UrlTemplate: "URL with `{CEL}`",
     units.HeaderTemplate: "header with `{CEL}`",
+    units.HtmlTemplate: "HTML with `{CEL}`",
     units.NameTemplate: "file name with `{CEL}`",
     units.Secret: "`secret:NAME`",
     units.Encoding: "encoding",

@@ -1,0 +1,160 @@
+"""Makes the mail of a delivery (RFC 5322 and MIME). Pure functions: each attempt gives the same bytes.
+
+Headers are written here, because `email.message.EmailMessage` decodes a value that looks like an encoded word. A text
+of a message could bring in a line break that way.
+"""
+
+from __future__ import annotations
+
+import base64
+import binascii
+import hashlib
+import mimetypes
+import re
+from collections.abc import Sequence
+from email.utils import formatdate
+from typing import Final
+from urllib.parse import quote
+
+from esb_plugins.adapters.mail.addresses import Address, count_entries, parse_addresses
+from esb_plugins.adapters.mail.options import SmtpTarget
+from msgspec import Struct
+
+from esb import ContentType, Delivery
+
+MAX_NAME_BYTES: Final = 255
+MAX_HEADER_CHARS: Final = 10_000
+_WORD_BYTES: Final = 39
+"""Bytes in one encoded word, so that its line stays within the 76 characters of RFC 2047."""
+_PLAIN: Final = re.compile(r"(?!.*=\?)[ -~]{0,900}")
+_MEDIA_TYPE: Final = re.compile(r"(?!multipart/|message/)[a-z0-9.+_-]{1,100}/[a-z0-9.+_-]{1,100}")
+_ADDRESS_HEADERS: Final = {"from_": "From", "to": "To", "cc": "Cc", "reply_to": "Reply-To"}
+
+
+class Mail(Struct, frozen=True):
+    """`sender` and `recipients` are those of the envelope."""
+
+    sender: str
+    recipients: list[str]
+    message_id: str
+    content: bytes
+
+
+class Composer:
+    """Makes the mails of one target."""
+
+    def __init__(self, options: SmtpTarget, id_header: str | None) -> None:
+        self._options = options
+        self._id_header = id_header
+        self._most = {
+            name: None if options.address_lists and name != "from_" else count_entries(text)
+            for name, text in options.address_templates().items()
+        }
+
+    @property
+    def uses_body(self) -> bool:
+        return self._options.attachment is not None or (self._options.text is None and self._options.html is None)
+
+    def compose(self, delivery: Delivery, body: bytes) -> Mail:
+        """Raises ValueError for a value that cannot stand in a mail."""
+        addresses = {name: self._addresses(name, delivery) for name in self._most}
+        recipients = [item.mailbox for name in ("to", "cc", "bcc") for item in addresses.get(name, ())]
+        for name in ("from_", "to"):
+            if not addresses[name]:
+                raise ValueError(f"{name.rstrip('_')} is empty")
+        sender = addresses["from_"][0].mailbox
+        message_id = f"<{quote(delivery.id, safe='')}@{sender.rpartition('@')[2]}>"
+        headers = {
+            title: ",\r\n ".join(map(_address, addresses[name]))
+            for name, title in _ADDRESS_HEADERS.items()
+            if addresses.get(name)
+        }
+        headers |= {"Date": formatdate(delivery.created, usegmt=True), "Message-ID": message_id}
+        head = "".join(f"{name}: {value}\r\n" for name, value in (headers | self._text_headers(delivery)).items())
+        return Mail(sender, list(dict.fromkeys(recipients)), message_id, head.encode() + self._content(delivery, body))
+
+    def _addresses(self, name: str, delivery: Delivery) -> list[Address]:
+        try:
+            return parse_addresses(_limited(delivery.values[name]), self._most[name])
+        except ValueError as error:
+            raise ValueError(f"{name.rstrip('_')}: {error}") from None
+
+    def _text_headers(self, delivery: Delivery) -> dict[str, str]:
+        headers = {"Subject": delivery.values["subject"], "MIME-Version": "1.0", "Esb-Hops": str(delivery.hops + 1)}
+        headers |= {name: delivery.values[f"headers.{name}"] for name in self._options.headers}
+        if "auto-submitted" not in map(str.lower, headers):
+            headers["Auto-Submitted"] = "auto-generated"  # RFC 3834: out-of-office replies are not sent to it
+        if self._id_header and self._id_header.lower() not in map(str.lower, headers.keys() | {"message-id"}):
+            headers[self._id_header] = delivery.id
+        return {name: text if _PLAIN.fullmatch(_limited(text)) else _encoded(text) for name, text in headers.items()}
+
+    def _content(self, delivery: Delivery, body: bytes) -> bytes:
+        values, media = delivery.values, ContentType.parse(delivery.media_type)
+        boundary = "=_" + hashlib.sha256(delivery.id.encode()).hexdigest()[:24]  # no transfer encoding writes "=_"
+        texts = [_text(values[name], kind) for name, kind in (("text", "plain"), ("html", "html")) if name in values]
+        if len(texts) == 2:
+            texts = [_multipart("alternative", f"{boundary}a", texts)]
+        if "attachment" in values:
+            file = _attachment(values["attachment"], media, body)
+            return _multipart("mixed", f"{boundary}m", [*(texts or [_text("", "plain")]), file])
+        return texts[0] if texts else _text(_body_text(body, media), "html" if media.name == "text/html" else "plain")
+
+
+def _limited(text: str) -> str:
+    if len(text) > MAX_HEADER_CHARS:
+        raise ValueError(f"a header has over {MAX_HEADER_CHARS} characters")
+    return text
+
+
+def _encoded(text: str) -> str:
+    """The text as encoded words (RFC 2047), each with whole characters."""
+    words = [b""]
+    for letter in map(str.encode, text):
+        if len(words[-1]) + len(letter) > _WORD_BYTES:
+            words.append(b"")
+        words[-1] += letter
+    return "\r\n ".join(f"=?utf-8?b?{base64.b64encode(word).decode()}?=" for word in words)
+
+
+def quoted(text: str) -> str:
+    return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
+
+
+def _address(address: Address) -> str:
+    if not address.name:
+        return address.mailbox
+    is_plain = len(address.name) <= MAX_NAME_BYTES and _PLAIN.fullmatch(address.name)
+    return f"{quoted(address.name) if is_plain else _encoded(address.name)} <{address.mailbox}>"
+
+
+def _body_text(body: bytes, media: ContentType) -> str:
+    encoding = media.encoding or "utf-8"
+    try:
+        return body.decode(encoding).removeprefix("\ufeff")
+    except UnicodeError:
+        raise ValueError(f'the body is not a text in {encoding}; send it with attachment = "NAME"') from None
+
+
+def _text(text: str, kind: str) -> bytes:
+    lines = binascii.b2a_qp(re.sub(r"\r\n?", "\n", text).encode()).replace(b"\n", b"\r\n")
+    head = f"Content-Type: text/{kind}; charset=utf-8\r\nContent-Transfer-Encoding: quoted-printable\r\n\r\n"
+    return head.encode() + lines + (b"=\r\n" if lines and not lines.endswith(b"\n") else b"")
+
+
+def _attachment(name: str, media: ContentType, body: bytes) -> bytes:
+    if not 0 < len(name.encode()) <= MAX_NAME_BYTES:
+        raise ValueError(f"the name of the attachment is empty, or has over {MAX_NAME_BYTES} bytes")
+    kind = media.name or mimetypes.guess_type(name)[0] or ""
+    kind = kind if _MEDIA_TYPE.fullmatch(kind) else "application/octet-stream"
+    charset = f"; charset={media.charset}" if re.fullmatch(r"[A-Za-z0-9_-]{1,40}", media.charset) else ""
+    file = f"filename={quoted(name)}" if _PLAIN.fullmatch(name) else f"filename*=utf-8''{quote(name, safe='')}"
+    head = f"Content-Type: {kind}{charset}\r\nContent-Disposition: attachment;\r\n {file}\r\n"
+    return f"{head}Content-Transfer-Encoding: base64\r\n\r\n".encode() + base64.encodebytes(body).replace(
+        b"\n", b"\r\n"
+    )
+
+
+def _multipart(kind: str, boundary: str, parts: Sequence[bytes]) -> bytes:
+    line = f"\r\n--{boundary}".encode()
+    head = f'Content-Type: multipart/{kind}; boundary="{boundary}"\r\n'.encode()
+    return b"".join([head, *(piece for part in parts for piece in (line, b"\r\n", part)), line, b"--\r\n"])

@@ -1,0 +1,221 @@
+"""The source `imap`: fetches the mails of a folder, and puts a mail away only when all its messages are stored."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import logging
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
+from itertools import islice
+from typing import Any, Final
+
+from esb_plugins.adapters.mail.extract import extract
+from esb_plugins.adapters.mail.mailbox import Mailbox
+from esb_plugins.adapters.mail.options import ImapSource, MailContent, refuse_auth
+from msgspec.structs import replace
+
+from esb import (
+    Accept,
+    Context,
+    DecodeError,
+    DeliveryError,
+    Incoming,
+    MessageError,
+    Rejected,
+    Unauthorized,
+    Unavailable,
+    describe,
+)
+
+log = logging.getLogger("esb.mail")
+
+EVERY_S: Final = 30.0
+LOGIN_PAUSE_S: Final = 300.0
+"""The shortest pause after a refused login, so that the account is not locked."""
+BATCH_MAILS: Final = 50
+BATCH_BYTES: Final = 1_000_000
+
+
+class Session:
+    """One connection to the folder. `call` runs a method of `mailbox` in a thread."""
+
+    def __init__(self, options: ImapSource, context: Context) -> None:
+        self.mailbox = Mailbox(options, context)
+        self._context = context
+        self._running: asyncio.Future[Any] | None = None
+
+    async def call(self, method: Callable[..., Any], *arguments: Any) -> Any:
+        self._running = asyncio.ensure_future(self._context.thread(method, *arguments))
+        return await asyncio.shield(self._running)
+
+    def end(self) -> None:
+        """Closes the connection as soon as no thread uses it."""
+
+        def close(running: asyncio.Future[Any]) -> None:
+            if not running.cancelled():
+                running.exception()
+            self.mailbox.close()
+
+        self.mailbox.interrupt()
+        if self._running is None or self._running.done():
+            self.mailbox.close()
+        else:
+            self._running.add_done_callback(close)
+
+
+@asynccontextmanager
+async def _open_session(options: ImapSource, context: Context) -> AsyncIterator[Session]:
+    session = Session(options, context)
+    context.count_connections(1)
+    try:
+        await session.call(session.mailbox.open)
+        yield session
+        await session.call(session.mailbox.log_out)
+    finally:
+        context.count_connections(-1)
+        session.end()
+
+
+class FolderReader:
+    """Each round has a connection of its own, so that no UID outlives its UIDVALIDITY."""
+
+    def __init__(self, options: ImapSource, context: Context) -> None:
+        self._options = options
+        self._context = context
+        self._content = MailContent.of(options)
+        self._place = f"{options.user}@{options.server()}/{options.folder}"
+        self._problems: dict[int, str] = {}
+        self._last_bad = ""
+
+    async def run(self, accept: Accept) -> None:
+        while True:
+            pause = self._context.every or EVERY_S
+            try:
+                async with _open_session(self._options, self._context) as session:
+                    await self._read_folder(session, accept)
+            except DeliveryError as error:
+                self._context.health("down", f"{error.code} {error}")
+                pause = max(pause, LOGIN_PAUSE_S) if isinstance(error, Unauthorized) else pause
+            await self._context.clock.sleep(pause)
+
+    async def _read_folder(self, session: Session, accept: Accept) -> None:
+        mailbox = session.mailbox
+        suspects, self._problems = self._problems.keys(), {}
+        waiting = await session.call(mailbox.waiting)
+        uids = iter([uid for uid in waiting if uid not in suspects])
+        while some := list(islice(uids, BATCH_MAILS)):
+            await self._read_mails(session, some, accept)
+        for uid in sorted(suspects & set(waiting)):  # last and alone: a mail can make a server hang up
+            await self._read_mails(session, [uid], accept)
+        problems = [f"mail {uid} stays: {text}" for uid, text in islice(self._problems.items(), 3)]
+        if count := await session.call(mailbox.count, self._options.bad):
+            problems.append(f'bad mails in the folder "{self._options.bad}": {count}{self._last_bad}')
+        self._context.health("degraded" if problems else "up", "; ".join(problems))
+
+    async def _read_mails(self, session: Session, uids: list[int], accept: Accept) -> None:
+        sizes = await self._each_if_refused(session, session.mailbox.sizes, uids)
+        for uid in [uid for uid, size in sizes.items() if size > self._options.max_body]:
+            del sizes[uid]
+            await self._move_to_bad(session, uid, self._too_large())
+        for batch in _batches(sizes):
+            try:
+                mails = await self._each_if_refused(session, session.mailbox.fetch, batch)
+            except Unavailable as error:
+                self._problems |= dict.fromkeys(batch, str(error))
+                raise
+            for uid in set(batch) - mails.keys():
+                self._problems.setdefault(uid, "the server gave no content")
+            found = await self._context.thread(self._extract_all, session.mailbox.validity, mails)
+            stored = await self._store({uid: item for uid, item in found.items() if isinstance(item, list)}, accept)
+            await self._each_if_refused(session, session.mailbox.finish, stored)
+            for uid, item in found.items():
+                if isinstance(item, MessageError):
+                    await self._move_to_bad(session, uid, item)
+
+    async def _each_if_refused(self, session: Session, method: Callable[..., Any], uids: list[int]) -> dict[int, Any]:
+        """Runs a command for all mails. When the server refuses it, it runs for each mail alone."""
+        try:
+            return (await session.call(method, uids) or {}) if uids else {}
+        except Rejected as error:
+            if len(uids) == 1:
+                self._problems[uids[0]] = str(error)
+                return {}
+        results: dict[int, Any] = {}
+        for uid in uids:
+            results |= await self._each_if_refused(session, method, [uid])
+        return results
+
+    def _extract_all(self, validity: str, mails: Mapping[int, bytes]) -> dict[int, list[Incoming] | MessageError]:
+        found: dict[int, list[Incoming] | MessageError] = {}
+        for uid, raw in sorted(mails.items()):
+            try:
+                found[uid] = self._messages(validity, uid, raw)
+            except MessageError as error:
+                found[uid] = error
+        return found
+
+    def _messages(self, validity: str, uid: int, raw: bytes) -> list[Incoming]:
+        """The hash in the source message id is for servers that give a UID twice, for example after a restore."""
+        if len(raw) > self._options.max_body:
+            raise self._too_large()
+        mail = f"{self._place}/{validity}/{uid}/{hashlib.sha256(raw).hexdigest()[:16]}"
+        return [
+            replace(
+                message,
+                about={**message.about, "folder": self._options.folder, "uid": uid},
+                claim=f"{mail}/{number}/{message.about['sha256'][:16]}",
+                can_reject=False,
+            )
+            for number, message in enumerate(extract(raw, self._content))
+        ]
+
+    def _too_large(self) -> MessageError:
+        return DecodeError(f"the mail has over {self._options.max_body} (option max_body)", code="M215")
+
+    async def _store(self, mails: Mapping[int, Sequence[Incoming]], accept: Accept) -> list[int]:
+        """The UIDs of the mails whose messages are all on disk."""
+        owners = [uid for uid, messages in mails.items() for _ in messages]
+        results = await accept.many([message for messages in mails.values() for message in messages]) if mails else []
+        for uid, result in zip(owners, results, strict=True):
+            if isinstance(result, Exception):
+                self._problems[uid] = describe(result)
+        return [uid for uid in mails if uid not in self._problems]
+
+    async def _move_to_bad(self, session: Session, uid: int, error: MessageError) -> None:
+        try:
+            await session.call(session.mailbox.move, [uid], self._options.bad)
+        except Rejected as refusal:
+            self._problems[uid] = f"{error.code} {error}, and {refusal}"
+        else:
+            self._last_bad = f"; the last one: {error.code} {error}"
+            log.warning(
+                '%s: mail %d is moved to "%s": %s %s', self._context.name, uid, self._options.bad, error.code, error
+            )
+
+
+def _batches(sizes: Mapping[int, int]) -> Iterator[list[int]]:
+    """Small mails are fetched and stored together."""
+    batch: list[int] = []
+    total = 0
+    for uid, size in sorted(sizes.items()):
+        if batch and total + size > BATCH_BYTES:
+            yield batch
+            batch, total = [], 0
+        batch.append(uid)
+        total += size
+    if batch:
+        yield batch
+
+
+def open_source(options: ImapSource, context: Context) -> AbstractAsyncContextManager[FolderReader]:
+    options.check()
+    refuse_auth(context)
+    return nullcontext(FolderReader(options, context))
+
+
+async def probe(options: ImapSource, context: Context) -> str:
+    """Logs in and counts the waiting mails, without changing any."""
+    async with _open_session(options, context) as session:
+        count = len(await session.call(session.mailbox.waiting))
+    return f'{options.server()} takes the login; mails waiting in "{options.folder}": {count}'

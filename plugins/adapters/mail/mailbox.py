@@ -1,0 +1,230 @@
+"""One folder on an IMAP server, through imaplib. Every call blocks, and belongs into a thread."""
+
+from __future__ import annotations
+
+import base64
+import imaplib
+import re
+import socket
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from itertools import pairwise
+from typing import Any, Final
+
+from esb_plugins.adapters.mail.compose import quoted
+from esb_plugins.adapters.mail.options import ImapSource
+
+from esb import Context, Rejected, Tls, Unauthorized, Unavailable, describe, one_line, unreachable
+
+_UID: Final = re.compile(rb"\bUID (\d+)")
+_SIZE: Final = re.compile(rb"\bRFC822\.SIZE (\d+)")
+ANSWER_BYTES: Final = 1_000_000
+"""What the answer to one command may have beside its mails."""
+
+
+class _Client(imaplib.IMAP4):
+    """Checks the certificate for another name than the host, and reads `room` bytes at most: imaplib does neither."""
+
+    def __init__(self, wire: socket.socket, name: str) -> None:
+        self.room = ANSWER_BYTES
+        self._wire = wire
+        super().__init__(name)
+
+    def _create_socket(self, timeout: float | None) -> socket.socket:
+        return self._wire
+
+    def read(self, size: int) -> bytes:
+        self._use(size)
+        return super().read(size)
+
+    def readline(self) -> bytes:
+        line = super().readline()
+        self._use(len(line))
+        return line
+
+    def _use(self, size: int) -> None:
+        self.room -= size
+        if self.room < 0:
+            raise self.abort("the answer is larger than announced")
+
+
+class Mailbox:
+    """The methods raise Rejected when the server refuses a command, and Unavailable when the connection is lost.
+    `validity` is the UIDVALIDITY of the folder: a UID means the same mail only while that is the same."""
+
+    def __init__(self, options: ImapSource, context: Context) -> None:
+        self.validity = ""
+        self._options = options
+        self._context = context
+        self._server = options.server()
+        self._client: Any = None
+        self._wire: socket.socket | None = None
+        self._is_interrupted = False
+
+    def open(self) -> None:
+        """Connects, logs in and selects the folder. Also raises Unauthorized."""
+        try:
+            self._connect()
+        except OSError as error:
+            raise unreachable(error, str(self._server), self._options.answer_timeout, host=self._server.host) from error
+        except (imaplib.IMAP4.error, ValueError) as error:
+            raise Unavailable(f"{self._server} does not answer as an IMAP server: {one_line(str(error))}") from error
+        self._log_in()
+        self._client.capabilities = tuple(self._call("list its abilities", "capability")[-1].decode().upper().split())
+        self._call(f'open the folder "{self._options.folder}"', "select", _spelled(self._options.folder))
+        self.validity = self._response("UIDVALIDITY")
+        flags, flag = self._response("PERMANENTFLAGS").lower().strip("()").split(), self._options.flag
+        if self._options.after == "mark" and flags and "\\*" not in flags and flag.lower() not in flags:
+            raise Rejected(f"{self._server} cannot keep the flag {flag}; write flag = '\\Seen', or after = \"move\"")
+
+    def _connect(self) -> None:
+        server, tls = self._server, self._options.tls or Tls()
+        name = tls.server_name or server.host
+        secure = None if server.security == "none" else tls.client(self._context.folder)
+        wire = socket.create_connection((server.host, server.port), self._options.answer_timeout)
+        wire.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._wire = wire.dup()  # TLS takes the first one over
+        if self._is_interrupted:
+            self.interrupt()
+        if secure is not None and server.security == "tls":
+            wire = secure.wrap_socket(wire, server_hostname=name)
+        self._client = _Client(wire, name)
+        if server.security == "starttls":
+            if "STARTTLS" not in self._client.capabilities:
+                raise Unavailable(f"{server} offers no STARTTLS; starttls = false logs in without TLS", code="D413")
+            self._client.starttls(secure)
+
+    def _log_in(self) -> None:
+        if self._client.state != "NONAUTH":
+            return
+        user, password = self._options.user or "", self._context.secret(self._options.password or "")
+        try:
+            with self._errors(f"accept the login of {user}"):
+                if "AUTH=PLAIN" in self._client.capabilities:
+                    self._client.authenticate("PLAIN", lambda _: f"\0{user}\0{password}".encode())
+                elif re.fullmatch(r"[ -~]+", user + password):
+                    self._client.login(quoted(user), password)
+                else:
+                    raise Unauthorized(f"{self._server} takes only ASCII in a user name and a password")
+        except Rejected as error:
+            kind = Unavailable if "[UNAVAILABLE]" in str(error) else Unauthorized
+            raise kind(str(error).replace(password or "\0", "***")) from None
+
+    def waiting(self) -> list[int]:
+        """The UIDs of the mails that are not done, the oldest first."""
+        flag, criteria = self._options.flag, ["UNDELETED"]
+        if self._options.after == "mark":
+            criteria.append(f"UN{flag[1:].upper()}" if flag.startswith("\\") else f"UNKEYWORD {flag}")
+        criteria += [f"({self._options.search})"] if self._options.search else []
+        lines = self._call("search the folder", "uid", "SEARCH", *criteria)
+        return sorted({int(word) for line in lines if line for word in line.split() if word.isdigit()})
+
+    def sizes(self, uids: Sequence[int]) -> dict[int, int]:
+        """Mails that are gone are left out."""
+        lines = self._call("give the sizes", "uid", "FETCH", _set(uids), "(UID RFC822.SIZE)")
+        found = [(_UID.search(line), _SIZE.search(line)) for line in lines if isinstance(line, bytes)]
+        return {int(uid[1]): int(size[1]) for uid, size in found if uid and size}
+
+    def fetch(self, uids: Sequence[int]) -> dict[int, bytes]:
+        """The mails, each cut off one byte after `max_body`, and still unread. Those that are gone are left out."""
+        limit = self._options.max_body + 1
+        items = f"(UID BODY.PEEK[]<0.{limit}>)"
+        answer = self._call("give the mail", "uid", "FETCH", _set(uids), items, room=limit * min(len(uids), 4))
+        mails = {}
+        for item, rest in pairwise(answer):
+            if isinstance(item, tuple) and (uid := _UID.search(item[0] + (rest if isinstance(rest, bytes) else b""))):
+                mails[int(uid[1])] = item[1]
+        return mails
+
+    def finish(self, uids: Sequence[int]) -> None:
+        """Marks, moves or deletes mails whose messages are stored."""
+        match self._options.after:
+            case "mark":
+                self._set_flag(uids, self._options.flag)
+            case "move":
+                self.move(uids, self._options.done)
+            case "delete":
+                self._delete(uids)
+
+    def move(self, uids: Sequence[int], folder: str) -> None:
+        """Makes the folder when it is missing."""
+        command = "MOVE" if "MOVE" in self._client.capabilities else "COPY"
+        call = (f'move mail to "{folder}"', "uid", command, _set(uids), _spelled(folder))
+        try:
+            self._call(*call)
+        except Rejected:
+            with suppress(Rejected):
+                self._call("make the folder", "create", _spelled(folder))
+                self._call("show the folder", "subscribe", _spelled(folder))
+            self._call(*call)
+        if command == "COPY":
+            self._delete(uids)
+
+    def count(self, folder: str) -> int:
+        """The number of mails in another folder; 0 when it is missing."""
+        with suppress(Rejected):
+            answer = self._call("count the mails", "status", _spelled(folder), "(MESSAGES)")
+            if found := re.search(rb"\(MESSAGES (\d+)\)", answer[-1] or b""):
+                return int(found[1])
+        return 0
+
+    def _delete(self, uids: Sequence[int]) -> None:
+        """Without UIDPLUS the mails only get the flag: a plain EXPUNGE would remove those of other programs too."""
+        self._set_flag(uids, "\\Deleted")
+        if "UIDPLUS" in self._client.capabilities:
+            self._call("delete the mail", "uid", "EXPUNGE", _set(uids))
+
+    def _set_flag(self, uids: Sequence[int], flag: str) -> None:
+        self._call(f"set the flag {flag}", "uid", "STORE", _set(uids), "+FLAGS.SILENT", f"({flag})")
+
+    def _response(self, code: str) -> str:
+        return str((self._client.response(code)[1][-1] or b"").decode("ascii", "replace"))
+
+    def _call(self, purpose: str, method: str, *arguments: str, room: int = 0) -> list[Any]:
+        self._client.room = room + ANSWER_BYTES
+        self._client.untagged_responses.clear()
+        with self._errors(purpose):
+            status, answer = getattr(self._client, method)(*arguments)
+            if status != "OK":
+                raise imaplib.IMAP4.error((answer[-1] or b"").decode("utf-8", "replace"))
+        return list(answer)
+
+    @contextmanager
+    def _errors(self, purpose: str) -> Iterator[None]:
+        try:
+            yield
+        except (imaplib.IMAP4.abort, OSError) as error:
+            raise Unavailable(f"{self._server} did not {purpose}: {one_line(describe(error))}") from error
+        except imaplib.IMAP4.error as error:
+            raise Rejected(f"{self._server} does not {purpose}: {one_line(describe(error))}") from error
+
+    def log_out(self) -> None:
+        with suppress(Rejected, Unavailable):
+            self._call("end the session", "logout")
+
+    def interrupt(self) -> None:
+        """Ends the call that another thread waits in. It does not block."""
+        self._is_interrupted = True
+        if self._wire is not None:
+            with suppress(OSError):
+                self._wire.shutdown(socket.SHUT_RDWR)
+
+    def close(self) -> None:
+        if self._client is not None:
+            with suppress(OSError):
+                self._client.shutdown()
+        if self._wire is not None:
+            self._wire.close()
+
+
+def _set(uids: Sequence[int]) -> str:
+    return ",".join(map(str, uids))
+
+
+def _spelled(folder: str) -> str:
+    """The name of a folder in the modified UTF-7 of RFC 3501, 5.1.3."""
+
+    def shifted(found: re.Match[str]) -> str:
+        return "&" + base64.b64encode(found[0].encode("utf-16-be"), b"+,").decode().rstrip("=") + "-"
+
+    return quoted(re.sub(r"[^ -~]+", shifted, folder.replace("&", "&-")))

@@ -1,0 +1,281 @@
+"""The source `smtp`: listens on a port, and answers 250 when all messages of a mail are stored."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import hmac
+import logging
+import socket
+import ssl
+from collections.abc import Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext
+from fnmatch import fnmatchcase
+from typing import Any, Final
+
+from aiosmtpd.smtp import SMTP, AuthResult, Envelope, LoginPassword, Session
+from esb_plugins.adapters.mail.extract import extract
+from esb_plugins.adapters.mail.options import MailContent, SmtpSource, refuse_auth
+from msgspec.structs import replace
+
+from esb import Accept, Context, EsbError, Incoming, MessageError, ServerTls, describe, one_line, split_address
+
+log = logging.getLogger("esb.mail")
+# The library logs each line that it reads, with texts and logins in it.
+logging.getLogger("mail.log").setLevel(logging.CRITICAL)
+
+THREAD_BYTES: Final = 20_000
+"""Larger mails are read in a thread."""
+MAX_RECIPIENTS: Final = 100
+MAX_LOGINS: Final = 5
+EXCESS_BYTES: Final = 1_000_000
+"""What is read beyond `max_body` before the connection is closed."""
+GRACE_S: Final = 2.0
+CERTIFICATE_CHECK_S: Final = 3600.0
+
+
+class MailPort:
+    """Listens while it runs. The methods `handle_*` are the hooks of aiosmtpd; they return the answer to the sender."""
+
+    def __init__(self, options: SmtpSource, context: Context) -> None:
+        self.options = options
+        self.port = 0
+        self._context = context
+        self._port = options.port()
+        self._content = MailContent.of(options)
+        self._tls: ServerTls | None = None
+        self._accept: Accept
+        self._connections: set[_Connection] = set()
+        self._storing: set[asyncio.Task[Any]] = set()
+        self._problem = ""
+
+    async def run(self, accept: Accept) -> None:
+        """Raises OSError when the port or the certificate cannot be used."""
+        self._accept = accept
+        server = await self._listen()
+        try:
+            self.port = server.sockets[0].getsockname()[1]
+            while True:
+                self._update_health()
+                await asyncio.sleep(CERTIFICATE_CHECK_S)
+        finally:
+            self.port = 0
+            server.close()
+            await self._end_connections()
+
+    async def _listen(self) -> asyncio.Server:
+        options, context = self.options, self._context
+        tls = self._tls = None if options.tls is None else options.tls.server(context.folder, context.clock)
+        host, port = split_address(self._port.address)
+        settings: dict[str, Any] = {"reuse_port": context.shares_ports or None}
+        if tls is not None and options.has_implicit_tls:
+            settings, tls = settings | {"ssl": tls.context()}, None
+        return await asyncio.get_running_loop().create_server(
+            lambda: _Connection(self, None if tls is None else tls.context()), host or None, port, **settings
+        )
+
+    async def _end_connections(self) -> None:
+        """Mails that are being stored still get their answer."""
+        try:
+            if self._storing:
+                await asyncio.wait(self._storing, timeout=GRACE_S)
+        finally:
+            for connection in list(self._connections):
+                connection.end("421 4.3.2 Stopping; try again later")
+            await asyncio.gather(*self._storing, return_exceptions=True)
+            await asyncio.sleep(0)
+
+    def admit(self, connection: _Connection, host: str) -> bool:
+        if refusal := self._port.refusal(host, len(self._connections)):
+            self.report(refusal)
+        if refusal or not self.port:
+            return False
+        self._connections.add(connection)
+        self._context.count_connections(1)
+        return True
+
+    def forget(self, connection: _Connection) -> None:
+        if connection in self._connections:
+            self._connections.remove(connection)
+            self._context.count_connections(-1)
+
+    def report(self, problem: str) -> None:
+        """Shows a problem with a sender until the next mail is accepted."""
+        self._problem = problem
+        self._update_health()
+
+    def _update_health(self) -> None:
+        problem = self._problem or ("" if self._tls is None else self._tls.warning())
+        self._context.health("degraded" if problem else "up", problem)
+
+    def check_login(self, server: SMTP, session: Session, envelope: Envelope, mechanism: str, given: Any) -> AuthResult:
+        user, password = self.options.user, self.options.password
+        if user is None or password is None or not isinstance(given, LoginPassword):
+            return AuthResult(success=False, handled=False)
+        is_right = hmac.compare_digest(given.password, self._context.secret(password).encode())
+        if is_right and given.login == user.encode():
+            return AuthResult(success=True)
+        self.report(f"a login of {_host(session)} was refused")
+        return AuthResult(success=False, handled=False)
+
+    async def handle_MAIL(self, server: SMTP, session: Session, envelope: Envelope, sender: str, _: list[str]) -> str:
+        if self.options.user is not None and not session.authenticated:
+            self.report(f"a mail of {_host(session)} was refused: no login")
+            return "530 5.7.0 Authentication required"
+        envelope.mail_from = sender
+        return "250 2.1.0 OK"
+
+    async def handle_RCPT(self, server: SMTP, session: Session, envelope: Envelope, address: str, _: list[str]) -> str:
+        patterns = self.options.recipients
+        if patterns and not any(fnmatchcase(address.lower(), pattern.strip().lower()) for pattern in patterns):
+            self.report(f"a mail of {_host(session)} was refused: {_clean(address)} is not in recipients")
+            return "550 5.1.1 No such recipient here"
+        if len(envelope.rcpt_tos) >= MAX_RECIPIENTS:
+            return "452 4.5.3 Too many recipients"
+        envelope.rcpt_tos.append(address)
+        return "250 2.1.5 OK"
+
+    async def handle_DATA(self, server: _Connection, session: Session, envelope: Envelope) -> str:
+        server.received = 0
+        if not self.port:
+            return "421 4.3.2 Stopping; try again later"
+        task = asyncio.create_task(self._answer(session, envelope))
+        self._storing.add(task)
+        task.add_done_callback(self._storing.discard)
+        answer = await asyncio.shield(task)  # the library cancels this call when the sender hangs up
+        return one_line(answer, 400).encode("ascii", "replace").decode()
+
+    async def handle_exception(self, error: Exception) -> str:
+        """The library's own answer is 500, after which the sender would give the mail up."""
+        self.report(f"a mail was not received: {describe(error.__cause__ or error)}")
+        return "451 4.3.0 Local error; try again later"
+
+    async def _answer(self, session: Session, envelope: Envelope) -> str:
+        try:
+            ids = await self._store(session, envelope)
+        except Exception as error:  # decides the answer; after 451 the sender still has the mail
+            code = error.code if isinstance(error, EsbError) else "E900"
+            self.report(f"a mail of {_host(session)} was not accepted: {code} {describe(error)}")
+            if not isinstance(error, EsbError):
+                log.error("%s: error in its code", self._context.name, exc_info=error)
+            return (
+                f"550 5.6.0 {code} {error}" if isinstance(error, MessageError) else f"451 4.3.0 {code} Try again later"
+            )
+        if self._problem:
+            self.report("")
+        return f"250 2.0.0 Stored as {' '.join(ids[:5])}"
+
+    async def _store(self, session: Session, envelope: Envelope) -> list[str]:
+        """A mail of one message can be refused. Of several the invalid ones are quarantined, as the others stay."""
+        raw = envelope.original_content or b""
+        is_small = len(raw) <= THREAD_BYTES
+        found = extract(raw, self._content) if is_small else await self._context.thread(extract, raw, self._content)
+        sender, recipients = _clean(envelope.mail_from or "").strip("<>"), list(map(_clean, envelope.rcpt_tos))
+        messages = [
+            replace(
+                message,
+                about={**message.about, "mail_from": sender, "recipients": recipients, "peer": _host(session)},
+                claim=_source_id(message, number, recipients),
+                caller=self.options.user or "",
+                can_reject=len(found) == 1,
+            )
+            for number, message in enumerate(found)
+        ]
+        if len(messages) == 1:
+            return [(await self._accept(messages[0])).id]
+        ids = []
+        for result in await self._accept.many(messages):
+            if isinstance(result, Exception):
+                raise result
+            ids.append(result.id)
+        return ids
+
+
+class _Connection(SMTP):
+    """One sender. `received` counts the bytes since its last mail: the library collects a line of any length."""
+
+    line_length_limit = 1_000_000  # RFC 5321 allows 1000, and many programs write more
+
+    def __init__(self, port: MailPort, starttls: ssl.SSLContext | None) -> None:
+        options = port.options
+        super().__init__(
+            port,
+            data_size_limit=int(options.max_body),
+            enable_SMTPUTF8=True,
+            hostname=socket.gethostname(),
+            ident="ESMTP esb",
+            tls_context=starttls,
+            require_starttls=options.require_tls,
+            timeout=float(options.idle_timeout),
+            auth_require_tls=starttls is not None,
+            auth_exclude_mechanism=("LOGIN", "PLAIN") if options.user is None else None,
+            authenticator=port.check_login,
+            command_call_limit={"AUTH": MAX_LOGINS, "*": 1 << 60},
+            loop=asyncio.get_running_loop(),
+        )
+        self.received = 0
+        self._port = port
+
+    def connection_made(self, transport: Any) -> None:
+        if self.session is not None or self._port.admit(self, (transport.get_extra_info("peername") or ("::",))[0]):
+            super().connection_made(transport)  # it is called again after STARTTLS
+        else:
+            transport.write(b"421 4.7.0 This connection is not accepted\r\n")
+            transport.close()
+
+    def data_received(self, data: bytes) -> None:
+        self.received += len(data)
+        if self.received > self._port.options.max_body + EXCESS_BYTES:
+            self._note_size()
+            self.end("552 5.3.4 The mail is too large")
+        elif self.session is not None:
+            super().data_received(data)
+
+    def eof_received(self) -> bool:
+        if self.session is not None:
+            super().eof_received()
+        return False
+
+    def connection_lost(self, error: Exception | None) -> None:
+        self._port.forget(self)
+        if self.session is not None:
+            super().connection_lost(error)
+
+    async def push(self, status: Any) -> None:
+        if isinstance(status, str) and status.startswith("552"):
+            self._note_size()
+            self.received = 0
+        await super().push(status)
+
+    def _note_size(self) -> None:
+        host = "a sender" if self.session is None else _host(self.session)
+        self._port.report(f"a mail of {host} was refused: it has over {self._port.options.max_body} (option max_body)")
+
+    def end(self, answer: str) -> None:
+        transport: Any = self.transport
+        if transport is not None and not transport.is_closing():
+            transport.write(answer.encode() + b"\r\n")
+            transport.abort()
+
+
+def _source_id(message: Incoming, number: int, recipients: Sequence[str]) -> str | None:
+    """Recognises a mail that comes again because our answer was lost. Some devices use one Message-ID for all their
+    mails, so that more must be equal. Without a Message-ID two equal mails are two mails."""
+    if not message.about["message_id"]:
+        return None
+    facts = [message.about[name] for name in ("message_id", "date", "from", "subject", "name", "sha256")]
+    return hashlib.sha256(repr([*facts, number, sorted(recipients)]).encode()).hexdigest()
+
+
+def _host(session: Session) -> str:
+    return str((session.peer or ("",))[0])
+
+
+def _clean(address: str) -> str:
+    return one_line(address.encode(errors="replace").decode(), 300)
+
+
+def open_source(options: SmtpSource, context: Context) -> AbstractAsyncContextManager[MailPort]:
+    options.check()
+    refuse_auth(context)
+    return nullcontext(MailPort(options, context))

@@ -1,0 +1,228 @@
+"""The target `smtp`: hands each mail to a server, for all of its recipients or for none."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from typing import Final
+
+import aiohappyeyeballs
+from aiosmtplib import SMTP, SMTPException, SMTPResponse, SMTPResponseException
+from esb_plugins.adapters.mail.compose import Composer, Mail
+from esb_plugins.adapters.mail.options import SmtpTarget, refuse_auth
+
+from esb import (
+    Context,
+    Delivery,
+    DeliveryError,
+    MaybeSent,
+    Receipt,
+    Rejected,
+    Tls,
+    Unauthorized,
+    Unavailable,
+    describe,
+    one_line,
+    unreachable,
+)
+
+THREAD_BYTES: Final = 100_000
+"""Larger bodies are encoded in a thread."""
+QUIT_TIMEOUT_S: Final = 1.0
+_LOGIN_CODES: Final = (530, 534, 535, 538)
+"""RFC 4954, 6."""
+_CLOSING: Final = 421
+
+
+class MailSender:
+    """Keeps the connections on which a mail was accepted, and uses them again."""
+
+    def __init__(self, options: SmtpTarget, context: Context) -> None:
+        self._options = options
+        self._context = context
+        self._server = options.server()
+        self._composer = Composer(options, context.id_header)
+        self._idle: list[SMTP] = []
+
+    async def deliver(self, delivery: Delivery) -> Receipt:
+        """Returns when the server has accepted the mail for all recipients. Raises DeliveryError."""
+        with delivery.exchange.before_sending():
+            mail = await self._compose(delivery)
+            envelope = {"From": mail.sender, "To": ", ".join(mail.recipients), "Message-ID": mail.message_id}
+            delivery.exchange.request(self._options.smtp, envelope, has_body=self._composer.uses_body)
+            client = await self._begin(mail)
+        try:
+            answer = await self._send_content(client, mail)
+        except BaseException:
+            self._discard(client)
+            raise
+        self._idle.append(client)
+        return Receipt(note=_spelled(answer))
+
+    async def _compose(self, delivery: Delivery) -> Mail:
+        uses_body = self._composer.uses_body
+        if uses_body and delivery.size > self._options.max_body:
+            raise Rejected(f"the body has over {self._options.max_body} (option max_body)", code="D442")
+        body = await delivery.body() if uses_body else b""
+        try:
+            if len(body) <= THREAD_BYTES:
+                return self._composer.compose(delivery, body)
+            mail: Mail = await self._context.thread(self._composer.compose, delivery, body)
+        except ValueError as error:
+            raise Rejected(f"no mail can be made of it: {error}", code="D442") from error
+        return mail
+
+    async def _begin(self, mail: Mail) -> SMTP:
+        """A connection on which the envelope is accepted. One that the server has given up meanwhile is replaced."""
+        while True:
+            is_new = not self._idle
+            client = await self._connect() if is_new else self._idle.pop()
+            try:
+                await self._send_envelope(client, mail)
+            except BaseException as error:
+                self._discard(client)
+                if not isinstance(error, (SMTPException, OSError)):
+                    raise
+                if is_new:
+                    raise Unavailable(f"{self._server}: {_reason(error)}; nothing was sent") from error
+            else:
+                return client
+
+    async def _send_envelope(self, client: SMTP, mail: Mail) -> None:
+        size = [b"SIZE=%d" % len(mail.content)] if client.supports_extension("size") else []
+        answer = await client.execute_command(b"MAIL", f"FROM:<{mail.sender}>".encode(), *size)
+        if not _is_accepted(answer):
+            raise self._refusal(f"the mail of {mail.sender}", answer)
+        refused = {}
+        for recipient in mail.recipients:
+            answer = await client.execute_command(b"RCPT", f"TO:<{recipient}>".encode())
+            if not _is_accepted(answer):
+                refused[recipient] = answer
+        if refused:
+            others = ", so that no recipient got the mail" if len(refused) < len(mail.recipients) else ""
+            worst = max(refused.values(), key=lambda answer: answer.code)
+            evidence = "\n".join(f"{recipient}: {_spelled(answer)}" for recipient, answer in refused.items())
+            raise self._refusal(one_line(", ".join(refused), 300) + others, worst, evidence)
+
+    async def _send_content(self, client: SMTP, mail: Mail) -> SMTPResponse:
+        try:
+            return await client.data(mail.content)
+        except SMTPResponseException as error:
+            if 400 <= error.code < 600:
+                raise self._refusal("the mail", SMTPResponse(error.code, error.message)) from error
+            raise MaybeSent(f"the answer of {self._server} cannot be read: {_reason(error)}") from error
+        except (SMTPException, OSError) as error:
+            raise MaybeSent(f"{self._server} gave no answer: {_reason(error)}", code="D453") from error
+
+    def _refusal(self, what: str, answer: SMTPResponse, evidence: str = "") -> DeliveryError:
+        kind = Unauthorized if answer.code in _LOGIN_CODES else Rejected if answer.code >= 500 else Unavailable
+        return kind(f"{self._server} refused {what}: {_spelled(answer)}", evidence=evidence or _spelled(answer))
+
+    async def _connect(self) -> SMTP:
+        """Connects, starts TLS and logs in. Raises Unavailable or Unauthorized."""
+        options, server, tls = self._options, self._server, self._options.tls or Tls()
+        client = SMTP(
+            local_hostname=options.helo or socket.gethostname(),
+            timeout=None,
+            use_tls=server.security == "tls",
+            start_tls=False,
+            tls_context=None if server.security == "none" else tls.client(self._context.folder),
+            hostname=tls.server_name or server.host,
+        )
+        self._context.count_connections(1)
+        try:
+            async with asyncio.timeout(options.connect):
+                await self._greet(client)
+                await self._log_in(client)
+        except BaseException as error:
+            self._discard(client)
+            if isinstance(error, (SMTPException, OSError)):
+                raise self._not_connected(error) from error
+            raise
+        return client
+
+    async def _greet(self, client: SMTP) -> None:
+        server = self._server
+        found = await asyncio.get_running_loop().getaddrinfo(server.host, server.port, type=socket.SOCK_STREAM)
+        await client.connect(sock=await aiohappyeyeballs.start_connection(found, happy_eyeballs_delay=0.25))
+        try:
+            await client.ehlo()
+        except SMTPResponseException:
+            await client.helo()
+        if server.security == "starttls":
+            if not client.supports_extension("starttls"):
+                raise Unavailable(f"{server} offers no STARTTLS; starttls = false sends without TLS", code="D413")
+            await client.starttls()
+            await client.ehlo()
+
+    async def _log_in(self, client: SMTP) -> None:
+        user, password = self._options.user, self._options.password
+        if user is None or password is None:
+            return
+        if not client.supported_auth_methods:
+            raise Unauthorized(f"{self._server} offers no login by PLAIN, LOGIN or CRAM-MD5")
+        try:
+            await client.login(user, self._context.secret(password))
+        except SMTPResponseException as error:
+            kind = Unauthorized if error.code >= 500 else Unavailable
+            raise kind(f"{self._server} refused the login of {user}: {_reason(error)}") from None
+
+    def _not_connected(self, error: Exception) -> Unavailable:
+        """The library wraps errors of the network and of TLS in its own."""
+        cause = error.__cause__ if isinstance(error, SMTPException) else error
+        if isinstance(cause, OSError) and not isinstance(cause, SMTPException):
+            return unreachable(cause, str(self._server), self._options.connect, host=self._server.host)
+        return Unavailable(f"{self._server} takes no mail: {_reason(error)}")
+
+    def _discard(self, client: SMTP) -> None:
+        if client.transport is not None:
+            client.transport.abort()  # type: ignore[attr-defined]
+        client.close()
+        self._context.count_connections(-1)
+
+    async def check_connection(self) -> str:
+        self._idle.append(await self._connect())
+        return f"{self._server} takes connections" + (" and the login" if self._options.user else "")
+
+    async def close(self) -> None:
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(QUIT_TIMEOUT_S):
+                    await asyncio.gather(*(client.quit() for client in self._idle), return_exceptions=True)
+        finally:
+            while self._idle:
+                self._discard(self._idle.pop())
+
+
+def _is_accepted(answer: SMTPResponse) -> bool:
+    """Raises SMTPResponseException when the server ends the connection."""
+    if answer.code == _CLOSING:
+        raise SMTPResponseException(answer.code, answer.message)
+    return 200 <= answer.code < 300
+
+
+def _spelled(answer: SMTPResponse | SMTPResponseException) -> str:
+    return one_line(f"{answer.code} {' '.join(answer.message.encode(errors='replace').decode().split())}", 500)
+
+
+def _reason(error: BaseException) -> str:
+    return _spelled(error) if isinstance(error, SMTPResponseException) else describe(error)
+
+
+@asynccontextmanager
+async def open_target(options: SmtpTarget, context: Context) -> AsyncIterator[MailSender]:
+    options.check()
+    refuse_auth(context)
+    sender = MailSender(options, context)
+    try:
+        yield sender
+    finally:
+        await sender.close()
+
+
+async def probe(options: SmtpTarget, context: Context) -> str:
+    """Connects and logs in, and sends no mail."""
+    async with open_target(options, context) as sender:
+        return await sender.check_connection()

@@ -1,0 +1,150 @@
+"""Stand-ins for the other side of the mail adapters, for `esb plugin check`."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import quopri
+import socket
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import asynccontextmanager, suppress
+from email.mime.application import MIMEApplication
+from email.policy import SMTP
+from pathlib import Path
+from typing import Any, Final
+
+from esb import Connection, Frames, Script, SourcePeer, Unavailable, Verdict, connect
+
+LOOPBACK: Final = "127.0.0.1"
+_LINES: Final = Frames(end=b"\r\n")
+_ANSWERS: Final = {"yes": b"250 OK", "late": b"250 OK", "no": b"554 Refused", "later": b"451 Later"}
+_VERDICTS: Final[Mapping[bytes, Verdict]] = {b"2": "yes", b"4": "later", b"5": "no"}
+
+
+@asynccontextmanager
+async def _serving(play: Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]) -> AsyncIterator[int]:
+    """Yields a port at which `play` serves each connection."""
+    tasks: list[asyncio.Task[None]] = []
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        try:
+            with suppress(OSError, EOFError):
+                await play(reader, writer)
+        finally:
+            writer.close()
+
+    server = await asyncio.start_server(lambda *ends: tasks.append(asyncio.create_task(serve(*ends))), LOOPBACK, 0)
+    try:
+        yield server.sockets[0].getsockname()[1]
+    finally:
+        server.close()
+        await asyncio.sleep(0)
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+
+@asynccontextmanager
+async def smtp_server(script: Script) -> AsyncIterator[Mapping[str, Any]]:
+    """The script sees each mail with its text decoded."""
+
+    async def play(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(b"220 stand-in\r\n")
+        while (command := await reader.readuntil()) != b"QUIT\r\n":
+            if command != b"DATA\r\n":
+                writer.write(b"250 OK\r\n")
+                continue
+            writer.write(b"354 Go on\r\n")
+            move = script.receive(quopri.decodestring((await reader.readuntil(b"\r\n.\r\n"))[:-3]))
+            if move == "close":
+                return
+            if move == "late":
+                await script.overdue.wait()
+            if move in _ANSWERS:
+                writer.write(_ANSWERS[move] + b"\r\n")
+        writer.write(b"221 Bye\r\n")
+
+    async with _serving(play) as port:
+        yield {"smtp": f"smtp://{LOOPBACK}:{port}"}
+
+
+def _mail_with(body: bytes, number: int) -> bytes:
+    mail = MIMEApplication(body, name="sample.csv")
+    mail["Message-ID"] = f"<{number}@example.org>"
+    return mail.as_bytes(policy=SMTP)
+
+
+@asynccontextmanager
+async def smtp_client(folder: Path) -> AsyncIterator[SourcePeer]:
+    with socket.create_server((LOOPBACK, 0)) as probe:
+        address = f"{LOOPBACK}:{probe.getsockname()[1]}"
+    numbers = itertools.count()
+
+    async def send(body: bytes) -> Verdict:
+        connection = await _connect_when_open(address)
+        try:
+            await connection.receive()
+            for line in (b"HELO x", b"MAIL FROM:<shop@example.org>", b"RCPT TO:<orders@example.org>", b"DATA"):
+                await connection.request(line)
+            return _VERDICTS[(await connection.request(_mail_with(body, next(numbers)) + b"\r\n."))[:1]]
+        except OSError:
+            return "none"
+        finally:
+            connection.abort()
+
+    yield SourcePeer({"smtp": address}, send)
+
+
+async def _connect_when_open(address: str) -> Connection:
+    for _ in range(200):
+        with suppress(Unavailable):
+            return await connect(address, _LINES)
+        await asyncio.sleep(0.025)
+    return await connect(address, _LINES)
+
+
+class _Folder:
+    """As much of IMAP as the source uses to fetch and delete mails."""
+
+    def __init__(self) -> None:
+        self.mails: dict[int, tuple[bytes, asyncio.Event]] = {}
+        self._uids = itertools.count(1)
+
+    async def send(self, body: bytes) -> Verdict:
+        uid, deleted = next(self._uids), asyncio.Event()
+        self.mails[uid] = _mail_with(body, uid), deleted
+        await deleted.wait()
+        return "yes"
+
+    async def play(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(b"* OK stand-in\r\n")
+        while True:
+            tag, *words = (await reader.readuntil()).split()
+            writer.write(b"".join(b"* %s\r\n" % line for line in self._answer(words)) + tag + b" OK done\r\n")
+
+    def _answer(self, words: list[bytes]) -> list[bytes]:
+        match words:
+            case [b"CAPABILITY"]:
+                return [b"CAPABILITY IMAP4rev1"]
+            case [b"SELECT", _]:
+                return [b"%d EXISTS" % len(self.mails), b"OK [UIDVALIDITY 1] valid"]
+            case [b"UID", b"SEARCH", *_]:
+                return [b"SEARCH" + b"".join(b" %d" % uid for uid in self.mails)]
+            case [b"UID", b"FETCH", uids, _, item]:
+                return [self._fetched(int(uid), item) for uid in uids.split(b",")]
+            case [b"UID", b"STORE", uids, *_]:
+                for uid in uids.split(b","):
+                    self.mails.pop(int(uid))[1].set()
+        return []
+
+    def _fetched(self, uid: int, item: bytes) -> bytes:
+        mail = self.mails[uid][0]
+        value = b"RFC822.SIZE %d" % len(mail) if b"SIZE" in item else b"BODY[]<0> {%d}\r\n%s" % (len(mail), mail)
+        return b"%d FETCH (UID %d %s)" % (uid, uid, value)
+
+
+@asynccontextmanager
+async def imap_server(folder: Path) -> AsyncIterator[SourcePeer]:
+    inbox = _Folder()
+    async with _serving(inbox.play) as port:
+        yield SourcePeer({"imap": f"imap://{LOOPBACK}:{port}", "after": "delete", "every": "50ms"}, inbox.send)
