@@ -145,11 +145,12 @@ class ConfigBuilder:
         self._check_default_retry(defaults, retry)
         targets = {name: read_target(context, name, value) for name, value in self._subsections("target")}
         routes = {name: read_route(context, name, value) for name, value in self._subsections("route")}
-        full_hash, stable_hash = self._files.compute_hashes(self._registry)
+        full_hash, stable_hash, contracts_hash = self._files.compute_hashes(self._registry)
         config = Config(
             file=self._file,
             hash=full_hash,
             stable_hash=stable_hash,
+            contracts_hash=contracts_hash,
             bus=bus,
             defaults=defaults,
             secrets=secrets,

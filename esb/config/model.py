@@ -453,11 +453,12 @@ class Config(Struct, frozen=True, kw_only=True):
 
     `stopped_routes` are the routes that this machine cannot run (a plugin was left out, a package is not installed),
     each with the reason. `absent_targets` are such targets; they have no spec. `field_classes` maps field names to
-    the class that a contract gives them."""
+    the class that a contract gives them. `contracts_hash` covers the files in `contracts`."""
 
     file: Path
     hash: str
     stable_hash: str = ""
+    contracts_hash: str = ""
     snapshot_folder: Path | None = None
     bus: BusSettings
     defaults: Defaults

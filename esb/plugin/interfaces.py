@@ -561,6 +561,9 @@ class Component(Struct, Generic[O], frozen=True, kw_only=True):
     `sample`: a message and a stand-in for the other side, with which `esb plugin check` tries the component.
     `needs_with`: like `needs`, for packages that only some options need.
 
+    For sources and targets: `check_files` reads the files that describe the peer, such as a WSDL, and raises
+    OptionError; it connects to nothing. Such a component is opened again when a file in `contracts` has changed.
+
     For codecs: `heads` tells whether bodies with these options have a separate header. `reading` and `writing` are the
     options that only a `read`, or only a `write`, uses. `joins`: the codec is an `EnvelopeCodec`.
 
@@ -605,6 +608,7 @@ class Component(Struct, Generic[O], frozen=True, kw_only=True):
     position: Callable[[O, bytes | None, bytes | None], Mapping[str, str]] | None = None
     rereads: Callable[[O], bool] | None = None
     check: Callable[[O], None] | None = None
+    check_files: Callable[[O, Context], object] | None = None
     claims: Callable[[O], Sequence[str]] | None = None
     heads: Callable[[O], bool] | None = None
     reading: frozenset[str] = frozenset()

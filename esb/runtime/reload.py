@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from esb.cluster.nodes.consumer import DeliveryConsumer
 from esb.cluster.nodes.key_routing import add_owner_targets
+from esb.config.lint.component_files import check_component_files
 from esb.config.model import Config, RouteSpec, SourceSpec
 from esb.config.tools.hot_reload_rules import find_restart_problems, same_source, targets_to_open
 from esb.delivery.lane import Lane
@@ -95,6 +96,7 @@ async def build_config(
         await asyncio.to_thread(services.environment.precompile, conditions)
         planners = await bus.planners.build(config, services)
         await asyncio.to_thread(services.environment.prepare)
+        problems += await asyncio.to_thread(check_component_files, config, services.context)
         trial = await canary.prepare(bus, config, registry, services, planners) if with_canary else None
     except ConfigError as error:
         raise ConfigError([*problems, *error.problems]) from error

@@ -63,7 +63,8 @@ def _shared_inputs(config: Config, spec: ComponentSpec) -> Any:
     """The shared settings that a component can have read when it was opened. Components of other authors can have read
     any of them."""
     login = config.auth.get(getattr(spec, "auth", None) or "")
-    shared = config.secrets, config.namespaces, None if login is None else replace(login, place=())
+    contracts = "" if spec.component.check_files is None else config.contracts_hash
+    shared = config.secrets, config.namespaces, contracts, None if login is None else replace(login, place=())
     own = spec.component.open.__module__.startswith("esb_plugins")
     if own:
         return shared

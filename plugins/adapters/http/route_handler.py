@@ -76,28 +76,12 @@ class RouteHandler:
     async def run(self, accept: Accept, /) -> None:
         """Serves until cancelled. While the port is not available the route is reported as down, and the port is
         retried."""
-        await self._start()
+        await start_listener(self._listener, self._context)
         self._accept = accept
         try:
-            while True:
-                self._report()
-                await self._context.clock.sleep(CERTIFICATE_CHECK_INTERVAL_S)
+            await keep_listening(self._listener, self._context)
         finally:
             self._accept = None
-
-    async def _start(self) -> None:
-        while True:
-            try:
-                await self._listener.start()
-                return
-            except OSError as error:
-                reason = f"cannot listen on {self._listener.settings.bind}: {error.strerror or error}"
-                self._context.health("down", reason)
-                await self._context.clock.sleep(BIND_RETRY_DELAY_S)
-
-    def _report(self) -> None:
-        warning = "" if self._listener.tls is None else self._listener.tls.warning()
-        self._context.health("degraded" if warning else "up", warning)
 
     # --- one request --------------------------------------------------------------------------------------------
 
@@ -123,7 +107,7 @@ class RouteHandler:
         """Returns the status of a message of this route if the caller has sent it. Returns None for another caller and
         for a message of another route."""
         try:
-            caller = self._caller(lowercase_headers(request))
+            caller = caller_of(self._context.auth, lowercase_headers(request))
         except RequestRefused:
             return None
         found = await self._context.whereabouts(uid) if len(uid) == MESSAGE_ID_CHARS else None
@@ -156,7 +140,7 @@ class RouteHandler:
     async def _incoming(self, request: web.BaseRequest, parameters: dict[str, str]) -> Incoming:
         """Converts a request to a message. All checks of the headers are done before the body is requested."""
         headers = lowercase_headers(request)
-        caller = self._caller(headers)
+        caller = caller_of(self._context.auth, headers)
         key = idempotency_key(request, headers)
         media = headers.get("content-type", "")
         if (declared := ContentType.parse(media)).charset:
@@ -174,9 +158,9 @@ class RouteHandler:
         form = form_type(media)
         if form == MULTIPART and self._options.form is None:
             check_no_form(form, b"", self._context.taken().media_type)
-        self._send_continue(request, headers)
+        send_continue(request, headers, self._limits.size)
         body, key = await self._body(request, headers, key)
-        forwarded = {name: value for name, value in headers.items() if name not in _DROPPED_HEADERS}
+        forwarded = stored_headers(headers)
         if form and self._options.form is None:
             accepted = self._context.taken().media_type
             body = await check_beginning(body, lambda begin: check_no_form(form, begin, accepted))
@@ -213,27 +197,53 @@ class RouteHandler:
             self._context.health("degraded", str(error))
             raise Busy("signatures cannot be checked now") from error
 
-    def _caller(self, headers: Mapping[str, str]) -> str:
-        auth: Auth | None = self._context.auth
-        if auth is None:
-            return ""
-        try:
-            return auth.caller(headers)
-        except Unauthorized as error:
-            raise RequestRefused("A312", str(error)) from error
 
-    def _send_continue(self, request: web.BaseRequest, headers: Mapping[str, str]) -> None:
-        """Answers `Expect: 100-continue`, unless the body would be refused."""
-        expected = headers.get("expect")
-        if expected is None:
+async def start_listener(listener: Listener, context: Context) -> None:
+    """Returns when the listener has its port. Until then the source is reported as down."""
+    while True:
+        try:
+            await listener.start()
             return
-        if expected.lower() != "100-continue":
-            raise RequestRefused("A321")
-        length = request.content_length
-        if length is not None and length > self._limits.size:
-            raise RequestRefused("A313", f"at most {self._limits.size} bytes are taken")
-        if request.transport is not None:
-            request.transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
+        except OSError as error:
+            context.health("down", f"cannot listen on {listener.settings.bind}: {error.strerror or error}")
+            await context.clock.sleep(BIND_RETRY_DELAY_S)
+
+
+async def keep_listening(listener: Listener, context: Context) -> None:
+    """Reports the source as up, or as degraded when its certificate expires soon, until cancelled."""
+    while True:
+        warning = "" if listener.tls is None else listener.tls.warning()
+        context.health("degraded" if warning else "up", warning)
+        await context.clock.sleep(CERTIFICATE_CHECK_INTERVAL_S)
+
+
+def stored_headers(headers: Mapping[str, str]) -> dict[str, str]:
+    """Returns the headers of a request that its message keeps."""
+    return {name: value for name, value in headers.items() if name not in _DROPPED_HEADERS}
+
+
+def caller_of(auth: Auth | None, headers: Mapping[str, str]) -> str:
+    """Returns the id of the key in the headers, or "" for a route without `auth`. Raises RequestRefused."""
+    if auth is None:
+        return ""
+    try:
+        return auth.caller(headers)
+    except Unauthorized as error:
+        raise RequestRefused("A312", str(error)) from error
+
+
+def send_continue(request: web.BaseRequest, headers: Mapping[str, str], limit: int) -> None:
+    """Answers `Expect: 100-continue`, unless the body would be refused."""
+    expected = headers.get("expect")
+    if expected is None:
+        return
+    if expected.lower() != "100-continue":
+        raise RequestRefused("A321")
+    length = request.content_length
+    if length is not None and length > limit:
+        raise RequestRefused("A313", f"at most {limit} bytes are taken")
+    if request.transport is not None:
+        request.transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
 
 
 def _reply_as_json(answer: Answer) -> Any:

@@ -34,7 +34,7 @@ def claims(options: HttpSource) -> list[str]:
 async def open_source(options: HttpSource, context: Context) -> AsyncIterator[Source]:
     check_options(options)
     pattern = parse_pattern(options.http)
-    listener = await _listener(options, context)
+    listener = await shared_listener(options.listener, context)
     route = import_module("esb_plugins.adapters.http.route_handler").RouteHandler(options, context, listener)
     listener.add(pattern, route.handle)
     listener.status_handlers[context.name] = route.message_status
@@ -45,26 +45,26 @@ async def open_source(options: HttpSource, context: Context) -> AsyncIterator[So
         listener.mark_stopped(pattern, route.handle)
 
 
-async def _listener(options: HttpSource, context: Context) -> Any:
+async def shared_listener(name: str, context: Context) -> Any:
     """Returns the listener that all routes of this port share. Raises OptionError if none of this name is
     configured."""
-    settings = context.listener(options.listener)
+    settings = context.listener(name)
     # Imported only when a listener is opened, so that checking a configuration does not load the server.
     module = import_module("esb_plugins.adapters.http.listener")
     opener = partial(module.open_listener, settings, context.folder, context.clock)
-    return await context.shared(("http", options.listener), opener)
+    return await context.shared(("http", name), opener)
 
 
 async def answer_closed(options: HttpSource, context: Context) -> None:
     """Answers the path of a paused route with 503 and Retry-After. Raises OSError when the port is not available."""
-    listener = await _listener(options, context)
+    listener = await shared_listener(options.listener, context)
     listener.add_stopped(parse_pattern(options.http))
     await listener.start()
 
 
 async def remove_path(options: HttpSource, context: Context) -> None:
     """Removes the path of a route that is not configured any more: it is answered with 404 instead of 503."""
-    listener = await _listener(options, context)
+    listener = await shared_listener(options.listener, context)
     listener.remove(parse_pattern(options.http))
 
 

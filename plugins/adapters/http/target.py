@@ -12,6 +12,7 @@ from typing import Final
 from esb_plugins.adapters.http.address import parse_origin
 from esb_plugins.adapters.http.body import MAX_INLINE_BYTES, peek
 from esb_plugins.adapters.http.client import Client, ClientSettings, post_form
+from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.outcome import OutcomeClass, OutcomeClassifier, classify, delivery_error
 from esb_plugins.adapters.http.request_type import type_of_body
 from msgspec import Struct
@@ -86,6 +87,12 @@ class HttpCaller:
 
     async def deliver(self, delivery: Delivery) -> Receipt:
         """Returns when the response means "delivered". Raises the DeliveryError of any other outcome."""
+        response = await self.call(delivery)
+        repeats_key = self._sends_key and delivery.maybe_sent and delivery.attempt <= MAX_IN_PROGRESS_ATTEMPTS
+        return self._classifier.check_response(response, self._context.auth, repeats_key=repeats_key)
+
+    async def call(self, delivery: Delivery) -> Response:
+        """Sends the request, and returns its response whatever the status is. Raises DeliveryError if there is none."""
         method, url = split_call(delivery.values.get("http", self._options.http))
         if self._options.hosts:
             check_host(url, self._options.hosts)
@@ -110,8 +117,7 @@ class HttpCaller:
         delivery.exchange.request(f"{method} {url}", headers, logins=logins, has_body=method not in _BODILESS)
         response = await self._client.send(method, url, headers, body, size=size, seconds=seconds, limit=self._limit)
         delivery.exchange.response(response.status, response.body)
-        repeats_key = self._sends_key and delivery.maybe_sent and delivery.attempt <= MAX_IN_PROGRESS_ATTEMPTS
-        return self._classifier.check_response(response, auth, repeats_key=repeats_key)
+        return response
 
     def _headers(self, delivery: Delivery, method: str) -> dict[str, str]:
         headers: dict[str, str] = {}

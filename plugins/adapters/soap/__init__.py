@@ -1,0 +1,109 @@
+"""The source and the target `soap`: SOAP 1.1 and 1.2 over HTTP, described by a WSDL 1.1.
+
+Begin with target.py or source.py. service.py reads the WSDL; wire.py packs envelopes, with mtom.py, security.py and
+signature.py. They are imported only when a component is used.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from importlib import import_module
+from typing import Any, Final
+
+from esb_plugins.adapters.soap.options import SoapSource, SoapTarget, check_source, check_target
+from esb_plugins.adapters.soap.sample import BODY, OTHER_BODY, WSDL
+
+from esb import Component, Context, Sample, hook
+
+
+def _lazy(module: str, name: str) -> Callable[..., Any]:
+    return lambda *arguments: getattr(import_module(f"{__name__}.{module}"), name)(*arguments)
+
+
+async def probe(options: SoapTarget, context: Context) -> str:
+    """Reads the WSDL and connects. Sends no request."""
+    async with TARGET.open(options, context) as target:
+        return str(await target.http.check_connection())
+
+
+def claims(options: SoapSource) -> list[str]:
+    operation = "every other operation" if options.operation is None else f"operation {options.operation}"
+    return [f"{operation} of {options.served_path} on listener {options.listener}"]
+
+
+SAMPLE: Final = Sample(
+    body=BODY,
+    other=OTHER_BODY,
+    media_type="application/xml",
+    files={"contracts/orders.wsdl": WSDL},
+    target_peer=_lazy("stand_ins", "service"),
+    source_peer=_lazy("stand_ins", "client"),
+)
+
+SOURCE: Final = Component(
+    kind="source",
+    name="soap",
+    about="Serves the operations of a WSDL, and checks each request by its schema",
+    options=SoapSource,
+    main="soap",
+    open=_lazy("source", "open_source"),
+    check=check_source,
+    check_files=_lazy("route", "SoapRoute"),
+    claims=claims,
+    answers=True,
+    closed=_lazy("source", "answer_closed"),
+    gone=_lazy("source", "remove_route"),
+    sample=SAMPLE,
+    example="""
+esb = 1
+
+[defaults]
+owner = "integration@example.org"
+
+[target.out]
+memory = "out"
+
+[route.orders]
+from = { soap = "contracts/orders.wsdl", operation = "PlaceOrder" }
+to = ["out"]
+""",
+)
+
+TARGET: Final[Component[SoapTarget]] = Component(
+    kind="target",
+    name="soap",
+    about="Calls an operation of a WSDL with each delivery",
+    options=SoapTarget,
+    main="soap",
+    open=_lazy("target", "open_target"),
+    idempotent="by id",
+    probe=probe,
+    check=check_target,
+    check_files=_lazy("target", "prepare"),
+    sample=SAMPLE,
+    example="""
+esb = 1
+
+[defaults]
+owner = "integration@example.org"
+
+[target.erp]
+soap = "contracts/orders.wsdl"
+operation = "PlaceOrder"
+id_header = "MessageID"
+
+[route.orders]
+from = { memory = "orders" }
+to = ["erp"]
+""",
+)
+
+
+@hook
+def esb_sources() -> Iterable[Component[Any]]:
+    return [SOURCE]
+
+
+@hook
+def esb_targets() -> Iterable[Component[Any]]:
+    return [TARGET]

@@ -1,0 +1,194 @@
+"""A path of a listener that one or several routes of the source `soap` share. It serves the WSDL, and passes each
+request to the route of its operation."""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Final
+
+from aiohttp import web
+from esb_plugins.adapters.http.body import BodyLimits, read_whole_body
+from esb_plugins.adapters.http.listener import Listener
+from esb_plugins.adapters.http.problems import RETRY_AFTER_S, TITLES, RequestRefused, build_response
+from esb_plugins.adapters.http.request import check_transfer_coding, idempotency_key, lowercase_headers
+from esb_plugins.adapters.http.route_handler import caller_of, connection_of, send_continue, stored_headers
+from esb_plugins.adapters.soap.documents import publish
+from esb_plugins.adapters.soap.envelope import (
+    NO_RESPONSE,
+    SOAP_1_1,
+    SOAP_1_2,
+    WSA,
+    Envelope,
+    Fault,
+    Version,
+    addressing_blocks,
+    write_envelope,
+    write_fault,
+)
+from esb_plugins.adapters.soap.mtom import parameter
+from esb_plugins.adapters.soap.operations import Operation
+from esb_plugins.adapters.soap.route import SoapRoute, stored_fault
+from esb_plugins.adapters.soap.wire import compute, unpack
+
+from esb import Accept, Accepted, Busy, Closing, EsbError, Incoming, MessageError, Refusal, StoreError
+
+log = logging.getLogger("esb.soap")
+
+_FAULT_ACTION: Final = f"{WSA}/soap/fault"
+
+
+class Endpoint:
+    """`routes` are the open routes, each with its `accept` while it runs. `stopped` has the operation of each route
+    that is configured but not open: no other route gets its requests."""
+
+    def __init__(self, listener: Listener) -> None:
+        self.routes: dict[SoapRoute, Accept | None] = {}
+        self.stopped: set[str | None] = set()
+        self._listener = listener
+        self._limits = BodyLimits(int(listener.settings.max_body), float(listener.settings.body_timeout))
+
+    async def handle(self, request: web.BaseRequest, parameters: dict[str, str]) -> web.Response:
+        """Returns the response to a request. Every error is answered as a fault."""
+        headers, routes = lowercase_headers(request), list(self.routes)
+        version = SOAP_1_2 if SOAP_1_2.media_type in headers.get("content-type", "") else SOAP_1_1
+        try:
+            admitted = _first_admitting(routes, headers)
+            if request.method == "GET":
+                return await self._document(request, admitted)
+            body = await self._read(request, headers)
+            media_type = headers.get("content-type", "")
+            envelope = await compute(admitted.context, len(body), unpack, body, media_type, self._limits.size)
+            version = envelope.version
+            return await self._call(request, headers, envelope, len(body))
+        except Exception as error:
+            response = _error_response(error, version)
+        if not request.content.is_eof():
+            response.force_close()
+        return response
+
+    async def _document(self, request: web.BaseRequest, route: SoapRoute) -> web.Response:
+        """`?wsdl` is the WSDL, `?wsdl=N` a document that it imports."""
+        documents = {str(number or ""): item for number, item in enumerate(route.service.documents)}
+        asked = next((value for name, value in request.query.items() if name.lower() == "wsdl"), "")
+        if asked not in documents:
+            raise RequestRefused("A310", "the WSDL imports no such document")
+        scheme = "http" if self._listener.tls is None else "https"
+        host = request.headers.get("Host", self._listener.settings.bind)
+        if not (host.isascii() and host.isprintable()):
+            raise RequestRefused("A316", "the Host header is not valid")
+        url = route.options.url or f"{scheme}://{host}{route.options.served_path}"
+        ports = frozenset(item.port for other in self.routes for item in other.service.operations)
+        body = await route.context.thread(publish, documents[asked], url, ports)
+        return build_response(200, body, "text/xml; charset=utf-8")
+
+    async def _read(self, request: web.BaseRequest, headers: Mapping[str, str]) -> bytes:
+        check_transfer_coding(headers)
+        send_continue(request, headers, self._limits.size)
+        connection_of(request).current_request = request
+        return await read_whole_body(request, self._limits)
+
+    async def _call(
+        self, request: web.BaseRequest, headers: Mapping[str, str], envelope: Envelope, size: int
+    ) -> web.Response:
+        action = headers.get("soapaction", "").strip('" ') or parameter(headers.get("content-type", ""), "action")
+        route, operation = find_route(list(self.routes), envelope, action or envelope.addressing("Action"))
+        if route.options.operation is None and operation.name in self.stopped:
+            raise Closing("the route is stopped")
+        incoming = Incoming(
+            body=b"",
+            headers=stored_headers(headers),
+            about={"peer": request.remote or ""},
+            once=idempotency_key(request, headers),
+            caller=caller_of(route.context.auth, headers),
+        )
+        incoming = await compute(route.context, size, route.incoming, envelope, operation, incoming)
+        accept = self.routes.get(route)
+        if accept is None:
+            raise Closing("the route is stopped")
+        accepted = await accept(incoming)
+        size = 0 if accepted.reply is None else len(accepted.reply.body)
+        related = envelope.addressing("MessageID")
+        status, body, media_type = await compute(route.context, size, _answer, route, operation, accepted, related)
+        return build_response(status, body, media_type)
+
+
+def _first_admitting(routes: Sequence[SoapRoute], headers: Mapping[str, str]) -> SoapRoute:
+    """A route whose `auth` takes these headers, so that nothing is read or shown for a stranger. Raises
+    RequestRefused."""
+    if not routes:
+        raise Closing("the route is stopped")
+    for route in routes[:-1]:
+        with suppress(RequestRefused):
+            caller_of(route.context.auth, headers)
+            return route
+    caller_of(routes[-1].context.auth, headers)
+    return routes[-1]
+
+
+def find_route(routes: Sequence[SoapRoute], envelope: Envelope, action: str) -> tuple[SoapRoute, Operation]:
+    """The Body decides on the operation. The action only chooses among operations with the same element, and must not
+    contradict. Raises Fault, and Closing when the operation has no open route."""
+    offered = [item for route in routes for item in route.service.offered if item.version is envelope.version]
+    if not offered:
+        raise Fault("VersionMismatch", f"this service does not speak SOAP {envelope.version.name}")
+    fitting = [item for item in offered if item.request.tag == envelope.tag]
+    if not fitting:
+        raise Fault("Sender", f"no operation has the body {envelope.tag[:200] or 'that is empty'}")
+    named = [item for item in fitting if action and action in (item.action, item.request.action)]
+    found = named or [item for item in fitting if not action or not item.action]
+    if len({item.name for item in found}) != 1:
+        actions = " or ".join(sorted({f'"{item.action}"' for item in fitting}))
+        raise Fault("Sender", f'the action "{action[:200]}" does not fit the body; it must be {actions}')
+    for route in sorted(routes, key=lambda route: route.options.operation is None):
+        if operation := next((item for item in found if item in route.service.operations), None):
+            return route, operation
+    raise Closing(f"no route takes the operation {found[0].name} now")
+
+
+def _answer(route: SoapRoute, operation: Operation, accepted: Accepted, related: str) -> tuple[int, bytes, str]:
+    """The status, body and Content-Type for a stored request. `related` is its MessageID."""
+    version = operation.version
+    try:
+        payload = route.response(operation, accepted)
+        if payload is None or operation.response is None:
+            return 202, b"", version.media_type
+        status, content, action = 200, payload.xml, operation.response.action
+    except Fault as fault:
+        status, content, action = _status(fault, version), write_fault(version, fault), _FAULT_ACTION
+    blocks = addressing_blocks(Action=action, RelatesTo=related) if related else []
+    try:
+        return status, *route.wire.pack(version, content, blocks)
+    except EsbError as error:
+        log.error("the response to %s cannot be written: %s", accepted.id, error)
+        raise stored_fault(NO_RESPONSE, accepted.id, "the response cannot be written") from error
+
+
+def _status(fault: Fault, version: Version) -> int:
+    return 400 if version is SOAP_1_2 and fault.code == "Sender" else 500
+
+
+def _error_response(error: Exception, version: Version) -> web.Response:
+    """The fault for an error. One with the status 503 tells the sender to send the request again."""
+    status, headers = 0, {}
+    match error:
+        case Fault():
+            fault = error
+        case RequestRefused():
+            status, headers = TITLES[error.code][0], error.headers
+            fault = Fault("Sender", f"{error.code} {error}")
+        case MessageError():
+            fault = Fault("Sender", f"{error.code} {error}")
+        case Refusal() | StoreError():
+            after = max(1, math.ceil(error.retry_after)) if isinstance(error, Busy) else RETRY_AFTER_S
+            status, headers = 503, {"Retry-After": str(after)}
+            reason = error if isinstance(error, Refusal) else "cannot store now; nothing is promised"
+            fault = Fault("Receiver", f"{error.code} {reason}")
+        case _:
+            log.error("accepting a request failed", exc_info=error)
+            fault = Fault("Receiver", f"A319 {TITLES['A319'][1]}")
+    version = SOAP_1_1 if fault.code == "VersionMismatch" else version
+    body = write_envelope(version, (), write_fault(version, fault))
+    return build_response(status or _status(fault, version), body, f"{version.media_type}; charset=utf-8", headers)

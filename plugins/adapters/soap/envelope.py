@@ -1,0 +1,210 @@
+"""Reads and writes the envelopes and faults of SOAP 1.1 and 1.2. Pure functions."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from typing import Final
+from xml.sax.saxutils import escape, quoteattr
+
+from esb_plugins.formats.xml.parser import Element
+from lxml import etree
+from msgspec import Struct
+
+WSA: Final = "http://www.w3.org/2005/08/addressing"
+OASIS: Final = "http://docs.oasis-open.org/wss/2004/01/oasis-200401-wss"
+WSSE: Final = f"{OASIS}-wssecurity-secext-1.0.xsd"
+WSU: Final = f"{OASIS}-wssecurity-utility-1.0.xsd"
+NOT_DELIVERED: Final = "{urn:esb}NotDelivered"
+NO_RESPONSE: Final = "{urn:esb}NoResponse"
+"""The details of the faults with which a source answers a request that it has stored."""
+MAX_HEADER_BLOCKS: Final = 100
+_NOT_XML: Final = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
+_CODES_OF_1_1: Final = {"Sender": "Client", "Receiver": "Server", "DataEncodingUnknown": "Client"}
+_CODES_OF_1_2: Final = {"Client": "Sender", "Server": "Receiver"}
+_CODES: Final = ("Sender", "Receiver", "VersionMismatch", "MustUnderstand", "DataEncodingUnknown")
+
+
+class Version(Struct, frozen=True):
+    """`role` is the attribute that addresses a header block; `own_roles` are its values that mean us."""
+
+    name: str
+    namespace: str
+    media_type: str
+    role: str
+    own_roles: tuple[str, ...]
+
+    def tag(self, name: str) -> str:
+        return f"{{{self.namespace}}}{name}"
+
+
+_ENVELOPE_1_2: Final = "http://www.w3.org/2003/05/soap-envelope"
+SOAP_1_1: Final = Version(
+    "1.1",
+    "http://schemas.xmlsoap.org/soap/envelope/",
+    "text/xml",
+    "actor",
+    ("", "http://schemas.xmlsoap.org/soap/actor/next"),
+)
+SOAP_1_2: Final = Version(
+    "1.2",
+    _ENVELOPE_1_2,
+    "application/soap+xml",
+    "role",
+    ("", f"{_ENVELOPE_1_2}/role/next", f"{_ENVELOPE_1_2}/role/ultimateReceiver"),
+)
+VERSIONS: Final[Mapping[str, Version]] = {"1.1": SOAP_1_1, "1.2": SOAP_1_2}
+_BY_TAG: Final = {version.tag("Envelope"): version for version in VERSIONS.values()}
+_PROTOCOL_NAMESPACES: Final = (SOAP_1_1.namespace, SOAP_1_2.namespace, WSA, WSSE, WSU)
+
+
+class Payload(Struct, frozen=True):
+    """An element as a document of its own, in UTF-8. The default stands for an empty Body."""
+
+    tag: str = ""
+    xml: bytes = b""
+
+
+class Fault(Exception):
+    """A SOAP fault. `code` is its name in SOAP 1.2, or "" for a code of the application's own, which is then the first
+    of the tags in `subcodes`."""
+
+    def __init__(self, code: str, reason: str, subcodes: Sequence[str] = (), details: Sequence[Payload] = ()) -> None:
+        super().__init__(reason)
+        self.code = code
+        self.reason = reason
+        self.subcodes = subcodes
+        self.details = details
+
+
+class Envelope(Struct, frozen=True):
+    """A parsed envelope. `blocks` are the header blocks that are addressed to us; `content` is the child of `body`."""
+
+    version: Version
+    root: Element
+    blocks: Sequence[Element]
+    body: Element
+    content: Element | None
+
+    @property
+    def tag(self) -> str:
+        return "" if self.content is None else str(self.content.tag)
+
+    def addressing(self, name: str) -> str:
+        """The text of a header block of WS-Addressing, or ""."""
+        return next(
+            (str("".join(item.itertext())).strip() for item in self.blocks if item.tag == f"{{{WSA}}}{name}"), ""
+        )
+
+    def mandatory_tags(self) -> list[str]:
+        """The tags of the header blocks that must be understood."""
+        attribute = self.version.tag("mustUnderstand")
+        return [block.tag for block in self.blocks if block.get(attribute, "").strip() in ("1", "true")]
+
+
+def local_name(tag: str) -> str:
+    return tag.rpartition("}")[2]
+
+
+def resolve_name(element: Element, text: str) -> str:
+    """The tag for `prefix:name` in the text or an attribute of this element."""
+    prefix, _, name = text.strip().rpartition(":")
+    namespace = element.nsmap.get(prefix or None)
+    return f"{{{namespace}}}{name}" if namespace else name
+
+
+def xml_text(text: str) -> str:
+    """A text as the content of an element. Characters that XML does not have are replaced."""
+    return escape(_NOT_XML.sub("\ufffd", text), {"\r": "&#13;"})
+
+
+def detach(element: Element | None) -> Payload:
+    """An element with the prefixes of its ancestors, which values such as that of xsi:type may use."""
+    if element is None:
+        return Payload()
+    xml = etree.tostring(element, encoding="utf-8", with_tail=False)
+    for prefix, namespace in element.nsmap.items():
+        if prefix and namespace in _PROTOCOL_NAMESPACES and f"{prefix}:".encode() not in xml:
+            xml = xml.replace(f' xmlns:{prefix}="{namespace}"'.encode(), b"", 1)
+    return Payload(element.tag, xml)
+
+
+def is_envelope(root: Element) -> bool:
+    return root.tag in _BY_TAG
+
+
+def read_envelope(root: Element) -> Envelope:
+    """Raises Fault unless the document is an envelope with one Body, which has at most one element."""
+    version = _BY_TAG.get(root.tag)
+    if version is None:
+        code = "VersionMismatch" if local_name(root.tag) == "Envelope" else "Sender"
+        raise Fault(code, f"the root is {root.tag[:200]}, not an Envelope of SOAP 1.1 or 1.2")
+    tags = [child.tag for child in root[:3]]
+    if tags not in ([version.tag("Body")], [version.tag("Header"), version.tag("Body")]):
+        raise Fault("Sender", "an Envelope has an optional Header, then one Body, and nothing else")
+    body, blocks = root[-1], root[0][: MAX_HEADER_BLOCKS + 1] if len(tags) == 2 else []
+    if len(blocks) > MAX_HEADER_BLOCKS:
+        raise Fault("Sender", f"the Header has over {MAX_HEADER_BLOCKS} blocks")
+    content = body[0] if len(body) else None
+    if len(body) > 1 or (body.text or "").strip() or (content is not None and (content.tail or "").strip()):
+        raise Fault("Sender", "the Body has more than one element, or text beside its element")
+    ours = [block for block in blocks if block.get(version.tag(version.role), "").strip() in version.own_roles]
+    return Envelope(version, root, ours, body, content)
+
+
+def write_envelope(version: Version, blocks: Sequence[bytes], content: bytes) -> bytes:
+    """Header blocks may use the prefix `soap`. The parts are joined as bytes: moved elements would lose prefixes."""
+    header = b"<soap:Header>%b</soap:Header>" % b"".join(blocks) if blocks else b""
+    begin = f'<?xml version="1.0" encoding="utf-8"?><soap:Envelope xmlns:soap="{version.namespace}">'.encode()
+    return b"%b%b<soap:Body>%b</soap:Body></soap:Envelope>" % (begin, header, content)
+
+
+def addressing_blocks(**values: str) -> list[bytes]:
+    return [f'<wsa:{name} xmlns:wsa="{WSA}">{xml_text(text)}</wsa:{name}>'.encode() for name, text in values.items()]
+
+
+def read_fault(envelope: Envelope) -> Fault | None:
+    """The fault in the Body, or None. Services differ in the namespaces of its children, so these are ignored."""
+    fault = envelope.content
+    if fault is None or fault.tag != envelope.version.tag("Fault"):
+        return None
+    values = fault.findall("{*}Code//{*}Value") or fault.findall("{*}faultcode")
+    tags = [resolve_name(value, value.text or "") for value in values]
+    name, *refinements = local_name(tags[0]).split(".") if tags else [""]
+    code = _CODES_OF_1_2.get(name.capitalize(), name)
+    reason = fault.findtext("{*}Reason/{*}Text") or fault.findtext("{*}faultstring") or ""
+    details = [detach(item) for item in fault.findall("{*}Detail/*") or fault.findall("{*}detail/*")]
+    if text := (fault.findtext("{*}Detail") or fault.findtext("{*}detail") or "").strip():
+        reason = f"{reason} ({text})"
+    if code in _CODES:
+        return Fault(code, reason.strip(), [*refinements, *tags[1:]], details)
+    return Fault("", reason.strip(), tags, details)
+
+
+def write_fault(version: Version, fault: Fault) -> bytes:
+    """The element Fault. SOAP 1.1 has one code only: a code of WS-Security or of the application takes its place,
+    other subcodes are added with dots."""
+    detail = b"".join(item.xml for item in fault.details).decode()
+    reason, code = xml_text(fault.reason), fault.code or "Receiver"
+    if version is SOAP_1_1:
+        dotted = ".".join([_CODES_OF_1_1.get(code, code), *map(local_name, fault.subcodes)])
+        is_own = fault.subcodes and (not fault.code or fault.subcodes[0].startswith(f"{{{WSSE}}}"))
+        named = _name_element("faultcode", fault.subcodes[0] if is_own else f"soap:{dotted}")
+        content = f"{named}<faultstring>{reason}</faultstring>" + (detail and f"<detail>{detail}</detail>")
+    else:
+        subcodes = "".join(f"<soap:Subcode>{_name_element('soap:Value', tag)}" for tag in fault.subcodes)
+        subcodes += "</soap:Subcode>" * len(fault.subcodes)
+        content = (
+            f"<soap:Code><soap:Value>soap:{code}</soap:Value>{subcodes}</soap:Code>"
+            f'<soap:Reason><soap:Text xml:lang="en">{reason}</soap:Text></soap:Reason>'
+        ) + (detail and f"<soap:Detail>{detail}</soap:Detail>")
+    return f"<soap:Fault>{content}</soap:Fault>".encode()
+
+
+def _name_element(name: str, tag: str) -> str:
+    """An element whose text is a qualified name."""
+    namespace, _, local = tag.rpartition("}")
+    if not namespace:
+        return f"<{name}>{xml_text(local)}</{name}>"
+    prefix = "wsse" if namespace[1:] == WSSE else "code"
+    return f"<{name} xmlns:{prefix}={quoteattr(namespace[1:])}>{prefix}:{xml_text(local)}</{name}>"

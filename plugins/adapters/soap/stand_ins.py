@@ -1,0 +1,75 @@
+"""A service and a client on the loopback, which play the other side for `esb plugin check`."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+from aiohttp import web
+from esb_plugins.adapters.http.client import Client
+from esb_plugins.adapters.soap import SAMPLE
+from esb_plugins.adapters.soap.envelope import SOAP_1_1, Fault, addressing_blocks, detach, write_envelope, write_fault
+from esb_plugins.adapters.soap.security import write_security, write_token
+from esb_plugins.adapters.soap.wire import unpack
+
+from esb import MaybeSent, Script, SourcePeer, Unavailable, Verdict
+
+LOOPBACK: Final = "127.0.0.1"
+CONNECT_ATTEMPTS, CONNECT_INTERVAL_S = 200, 0.025
+_VERDICTS: Final[Mapping[int, Verdict]] = {200: "yes", 503: "later"}
+
+
+async def _play(script: Script, request: web.BaseRequest) -> web.Response:
+    envelope = unpack(await request.read(), request.content_type, 0)
+    move = script.receive(detach(envelope.content).xml)
+    if move == "close" and request.transport is not None:
+        request.transport.abort()
+    elif move in ("silence", "late"):
+        await (script.overdue if move == "late" else asyncio.Event()).wait()
+    status, content = 200, b'<Placed xmlns="urn:orders"/>'
+    if move in ("no", "later"):
+        status, content = 500, write_fault(SOAP_1_1, Fault("Sender" if move == "no" else "Receiver", move))
+    blocks = addressing_blocks(RelatesTo="urn:other" if move == "other" else envelope.addressing("MessageID"))
+    return web.Response(status=status, body=write_envelope(SOAP_1_1, blocks, content), content_type="text/xml")
+
+
+@asynccontextmanager
+async def service(script: Script) -> AsyncIterator[Mapping[str, Any]]:
+    runner = web.ServerRunner(web.Server(partial(_play, script), access_log=None), shutdown_timeout=0.01)
+    await runner.setup()
+    try:
+        await web.TCPSite(runner, LOOPBACK, 0).start()
+        url = f"http://{LOOPBACK}:{runner.addresses[0][1]}/orders"
+        yield {"url": url, "login": {"user": "esb", "password": "secret:erp"}}
+    finally:
+        await runner.cleanup()
+
+
+@asynccontextmanager
+async def client(folder: Path) -> AsyncIterator[SourcePeer]:
+    with socket.create_server((LOOPBACK, 0)) as probe:
+        address = f"{LOOPBACK}:{probe.getsockname()[1]}"
+    answers: list[bytes] = []
+    login = write_security(write_token("shop", SAMPLE.secret, 0, digest=False))
+
+    async def send(message: bytes) -> Verdict:
+        body = write_envelope(SOAP_1_1, [login], message)
+        async with Client() as http:
+            for _ in range(CONNECT_ATTEMPTS):
+                try:
+                    response = await http.send("POST", f"http://{address}/orders", {"Content-Type": "text/xml"}, body)
+                except Unavailable:  # the source is starting
+                    await asyncio.sleep(CONNECT_INTERVAL_S)
+                except MaybeSent:
+                    break
+                else:
+                    answers.append(response.body)
+                    return _VERDICTS.get(response.status, "no")
+        return "none"
+
+    yield SourcePeer({"users": {"shop": "secret:shop"}}, send, sections={"bus": {"http": address}}, answers=answers)
