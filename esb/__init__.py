@@ -47,7 +47,7 @@ from esb.network.connection import Connection
 from esb.network.dialing import connect, unreachable
 from esb.network.frames import BrokenFrame, FrameBuffer, Frames, LengthPrefix
 from esb.network.options import PoolOptions, PortOptions
-from esb.network.peers import framed_source_peer, framed_target_peer
+from esb.network.peers import framed_source_peer, framed_target_peer, serve_streams
 from esb.network.pool import ConnectionPool, Heartbeat
 from esb.network.server_tls import ServerTls
 from esb.network.serving import dial_frames, serve_frames
@@ -97,7 +97,7 @@ from esb.plugin.option_types import (
     UrlTemplate,
 )
 from esb.plugin.remote_steps import Answer, Question, RemoteStep, SerialStep
-from esb.plugin.samples import Move, Sample, Script, SourcePeer, Verdict
+from esb.plugin.samples import Move, Sample, Script, SourcePeer, Verdict, lazy_peer
 from esb.redaction import is_secret, one_line, shown
 
 __all__ = [
@@ -215,6 +215,7 @@ __all__ = [
     "instead",
     "is_secret",
     "key_text",
+    "lazy_peer",
     "levels_of",
     "one_line",
     "pool_target",
@@ -223,6 +224,7 @@ __all__ = [
     "refuse_other_format",
     "rows_of",
     "serve_frames",
+    "serve_streams",
     "shown",
     "spell_moment",
     "spell_number",

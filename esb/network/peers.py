@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import AsyncIterator, Callable, Mapping
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing, suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -82,6 +82,32 @@ def framed_source_peer(
         yield SourcePeer({name: address}, send, answers=answers)
 
     return peer
+
+
+@asynccontextmanager
+async def serve_streams(
+    serve: Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]],
+) -> AsyncIterator[str]:
+    """A server for the peer of any other protocol. Yields its `HOST:PORT` on the loopback, and calls `serve` for each
+    connection. The connection is closed when `serve` returns, when the client has gone, and after the block."""
+    writers: dict[asyncio.Task[None], asyncio.StreamWriter] = {}
+
+    async def serve_one(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer), suppress(OSError, EOFError):
+            await serve(reader, writer)
+
+    def on_open(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writers[asyncio.create_task(serve_one(reader, writer))] = writer
+
+    server = await asyncio.start_server(on_open, LOOPBACK, 0)
+    try:
+        yield f"{LOOPBACK}:{server.sockets[0].getsockname()[1]}"
+    finally:
+        server.close()
+        for task, writer in writers.items():
+            task.cancel()
+            writer.close()
+        await asyncio.gather(*writers, return_exceptions=True)
 
 
 async def _connect_when_open(address: str, frames: Frames) -> Connection:

@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
+from pkgutil import resolve_name
 from typing import Any, Final, Literal, get_args
 
 from msgspec import Struct
@@ -79,3 +80,8 @@ class Sample(Struct, frozen=True, kw_only=True):
     target_peer: Callable[[Script], AbstractAsyncContextManager[Mapping[str, Any]]] | None = None
     moves: tuple[Move, ...] = ALL_MOVES
     source_peer: Callable[[Path], AbstractAsyncContextManager[SourcePeer]] | None = None
+
+
+def lazy_peer(reference: str) -> Callable[[Any], Any]:
+    """The peer `MODULE:FUNCTION`. Its module is imported only when a check starts it."""
+    return lambda given: resolve_name(reference)(given)

@@ -51,6 +51,10 @@ class ScriptedAccept:
         """The cursor of the last stored message."""
         return None if name else self._checkpoint
 
+    async def save_checkpoint(self, source: str, checkpoint: bytes) -> None:
+        """Stores a cursor without a message."""
+        self._checkpoint = checkpoint
+
     async def _accept(self, message: Incoming, *, can_reject: bool) -> Accepted:
         offer = Offer(await _read_body(message), message.claim, message.once)
         self.offers.append(offer)

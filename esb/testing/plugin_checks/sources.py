@@ -112,6 +112,7 @@ async def _session(trial: Trial) -> AsyncIterator[Session]:
         session = Session(trial, peer)
         given: tuple[Any, ...] = (None, {}) if peer is None else (peer.options, peer.sections)
         services = trial.configure(folder, *given, checkpoint=session.accept.checkpoint)  # type: ignore[misc]
+        services.checkpoint_writer = session.accept.save_checkpoint
         with nullcontext() if trial.request.connect and not peer else refuse_connections(loopback=bool(peer)):
             async with trial.running(services, session.run(services)):
                 try:
@@ -197,7 +198,7 @@ async def _try_several(trial: Trial) -> None:
     sent = [trial.body(number) for number in range(len(session.sendings))]
     for body in set(messages.values()):
         count = list(messages.values()).count(body)
-        if count > (sent.count(body) or len(sent)) and any(item.once is None for item in stored):
+        if count > (sent.count(body) or sent.count(sent[0])) and any(item.once is None for item in stored):
             raise Violation(f"accepted twice: {len(sent)} messages were sent, and {len(messages)} stored")
 
 
@@ -211,6 +212,8 @@ async def _try_refusal(trial: Trial, error: EsbError) -> str:
         await session.expect(lambda: accept.refused, "it does not wait for accept")
         await wait_until(sending.done, QUIET_S)
         verdict, accept.error = session.verdict(sending), None
+        if verdict is None and isinstance(error, Closing):
+            return "it waits"  # the bus cancels the source next
         if verdict is None:
             await session.expect(sending.done, "the message is neither refused nor passed to accept again")
             verdict = None if accept.stored else session.verdict(sending)

@@ -29,8 +29,10 @@ from esb import (
     MessageError,
     OptionError,
     Refusal,
+    Sample,
     Secret,
     StoreError,
+    lazy_peer,
 )
 
 log = logging.getLogger("esb.amqp")
@@ -295,5 +297,11 @@ SOURCE = Component(
     main="url",
     open=_open,
     check=check_options,
+    sample=Sample(
+        body=b'{"id":"A-1"}',
+        other=b'{"id":"A-2"}',
+        media_type="application/json",
+        source_peer=lazy_peer("esb_plugins.adapters.amqp.peers:source_peer"),
+    ),
     example='from = { amqp = "amqp://mq.example.org:5672/shop", queue = "orders" }',
 )

@@ -31,9 +31,11 @@ from esb import (
     OptionError,
     Receipt,
     Rejected,
+    Sample,
     Secret,
     Template,
     Unavailable,
+    lazy_peer,
 )
 
 MAX_EXPIRATION_S: Final = 315_360_000.0
@@ -204,6 +206,12 @@ TARGET = Component(
     open=_open,
     check=check_options,
     probe=_probe,
+    sample=Sample(
+        body=b'{"id":"A-1"}',
+        other=b'{"id":"A-2"}',
+        media_type="application/json",
+        target_peer=lazy_peer("esb_plugins.adapters.amqp.peers:target_peer"),
+    ),
     example='[target.events]\namqp = "amqp://mq.example.org/shop"\nexchange = "events"\nrouting_key = "order.created"',
     idempotent="yes",
 )

@@ -26,12 +26,14 @@ from esb import (
     Receipt,
     Rejected,
     Reply,
+    Sample,
     Secret,
     Size,
     Template,
     Throttled,
     Unauthorized,
     Unavailable,
+    lazy_peer,
 )
 
 OutcomeClass = Literal["delivered", "transient", "throttled", "auth", "permanent", "unknown"]
@@ -125,5 +127,12 @@ TARGET: Final = Component(
     open=open_target,
     check=check_options,
     blocking=True,
+    sample=Sample(
+        body=b'{"id":"A-1"}',
+        other=b'{"id":"A-2"}',
+        media_type="application/json",
+        target_peer=lazy_peer("esb_plugins.adapters.command.peers:target_peer"),
+        moves=("yes", "no", "later", "silence", "close"),
+    ),
     example='[target.legacy]\nrun = ["/usr/bin/legacy", "--in"]\ntimeout = "10s"\nexit = { 3 = "transient" }',
 )

@@ -22,7 +22,7 @@ from esb_plugins.adapters.file.triggers import Trigger, claim_release, finish_re
 from esb_plugins.adapters.file.unread_files import Unread
 from msgspec import Struct
 
-from esb import Accept, Component, Context, Duration, OptionError
+from esb import Accept, Component, Context, Duration, OptionError, Sample, lazy_peer
 
 RECHECK_FACTOR = 30
 """An accepted file is checked for growth after this many times `settled`: its sender may still be writing."""
@@ -365,6 +365,12 @@ SOURCE = Component(
     open=open_source,
     check=check_options,
     claims=claims,
+    sample=Sample(
+        body=b'{"id":"A-1"}',
+        other=b'{"id":"A-2"}',
+        media_type="application/json",
+        source_peer=lazy_peer("esb_plugins.adapters.file.peers:source_peer"),
+    ),
     example='from = { file = "drop", match = "*.xml", settled = "2s" }',
     placement="one node",
     shares=lambda options: options.trigger is None,

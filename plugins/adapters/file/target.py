@@ -19,7 +19,18 @@ from esb_plugins.adapters.file.journal import HeadMismatch, Journal, journal_nam
 from esb_plugins.adapters.file.rolling import Roll, RolledNames, check_roll
 from msgspec import Struct
 
-from esb import Component, Context, Delivery, NameTemplate, OptionError, Receipt, Rejected, Unavailable
+from esb import (
+    Component,
+    Context,
+    Delivery,
+    NameTemplate,
+    OptionError,
+    Receipt,
+    Rejected,
+    Sample,
+    Unavailable,
+    lazy_peer,
+)
 
 _MAX_INLINE_BYTES: Final = 1_000_000
 """A larger body is written in chunks."""
@@ -195,6 +206,13 @@ TARGET = Component(
     open=open_target,
     check=check_options,
     heads=lambda options: options.append,
+    sample=Sample(
+        body=b'{"id":"A-1"}',
+        other=b'{"id":"A-2"}',
+        media_type="application/json",
+        target_peer=lazy_peer("esb_plugins.adapters.file.peers:target_peer"),
+        moves=("yes",),
+    ),
     example='[target.archive]\nfile = "archive"\nname = "{message.id}.json"',
     idempotent="by id",
 )

@@ -12,7 +12,7 @@ from esb_plugins.adapters.http.poll_options import HttpPoll, check_options
 from esb_plugins.adapters.http.poll_position import describe_position
 from esb_plugins.adapters.http.poller import HttpPoller
 
-from esb import Component, Context
+from esb import Component, Context, Sample, lazy_peer
 
 
 @asynccontextmanager
@@ -39,6 +39,12 @@ POLL: Final = Component(
     position=describe_position,
     rereads=lambda options: True,
     placement="one node",
+    sample=Sample(
+        body=b'{"id":"A-1"}',
+        other=b'{"id":"A-2"}',
+        media_type="application/json",
+        source_peer=lazy_peer("esb_plugins.adapters.http.peers:poll_peer"),
+    ),
     example="""
 esb = 1
 

@@ -12,7 +12,7 @@ from esb_plugins.adapters.http.openapi_document import RouteDescription
 from esb_plugins.adapters.http.options import HttpSource
 from esb_plugins.adapters.http.router import parse_pattern
 
-from esb import Component, Context, OptionError, Source
+from esb import Component, Context, OptionError, Sample, Source, lazy_peer
 
 
 def check_options(options: HttpSource) -> None:
@@ -80,6 +80,12 @@ SOURCE: Final = Component(
     answers=True,
     closed=answer_closed,
     gone=remove_path,
+    sample=Sample(
+        body=b'{"id":"A-1"}',
+        other=b'{"id":"A-2"}',
+        media_type="application/json",
+        source_peer=lazy_peer("esb_plugins.adapters.http.peers:source_peer"),
+    ),
     example="""
 esb = 1
 

@@ -28,9 +28,11 @@ from esb import (
     OptionError,
     Receipt,
     Rejected,
+    Sample,
     Secret,
     Size,
     UrlTemplate,
+    lazy_peer,
 )
 
 MAX_IN_PROGRESS_ATTEMPTS: Final = 8
@@ -290,6 +292,13 @@ TARGET: Final = Component(
     probe=probe,
     ping=ping,
     check=check_options,
+    sample=Sample(
+        body=b'{"id":"A-1"}',
+        other=b'{"id":"A-2"}',
+        media_type="application/json",
+        target_peer=lazy_peer("esb_plugins.adapters.http.peers:target_peer"),
+        moves=("yes", "no", "later", "silence", "close", "late"),
+    ),
     example="""
 esb = 1
 

@@ -12,7 +12,7 @@ from zoneinfo import ZoneInfo
 
 from msgspec import Struct
 
-from esb import Codec, Component, Context, DecodeError, OptionError, Size, hook
+from esb import Codec, Component, Context, DecodeError, OptionError, Sample, Size, hook
 
 
 class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -81,6 +81,11 @@ def esb_codecs() -> list[Component[Any]]:
             reading=frozenset({"max_size"}),
             writing=frozenset({"packing"}),
             open=open_codec,
+            sample=Sample(
+                body=b"\x06A-1",
+                options={"schema": "maps/order.avsc", "framing": "record"},
+                files={"maps/order.avsc": '{"type":"record","name":"Order","fields":[{"name":"id","type":"string"}]}'},
+            ),
             example='do = [{ read = "avro" }, { write = "json" }]',
         )
     ]

@@ -31,6 +31,7 @@ from esb import (
     LineEncoding,
     OptionError,
     Part,
+    Sample,
     Size,
     file_of,
     hook,
@@ -274,6 +275,13 @@ def esb_codecs() -> list[Component[Any]]:
             reading=frozenset({"max_size", "when", "short"}),
             writing=frozenset({"signs"}),
             open=open_codec,
+            sample=Sample(
+                body=b"\xc1\x60\xf1\x01\x2c",
+                parts="rows",
+                files={
+                    "maps/order.cpy": "       01 ITEM.\n         05 SKU PIC X(3).\n         05 QTY PIC S9(3) COMP-3.\n"
+                },
+            ),
             example='do = [{ read = "copybook", layout = "maps/order.cpy", encoding = "cp500" }, { write = "json" }]',
         )
     ]

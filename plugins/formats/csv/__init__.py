@@ -33,6 +33,7 @@ from esb import (
     OptionError,
     Part,
     Program,
+    Sample,
     Size,
     hook,
     rows_of,
@@ -302,6 +303,7 @@ def esb_codecs() -> list[Component[Any]]:
             writing=frozenset({"newline", "unmappable", "dates"}),
             open=open_codec,
             heads=lambda options: options.header == "once",
+            sample=Sample(body=b'id;note\r\n\xc4-1;"a;b"\r\nA-2;NULL\r\n', parts="rows"),
             example='do = [{ read = "csv", delimiter = ";", encoding = "windows-1252", null = "NULL" }]',
         )
     ]

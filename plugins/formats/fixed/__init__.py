@@ -28,6 +28,7 @@ from esb import (
     LineEncoding,
     OptionError,
     Part,
+    Sample,
     Size,
     hook,
     rows_of,
@@ -165,6 +166,13 @@ def esb_codecs() -> list[Component[Any]]:
             reading=frozenset({"max_size", "short"}),
             writing=frozenset({"newline"}),
             open=open_codec,
+            sample=Sample(
+                body=b"A-1 002\nA-2 010\n",
+                parts="rows",
+                files={
+                    "maps/stock.toml": 'field = [{ name = "id", width = 4 }, { name = "qty", width = 3, type = "int" }]'
+                },
+            ),
             example='do = [{ read = "fixed", layout = "maps/stock.toml" }, { write = "json" }]',
         )
     ]

@@ -18,7 +18,20 @@ from esb_plugins.formats.json.writer import Writer
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb import BadPart, Component, Context, Decoded, DecodeError, Encoding, OptionError, Part, Size, as_declared, hook
+from esb import (
+    BadPart,
+    Component,
+    Context,
+    Decoded,
+    DecodeError,
+    Encoding,
+    OptionError,
+    Part,
+    Sample,
+    Size,
+    as_declared,
+    hook,
+)
 
 MAX_DEPTH = 200
 """The highest value of the option `depth`. The parser can always read so many levels."""
@@ -151,6 +164,9 @@ def esb_codecs() -> list[Component[Any]]:
             reading=frozenset({"arrays", "duplicates", "max_number", "max_size"}),
             writing=frozenset({"nulls", "indent"}),
             open=open_codec,
+            sample=Sample(
+                body='{"id":"Ä-1","lines":[{"qty":2,"price":1.50},{"qty":1,"note":null}]}'.encode(), parts="lines"
+            ),
             example='do = [{ read = "json", depth = 50 }, { write = "json", nulls = "omit" }]',
         )
     ]

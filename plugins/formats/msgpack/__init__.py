@@ -26,6 +26,7 @@ from esb import (
     EncodeError,
     OptionError,
     Part,
+    Sample,
     Size,
     file_of,
     hook,
@@ -193,6 +194,7 @@ def esb_codecs() -> list[Component[Any]]:
             reading=frozenset({"max_size"}),
             writing=frozenset({"decimals"}),
             open=open_codec,
+            sample=Sample(body=b"\x82\xa2id\xa3A-1\xa5lines\x92\x01\x02"),
             example='do = [{ read = "msgpack" }, { write = "json" }]',
         )
     ]

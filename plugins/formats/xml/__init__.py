@@ -24,7 +24,7 @@ from esb_plugins.formats.xml.writer import WriteOptions, Writer
 from esb_plugins.formats.xml.xpath import XPath
 from msgspec import Struct
 
-from esb import BadPart, Component, Context, Decoded, DecodeError, Encoding, OptionError, Part, Size, hook
+from esb import BadPart, Component, Context, Decoded, DecodeError, Encoding, OptionError, Part, Sample, Size, hook
 
 MAX_DEPTH = 250
 """The highest value of the option `depth`. The parser reads so many levels."""
@@ -183,6 +183,11 @@ def esb_codecs() -> list[Component[Any]]:
             reading=frozenset({"arrays", "types", "max_attributes", "max_size"}),
             writing=frozenset({"root", "declaration", "indent", "empty", "nulls", "lossy"}),
             open=open_codec,
+            sample=Sample(
+                body='<Order id="Ä-1"><Line>a &amp; b</Line><Line>c</Line></Order>'.encode(),
+                parts="Order.Line",
+                options={"arrays": ["Order.Line"], "types": None},
+            ),
             example='do = [{ read = "xml", arrays = ["Order.Lines.Line"], types = { "Order.Total" = "decimal" } }]',
         )
     ]

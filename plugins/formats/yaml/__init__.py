@@ -20,6 +20,7 @@ from esb import (
     EncodeError,
     OptionError,
     Part,
+    Sample,
     Size,
     file_of,
     hook,
@@ -164,6 +165,7 @@ def esb_codecs() -> list[Component[Any]]:
             needs={"yaml": "yaml"},
             reading=frozenset({"max_size"}),
             open=open_codec,
+            sample=Sample(body=b"id: A-1\nlines:\n- qty: 2\n  price: 1.50\n"),
             example='do = [{ read = "yaml" }, { write = "json" }]',
         )
     ]

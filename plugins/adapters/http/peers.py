@@ -1,0 +1,90 @@
+"""Stand-ins for the other side of `http` and `poll`, for `esb plugin check`."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import socket
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager, closing
+from pathlib import Path
+from typing import Any, Final
+
+from esb import Script, SourcePeer, Verdict, serve_streams
+
+_STATUS_OF_MOVE: Final = {"yes": 200, "late": 200, "no": 422, "later": 503}
+
+
+async def _read(reader: asyncio.StreamReader) -> tuple[bytes, bytes]:
+    """The head and the body of a request or a response."""
+    head = await reader.readuntil(b"\r\n\r\n")
+    length = re.search(rb"(?i)content-length: *(\d+)", head)
+    return head, await reader.readexactly(int(length[1]) if length else 0)
+
+
+def _spell(first_line: bytes, body: bytes = b"") -> bytes:
+    head = b"%b\r\nHost: check\r\nContent-Type: application/json\r\nContent-Length: %d" % (first_line, len(body))
+    return head + b"\r\n\r\n" + body
+
+
+@asynccontextmanager
+async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
+    """A server that answers each move with a status."""
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        while (move := script.receive((await _read(reader))[1])) != "close":
+            if move == "late":
+                await script.overdue.wait()
+            if move != "silence":
+                writer.write(_spell(b"HTTP/1.1 %d Status" % _STATUS_OF_MOVE[move]))
+
+    async with serve_streams(serve) as address:
+        yield {"http": f"POST http://{address}/orders/{{body.id}}"}
+
+
+@asynccontextmanager
+async def source_peer(folder: Path) -> AsyncIterator[SourcePeer]:
+    """A client that posts each message on a new connection."""
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        host, port = probe.getsockname()
+    answers: list[bytes] = []
+
+    async def send(message: bytes) -> Verdict:
+        while True:
+            try:
+                reader, writer = await asyncio.open_connection(host, port)
+                break
+            except ConnectionRefusedError:  # the source is starting
+                await asyncio.sleep(0.02)
+        with closing(writer):
+            writer.write(_spell(b"POST /orders/north HTTP/1.1", message))
+            try:
+                answers.append(b"".join(await _read(reader)))
+            except (OSError, EOFError):
+                return "none"
+        status = int(answers[-1].split()[1])
+        return "yes" if status < 300 else "later" if status == 429 or status >= 500 else "no"
+
+    yield SourcePeer({}, send, sections={"bus": {"http": f"{host}:{port}"}}, answers=answers)
+
+
+@asynccontextmanager
+async def poll_peer(folder: Path) -> AsyncIterator[SourcePeer]:
+    """An API with numbered items. An item is acknowledged when a request asks only for later ones."""
+    items: list[tuple[bytes, asyncio.Event]] = []
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        while found := re.search(rb"since=(\d+)", (await _read(reader))[0]):
+            since = int(found[1])
+            for _, passed in items[:since]:
+                passed.set()
+            writer.write(_spell(b"HTTP/1.1 200 OK", b'{"data":[%b]}' % b",".join(item for item, _ in items[since:])))
+
+    async def send(message: bytes) -> Verdict:
+        items.append((b'{"updated":%d,"order":%b}' % (len(items) + 1, message), asyncio.Event()))
+        await items[-1][1].wait()
+        return "yes"
+
+    async with serve_streams(serve) as address:
+        url = f"GET http://{address}/orders?since={{state.since}}"
+        yield SourcePeer({"poll": url, "every": "50ms", "start": {"since": 0}}, send)
