@@ -181,6 +181,7 @@ class ControlBus:
             "log_lines_lost": _count_lost_log_lines() if running else 0,
             "disk_free": shutil.disk_usage(self.config.data_folder).free,
             "probes": self._probe_results(),
+            "connections": self._connection_figures(),
             "routes": [
                 {
                     **self._route_status(name, totals.get(name), pauses),
@@ -210,6 +211,14 @@ class ControlBus:
         """How many responses of new targets differ; `esb compare` has the details."""
         known = await self.query(shadow_answers.read_totals)
         return [{"name": name, **known[name]} for name in compared_targets(self.config) if name in known]
+
+    def _connection_figures(self) -> list[dict[str, Any]]:
+        """The open connections of each source and target that counts them."""
+        if self.bus is None:
+            return []
+        services = self.bus.services
+        counts = sorted(services.open_connections.items())
+        return [{"name": name, "open": count} for name, count in counts if count or name in services.healths]
 
     def _probe_results(self) -> list[dict[str, Any]]:
         """The last result of each probe that this process runs."""

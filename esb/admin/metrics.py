@@ -81,6 +81,9 @@ class Metrics:
         self._compared = Gauge(
             "esb_compared", "Compared responses of a new and an old target", ["target", "outcome"], registry=registry
         )
+        self._connections = Gauge(
+            "esb_open_connections", "Open connections of a source or target", ["component"], registry=registry
+        )
         self._routes: dict[str, tuple[Any, Any]] = {}
         self._pairs: dict[tuple[str, str], tuple[Any, Any, Any]] = {}
 
@@ -152,6 +155,9 @@ class Metrics:
                 self._compared.labels(item["name"], outcome).set(item[outcome])
         self._gone.set(status["queues_gone"])
         self._lost.set(status["log_lines_lost"])
+        self._connections.clear()
+        for item in status.get("connections", ()):
+            self._connections.labels(item["name"]).set(item["open"])
         self._lag.clear()
         for item in status.get("subscriptions", ()):
             if item["lag"] is not None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import sys
 import tomllib
@@ -17,13 +18,14 @@ import click
 import msgspec
 from msgspec import structs
 
-from esb.cli.config_files import load_config
+from esb.cli.config_files import load_config, load_config_plugins
 from esb.cli.options import config_option, headers_option, parse_headers
 from esb.cli.output import CommandError
 from esb.cli.terminal import print_document, print_json, print_text
 from esb.clock import SystemClock
+from esb.config.locations import find_config
 from esb.config.model import BusSettings, Config, Defaults
-from esb.errors import EncodeError, EsbError
+from esb.errors import ConfigError, EncodeError, EsbError
 from esb.expressions import ExpressionProblems, Finding
 from esb.expressions.conversions import to_string
 from esb.message.message import Headers, Message
@@ -33,12 +35,17 @@ from esb.routing.component_services import BusServices
 
 
 def _create_services(file: Path | None) -> BusServices:
-    """The services for components: those of the named configuration, else the defaults."""
+    """The services for components: those of the named configuration, else the defaults with the plugins of the
+    configuration that other commands would find."""
     if file is not None:
         config, registry = load_config(file)
         return BusServices(config, registry, SystemClock())
     config = Config(file=Path("routes.toml").absolute(), hash="", bus=BusSettings(), defaults=Defaults())
-    return BusServices(config, load_plugins(), SystemClock())
+    try:
+        registry = load_config_plugins(find_config(None, os.environ))
+    except ConfigError:
+        registry = load_plugins()
+    return BusServices(config, registry, SystemClock())
 
 
 _ESCAPES: Final = re.compile(r"(\\([tnrf]|x[0-9A-Fa-f]{2}|u[0-9A-Fa-f]{4}))+")
@@ -105,8 +112,9 @@ def evaluate(
     _: bool,
     trace: bool,
 ) -> None:
-    """Evaluate an expression and print the result as JSON. With -f the variables, namespaces and plugins of the
-    configuration can be used. Exits with 2 when the expression is invalid, and with 1 when it fails on this message."""
+    """Evaluate an expression and print the result as JSON. The plugins of the configuration can be used, and with -f
+    also its variables and namespaces. Exits with 2 when the expression is invalid, and with 1 when it fails on
+    this message."""
     services = _create_services(file)
     data = b"" if body is None else body.read()
     ending = Path(str(getattr(body, "name", ""))).suffix.lower().removeprefix(".")

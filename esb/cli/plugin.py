@@ -47,7 +47,7 @@ def _plugin_row(item: PluginFile, used: PluginUsage) -> dict[str, Any]:
         "name": item.name, "file": item.file, "distribution": item.distribution, "hash": item.hash[:12],
         "version": item.version, "api": item.api, "state": "refused" if item.refused else "active",
         "refused": item.refused, "components": list(item.components), "routes": list(used.routes),
-        "targets": list(used.targets),
+        "targets": list(used.targets), "replaces": list(item.replaces),
     }  # fmt: skip
 
 
@@ -73,6 +73,9 @@ def _print_plugins(response: Any) -> None:
         "not loaded because",
     ]
     print_table(rows, heads)
+    for item in response["plugins"]:
+        if item["replaces"]:
+            print_line(f"{item['name']} replaces what esb ships: {', '.join(item['replaces'])}")
 
 
 @plugin.command("new", epilog="Example: esb plugin new fax")

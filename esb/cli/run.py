@@ -33,6 +33,7 @@ from esb.config.model import Config
 from esb.config.tools.describe import describe_inputs
 from esb.errors import ConfigError, SecretMissing, StoreError
 from esb.plugin.registry import Registry
+from esb.plugin.stragglers import GIVE_UP_S
 from esb.runtime import canary_control, gc_tuning
 from esb.runtime.bus import open_bus
 from esb.runtime.config_versions import begin, promote_automatically, reload, set_files_notice
@@ -118,6 +119,7 @@ def run(
     try:
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
             code = runner.run(_run_bus(config, registry, group, adapt_config, notice))
+            _close_or_exit(runner, code)
     except ConfigError as error:
         raise CommandError(str(error), 2) from error
     except StoreError as error:
@@ -125,6 +127,22 @@ def run(
     except SecretMissing as error:
         raise CommandError(f"{error.code} {error}", 2) from error
     raise SystemExit(code)
+
+
+def _close_or_exit(runner: asyncio.Runner, code: int) -> None:
+    """Closes the event loop after the bus. Ends the process when a task or thread of a plugin holds that up."""
+
+    def exit_now() -> None:
+        log.error("code of a plugin goes on after its cancellation; the process ends without it")
+        logging.shutdown()
+        os._exit(code)
+
+    timer = threading.Timer(GIVE_UP_S, exit_now)
+    timer.start()
+    try:
+        runner.close()
+    finally:
+        timer.cancel()
 
 
 def _wait_for_stores(config: Config) -> None:

@@ -83,6 +83,8 @@ def _print_status(response: Any) -> None:
         if item["lag"]:
             oldest = f", the oldest from {item['oldest']}" if item["oldest"] else ""
             print_line(f"{item['name']} has {item['lag']} unread events{oldest}")
+    if connections := response.get("connections"):
+        print_line("open connections: " + ", ".join(f"{item['name']} {item['open']}" for item in connections))
     _print_comparisons(response)
     for item in response["routes"]:
         if item["polled_by"]:

@@ -18,6 +18,7 @@ from esb.config.sections.config_files import COMPANION_FOLDERS, companion_files,
 from esb.config.sections.environments import ENVIRONMENT_FILE, current_environment, overlay_path
 from esb.config.toml import syntax
 from esb.errors import ConfigError, Problem
+from esb.plugin.local_files import folder_files
 
 SYSTEM_WIDE: Final = Path("/etc/esb/routes.toml")
 _LAST_GOOD_FOLDER: Final = "last-good"
@@ -95,7 +96,7 @@ def hash_files(file: Path) -> str:
 def _hash_files(file: Path, name_of: Callable[[Path], str]) -> str:
     digest = hashlib.sha256()
     plugins = plugins_folder(file)
-    local = [] if plugins is None else sorted(plugins.glob("*.py"))
+    local = [] if plugins is None else folder_files(plugins)
     environment = current_environment()
     overlays = [overlay_path(file, environment)] if environment else []
     for path in (file, *_included_files(file), *overlays, *companion_files(file.parent), *local):

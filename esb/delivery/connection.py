@@ -12,7 +12,8 @@ from esb.delivery.timeouts import Deadlines
 from esb.errors import MaybeSent, Unavailable
 from esb.message.message import Delivery
 from esb.plugin.interfaces import Receipt, Target
-from esb.plugin.registry import is_foreign
+from esb.plugin.registry import is_foreign, is_own
+from esb.plugin.stragglers import Stragglers
 from esb.plugin.watchdog import Watchdog
 
 T = TypeVar("T")
@@ -23,7 +24,11 @@ class TargetConnection:
     target that is never opened."""
 
     def __init__(
-        self, spec: TargetSpec, open_target: Callable[[], AbstractAsyncContextManager[Target]], watchdog: Watchdog
+        self,
+        spec: TargetSpec,
+        open_target: Callable[[], AbstractAsyncContextManager[Target]],
+        watchdog: Watchdog,
+        stragglers: Stragglers,
     ) -> None:
         self.target: Target | None = None
         self.was_opened = asyncio.Event()
@@ -32,6 +37,9 @@ class TargetConnection:
         self._watchdog = watchdog
         self._owner = f"target {spec.name}"
         self._foreign = False
+        self._name = f"target.{spec.name}"
+        self._stragglers = stragglers
+        self._is_own = is_own(spec.component)
         self._deadlines = Deadlines(float(spec.timeout))
         if spec.off is not None:
             self.was_opened.set()
@@ -40,9 +48,10 @@ class TargetConnection:
     async def open(self) -> AsyncIterator[None]:
         """Opens the adapter and closes it afterwards. Raises Unavailable when that takes longer than the timeout."""
         async with AsyncExitStack() as stack:
+            opening = self._open_target() if self._is_own else self._stragglers.hold(self._name, self._open_target())
             try:
                 async with asyncio.timeout(float(self._timeout)):
-                    self.target = await stack.enter_async_context(self._open_target())
+                    self.target = await stack.enter_async_context(opening)
             except TimeoutError as error:
                 raise Unavailable(f"not open within {self._timeout}") from error
             finally:
@@ -67,6 +76,8 @@ class TargetConnection:
         Unavailable if the adapter has sent none of the deliveries."""
         deadline = self._deadlines.start(task)
         try:
+            if not self._is_own:
+                return await self._call_apart(calling, deliveries)
             return await (self._watchdog.guard_coroutine(self._owner, calling) if self._foreign else calling)
         except asyncio.CancelledError as error:
             if deadline.end():
@@ -76,3 +87,15 @@ class TargetConnection:
             raise
         finally:
             deadline.end()
+
+    async def _call_apart(self, calling: Coroutine[Any, Any, T], deliveries: Sequence[Delivery]) -> T:
+        """Awaits a call that may ignore its cancellation. One that is given up may still send its deliveries."""
+
+        async def guarded() -> T:
+            return await self._watchdog.guard_coroutine(self._owner, calling)
+
+        def mark_sent() -> None:
+            for delivery in deliveries:
+                delivery.exchange.is_unsent = False
+
+        return await self._stragglers.run(self._name, guarded(), "deliver", on_give_up=mark_sent)

@@ -42,7 +42,7 @@ def make_lane(
     flow = FlowControl(spec, context.clock, context.pause_store, context.health, context.zone)
     component_context = services.context(spec, f"target.{spec.name}")
     open_target = partial(blocking_adapter.open_component, spec.component, spec.options, component_context)
-    connection = TargetConnection(spec, open_target, context.watchdog)
+    connection = TargetConnection(spec, open_target, context.watchdog, services.stragglers)
     builder = DeliveryBuilder(spec, compile_templates(spec, services.environment.compile_template), context.store)
     sender: Sender = key_owner or DirectSender(connection, builder)
     policy: FailurePolicy = TargetFailurePolicy(settings, flow, repeatable=key_owner is not None)

@@ -37,6 +37,8 @@ from esb.store.sqlite.body_files import MAX_INLINE_BYTES
 THREAD_DECODE_BYTES = 262_144
 """Larger bodies are decoded in a thread, so that the event loop goes on."""
 
+_GIVEN_UP = "the source was given up, because it went on after its cancellation"
+
 FindPlanner = Callable[[str], Planner | None]
 
 
@@ -89,6 +91,11 @@ class Acceptor:
         )
         self._name = name or source_name(route, 0)
         self._source_fields = {SOURCE_KEY: self._name} if source_number(self._name, route) else {}
+        self._is_closed = False
+
+    def close(self) -> None:
+        """Refuses all further messages: the source was given up, and another one may run in its place."""
+        self._is_closed = True
 
     async def __call__(self, message: Incoming, /) -> Accepted:
         """Accepts a message: it is on disk when this returns.
@@ -109,6 +116,8 @@ class Acceptor:
 
     async def _prepare(self, incoming: Incoming, now: float) -> Acceptance:
         """Admits and plans a message. Nothing of it is on disk yet, except the file of a large body."""
+        if self._is_closed:
+            raise Closing(_GIVEN_UP)
         planner = self._current_planner()
         if not incoming.urgent:
             self._store.admit(planner.route.targets)
@@ -307,6 +316,8 @@ class Acceptor:
 
     async def _forward(self, worker: int, messages: Sequence[Incoming]) -> Sequence[Accepted | Exception]:
         """Lets another worker accept the messages."""
+        if self._is_closed:
+            return [Closing(_GIVEN_UP)] * len(messages)
         if self._store.is_draining:
             return [Closing("the bus is stopping or was drained: it accepts no messages until it is restarted")] * len(
                 messages

@@ -20,7 +20,7 @@ from esb.ingress.acceptor import Acceptor
 from esb.message.source_names import source_name
 from esb.plugin import blocking_adapter as threads
 from esb.plugin.interfaces import Share, Source
-from esb.plugin.registry import is_foreign
+from esb.plugin.registry import is_foreign, is_own
 from esb.plugin.watchdog import Watchdog
 from esb.routing.compiled_route import first_read_encoding
 from esb.routing.component_services import BusServices
@@ -192,7 +192,12 @@ async def _run_leased(state: SourceState, runner: SourceRunner) -> None:
     try:
         async with runner.lease(state) as share:
             state.is_local = True
-            await _open_and_run(state, runner, share)
+            services, acceptor = runner.services, runner.make_acceptor(state)
+            at_least = float(services.config.bus.drain) if is_own(state.spec.component) else 0.0
+            running = _open_and_run(state, runner, share, acceptor)
+            await services.stragglers.run(
+                state.name, running, "the source", at_least=at_least, on_give_up=acceptor.close
+            )
     except (SystemExit, KeyboardInterrupt) as error:
         # Raised out of a task, these two would end the event loop, and the bus with it.
         raise RuntimeError(f"{type(error).__name__}: {describe(error)}") from error
@@ -200,7 +205,7 @@ async def _run_leased(state: SourceState, runner: SourceRunner) -> None:
         state.is_local, state.schedule = False, None
 
 
-async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share) -> None:
+async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share, acceptor: Acceptor) -> None:
     encoding = declared_encoding(runner.planner(state.route.name))
     accepted_format = RouteFormat(lambda: runner.planner(state.route.name))
     context = replace(
@@ -215,5 +220,5 @@ async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share) 
             raise EsbError(f"the source was not open within {OPEN_TIMEOUT_S:g} s") from error
         runner.services.health(state.name, "up", "")
         state.schedule = source if isinstance(source, Schedule) and not is_foreign(source) else None
-        running = source.run(runner.make_acceptor(state))
+        running = source.run(acceptor)
         await (runner.watchdog.guard_coroutine(f"route {state.route.name}", running) if is_foreign(source) else running)

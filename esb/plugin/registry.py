@@ -3,20 +3,16 @@ plugins`."""
 
 from __future__ import annotations
 
-import hashlib
 import importlib
 import importlib.util
-import os
 import pkgutil
 import re
-import stat
-import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from importlib.metadata import EntryPoint, entry_points
 from pathlib import Path
-from types import ModuleType
 from typing import Any
+from weakref import WeakKeyDictionary
 
 import pluggy
 from msgspec import Struct
@@ -26,12 +22,17 @@ import esb.plugin.hookspecs
 from esb.errors import ConfigError, OptionError, Problem, describe
 from esb.expressions.suggestions import did_you_mean
 from esb.plugin.interfaces import Component, Kind
+from esb.plugin.local_files import find_plugins, hash_plugin, source_files
+from esb.plugin.local_files import load_file as load_file
+from esb.plugin.reserved_names import RESERVED_NAMES
 from esb.plugin.validation import Contributions, check_hooks, collect_contributions
 
 _QUOTED_WORD = re.compile(r"""["']([a-z0-9][a-z0-9_-]{0,47})["']""")
 _COMPONENT_NAME = re.compile(r"""(?:\bname\s*=\s*["']|["'](?=[a-z0-9_-]+["']\s*:))([a-z0-9][a-z0-9_-]{0,47})["']""")
 """`_QUOTED_WORD` finds any quoted word, `_COMPONENT_NAME` the `name` of a component and the keys of a dict of
 functions."""
+_DEFINED_NAME = re.compile(r"""\bname\s*=\s*["']([a-z0-9_-]{1,48})["']""")
+_COLLECTED: WeakKeyDictionary[object, Contributions] = WeakKeyDictionary()
 
 
 class PluginFile(Struct, frozen=True, kw_only=True):
@@ -39,7 +40,8 @@ class PluginFile(Struct, frozen=True, kw_only=True):
 
     `refused` is the reason why it was not loaded, "" when it was; `problems` is the same for `esb check`.
     `distribution` is the installed package with its version. `api` is the declared plugin API, None when unknown.
-    `possible_names` are the names of components that a refused plugin may define."""
+    `possible_names` are the names of components that a refused plugin may define. `replaces` are the shipped
+    components and functions whose names this plugin uses."""
 
     name: str
     file: str = ""
@@ -51,15 +53,18 @@ class PluginFile(Struct, frozen=True, kw_only=True):
     problems: tuple[Problem, ...] = ()
     components: tuple[str, ...] = ()
     possible_names: frozenset[str] = frozenset()
+    replaces: tuple[str, ...] = ()
 
 
 class Registry(Struct, frozen=True, kw_only=True):
-    """All components and functions of the loaded plugins. `modules` are the plugin files of the folder, by name."""
+    """All components and functions of the loaded plugins. `modules` are the plugin files of the folder, by name.
+    `yielding` are the shipped ones whose names are not reserved, as `target tcp`."""
 
     components: Mapping[tuple[Kind, str], Component[Any]]
     functions: Mapping[str, Callable[..., Any]] = {}
     modules: Mapping[str, object] = {}
     plugins: tuple[PluginFile, ...] = ()
+    yielding: frozenset[str] = frozenset()
 
     def get(self, kind: Kind, name: str) -> Component[Any] | None:
         return self.components.get((kind, name))
@@ -101,6 +106,11 @@ def is_foreign(component: object) -> bool:
     return getattr(component, "foreign", False) or not type(component).__module__.startswith("esb_plugins")
 
 
+def is_own(component: Component[Any]) -> bool:
+    """Whether a source or target is opened by code of esb: it is shipped, or a double of a test."""
+    return component.open.__module__.startswith(("esb_plugins.", "esb."))
+
+
 class Candidate(Struct, frozen=True, kw_only=True):
     """A plugin before it is loaded. A fault in a `trusted` one (shipped, or passed by code) raises an error; any other
     is left out."""
@@ -111,6 +121,15 @@ class Candidate(Struct, frozen=True, kw_only=True):
     path: Path | None = None
     distribution: str = ""
     trusted: bool = False
+
+    @property
+    def is_shipped(self) -> bool:
+        return self.trusted and self.file.startswith("esb_plugins.")
+
+    @property
+    def hash(self) -> str:
+        """The hash of a plugin of the folder, which is part of the configuration's version; "" for any other."""
+        return hash_plugin(self.path) if self.path is not None and self.file == str(self.path) else ""
 
     @property
     def is_local(self) -> bool:
@@ -124,6 +143,7 @@ def load_plugins(folder: Path | None = None, *, extra: Iterable[object] = ()) ->
     A plugin of the folder or of an entry point that breaks a rule is left out with its reason. A route that needs it
     gets an error with its name, and the others run. Two plugins that define the same name are both left out, since the
     winner would depend on the order of loading. A fault in a shipped plugin, or in one of `extra`, raises ConfigError.
+    A shipped component or function whose name is not reserved gives way to that of any other plugin.
     """
     manager = pluggy.PluginManager("esb")
     manager.add_hookspecs(esb.plugin.hookspecs)
@@ -133,13 +153,20 @@ def load_plugins(folder: Path | None = None, *, extra: Iterable[object] = ()) ->
     for item in candidates:
         if item.name in contributions:
             try:
-                collect_contributions(manager, item.name, contributions[item.name])
+                _collect(manager, item, contributions)
             except ConfigError as error:
                 if item.trusted:
                     raise
                 found[item.name] = _refused_file(item, error.problems, contributions.pop(item.name))
+    shipped = [contributions[item.name] for item in candidates if item.is_shipped]
+    yielding = {name for offer in shipped for name in offer.names} - RESERVED_NAMES
+    replaced = {item.name: _replaced_names(item, contributions.get(item.name), yielding) for item in candidates}
+    taken = {name for names in replaced.values() for name in names}
+    for offer in shipped:
+        offer.withdraw(taken)
     for item, problem in _name_clashes(candidates, contributions):
         found[item.name] = _refused_file(item, (problem,), contributions.pop(item.name))
+    found = {name: replace(item, replaces=replaced[name]) for name, item in found.items()}
     return Registry(
         components={key: one for offer in contributions.values() for key, one in offer.components.items()},
         functions={name: one for offer in contributions.values() for name, one in offer.functions.items()},
@@ -154,7 +181,32 @@ def load_plugins(folder: Path | None = None, *, extra: Iterable[object] = ()) ->
             else item
             for name, item in found.items()
         ),
+        yielding=frozenset(yielding - taken),
     )
+
+
+def _collect(manager: pluggy.PluginManager, item: Candidate, contributions: dict[str, Contributions]) -> None:
+    """Fills in the contributions of a plugin. An unchanged file is not asked again: its hooks may make new objects
+    each time, which would count as a change of the configuration."""
+    file = manager.get_plugin(item.name) if item.is_local and not item.trusted else None
+    if file is not None and file in _COLLECTED:
+        contributions[item.name] = _COLLECTED[file]
+        return
+    collect_contributions(manager, item.name, contributions[item.name])
+    if file is not None:
+        _COLLECTED[file] = contributions[item.name]
+
+
+def _replaced_names(item: Candidate, offer: Contributions | None, yielding: set[str]) -> tuple[str, ...]:
+    """The shipped names that a plugin takes. One that cannot be loaded keeps those that its text defines: its routes
+    must stop, and not go on with another component."""
+    if item.is_shipped:
+        return ()
+    if offer is not None:
+        return tuple(name for name in offer.names if name in yielding)
+    text = _read_text(item.path)
+    defined = {*_DEFINED_NAME.findall(text), *(_COMPONENT_NAME.findall(text) if "esb_functions" in text else ())}
+    return tuple(sorted(name for name in yielding if name.partition(" ")[2] in defined))
 
 
 def _name_clashes(
@@ -188,22 +240,17 @@ def _candidates(folder: Path | None, extra: Iterable[object]) -> Iterator[Candid
             name=entry.name, file=entry.value, load=entry.load, distribution=package, path=_module_file(entry)
         )
     if folder is not None:
-        for path in _plugin_files(folder):
+        for path in find_plugins(folder):
             yield Candidate(name=path.stem, file=str(path), load=partial(load_file, path), path=path)
     for plugin in extra:
         name = getattr(plugin, "__name__", type(plugin).__name__)
         yield Candidate(name=name, file="", load=partial(_same, plugin), trusted=True)
 
 
-def _plugin_files(folder: Path) -> Iterator[Path]:
-    """The plugin files of a folder."""
-    return (path for path in sorted(folder.glob("*.py")) if not path.name.startswith(("_", ".", "test_")))
-
-
 def is_unchanged(registry: Registry, folder: Path | None) -> bool:
     """Whether the plugin files are the same as when the registry was loaded."""
-    files = [] if folder is None else [str(path) for path in _plugin_files(folder)]
-    return {name: _hash_of(name) for name in files} == {item.file: item.hash for item in registry.plugins if item.hash}
+    hashes = {str(path): hash_plugin(path) for path in ([] if folder is None else find_plugins(folder))}
+    return hashes == {item.file: item.hash for item in registry.plugins if item.hash}
 
 
 def _with_unique_names(candidates: Iterable[Candidate]) -> Iterator[Candidate]:
@@ -233,34 +280,6 @@ def _shipped_modules() -> list[str]:
     return sorted(f"{p.__name__}.{module.name}" for p in packages for module in pkgutil.iter_modules(p.__path__))
 
 
-def load_file(path: Path) -> ModuleType:
-    """Imports one plugin file. Raises ConfigError when another user owns it or may write it."""
-    _check_ownership(path)
-    name = f"esb_local.{path.stem}"
-    spec = importlib.util.spec_from_file_location(name, path)
-    if spec is None or spec.loader is None:
-        raise ConfigError(Problem("E132", f"{path} is not a Python file"))
-    module = importlib.util.module_from_spec(spec)
-    sys.modules[name] = module
-    try:
-        spec.loader.exec_module(module)
-    except BaseException:
-        del sys.modules[name]
-        raise
-    return module
-
-
-def _check_ownership(path: Path) -> None:
-    for place in (path, path.parent):
-        state = place.stat()
-        if state.st_uid not in (0, os.geteuid()):
-            raise ConfigError(
-                Problem("E133", f"{place} belongs to another user", "chown it to root or to the bus's user")
-            )
-        if state.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
-            raise ConfigError(Problem("E133", f"{place} may be written by others", f"run chmod go-w {place}"))
-
-
 def _register(manager: pluggy.PluginManager, item: Candidate) -> PluginFile:
     try:
         plugin = item.load()
@@ -276,19 +295,11 @@ def _register(manager: pluggy.PluginManager, item: Candidate) -> PluginFile:
     else:
         version = str(getattr(plugin, "__version__", "")) or item.distribution.rpartition(" ")[2]
         return PluginFile(
-            name=item.name, file=item.file, distribution=item.distribution, hash=_hash_of(item.file), version=version
+            name=item.name, file=item.file, distribution=item.distribution, hash=item.hash, version=version
         )
     if manager.has_plugin(item.name):
         manager.unregister(name=item.name)
     return _refused_file(item, problems)
-
-
-def _hash_of(file: str) -> str:
-    """The hash of a plugin file, which is part of the configuration's version; "" for any other plugin."""
-    try:
-        return hashlib.sha256(Path(file).read_bytes()).hexdigest() if file.endswith(".py") else ""
-    except OSError:
-        return ""
 
 
 def _refused_file(
@@ -298,7 +309,7 @@ def _refused_file(
         name=item.name,
         file=item.file,
         distribution=item.distribution,
-        hash=_hash_of(item.file),
+        hash=item.hash,
         version=item.distribution.rpartition(" ")[2],
         api=contributions.api,
         refused="; ".join(f"{problem.code} {problem.message}" for problem in problems),
@@ -311,8 +322,13 @@ def _refused_file(
 
 def _mentioned_names(path: Path | None) -> set[str]:
     """The component names in a plugin's text; all quoted words when it has none."""
-    try:
-        text = "" if path is None else path.read_text("utf-8", "replace")
-    except OSError:
-        return set()
+    text = _read_text(path)
     return set(_COMPONENT_NAME.findall(text)) or set(_QUOTED_WORD.findall(text))
+
+
+def _read_text(path: Path | None) -> str:
+    """The code of a plugin; "" when it cannot be read."""
+    try:
+        return "" if path is None else "\n".join(file.read_text("utf-8", "replace") for file in source_files(path))
+    except OSError:
+        return ""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Any, get_args, get_type_hints
 
 import pluggy
@@ -34,6 +34,11 @@ class Contributions(Struct):
     def names(self) -> tuple[str, ...]:
         """The names with their kind: `target fax`, `function xpath`."""
         return (*(f"{kind} {name}" for kind, name in self.components), *(f"function {name}" for name in self.functions))
+
+    def withdraw(self, names: Collection[str]) -> None:
+        """Removes the components and functions of these names."""
+        self.components = {key: item for key, item in self.components.items() if " ".join(key) not in names}
+        self.functions = {name: item for name, item in self.functions.items() if f"function {name}" not in names}
 
 
 def check_hooks(manager: pluggy.PluginManager, plugin: object, name: str) -> None:

@@ -32,6 +32,7 @@ from esb.message.message import Message, MessageScope
 from esb.plugin.interfaces import Auth, Codec, Context, Events
 from esb.plugin.option_types import decode_option
 from esb.plugin.registry import Registry
+from esb.plugin.stragglers import Stragglers
 from esb.plugin.watchdog import allow_waiting
 from esb.redaction import Mask, Secrets
 from esb.routing.mapping import CompiledMap as CompiledMapping
@@ -150,6 +151,7 @@ class BusServices:
         self.contracts = ContractFolder((config.snapshot_folder or config.folder) / "contracts", rules)
         self.healths: dict[str, Health] = {}
         self.open_connections: Counter[str] = Counter()
+        self.stragglers = Stragglers(self.health)
         self.auths: dict[str, Auth] = {}
         self.subscriptions: Callable[[str], AbstractAsyncContextManager[Events]] | None = None
         self.checkpoint_writer: Callable[[str, bytes], Awaitable[None]] | None = None
@@ -168,6 +170,7 @@ class BusServices:
         services.healths, services._shared, services._stack = self.healths, self._shared, self._stack
         services._left_behind, services.open_connections = self._left_behind, self.open_connections
         services.subscriptions, services.checkpoint_writer = self.subscriptions, self.checkpoint_writer
+        services.stragglers = self.stragglers
         if config.secrets == self.config.secrets:
             services.secrets = self.secrets  # it has the values that must be masked
             same = {name for name, spec in config.auth.items() if spec == self.config.auth.get(name)}
@@ -190,7 +193,14 @@ class BusServices:
         return self
 
     async def __aexit__(self, *error: object) -> None:
-        await self._stack.aclose()
+        if not self._shared:
+            await self._stack.aclose()
+            return
+        try:
+            async with asyncio.timeout(max(float(self.config.bus.drain), self.stragglers.patience)):
+                await self.stragglers.run("shared", self._stack.aclose(), "closing")
+        except TimeoutError:
+            log.error("a shared resource of a plugin was not closed in time")
 
     def scope(self, message: Message) -> MessageScope:
         """The variables of this message. The last ones are cached, since consecutive steps use the same message."""

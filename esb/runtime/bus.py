@@ -56,6 +56,9 @@ from esb.store.operator import config_history
 
 log = logging.getLogger("esb.runtime")
 
+MIN_LANE_DRAIN_S = 1.0
+"""Time for the running deliveries when slow sources have used up `[bus] drain`."""
+
 
 class Bus:
     """A bus with its parts, made by `open_bus`. `files_notice` says what an operator must know of a configuration on
@@ -273,8 +276,10 @@ class Bus:
         """Closes the sources, then waits for running deliveries, for `[bus] drain` at most. True when all have
         ended."""
         self.accepting, self.store.is_draining = False, True
+        seconds, loop = float(self.config.bus.drain), asyncio.get_running_loop()
+        until = loop.time() + seconds
         await stop_sources(self.inbound.sources)
-        return await self.outbound.manager.drain(float(self.config.bus.drain))
+        return await self.outbound.manager.drain(max(until - loop.time(), min(seconds, MIN_LANE_DRAIN_S)))
 
 
 @asynccontextmanager

@@ -11,6 +11,7 @@ from esb.config.locations import hash_files, rejection_reason
 from esb.config.model import Config
 from esb.config.sections.config_files import COMPANION_FOLDERS
 from esb.errors import Busy, EsbError, describe
+from esb.plugin.local_files import folder_files
 
 log = logging.getLogger("esb.config")
 
@@ -63,4 +64,5 @@ def _folders(config: Config) -> list[Path]:
     files = {(config.folder / name).parent for name in config.file_texts}
     inner = {path for name in COMPANION_FOLDERS for path in (config.folder / name).rglob("*") if path.is_dir()}
     named = {config.folder / name for name in (*COMPANION_FOLDERS, config.bus.plugins) if name}
+    inner |= {path.parent for path in folder_files(config.folder / config.bus.plugins)} if config.bus.plugins else set()
     return sorted(path for path in {config.folder, *files, *inner, *named} if path.is_dir())

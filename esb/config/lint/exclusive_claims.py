@@ -5,11 +5,12 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from esb.config.model import ComponentSpec, Config, Place, ReplySpec, TargetSpec
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
+from esb.network.options import LISTENER_PREFIX, PortOptions
 
 _URL: Final = re.compile(r"(?:([A-Z]+) )?https?://([^/:{}]+|\[[^\]]+\]):(\d+)(/[^?#]*)")
 _FOLDER_MARK: Final = "{here}"
@@ -31,6 +32,7 @@ class ExclusiveClaims:
         self._first: dict[tuple[str, str, str], Place] = {}
         # Each pattern with its end, which rules out most overlaps.
         self._patterns: dict[tuple[str, str], list[tuple[str, str]]] = {}
+        self._ports: list[tuple[ComponentSpec, str]] = []
 
     def add(self, spec: ComponentSpec, claims: Sequence[str]) -> None:
         """Adds the claims of a component. Reports those that another place has, or that overlap with one."""
@@ -42,6 +44,8 @@ class ExclusiveClaims:
             if first != spec.place:
                 message = f"{message_prefix(spec.place)}{claim} is already used by {_section_name(first)}"
                 self._diagnostics.add((*spec.place, component.name), "E182", message, "change one of them")
+            elif claim.startswith(_PORT) and component.kind == "source":
+                self._ports.append((spec, claim.removeprefix(_PORT)))
             elif "*" in claim or "?" in claim or _IN_FOLDER in claim:
                 self._check_overlap(claim, spec)
 
@@ -63,6 +67,29 @@ class ExclusiveClaims:
                 self._diagnostics.warn((*spec.place, kind[1]), "W325", message, hint)
                 break
         known.append((end, claim))
+
+    def check_ports(self) -> None:
+        """Reports a port that is opened twice: by listeners that sources use, by sources with a port of their own, or
+        by one of those and the admin API."""
+        config, known = self._config, dict[str, str]()
+        sources = [source for route in config.routes.values() for source in route.sources]
+        sharing = (source.options for source in sources if not isinstance(source.options, PortOptions))
+        used = {getattr(options, "listener", None) for options in sharing}
+        for name, listener in config.listeners.items():
+            if name in used:
+                if (first := _find_port(listener.bind, known)) is not None:
+                    message = f'listener "{name}": {listener.bind} is also the port of {first}'
+                    hint = "use another port, or one listener for both"
+                    self._diagnostics.add(("listener", name, "bind"), "E252", message, hint)
+                known.setdefault(listener.bind, f'listener "{name}"')
+        known.setdefault(config.bus.admin or "", "the admin API")
+        for spec, claimed in self._ports:
+            named = config.listeners.get(claimed.removeprefix(LISTENER_PREFIX))
+            address = claimed.strip() if named is None else named.bind
+            if (first := _find_port(address, known)) is not None:
+                message = f"{message_prefix(spec.place)}{address} is also the port of {first}"
+                self._diagnostics.add((*spec.place, spec.component.name), "E252", message, "use another port")
+            known.setdefault(address, _section_name(spec.place))
 
     def check_calls_to_self(self) -> None:
         """Warns of targets that call a route of this bus and wait for its deliveries: after a failure both would
@@ -93,22 +120,15 @@ class ExclusiveClaims:
                 yield f"{found[1] or 'POST'} {re.sub(r'{[^}]*}', '{}', found[4])} on listener {name}"
 
 
-def check_ports(config: Config, diagnostics: Diagnostics) -> None:
-    """Reports listeners with the same port that sources use. Port 0 stands for any free port."""
-    sources = [source for route in config.routes.values() for source in route.sources]
-    used = {getattr(source.options, "listener", None) for source in sources}
-    known: dict[str, list[tuple[str, str]]] = {}
-    for name, listener in config.listeners.items():
-        if name not in used:
-            continue
-        host, _, port = listener.bind.rpartition(":")
-        first = next(
-            (other for other, its in known.get(port, ()) if its == host or _ALL_INTERFACES & {host, its}), None
-        )
-        if first is not None and port != "0":
-            message = f'listener "{name}": {listener.bind} is also the port of listener "{first}"'
-            diagnostics.add(("listener", name, "bind"), "E252", message, "use another port, or one listener for both")
-        known.setdefault(port, []).append((name, host))
+def _find_port(address: str, known: Mapping[str, str]) -> str | None:
+    """The first user of a known address that cannot be opened beside this one. Port 0 stands for any free port."""
+    host, _, port = address.rpartition(":")
+    for other, user in known.items():
+        other_host, _, other_port = other.rpartition(":")
+        hosts = {"127.0.0.1" if name == "localhost" else name for name in (host, other_host)}
+        if port == other_port != "0" and (len(hosts) == 1 or hosts & _ALL_INTERFACES):
+            return user
+    return None
 
 
 def _section_name(place: Place) -> str:

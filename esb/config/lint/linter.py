@@ -6,11 +6,13 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
+from msgspec.structs import fields
+
 from esb.config.lint.body_state import BodyFlow
 from esb.config.lint.conflict_status import check_conflict_status
 from esb.config.lint.dead_cases import CaseReachability
 from esb.config.lint.duplicate_targets import check_duplicate_targets
-from esb.config.lint.exclusive_claims import ExclusiveClaims, check_ports
+from esb.config.lint.exclusive_claims import ExclusiveClaims
 from esb.config.lint.loops import RouteLoops
 from esb.config.lint.plain_secrets import check_plain_secrets
 from esb.config.lint.replies import ReplyRules
@@ -100,7 +102,7 @@ class Linter:
         RouteLoops(self._config, self._diagnostics, self._expressions).check()
         self._claims.check_calls_to_self()
         check_calls(self._config, self._diagnostics)
-        check_ports(self._config, self._diagnostics)
+        self._claims.check_ports()
         check_plain_secrets(self._config, self._diagnostics, self._expressions)
         _check_similar_names(self._config, self._diagnostics)
         check_target_names(self._config, self._diagnostics)
@@ -244,8 +246,9 @@ class Linter:
             for name, place in _requested_targets(spec):
                 self._check_reference(name, request_recipients(self._config), (*spec.place, *place), "target", "E206")
         listener = getattr(spec.options, "listener", None)
-        if isinstance(listener, str):
-            self._check_reference(listener, self._config.listeners, (*spec.place, "listener"), "listener", "E214")
+        if isinstance(listener, str) and (listener or not _is_optional_listener(spec)):
+            key = "listener" if "listener" in spec.options.__struct_fields__ else spec.component.name
+            self._check_reference(listener, self._config.listeners, (*spec.place, key), "listener", "E214")
 
     def _check_reference(self, name: str, known: Mapping[str, Any], place: Place, what: str, code: str) -> None:
         if name not in known:
@@ -286,6 +289,11 @@ class Linter:
         if self._config.bus.broker != "embedded" and spec.timeout > MAX_BROKER_TIMEOUT_S:
             message = f'target "{spec.name}": a delivery that takes over 30 minutes is repeated by another node'
             self._diagnostics.warn((*spec.place, "timeout"), "W311", message, 'write timeout = "25m" or less')
+
+
+def _is_optional_listener(spec: ComponentSpec) -> bool:
+    """Whether the option `listener` of a component has the default "", which names none."""
+    return any(item.name == "listener" and item.default == "" for item in fields(spec.options))
 
 
 def _requested_targets(step: ComponentSpec) -> Iterator[tuple[str, Place]]:

@@ -67,6 +67,8 @@ class ComponentReader:
         if len(named) > 1:
             # A component's name may also be an option of another: the one whose options cover the rest is meant.
             named = [key for key in named if self._accepts_keys(known[key], kind, value)] or named
+            fitting = (key for key in named if self._accepts_keys(known[key], kind, value))
+            named = [key for key in fitting if f"{kind} {key}" not in self._registry.yielding] or named
         if len(named) == 1:
             component = known[named[0]]
             return component if self._check_installed(component, (*place, component.name)) else None
@@ -78,7 +80,10 @@ class ComponentReader:
         return None
 
     def _accepts_keys(self, component: Component[Any], kind: Kind, value: Mapping[str, Any]) -> bool:
-        return set(value) <= keys.struct_keys(component.options) | {component.name} | RESERVED_KEYS[kind]
+        accepted = keys.struct_keys(component.options) | {component.name} | RESERVED_KEYS[kind]
+        if _CODEC_OPTIONS in accepted and (codec := self._known["codec"].get(str(value[component.name]))) is not None:
+            accepted |= keys.struct_keys(codec.options)
+        return set(value) <= accepted
 
     def _report_unknown(self, kind: Kind, value: Mapping[str, Any], place: Place) -> None:
         """Reports that no key names a component, with the most likely intended one."""

@@ -16,6 +16,7 @@ from esb.config.sections.config_files import COMPANION_FOLDERS
 from esb.config.toml import syntax
 from esb.config.toml.writer import format_key, format_value
 from esb.errors import ConfigError
+from esb.plugin.local_files import folder_files
 
 LOCK_FILE: Final = "library.lock"
 """Lists the copied files with their hashes. It lies beside the main file."""
@@ -109,7 +110,7 @@ def _shared_files(folder: Path, plugins: Path | None) -> Iterator[tuple[str, Pat
     for kind in COMPANION_FOLDERS:
         yield from ((str(path.relative_to(folder)), path) for path in (folder / kind).rglob("*") if path.is_file())
     if plugins is not None:
-        yield from ((f"plugins/{path.name}", path) for path in (folder / "plugins").glob("*.py"))
+        yield from ((path.relative_to(folder).as_posix(), path) for path in folder_files(folder / "plugins"))
 
 
 def _read_version(name: str, content: bytes) -> str:

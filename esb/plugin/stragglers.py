@@ -1,0 +1,127 @@
+"""Gives up code of plugins that goes on after its cancellation, so that neither a lane nor the end of the bus waits."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import defaultdict
+from collections.abc import AsyncIterator, Callable, Coroutine
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from functools import partial
+from typing import Any, Final, TypeVar
+
+from esb.errors import describe
+
+log = logging.getLogger("esb.plugins")
+
+GIVE_UP_S: Final = 4.0
+"""Time that a plugin has to end after its cancellation."""
+
+T = TypeVar("T")
+
+
+class Stragglers:
+    """Runs code in tasks of its own, and reports those that were given up until they end. `owner` is the name of a
+    component, such as `target.erp`; `health` gets the reports under `plugin.OWNER`."""
+
+    def __init__(self, health: Callable[[str, str, str], None], patience: float = GIVE_UP_S) -> None:
+        self.patience = patience
+        self._health = health
+        self._given_up: defaultdict[str, dict[asyncio.Task[Any], str]] = defaultdict(dict)
+
+    async def run(
+        self,
+        owner: str,
+        work: Coroutine[Any, Any, T],
+        what: str,
+        *,
+        at_least: float = 0.0,
+        on_give_up: Callable[[], None] | None = None,
+    ) -> T:
+        """Awaits the work. A cancellation is passed on to it, and is raised here whatever the work does: when it has
+        ended, or after the patience, which is `at_least` so many seconds."""
+        task = asyncio.create_task(_capture(work), name=f"{owner}: {what}")
+        try:
+            await asyncio.wait([task])
+        except asyncio.CancelledError:
+            await _cancel_and_wait(task, max(self.patience, at_least))
+            if task.done():
+                work.close()  # it may never have begun
+                _log_failure(owner, what, task)
+            else:
+                self._give_up(owner, what, task)
+                if on_give_up is not None:
+                    on_give_up()
+            raise
+        result, error = task.result()
+        if error is not None:
+            raise error
+        return result  # type: ignore[no-any-return]
+
+    @asynccontextmanager
+    async def hold(self, owner: str, manager: AbstractAsyncContextManager[T]) -> AsyncIterator[T]:
+        """Keeps a context manager open during the block. It is entered and left in one task, which can be given up.
+        When it fails by itself, the block is cancelled and the error is raised."""
+        opened: asyncio.Future[T] = asyncio.get_running_loop().create_future()
+
+        async def keep_open() -> None:
+            async with manager as value:
+                if not opened.done():
+                    opened.set_result(value)
+                    await asyncio.Event().wait()
+
+        async def watch() -> None:
+            try:
+                await self.run(owner, keep_open(), "opening or closing")
+            except (asyncio.CancelledError, SystemExit, KeyboardInterrupt, GeneratorExit) as error:
+                if watcher.cancelling():
+                    raise
+                raise RuntimeError(f"{type(error).__name__}: {describe(error)}") from error
+            raise RuntimeError("it has closed itself")
+
+        try:
+            async with asyncio.TaskGroup() as group:
+                watcher = group.create_task(watch(), name=f"{owner}: open")
+                yield await opened
+                watcher.cancel()
+        except ExceptionGroup as errors:
+            raise errors.exceptions[0] from None
+
+    def _give_up(self, owner: str, what: str, task: asyncio.Task[Any]) -> None:
+        self._given_up[owner][task] = what
+        task.add_done_callback(partial(self._forget, owner))
+        self._report(owner)
+
+    def _forget(self, owner: str, task: asyncio.Task[Any]) -> None:
+        _log_failure(owner, self._given_up[owner].pop(task), task)
+        self._report(owner)
+
+    def _report(self, owner: str) -> None:
+        calls = self._given_up[owner].values()
+        what = ", ".join(sorted(set(calls)))
+        reason = f"{what} went on after its cancellation and was given up; calls that still run: {len(calls)}"
+        self._health(f"plugin.{owner}", "degraded" if calls else "up", reason if calls else "")
+
+
+async def _capture(work: Coroutine[Any, Any, Any]) -> tuple[Any, BaseException | None]:
+    """The result or the error. Raised out of a task, SystemExit would end the event loop."""
+    try:
+        return await work, None
+    except (Exception, SystemExit, KeyboardInterrupt, GeneratorExit) as error:
+        return None, error
+
+
+async def _cancel_and_wait(task: asyncio.Task[Any], seconds: float) -> None:
+    """Further cancellations are passed on, and do not shorten the wait."""
+    loop = asyncio.get_running_loop()
+    until = loop.time() + seconds
+    while not task.done():
+        task.cancel()
+        with suppress(asyncio.CancelledError):
+            await asyncio.wait([task], timeout=max(until - loop.time(), 0.0))
+            return
+
+
+def _log_failure(owner: str, what: str, task: asyncio.Task[Any]) -> None:
+    if not task.cancelled() and (error := task.result()[1]) is not None:
+        log.warning("%s: %s failed after its cancellation: %s", owner, what, describe(error))
