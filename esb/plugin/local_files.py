@@ -90,7 +90,8 @@ def load_file(path: Path) -> ModuleType:
     equal. Raises ConfigError when another user owns a part of it or may write it."""
     path = path.parent if path.name == PACKAGE_FILE else path
     if not (path / PACKAGE_FILE).is_file() and (path.is_dir() or path.suffix != ".py"):
-        raise ConfigError(Problem("E132", f"{path} is neither a Python file nor a folder with an {PACKAGE_FILE}"))
+        fault = f"has no {PACKAGE_FILE}" if path.is_dir() else "is not a Python file"
+        raise ConfigError(Problem("E132", f"{path} {fault}"))
     _check_ownership(path)
     sources = _read_sources(path)
     version = _hash_sources(path, sources)
