@@ -162,6 +162,7 @@ FAULTS = [
     (PURCHASES, b"SE*4", b"SE*5", "M730", "has 4 segments", "count"),
     (PURCHASES, b"GE*2*5", b"GE*2*6", "M730", "GE has the reference", "reference"),
     (PURCHASES, b"IEA*1", b"IEA*2", "M730", "has 1 group", "count"),
+    (PURCHASES, b"*P*>", b"*P*\n", "M210", "end with the separators", None),
     (PURCHASES, b"*0*P", b"*P", "M210", "16 elements", None),
 ]
 
@@ -296,6 +297,11 @@ def test_an_acknowledgement_accepts_what_a_split_passes_on(kind: str, body: byte
         acknowledge(kind, answer)
 
 
+def test_a_byte_order_mark_holds_for_the_parts_of_every_interchange() -> None:
+    codec, body = codec_of(ORDERS), (ORDERS * 2).decode("latin-1").encode("utf-8-sig")
+    assert [codec.decode_part(part.raw).tree for part in codec.parts([body], "messages")] == messages(ORDERS) * 2
+
+
 CONFIG = """
 esb = 1
 [defaults]
@@ -332,3 +338,11 @@ async def test_no_part_is_sent_of_an_interchange_with_a_wrong_foot() -> None:
         await bus.send("r", ORDERS.replace(b"UNT+10", b"UNT+11"))
         await bus.advance(5)
         assert [messages(body)[0]["reference"] for body in bus.targets["one"].bodies] == ["2"]
+
+
+async def test_an_acknowledgement_gets_no_answer_but_reaches_the_other_recipients() -> None:
+    route = 'from = { memory = "in" }\nto = [{ target = "all", do = [{ acknowledge = "contrl" }] }, "one"]'
+    async with open_harness(CONFIG.partition("from = ")[0] + route) as bus:
+        await bus.send("r", answer := acknowledge("contrl", ORDERS))
+        await bus.advance(5)
+        assert (bus.targets["all"].bodies, bus.targets["one"].bodies) == ([], [answer])

@@ -57,7 +57,7 @@ def esb_codecs() -> list[Component[Any]]:
             writing=frozenset({"newline", "separators"}),
             joins=True,
             open=_open_codec,
-            sample=Sample(body=sample),
+            sample=Sample(body=sample, parts="messages"),
             example=f'do = [{{ read = "{name}" }}, {{ split = "body.messages" }}, {{ write = "json" }}]',
         )
         for name, title, options, sample in formats

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
+from functools import lru_cache
 from typing import Any, NamedTuple
 
 from esb_plugins.formats.edi.options import EdifactOptions, X12Options
@@ -72,13 +73,15 @@ class EdiCodec:
             text = f'there are only "body.messages" to split, not "{path or "body"}"'
             raise DecodeError(text, code="M219", place=f"body.{path}".rstrip("."))
         outer: dict[str, Any] = {"messages": [], "faults": []}
+        wrapping = lru_cache(maxsize=1)(self._wrapping)
         for unit in read_units(chunks, self._standard, self._options):
             is_message = unit.level is self._standard.message
             for envelope in unit.envelopes if is_message else [unit]:
                 for fault in envelope.refusals(self._options):
                     raise fault.error()
             if is_message:
-                yield self._part(unit, outer)
+                head, foot = wrapping(unit.parent, unit.head.tag != self._standard.lone)
+                yield self._part(unit, head + "".join(unit.raw).encode("latin-1") + foot, outer)
 
     def encode(self, tree: Any, memory: Any = None, /) -> bytes:
         """A tree that has not changed gives the bytes that were read, unless an option asks for another style."""
@@ -121,19 +124,19 @@ class EdiCodec:
         faults = [fault.text for fault in message.faults]
         return {**message.fields, **envelopes, "segments": message.segments, "faults": faults}
 
-    def _part(self, message: Unit, outer: Any) -> Part | BadPart:
-        raw, tree = self._alone(message), self._tree(message)
+    def _part(self, message: Unit, raw: bytes, outer: Any) -> Part | BadPart:
+        tree = self._tree(message)
         for fault in message.refusals(self._options):
             return BadPart(raw, fault.error(), message.head.line, tree)
         return Part(tree, raw, message.head.line, outer, memory=Original(tree, raw, message.head.style))
 
-    def _alone(self, message: Unit) -> bytes:
-        """The bytes of a message and of its heads, with feet that count only this message."""
-        style, envelopes = message.head.style, message.envelopes
-        text = "".join([*(unit.head.raw for unit in envelopes), *message.raw]) + style.newline
-        writer, count = envelope_writer(self._standard, style), int(message.head.tag != self._standard.lone)
+    def _wrapping(self, parent: Unit, is_counted: bool) -> tuple[bytes, bytes]:
+        """The bytes around one message: its heads as they came, and feet that count only this message."""
+        style, envelopes = parent.head.style, [*parent.envelopes, parent]
+        writer, count = envelope_writer(self._standard, style), int(is_counted)
         feet = [writer.write([unit.level.foot, count, unit.fields["reference"]], "body") for unit in envelopes]
-        return text.encode("latin-1") + b"".join(reversed(feet))
+        heads = "".join(unit.head.raw for unit in envelopes)
+        return heads.encode("latin-1"), style.newline.encode() + b"".join(reversed(feet))
 
 
 def _lasting(head: Mapping[str, str]) -> dict[str, str]:

@@ -139,7 +139,8 @@ class _Nesting:
             unit.add_fault(item.fault.kind, item.fault.text, item)
         if unit.level is self._standard.message:
             unit.raw.append(item.raw)
-            unit.count += 1
+            unit.segments += item.run
+            unit.count += 1 + len(item.run)
             unit.size += len(item.raw)
             if unit.size > self._max_size:
                 text = f"{unit.title} has over {self._max_size} bytes (option max_size)"

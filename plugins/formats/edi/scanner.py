@@ -6,7 +6,7 @@ The bytes are held as ISO-8859-1, one character for each byte. A segment is deco
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 from typing import Final, Literal, NamedTuple
 
@@ -21,6 +21,7 @@ from esb import DecodeError, LineEncoding, refuse_other_format, shown
 MAX_SEGMENT_BYTES: Final = 1_000_000
 BYTE_ORDER_MARK: Final = "\xef\xbb\xbf"
 _OPENING_BYTES: Final = 512
+_RUN_BYTES: Final = 65_536
 _GAP: Final = re.compile(r"(?:[ \t\r\n\0\x1a]++|\xef\xbb\xbf)*+")
 _LINE_BREAK: Final = re.compile(r"[\r\n]")
 
@@ -53,7 +54,8 @@ class Style(Struct, frozen=True):
 
 
 class Scanned(NamedTuple):
-    """One segment. `raw` has its bytes with the gap, and the UNA, before it. `fields` are those of a head."""
+    """One segment. `raw` has its bytes with the gap, and the UNA, before it. `fields` are those of a head. `run`
+    has the sound segments of a message that follow directly; `raw` has their bytes too."""
 
     tag: str
     segment: Segment
@@ -63,6 +65,7 @@ class Scanned(NamedTuple):
     style: Style
     fields: dict[str, str] | None = None
     fault: Fault | None = None
+    run: Sequence[Segment] = ()
 
 
 class Scanner:
@@ -74,13 +77,13 @@ class Scanner:
         self._options = options
         self._heads = {level.head: level for level in (standard.interchange, standard.group, standard.message)}
         self._text, self._at, self._line, self._number = "", 0, 1, 0
-        self._style = Style(standard.usual)
+        self._without_run = standard.envelope_tags - {standard.message.head} | {standard.lone}
+        self._use(Style(standard.usual))
         self._has_mark = self._keeps_breaks = False
 
     def __iter__(self) -> Iterator[Scanned]:
         """Raises DecodeError when the rest cannot be divided."""
         gap = self._take_gap()
-        self._has_mark = BYTE_ORDER_MARK in gap
         self._require_opener()
         while self._at < len(self._text):
             if self._text.startswith(self._standard.openers, self._at):
@@ -88,6 +91,11 @@ class Scanner:
             else:
                 yield self._take_segment(gap)
             gap = self._take_gap()
+
+    def _use(self, style: Style) -> None:
+        self._style = style
+        self._head_separators = head_separators(self._standard, style.separators)
+        self._patterns = _patterns(style.separators, self._without_run | {self._standard.message.head})
 
     def _fill(self) -> bool:
         """Appends a chunk to what is not read yet. False at the end of the body."""
@@ -133,6 +141,8 @@ class Scanner:
     def _open_interchange(self, gap: str) -> Scanned:
         """Takes UNA and the head, and sets the style for the segments that follow."""
         standard, start = self._standard, self._text[self._at : self._at + _OPENING_BYTES]
+        self._has_mark = self._has_mark or BYTE_ORDER_MARK in gap
+        gap = BYTE_ORDER_MARK if self._has_mark else ""  # a part begins here, and must be read in the same encoding
         try:
             opening = standard.open(start)
         except ValueError as error:
@@ -146,17 +156,18 @@ class Scanner:
             raise DecodeError(f"segment {self._number + 1}: {text}", line=self._line)
         declared = CHARACTER_SETS.get(start[4:8], "ascii") if standard is not X12 else "utf-8"
         encoding = self._options.encoding or ("utf-8" if self._has_mark else declared)
-        self._style, self._keeps_breaks = Style(opening.separators, encoding, bool(opening.advice)), False
+        self._use(Style(opening.separators, encoding, bool(opening.advice)))
+        self._keeps_breaks = False
         head = self._take_segment(gap)
         fields = _interchange_fields(standard, head.fields or {}, opening.separators)
         separators = opening.separators if standard.repeats(fields) else replace(opening.separators, repetition="")
         newline = re.match(r"\r?\n|", self._text[self._at : self._at + 2])
-        self._style = replace(self._style, separators=separators, newline=newline[0] if newline else "")
+        self._use(replace(self._style, separators=separators, newline=newline[0] if newline else ""))
         self._keeps_breaks = keeps_line_breaks(self._options.line_breaks, fields)
         return head._replace(fields=fields, style=self._style)
 
     def _take_segment(self, gap: str) -> Scanned:
-        pattern, line = _segment_pattern(self._style.separators), self._line
+        pattern, line = self._patterns.segment, self._line
         while (found := pattern.match(self._text, self._at)) is None and self._fill():
             pass
         end = len(self._text) if found is None else found.end()
@@ -174,11 +185,22 @@ class Scanner:
         elif not TAG.fullmatch(tag):
             problem = "syntax", f"{shown(tag[:20])} is not the tag of a segment"
         fault = None if problem is None else Fault(*problem, tag, self._number, line)
-        level, separators = self._heads.get(tag), self._style.separators
-        if level is None:
-            return Scanned(tag, separators.split(text), gap + raw, self._number, line, self._style, None, fault)
-        segment = head_separators(self._standard, separators).split(text)
-        return Scanned(tag, segment, gap + raw, self._number, line, self._style, level.fields(segment), fault)
+        level, number = self._heads.get(tag), self._number
+        segment = (self._style.separators if level is None else self._head_separators).split(text)
+        fields = None if level is None else level.fields(segment)
+        following, run = ("", []) if tag in self._without_run else self._take_run()
+        return Scanned(tag, segment, gap + raw + following, number, line, self._style, fields, fault, run)
+
+    def _take_run(self) -> tuple[str, list[Segment]]:
+        """Takes the following segments that need no check, with two searches for all: one by one they take three times
+        as long."""
+        found = self._patterns.run.match(self._text, self._at, self._at + _RUN_BYTES)
+        if found is None:
+            return "", []
+        raw = self._take(found.end())
+        run = self._style.separators.split_all(self._patterns.member.findall(raw), raw)
+        self._number += len(run)
+        return raw, run
 
     def _decode(self, raw: str, line: int) -> tuple[str, tuple[FaultKind, str] | None]:
         if raw.isascii():
@@ -209,7 +231,22 @@ def _interchange_fields(standard: Standard, fields: dict[str, str], separators: 
     return {**named, "standard": ""} if separators.repetition else named
 
 
+class _Patterns(NamedTuple):
+    """Any `segment`; a `run` of sound segments in ASCII that belong to no envelope; the text of its `member`."""
+
+    segment: re.Pattern[str]
+    run: re.Pattern[str]
+    member: re.Pattern[str]
+
+
 @lru_cache(maxsize=64)
-def _segment_pattern(separators: Separators) -> re.Pattern[str]:
-    end, release = re.escape(separators.terminator), re.escape(separators.release)
-    return re.compile(f"(?:[^{end}{release}]++|{release}.)*+{end}" if release else f"[^{end}]*+{end}", re.DOTALL)
+def _patterns(separators: Separators, envelope_tags: frozenset[str]) -> _Patterns:
+    end, release, element = map(re.escape, (separators.terminator, separators.release, separators.element))
+    special = r"\r\n\x80-\xff"
+    anything = f"(?:[^{end}{release}]++|{release}.)*+" if release else f"[^{end}]*+"
+    plain = f"(?:[^{end}{release}{special}]++|{release}[^{special}])*+" if release else f"[^{end}{special}]*+"
+    other = "|".join(sorted(filter(None, envelope_tags)))
+    sound = rf"[ \r\n]*+(?!(?:{other})[{element}{end}]){TAG.pattern}(?=[{element}{end}]){plain}{end}"
+    return _Patterns(
+        re.compile(anything + end, re.DOTALL), re.compile(f"(?:{sound})++"), re.compile(rf"[ \r\n]*+({anything}){end}")
+    )

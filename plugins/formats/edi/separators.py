@@ -32,36 +32,37 @@ class Separators(Struct, frozen=True, kw_only=True):
 
     def split(self, text: str) -> Segment:
         """The segment of a text without its terminator."""
-        if (self.release and self.release in text) or (self.repetition and self.repetition in text):
-            return self._split_by_character(text)
-        mark = self.component
-        if not mark or mark not in text:
-            return list(text.split(self.element))
-        return [item.split(mark) if mark in item else item for item in text.split(self.element)]
+        if self.release and self.release in text:
+            return self._split_released(text)
+        mark, again = self.component, self.repetition
+        if again and again in text:
+            return [self._element(item) for item in text.split(self.element)]
+        return [item.split(mark) if mark and mark in item else item for item in text.split(self.element)]
 
-    def _split_by_character(self, text: str) -> Segment:
-        elements: list[list[list[list[str]]]] = [[[[]]]]
-        for token in _tokens(self).findall(text):
-            if token == self.element:
-                elements.append([[[]]])
-            elif token == self.repetition:
-                elements[-1].append([[]])
-            elif token == self.component:
-                elements[-1][-1].append([])
-            else:
-                elements[-1][-1][-1].append(token[1:] if token[0] == self.release else token)
-        found = [[_one_or_all(["".join(value) for value in item]) for item in element] for element in elements]
-        return [items[0] if len(items) == 1 else {REPEATS: items} for items in found]
+    def split_all(self, texts: list[str], joined: str) -> list[Segment]:
+        """The same for many texts. `joined` contains them all."""
+        if (self.release and self.release in joined) or (self.repetition and self.repetition in joined):
+            return [self.split(text) for text in texts]
+        mark, element = self.component, self.element
+        return [[item.split(mark) if mark in item else item for item in text.split(element)] for text in texts]
 
+    def _element(self, text: str) -> Any:
+        items = [item.split(self.component) if self.component in item else item for item in text.split(self.repetition)]
+        return items[0] if len(items) == 1 else {REPEATS: items}
 
-def _one_or_all(components: list[str]) -> str | list[str]:
-    return components[0] if len(components) == 1 else components
+    def _split_released(self, text: str) -> Segment:
+        """Moves the separators that count to lone surrogates, which no decoded text contains, and splits there."""
+        moved, table = _moved(self)
+        pieces = re.split(f"{re.escape(self.release)}(.)", text, flags=re.DOTALL)
+        pieces[::2] = [piece.translate(table) for piece in pieces[::2]]
+        return moved.split("".join(pieces))
 
 
 @lru_cache(maxsize=64)
-def _tokens(separators: Separators) -> re.Pattern[str]:
-    released = f"{re.escape(separators.release)}.|" if separators.release else ""
-    return re.compile(f"{released}[^{re.escape(separators.reserved)}]+|.", re.DOTALL)
+def _moved(separators: Separators) -> tuple[Separators, dict[int, int]]:
+    repetition = "\ud802" if separators.repetition else ""
+    moved = Separators(element="\ud800", component="\ud801", repetition=repetition, terminator="")
+    return moved, str.maketrans(separators.element + separators.component + separators.repetition, moved.reserved)
 
 
 def occurrences(element: Any) -> list[list[Any]]:
@@ -72,6 +73,8 @@ def occurrences(element: Any) -> list[list[Any]]:
 
 def component_at(segment: Segment, element: int, component: int = 1) -> str:
     """The text at this position, counted from 1, in the first repetition; "" when there is none."""
+    if component == 1 and element < len(segment) and type(text := segment[element]) is str:
+        return text
     found = occurrences(segment[element]) if element < len(segment) else []
     value = found[0][component - 1] if found and component <= len(found[0]) else None
     return "" if value is None else str(value)

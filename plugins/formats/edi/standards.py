@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from esb_plugins.formats.edi.separators import Segment, Separators, occurrences
+from esb_plugins.formats.edi.separators import Segment, Separators
 from msgspec import Struct
 
 TAG: Final = re.compile(r"[A-Z][A-Z0-9]{1,2}")
@@ -35,7 +35,7 @@ class Level(Struct, frozen=True):
         values = {
             (element, component): text
             for element, item in enumerate(segment[1:], 1)
-            for component, text in enumerate(occurrences(item)[0], 1)
+            for component, text in enumerate((item,) if type(item) is str else item, 1)
         }
         named = {name: values.pop(position, "") for name, position in self.positions.items()}
         return named | {f"{element}.{component}": text for (element, component), text in values.items() if text}
@@ -117,8 +117,10 @@ def _open_x12(start: str) -> Opening:
 
 
 def are_signs(separators: Separators) -> bool:
-    """Whether the separators differ, and none is a letter, a digit or a blank."""
+    """Whether the separators differ, and none is a letter, a digit or a blank. A line end can only end segments."""
     signs = separators.reserved
+    if any(sign in "\r\n" and sign != separators.terminator for sign in signs):
+        return False
     return len(set(signs)) == len(signs) and not any(
         sign == " " or (sign.isascii() and sign.isalnum()) for sign in signs
     )
