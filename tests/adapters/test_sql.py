@@ -43,6 +43,7 @@ from esb.testing.harness import Harness, open_harness
 ALL = ("postgresql", "mariadb", "sqlite", "odbc")
 on_servers = pytest.mark.parametrize("db", ALL[:2], indirect=True)
 on_postgresql = pytest.mark.parametrize("db", ALL[:1], indirect=True)
+on_mariadb = pytest.mark.parametrize("db", ["mariadb"], indirect=True)
 on_sqlite = pytest.mark.parametrize("db", ["sqlite"], indirect=True)
 on_all = pytest.mark.parametrize("db", ALL, indirect=True)
 
@@ -216,9 +217,9 @@ async def test_an_operator_sees_the_position_and_resets_it(db: Server) -> None:
 
 @on_all
 async def test_a_row_that_cannot_be_marked_holds_up_no_other_and_an_unmarked_row_is_sent_again(db: Server) -> None:
-    db.run("CREATE TABLE t (id int PRIMARY KEY, sent int, CHECK (id <> 2 OR sent = 0))")
-    db.run("INSERT INTO t VALUES (1, 0), (2, 0), (3, 0), (4, 0), (5, 0), (6, 1)")
-    async with reading(db, where="sent = 0 -- new", mark="sent = 1", page=3) as bus:
+    db.run("CREATE TABLE t (id int PRIMARY KEY, sent int, shop int DEFAULT 7, CHECK (id <> 2 OR sent = 0))")
+    db.run("INSERT INTO t (id, sent) VALUES (1, 0), (2, 0), (3, 0), (4, 0), (5, 0), (6, 1)")
+    async with reading(db, where="sent = 0 -- new", mark="sent = 1", key=["shop", "id"], page=3) as bus:
         assert taken(bus) == [1, 3, 4, 5]
         assert db.run("SELECT id FROM t WHERE sent = 0") == ["2"]
         assert health(bus).startswith("degraded a row is not read")
@@ -371,6 +372,37 @@ async def test_a_value_that_its_column_would_change_is_refused(db: Server) -> No
     assert db.run("SELECT n, price, at, name FROM t") == ["2|1.50|2025-03-01 09:00:00|1.0"]
 
 
+@on_postgresql
+async def test_the_elements_of_an_array_are_as_exact_as_other_values(db: Server) -> None:
+    db.run("CREATE TABLE t (prices numeric(9,2)[], times timestamp[], texts text[])")
+    async with opened(TARGET, db, table="t") as target:
+        await target.deliver(delivery({"times": ["2025-03-01T10:00:00+01:00"], "texts": [{"a": True}]}))
+        with pytest.raises(Rejected, match="would round it"):
+            await target.deliver(delivery({"prices": [1, 1.005]}))
+    assert db.run("SELECT times[1], texts[1] FROM t") == ['2025-03-01 09:00:00|{"a":true}']
+
+
+@on_mariadb
+async def test_mariadb_takes_many_rows_exactly_and_refuses_one_that_would_end_the_connection(db: Server) -> None:
+    db.run("CREATE TABLE t (id int, big decimal(30,0), price decimal(9,2), at datetime(6), note longtext, flag bit)")
+    row = '{"id":%d,"big":%d,"price":%s,"at":"2025-03-01T10:00:00.000001","note":null,"flag":1}'
+    alike, mixed = (
+        [row % (1, 10**25, "1.10"), row % (2, 10**26, "2.20")],
+        [row % (3, 10**25, "1.10"), row % (4, 7, "0.01")],
+    )
+    async with opened(TARGET, db, table="t") as target:
+        for rows in (alike, mixed):
+            await target.deliver(delivery(f"[{','.join(rows)}]".replace("null", '"ü"', rows is alike)))
+        with pytest.raises(Rejected, match="max_allowed_packet"):
+            await target.deliver(delivery({"note": "x" * 17 * 2**20}))
+    db.run("UPDATE t SET note = NULL WHERE note = 'ü' AND id = 1; INSERT INTO t (id, at) VALUES (5, '0000-00-00')")
+    accept = FakeAccept()
+    async with opened(SOURCE, db, table="t", delete=True) as source, running(source, accept):
+        await until(lambda: len(accept.taken) == 5)
+    assert [item.body.decode() for item in accept.taken[:4]] == alike + mixed
+    assert json.loads(accept.taken[4].body)["at"] in (None, "0000-00-00 00:00:00")
+
+
 @on_sqlite
 async def test_sqlite_refuses_digits_that_it_would_lose(db: Server) -> None:
     db.run("CREATE TABLE t (price decimal(30,10))")
@@ -513,7 +545,7 @@ async def test_the_login_the_certificate_and_the_table_are_checked(
     assert await TARGET.probe(options_of(TARGET, **login(db, table="t")), context) == "connected; t has 1 columns"
 
 
-@pytest.mark.parametrize("db", ["mariadb"], indirect=True)
+@on_mariadb
 async def test_a_table_without_transactions_is_refused(db: Server) -> None:
     db.run("CREATE TABLE t (id int) ENGINE MyISAM; INSERT INTO t VALUES (1)")
     async with reading(db, delete=True) as bus:

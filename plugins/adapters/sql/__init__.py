@@ -61,6 +61,8 @@ def target_peer(script: Script) -> AbstractAsyncContextManager[Mapping[str, Any]
 
 
 SAMPLE_ROW: Final = b'{"sku":"A-1"}'
+OTHER_ROW: Final = b'{"sku":"B-2"}'
+NO_TABLE: Final = {"table": None, "id_column": None}
 TARGET_MOVES: Final = ("yes", "no", "later", "silence", "close", "late")
 
 SOURCE: Final = Component(
@@ -76,7 +78,7 @@ SOURCE: Final = Component(
     position=position,
     rereads=lambda options: options.growing is not None,
     placement="one node",
-    sample=Sample(body=SAMPLE_ROW, media_type="application/json", source_peer=source_peer),
+    sample=Sample(body=SAMPLE_ROW, other=OTHER_ROW, source_peer=source_peer),
     example="""
 esb = 1
 
@@ -103,7 +105,7 @@ TARGET: Final = Component(
     needs_with=driver_of,
     probe=probe,
     harmless=lambda options: options.id_column is not None or bool(options.upsert),
-    sample=Sample(body=SAMPLE_ROW, media_type="application/json", target_peer=target_peer, moves=TARGET_MOVES),
+    sample=Sample(body=SAMPLE_ROW, other=OTHER_ROW, options=NO_TABLE, target_peer=target_peer, moves=TARGET_MOVES),
     example="""
 [target.out]
 sql = "sqlite:///shop.db"

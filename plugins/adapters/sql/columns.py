@@ -14,27 +14,34 @@ from msgspec import Struct
 
 from esb import read_moment, spell_number
 
-Kind = Literal["any", "text", "exact", "double", "date", "time", "local", "instant", "binary", "json", "array"]
+Kind = Literal["any", "text", "exact", "double", "date", "time", "local", "instant", "binary", "json"]
 """`exact` is a whole or decimal number. `double` is a number that is stored as a float though it is declared as exact.
 `local` is a date with a time and without an offset, `instant` one with an offset."""
 
 MICROSECOND_DIGITS: Final = 6
 _FRACTION: Final = re.compile(r"\d\d[.,](\d+)")
+_NUMBER: Final = re.compile(r" *[-+.0-9eE]+ *")
 _encode: Final = msgspec.json.Encoder(decimal_format="number").encode
 
 
 class Column(Struct, frozen=True):
-    """`scale` is the number of digits after the point, of a number or of the seconds; None if it is not limited."""
+    """`scale` is the number of digits after the point, of a number or of the seconds; None if it is not limited.
+    `is_array`: `kind` and `scale` are those of the elements. `is_unique`: the column is known to have a unique index of
+    its own."""
 
     name: str
     kind: Kind = "any"
     scale: int | None = None
+    is_array: bool = False
+    is_unique: bool = False
 
 
 def fit(value: Any, column: Column) -> Any:
     """The parameter for a value of a JSON body. Raises ValueError with the reason, which never repeats the value."""
     if value is None:
         return None
+    if column.is_array and isinstance(value, list):
+        return [fit(element, column) for element in value]
     match column.kind:
         case "text":
             return value if isinstance(value, str) else _encode(value).decode()
@@ -48,8 +55,6 @@ def fit(value: Any, column: Column) -> Any:
             return _binary(value)
         case "json":
             return _encode(value).decode()
-        case "array" if isinstance(value, list):
-            return value
     if isinstance(value, Decimal):
         spell_number(value)  # refuses an exponent that would become thousands of zeros
     return _encode(value).decode() if isinstance(value, dict | list) else value
@@ -58,15 +63,16 @@ def fit(value: Any, column: Column) -> Any:
 def _exact(value: Any, scale: int | None) -> int | Decimal:
     if isinstance(value, int) and (scale is None or scale >= 0):
         return int(value)
+    is_number = isinstance(value, int | Decimal) or (isinstance(value, str) and _NUMBER.fullmatch(value))
     try:
-        number = Decimal(value if isinstance(value, str | int | Decimal) else "")
+        number = Decimal(value if is_number else "")
         whole, _, fraction = spell_number(number).partition(".")
     except (InvalidOperation, ValueError):
         raise ValueError("it is not a number that the column can hold") from None
     places = len(fraction.rstrip("0")) or len(whole.rstrip("0")) - len(whole)
     if scale is not None and places > scale and number:
         raise ValueError(f"the column keeps {scale} digits after the point, and would round it")
-    return int(number) if scale == 0 else number
+    return int(number) if scale == 0 and -(2**63) <= number < 2**63 else number
 
 
 def _double(value: Any) -> Any:

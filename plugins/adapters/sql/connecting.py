@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 
 from esb_plugins.adapters.sql.address import Address, parse_address
 from esb_plugins.adapters.sql.database import CONNECT_TIMEOUT_S, Database
-from esb_plugins.adapters.sql.options import SqlOptions
+from esb_plugins.adapters.sql.options import SqlOptions, SqlSource
 
 from esb import Context, unreachable
 
@@ -68,4 +68,5 @@ async def _connect(address: Address, options: SqlOptions, context: Context) -> D
         case "odbc":
             from esb_plugins.adapters.sql.odbc import connect_odbc
 
-            return await connect_odbc(address.name, password)
+            marks = isinstance(options, SqlSource) and options.growing is None
+            return await connect_odbc(address.name, password, locks=marks)

@@ -12,15 +12,18 @@ from typing import Any, Final
 
 import asyncmy
 from asyncmy.constants import CLIENT, FIELD_TYPE
-from asyncmy.errors import MySQLError
+from asyncmy.errors import MySQLError, NotSupportedError
 from esb_plugins.adapters.sql.address import Address
 from esb_plugins.adapters.sql.columns import Column, Kind
 from esb_plugins.adapters.sql.database import ConnectionLost, Rows, Values, error_of
 from esb_plugins.adapters.sql.statements import PARAMETER, Dialect
 
-from esb import DeliveryError, Unavailable
+from esb import DeliveryError, Rejected, Unavailable
 
 MAX_STATEMENTS: Final = 100
+MAX_PACKET_BYTES: Final = 16 * 2**20
+"""The default of the server's max_allowed_packet."""
+_UNSUPPORTED_IN_BULK: Final = 1295
 
 _SETUP: Final = (
     "SET time_zone = '+00:00', sql_mode = CONCAT(@@sql_mode, ',STRICT_ALL_TABLES')",
@@ -29,7 +32,7 @@ _SETUP: Final = (
 """Only in UTC is each TIMESTAMP unambiguous. A server that is not strict cuts values. At a higher isolation level a
 source would also lock the gaps between its rows, and the application could not insert."""
 _OF_TABLE: Final = f"WHERE table_schema = coalesce(nullif({PARAMETER}, ''), database()) AND table_name = {PARAMETER}"
-_COLUMNS: Final = f"""SELECT column_name, data_type, coalesce(numeric_scale, datetime_precision)
+_COLUMNS: Final = f"""SELECT column_name, data_type, coalesce(numeric_scale, datetime_precision), column_key
 FROM information_schema.columns {_OF_TABLE} ORDER BY ordinal_position"""
 _WITHOUT_TRANSACTIONS: Final = f"""SELECT engine FROM information_schema.tables {_OF_TABLE}
 AND engine IN (SELECT engine FROM information_schema.engines WHERE transactions = 'NO')"""
@@ -61,6 +64,7 @@ class Mariadb:
     def __init__(self, connection: Any) -> None:
         self._connection = connection
         self._statements: dict[str, Any] = {}
+        self._max_packet = MAX_PACKET_BYTES
 
     async def fetch(self, sql: str, values: Values, count: int) -> Rows:
         result = await self._run(sql, values)
@@ -76,17 +80,22 @@ class Mariadb:
         return int((await self._run(sql, values)).affected_rows)
 
     async def execute_many(self, sql: str, rows: Sequence[Values]) -> None:
-        for row in rows:
-            await self._run(sql, row)
+        if len(rows) > 1 and sum(map(_size, rows)) > self._max_packet:
+            for half in (rows[: len(rows) // 2], rows[len(rows) // 2 :]):
+                await self.execute_many(sql, half)
+        elif len(rows) == 1 or not await self._run_bulk(sql, rows):
+            for row in rows:
+                await self._run(sql, row)
 
     async def columns(self, table: str) -> Sequence[Column]:
         schema, _, name = table.rpartition(".")
+        self._max_packet = (await self._run("SELECT @@max_allowed_packet", ())).rows[0][0]
         if engines := (await self._run(_WITHOUT_TRANSACTIONS, (schema, name))).rows:
             raise Unavailable(f"the table {table} has no transactions: change its engine {engines[0][0]} to InnoDB")
         found = (await self._run(_COLUMNS, (schema, name))).rows
         if not found:
             raise Unavailable(f"the database has no table {table}, or the user may not see it")
-        return [Column(column, _KINDS.get(kind, "any"), scale) for column, kind, scale in found]
+        return [Column(row[0], _KINDS.get(row[1], "any"), row[2], is_unique=row[3] == "UNI") for row in found]
 
     async def parameters(self, sql: str) -> Sequence[Column]:
         return ()
@@ -107,12 +116,30 @@ class Mariadb:
         self._connection.close()
 
     async def _run(self, sql: str, values: Values) -> Any:
+        if _size(values) > self._max_packet:  # the server would end the connection, in every attempt
+            raise Rejected(f"the row is larger than the max_allowed_packet of the database, {self._max_packet} bytes")
         with _errors():
-            if sql not in self._statements:
-                if len(self._statements) >= MAX_STATEMENTS:
-                    await self._statements.pop(next(iter(self._statements))).close()
-                self._statements[sql] = await self._connection.prepare(sql.replace(PARAMETER, "?"))
-            return await self._statements[sql].execute([_parameter(value) for value in values])
+            return await (await self._prepare(sql)).execute([_parameter(value) for value in values])
+
+    async def _run_bulk(self, sql: str, rows: Sequence[Values]) -> bool:
+        """Sends all rows at once. Returns False, and has changed nothing, if the server or the values do not allow
+        that."""
+        with _errors():
+            try:
+                await (await self._prepare(sql)).execute_bulk([tuple(map(_parameter, row)) for row in rows])
+            except (ValueError, MySQLError) as error:
+                is_refused_by_driver = isinstance(error, ValueError | NotSupportedError) and len(error.args) == 1
+                if is_refused_by_driver or error.args[0] == _UNSUPPORTED_IN_BULK:
+                    return False
+                raise
+        return True
+
+    async def _prepare(self, sql: str) -> Any:
+        if sql not in self._statements:
+            if len(self._statements) >= MAX_STATEMENTS:
+                await self._statements.pop(next(iter(self._statements))).close()
+            self._statements[sql] = await self._connection.prepare(sql.replace(PARAMETER, "?"))
+        return self._statements[sql]
 
 
 async def connect_mariadb(address: Address, password: str | None, tls: ssl.SSLContext | None) -> Mariadb:
@@ -161,6 +188,12 @@ def _parameter(value: Any) -> Any:
     return value.astimezone(UTC).replace(tzinfo=None) if isinstance(value, datetime) and value.tzinfo else value
 
 
+def _size(values: Values) -> int:
+    """A little more than the bytes that the values take in a packet."""
+    texts = (value.encode() if isinstance(value, str) else value for value in values)
+    return sum(len(text) + 16 if isinstance(text, bytes) else 100 for text in texts) + 32
+
+
 def _single(value: float) -> Decimal:
     """The shortest digits of a FLOAT, which the driver has widened: 0.1, not 0.10000000149."""
     texts = (f"{value:.{digits}g}" for digits in range(1, 10))
@@ -174,6 +207,7 @@ def _clock_time(value: timedelta) -> str:
 
 
 _READERS: Final[dict[int, Callable[[Any], Any]]] = {
+    FIELD_TYPE.BIT: int.from_bytes,
     FIELD_TYPE.FLOAT: _single,
     FIELD_TYPE.TIME: _clock_time,
     FIELD_TYPE.TIMESTAMP: lambda value: value.replace(tzinfo=UTC) if isinstance(value, datetime) else value,

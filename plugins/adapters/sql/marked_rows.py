@@ -79,8 +79,12 @@ class MarkedRows:
             return
         mark = self._options.mark
         change = f"DELETE FROM {pages.origin}" if mark is None else f"UPDATE {pages.origin} SET {mark}\n"
-        sql = change + where([database.dialect.equal(pages.order), *pages.conditions])
-        await in_time(database.execute_many(sql, [row.place for row in rows]))
+        if len(pages.order) == 1:
+            for condition, keys in database.dialect.among(pages.order[0], [row.place[0] for row in rows]):
+                await in_time(database.execute(change + where([condition, *pages.conditions]), keys))
+        else:
+            sql = change + where([database.dialect.equal(pages.order), *pages.conditions])
+            await in_time(database.execute_many(sql, [row.place for row in rows]))
         places = {tuple(row.place) for row in rows}
         if any(tuple(row.place) in places for row in (await pages.read(after, len(rows))).rows):
             raise Unavailable("a row is still there to be read after it was marked or deleted: check mark and where")

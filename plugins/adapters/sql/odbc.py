@@ -36,11 +36,12 @@ _KINDS: Final[dict[type, Kind]] = {
 
 
 class OdbcDriver:
-    """Uses only SQL that all databases know. In place of FOR UPDATE a transaction is serializable."""
+    """Uses only SQL that all databases know. With `locks` a transaction is serializable, in place of FOR UPDATE."""
 
     error: type[Exception] = pyodbc.Error
 
-    def __init__(self, connection_string: str, password: str | None) -> None:
+    def __init__(self, connection_string: str, password: str | None, *, locks: bool) -> None:
+        self._locks = locks
         login = "" if password is None else ";PWD={" + password.replace("}", "}}") + "}"
         self._connection_string = connection_string.rstrip("; ") + login
         self._is_sqlite = False
@@ -55,8 +56,9 @@ class OdbcDriver:
         if connection.getinfo(pyodbc.SQL_TXN_CAPABLE) == 0:
             connection.close()
             raise Unavailable("the ODBC driver has no transactions")
-        with suppress(pyodbc.Error):  # a driver without isolation levels locks the whole file
-            connection.set_attr(pyodbc.SQL_ATTR_TXN_ISOLATION, pyodbc.SQL_TXN_SERIALIZABLE)
+        if self._locks:
+            with suppress(pyodbc.Error):  # a driver without isolation levels locks the whole file
+                connection.set_attr(pyodbc.SQL_ATTR_TXN_ISOLATION, pyodbc.SQL_TXN_SERIALIZABLE)
         self._is_sqlite = connection.getinfo(pyodbc.SQL_DBMS_NAME) == "SQLite"
         quote = "`" if self._is_sqlite else connection.getinfo(pyodbc.SQL_IDENTIFIER_QUOTE_CHAR).strip()
         return connection, Dialect(quote, limits=self._is_sqlite, call="{{CALL {}({})}}")
@@ -85,6 +87,6 @@ class OdbcDriver:
         return error_of("23000" if is_constraint else state if len(state) == 5 else "HY000", message)
 
 
-async def connect_odbc(connection_string: str, password: str | None) -> ThreadedDatabase:
+async def connect_odbc(connection_string: str, password: str | None, *, locks: bool) -> ThreadedDatabase:
     """Raises Unavailable or Unauthorized."""
-    return await ThreadedDatabase(OdbcDriver(connection_string, password)).open()
+    return await ThreadedDatabase(OdbcDriver(connection_string, password, locks=locks)).open()

@@ -24,11 +24,14 @@ MAX_STATEMENTS: Final = 200
 _SETTINGS: Final = {"application_name": "esb", "DateStyle": "ISO", "IntervalStyle": "iso_8601"}
 _TYPE_NAMES: Final = """SELECT format_type(id, -1) FROM unnest($1::oid[]) WITH ORDINALITY AS t (id, n) ORDER BY n"""
 _COLUMNS: Final = """
-SELECT attname::text, format_type(coalesce(nullif(typbasetype, 0), atttypid), greatest(atttypmod, typtypmod))
+SELECT attname::text, format_type(coalesce(nullif(typbasetype, 0), atttypid), greatest(atttypmod, typtypmod)),
+  EXISTS (SELECT FROM pg_index WHERE indrelid = attrelid AND indisunique AND indisvalid AND indnatts = 1
+    AND indkey[0] = attnum AND indpred IS NULL)
 FROM pg_attribute JOIN pg_type ON pg_type.oid = atttypid
 WHERE attrelid = $1::text::regclass AND attnum > 0 AND NOT attisdropped ORDER BY attnum"""
+_WHOLE_NUMBERS: Final = ("smallint", "integer", "bigint")
 _KINDS: Final[dict[str, Kind]] = {
-    "numeric": "exact",
+    **dict.fromkeys((*_WHOLE_NUMBERS, "numeric"), "exact"),
     "date": "date",
     "time without time zone": "time",
     "timestamp without time zone": "local",
@@ -162,13 +165,10 @@ def _numbered(sql: str, casts: Sequence[str]) -> str:
     return first + "".join(f"${n}{cast}{text}" for n, (cast, text) in enumerate(zip(casts, rest, strict=True), 1))
 
 
-def _column(name: str, declared: str) -> Column:
-    if declared.endswith("[]"):
-        return Column(name, "array")
-    if declared in ("smallint", "integer", "bigint"):
-        return Column(name, "exact", 0)
-    modifier = _MODIFIER.search(declared)
-    return Column(name, _KINDS.get(_MODIFIER.sub("", declared), "any"), int(modifier[1]) if modifier else None)
+def _column(name: str, declared: str, is_unique: bool = False) -> Column:
+    base, modifier = _MODIFIER.sub("", declared).removesuffix("[]"), _MODIFIER.search(declared)
+    scale = 0 if base in _WHOLE_NUMBERS else int(modifier[1]) if modifier else None
+    return Column(name, _KINDS.get(base, "any"), scale, declared.endswith("[]"), is_unique)
 
 
 def _text(value: Any) -> str | None:

@@ -22,6 +22,10 @@ BoundRow = tuple[tuple[str, ...], Values]
 
 
 class Writer(Protocol):
+    """`refuses_repeats`: a unique index refuses a delivery id that the table has, so nobody need look for it first."""
+
+    refuses_repeats: bool
+
     def bind(self, row: Mapping[str, Any], row_id: str, /) -> BoundRow:
         """Raises Rejected for a field that has no place, or does not fit it."""
         ...
@@ -57,6 +61,9 @@ class TableWriter:
         self._key = [self._configured(name) for name in names_of(options.upsert)]
         has_id = options.id_column is not None and options.id_table is None
         self._id_column = self._configured(str(options.id_column)) if has_id else None
+        self.refuses_repeats = not self._key and any(
+            item.is_unique and item.name == self._id_column for item in columns
+        )
 
     def bind(self, row: Mapping[str, Any], row_id: str) -> BoundRow:
         values: dict[str, Any] = {}
@@ -109,6 +116,8 @@ class TableWriter:
 
 class StatementWriter:
     """Runs a statement, or calls a procedure, once for each row."""
+
+    refuses_repeats = False
 
     def __init__(
         self, options: SqlTarget, database: Database, sql: str, names: tuple[str, ...], types: Sequence[Column]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from esb_plugins.adapters.sql.address import Kind
@@ -11,6 +11,7 @@ from msgspec import Struct
 
 PARAMETER: Final = "\0"
 """Each driver replaces it by its own mark. Unlike `?` or `%s` it cannot be part of a name, a text or an operator."""
+MAX_LIST_VALUES: Final = 512
 
 _COMMON: Final = r"""'[^']*'|"[^"]*"|--[^\n]*|/\*.*?\*/|(?<![:\w]):(?P<name>[^\W\d]\w*)"""
 _ESCAPED: Final = r"'(?:[^'\\]|\\.)*'"
@@ -58,6 +59,14 @@ class Dialect(Struct, frozen=True):
     def equal(self, names: Sequence[str], joint: str = " AND ") -> str:
         """Compares, or sets, each column with a parameter."""
         return joint.join(f"{self.name(name)} = {PARAMETER}" for name in names)
+
+    def among(self, name: str, values: Sequence[Any]) -> Iterator[tuple[str, list[Any]]]:
+        """Conditions for a column that has one of the values, each with its parameters. The last value is repeated up
+        to a power of two, so that few different statements are prepared."""
+        for begin in range(0, len(values), MAX_LIST_VALUES):
+            part = list(values[begin : begin + MAX_LIST_VALUES])
+            part += part[-1:] * ((1 << (len(part) - 1).bit_length()) - len(part))
+            yield f"{self.name(name)} IN ({parameters(len(part))})", part
 
     def after(self, names: Sequence[str], values: Sequence[Any]) -> tuple[str, list[Any]]:
         """The condition for the rows that follow a row in the order of these columns, and its parameters. Not every

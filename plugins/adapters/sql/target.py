@@ -12,13 +12,11 @@ from esb_plugins.adapters.sql.connecting import connect, disconnect
 from esb_plugins.adapters.sql.database import ConnectionLost, Database
 from esb_plugins.adapters.sql.options import SqlTarget
 from esb_plugins.adapters.sql.row_writers import BoundRow, Writer, open_writer
-from esb_plugins.adapters.sql.statements import parameters
 from msgspec import Struct
 
 from esb import Context, DecodeError, Delivery, DeliveryError, MaybeSent, Receipt, Rejected
 
 MAX_BODY_BYTES: Final = 64_000_000
-MAX_IDS_PER_QUERY: Final = 256
 
 Result = Receipt | Exception
 
@@ -119,10 +117,10 @@ class RowTarget:
                     raise
 
     async def _write(self, session: Session, items: Sequence[Item], *, is_last_try: bool = False) -> None:
-        """Writes the items in the open transaction, and ends it. A single item is tried twice if it may have met
-        another connection that wrote the same key."""
+        """Writes the items in the open transaction, and ends it. A single item is tried twice if it may be a
+        repeat, or may have met another connection that wrote the same key."""
         try:
-            await self._commit(session, items)
+            await self._commit(session, items, is_last_try=is_last_try)
         except Rejected as refusal:
             await session.database.rollback()
             _set_unsent(items, True)
@@ -134,8 +132,11 @@ class RowTarget:
                 await session.database.begin()
                 await self._write(session, half, is_last_try=True)
 
-    async def _commit(self, session: Session, items: Sequence[Item]) -> None:
-        known = await self._register(session.database, [item.delivery.id for item in items])
+    async def _commit(self, session: Session, items: Sequence[Item], *, is_last_try: bool) -> None:
+        known = set[str]()
+        is_repeat = is_last_try or any(item.delivery.attempt > 1 or item.delivery.maybe_sent for item in items)
+        if is_repeat or not session.writer.refuses_repeats:
+            known = await self._register(session.database, [item.delivery.id for item in items])
         # Until the commit the database undoes everything, but a procedure or a statement may commit by itself.
         is_undone = self._options.table is not None
         try:
@@ -157,11 +158,11 @@ class RowTarget:
         if options.id_column is None:
             return known
         column, table = dialect.name(options.id_column), dialect.path(options.id_table or str(options.table))
-        for begin in range(0, len(ids), MAX_IDS_PER_QUERY):
-            part = list(ids[begin : begin + MAX_IDS_PER_QUERY])
-            part += part[-1:] * ((1 << (len(part) - 1).bit_length()) - len(part))  # so that few statements are prepared
-            sql = f"SELECT DISTINCT {column} FROM {table} WHERE {column} IN ({parameters(len(part))})"
-            known.update(str(row[0]).rstrip() for row in (await database.fetch(sql, part, len(part))).values)
+        for condition, values in dialect.among(options.id_column, ids):
+            found = await database.fetch(
+                f"SELECT DISTINCT {column} FROM {table} WHERE {condition}", values, len(values)
+            )
+            known.update(str(row[0]).rstrip() for row in found.values)
         if options.id_table is not None and (new := [[name] for name in ids if name not in known]):
             await database.execute_many(dialect.insert(options.id_table, [options.id_column]), new)
         return known

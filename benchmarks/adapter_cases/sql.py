@@ -1,0 +1,166 @@
+"""`sql` against asyncpg, asyncmy and sqlite3: JSON bodies are inserted once by their id, and an outbox is emptied."""
+
+from __future__ import annotations
+
+import asyncio
+import sqlite3
+import tempfile
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager, closing
+from decimal import Decimal
+from hashlib import blake2b
+from pathlib import Path
+from typing import Any
+
+import asyncmy
+import asyncpg
+import msgspec
+from esb_plugins.adapters.sql import SOURCE, TARGET
+from esb_plugins.formats.json import esb_codecs
+from plugin_context import FakeAccept, FakeServices, eventually, make_context, options_of, running
+from sql_server import PASSWORD, Server, mariadb_server, postgresql_server, sqlite_file
+
+from esb import Delivery, Incoming
+
+BATCH, PAGE = 100, 500
+TABLE = "CREATE TABLE t (id int PRIMARY KEY, sku text, price numeric(9,2), delivery varchar(80) UNIQUE)"
+NAMES = ("id", "sku", "price", "delivery")
+decode = msgspec.json.Decoder(float_hook=Decimal).decode
+encode = msgspec.json.Encoder(decimal_format="number").encode
+
+Rows = Sequence[Sequence[Any]]
+Store = Callable[[Rows], Awaitable[None]]
+
+
+class Bare(msgspec.Struct):
+    """`insert` writes rows in one transaction. `take` deletes a page, stores it, and commits."""
+
+    insert: Store
+    take: Callable[[Store], Awaitable[None]]
+
+
+@asynccontextmanager
+async def bare_postgresql(server: Server) -> AsyncIterator[Bare]:
+    database = await asyncpg.connect(server.url, password=PASSWORD)
+
+    async def insert(rows: Rows) -> None:
+        async with database.transaction():
+            await database.executemany("INSERT INTO t VALUES ($1, $2, $3, $4) ON CONFLICT (delivery) DO NOTHING", rows)
+
+    async def take(store: Store) -> None:
+        async with database.transaction():
+            rows = await database.fetch(f"SELECT * FROM t ORDER BY id LIMIT {PAGE} FOR UPDATE")
+            await database.execute("DELETE FROM t WHERE id = any($1)", [row[0] for row in rows])
+            await store(rows)
+
+    yield Bare(insert, take)
+    await database.close()
+
+
+@asynccontextmanager
+async def bare_mariadb(server: Server) -> AsyncIterator[Bare]:
+    database = await asyncmy.connect(host="127.0.0.1", port=server.port, user="esb", password=PASSWORD, database="shop")
+    cursor = database.cursor()
+
+    async def insert(rows: Rows) -> None:
+        await cursor.executemany("INSERT INTO t VALUES (%s, %s, %s, %s) ON DUPLICATE KEY UPDATE id = id", rows)
+        await database.commit()
+
+    async def take(store: Store) -> None:
+        await cursor.execute(f"SELECT * FROM t ORDER BY id LIMIT {PAGE} FOR UPDATE")
+        rows = await cursor.fetchall()
+        await cursor.execute("DELETE FROM t WHERE id IN %s", [tuple(row[0] for row in rows)])
+        await store(rows)
+        await database.commit()
+
+    yield Bare(insert, take)
+    await database.ensure_closed()
+
+
+@asynccontextmanager
+async def bare_sqlite(server: Server) -> AsyncIterator[Bare]:
+    def write(rows: Rows) -> None:
+        with database:
+            sql = "INSERT INTO t VALUES (?, ?, ?, ?) ON CONFLICT (delivery) DO NOTHING"
+            database.executemany(sql, [(key, sku, str(price), name) for key, sku, price, name in rows])
+
+    def delete() -> Rows:
+        sql = f"DELETE FROM t WHERE id IN (SELECT id FROM t ORDER BY id LIMIT {PAGE}) RETURNING *"
+        return database.execute(sql).fetchall()
+
+    async def take(store: Store) -> None:
+        await store(await asyncio.to_thread(delete))
+        await asyncio.to_thread(database.commit)
+
+    with closing(sqlite3.connect(str(server.file), check_same_thread=False)) as database:
+        yield Bare(lambda rows: asyncio.to_thread(write, rows), take)
+
+
+def batches(count: int, size: int) -> list[list[Delivery]]:
+    bodies = (b'{"id":%d,"sku":"A-4711","price":12.50}' % number for number in range(count))
+    made = [Delivery(id=f"d{n}", message_id="m", route="r", target="t", content=body) for n, body in enumerate(bodies)]
+    return [made[begin : begin + size] for begin in range(0, count, size)]
+
+
+async def write_rate(server: Server, count: int, size: int, send: Callable[[list[Delivery]], Awaitable[Any]]) -> float:
+    server.run("DELETE FROM t")
+    first, *rest = batches(count + size, size)
+    await send(first)
+    begun = time.perf_counter()
+    for batch in rest:
+        await send(batch)
+    rate = count / (time.perf_counter() - begun)
+    assert server.run("SELECT count(*) FROM t") == [str(count + size)]
+    return rate
+
+
+async def compare(server: Server, bare: Bare, count: int) -> dict[str, tuple[float, float]]:
+    server.run(TABLE)
+    services = FakeServices(secrets={"db": PASSWORD})
+    context, (json,) = make_context(services), [codec for codec in esb_codecs() if codec.name == "json"]
+    login = {"sql": server.url, "table": "t", **({"password": "secret:db"} if server.port else {})}
+    ours, theirs, total = FakeAccept(), FakeAccept(), count + BATCH
+
+    async def insert(batch: list[Delivery]) -> None:
+        await bare.insert([(*decode(await item.body()).values(), item.id) for item in batch])
+
+    async def store(rows: Rows) -> None:
+        bodies = (encode(dict(zip(NAMES, row, strict=True))) for row in rows)
+        await theirs.many([Incoming(body=body, claim=blake2b(body, digest_size=16).hexdigest()) for body in bodies])
+
+    async with (
+        json.open(options_of(json, **{json.main: "json"}), context) as services.codecs["json"],
+        TARGET.open(options_of(TARGET, **login, id_column="delivery"), context) as target,
+        SOURCE.open(options_of(SOURCE, **login, delete=True), context) as source,
+    ):
+        singles = [await write_rate(server, count // 10 + 1, 1, send) for send in (target.deliver_many, insert)]
+        written = await write_rate(server, count, BATCH, target.deliver_many)
+        async with running(source, ours):
+            await ours.arrived.wait()  # the time of connecting does not count
+            begun = time.perf_counter()
+            await eventually(lambda: services.healths)
+            read = total / (time.perf_counter() - begun)
+    bare_written = await write_rate(server, count, BATCH, insert)
+    taking = asyncio.ensure_future(bare.take(store))
+    await theirs.arrived.wait()
+    begun = time.perf_counter()
+    await taking
+    while len(theirs.taken) < total:
+        await bare.take(store)
+    bare_read = total / (time.perf_counter() - begun)
+    assert len(ours.taken) == total
+    jobs = {"insert": (singles[0], singles[1]), "insert batches": (written, bare_written), "outbox": (read, bare_read)}
+    return {f"{server.kind} {job}": rates for job, rates in jobs.items()}
+
+
+async def measure(count: int) -> dict[str, tuple[float, float]]:
+    rates = {}
+    with tempfile.TemporaryDirectory() as folder:
+        async with bare_sqlite(server := sqlite_file(Path(folder, "shop.db"))) as bare:
+            rates |= await compare(server, bare, count)
+    for start, connect in ((postgresql_server, bare_postgresql), (mariadb_server, bare_mariadb)):
+        with start() as server:
+            async with connect(server) as bare:
+                rates |= await compare(server, bare, count)
+    return rates
