@@ -80,6 +80,12 @@ def test_a_wsdl_is_read_as_tools_save_it(tmp_path):
     assert "is not a WSDL 1.1" in errors(tmp_path, orders_wsdl="<html/>")
 
 
+def test_a_broken_schema_is_named_by_its_file(tmp_path):
+    broken = FILES["contracts/types/common.xsd"].replace(b"xs:string", b"xs:text")
+    said = errors(tmp_path, **{"types/common.xsd": broken})
+    assert "a schema in contracts/types/common.xsd cannot be used" in said and "Name" in said
+
+
 def test_only_signatures_need_the_extra(tmp_path, monkeypatch):
     monkeypatch.setitem(sys.modules, "xmlsec", None)
     monkeypatch.delitem(sys.modules, "esb_plugins.adapters.soap.signature", raising=False)

@@ -45,8 +45,8 @@ class Schemas:
         parser.resolvers.add(_MemoryResolver(files))
         try:
             self._schema = etree.XMLSchema(etree.fromstring(files["esb:all"], parser))
-        except (etree.XMLSchemaParseError, etree.XMLSyntaxError) as error:
-            raise wsdl_error(f"a schema of {documents[0].name} cannot be used: {one_line(str(error), 300)}") from error
+        except etree.XMLSchemaParseError as error:
+            raise wsdl_error(_describe_error(error, documents)) from error
 
     def check(self, payload: Payload, shape: Shape) -> None:
         """Raises Invalid unless the payload is the element of this request or response, and fits its schema."""
@@ -76,6 +76,14 @@ class Schemas:
             fault = str(error)
         found = [entry.message for entry in parser.feed_error_log.filter_from_errors()]
         return found[:MAX_FINDINGS] or ([fault] if fault else [])
+
+
+def _describe_error(error: Any, documents: Sequence[Document]) -> str:
+    """Names the file. The line of the error is that of the prepared schema, and would mislead."""
+    first = next(iter(error.error_log.filter_from_errors()), None)
+    names = {name: document.name for name, (document, _) in _schemas(documents)}
+    file, message = (None, str(error)) if first is None else (first.filename, first.message)
+    return f"a schema in {names.get(file or '', documents[0].name)} cannot be used: {one_line(message, 300)}"
 
 
 def _renamed(xml: bytes, tag: str) -> bytes:
