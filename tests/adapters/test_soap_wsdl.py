@@ -80,6 +80,11 @@ def test_a_wsdl_is_read_as_tools_save_it(tmp_path):
     assert "is not a WSDL 1.1" in errors(tmp_path, orders_wsdl="<html/>")
 
 
+def test_a_schema_in_the_wsdl_may_use_a_namespace_that_only_another_one_imports(tmp_path):
+    wsdl = WSDL.replace(IMPORT, "").replace("<types>", f"<types><xs:schema>{IMPORT}</xs:schema>")
+    assert errors(tmp_path, orders_wsdl=wsdl) == ""
+
+
 def test_a_broken_schema_is_named_by_its_file(tmp_path):
     broken = FILES["contracts/types/common.xsd"].replace(b"xs:string", b"xs:text")
     said = errors(tmp_path, **{"types/common.xsd": broken})

@@ -147,6 +147,10 @@ def _linked(schema: Any, document: Document, names: Mapping[str, str]) -> bytes:
     copy: Any = etree.fromstring(etree.tostring(schema, with_tail=False))  # unlike a deepcopy it keeps all prefixes
     for item in copy.iterchildren(f"{XS}include", f"{XS}redefine"):
         item.set("schemaLocation", f"esb:file-{document.links.get(item.get('schemaLocation'))}-0")
+    if schema.getparent() is not None:  # many tools leave out the imports among the schemas inside a WSDL
+        known = {copy.get("targetNamespace"), *(item.get("namespace") for item in copy.iterchildren(f"{XS}import"))}
+        for namespace in sorted((names.keys() & copy.nsmap.values()) - known - {""}):
+            copy.insert(0, etree.Element(f"{XS}import", namespace=namespace))
     for item in copy.iterchildren(f"{XS}import"):
         item.attrib.pop("schemaLocation", None)
         if name := names.get(item.get("namespace", "")):
