@@ -28,7 +28,7 @@ class Read:
         self.format = format
         self.codec = codec
         media = ContentType.parse(codec.media_type)
-        self.follows_charset = not has_encoding and (bool(media.format) or "json" in media.name)
+        self.follows_charset = not has_encoding and (bool(media.format) or "json" in media.name or format == "text")
 
     def apply(self, message: Message) -> Sequence[Message]:
         body = message.body

@@ -9,10 +9,11 @@ from typing import Any
 
 import aiohttp
 import pytest
-from esb_plugins.adapters.http.form import read_fields, read_file
-from esb_plugins.adapters.http.problems import RequestRefused
+from esb_plugins.formats.form.reader import read_fields, read_file
 from file_bus import file_bus, until
 from ports import free_port
+
+from esb import DecodeError
 
 TABLE = """
 esb = 1
@@ -144,11 +145,11 @@ def test_fields_keep_their_content() -> None:
     ],
 )
 def test_a_broken_form_is_refused(media: str, body: bytes) -> None:
-    with pytest.raises(RequestRefused):
+    with pytest.raises(DecodeError):
         read_fields(media, body)
 
 
 def test_a_form_with_two_files_is_refused() -> None:
     both = part("a", b"1", '; filename="a"') + part("b", b"1", '; filename="b"') + b"--x7--"
-    with pytest.raises(RequestRefused, match="this form has 2"):
+    with pytest.raises(DecodeError, match="this form has 2"):
         read_file(BOUNDARY, both)

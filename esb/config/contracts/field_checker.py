@@ -16,7 +16,7 @@ from esb.message.element_text import element_text
 from esb.message.message import Message, MessageScope
 from esb.redaction import is_secret, shown
 
-_TYPED_FORMATS: Final = ("json", "")
+_TYPED_FORMATS: Final = ("json", "jsonl", "")
 """Formats that distinguish numbers from texts. "" stands for the result of a map."""
 
 FieldPath = tuple[str | int, ...]

@@ -190,7 +190,7 @@ class BodyFlow:
         if name == "read" and step.place in self._header_once_places:
             message = f"{self._prefix}this value of header is only for write"
             self._diagnostics.add((*step.place, "header"), "E186", message, "write header = true, or false")
-        if name == "write" and main == "csv" and body.kind == "tree" and body.format == "json":
+        if name == "write" and main == "csv" and body.kind == "tree" and body.format in ("json", "jsonl"):
             self._check_columns(step, where)
         if body.kind in ("bytes", "written"):
             self._check_on_bytes(step, name, main, where, written=body.kind == "written")

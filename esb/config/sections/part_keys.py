@@ -14,8 +14,8 @@ from esb.plugin.option_types import Template
 _PLACEHOLDER = re.compile(r"\{[^{}]*\}")
 _BODY_FIELD = re.compile(r"""(?<![\w."'])body(?:\.(\w+)\b(?!\()|\[\s*["'](.*?)["'])""")
 _PART_VARIABLE = re.compile(r"""(?<![\w."'])(?:part|parent)[.\[]""")
-_ROW_FORMATS = ("csv", "fixed", "copybook")
-_MANY_FORMATS = ("json", "yaml", "msgpack")
+_ROW_FORMATS = ("csv", "jsonl", "fixed", "copybook")
+_MANY_FORMATS = ("json", "text", "yaml", "msgpack")
 
 
 def part_once(route: RouteSpec) -> Template | None:

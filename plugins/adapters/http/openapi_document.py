@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
-from esb_plugins.adapters.http.options import MULTIPART, URLENCODED, HttpSource
+from esb_plugins.adapters.http.options import HttpSource
 from esb_plugins.adapters.http.router import Pattern
+from esb_plugins.formats.form.writer import MULTIPART, URLENCODED
 
 from esb import ContentType, Context
 

@@ -10,8 +10,6 @@ from msgspec import Struct
 
 from esb import Duration, Encoding, Secret, Size
 
-URLENCODED: Final = "application/x-www-form-urlencoded"
-MULTIPART: Final = "multipart/form-data"
 SignatureForm = Literal["standard", "github", "stripe", "plain"]
 _FORM_OF_HEADER: Final[Mapping[str, SignatureForm]] = {
     "webhook-signature": "standard",

@@ -10,9 +10,9 @@ from typing import Any, Final, cast
 import msgspec
 from aiohttp import web
 from esb_plugins.adapters.http.body import BodyLimits, check_beginning, collect, read_body, read_whole_body
-from esb_plugins.adapters.http.form import check_no_form, form_type, read_fields, read_file
+from esb_plugins.adapters.http.form import check_no_form, form_type
 from esb_plugins.adapters.http.listener import MESSAGES_PATH, Listener
-from esb_plugins.adapters.http.options import MULTIPART, HttpSource, Verify
+from esb_plugins.adapters.http.options import HttpSource, Verify
 from esb_plugins.adapters.http.problems import RequestRefused, build_response, error_response
 from esb_plugins.adapters.http.request import (
     check_charset,
@@ -24,6 +24,8 @@ from esb_plugins.adapters.http.request import (
 )
 from esb_plugins.adapters.http.server import ServerConnection
 from esb_plugins.adapters.http.webhook_signature import verify_signature
+from esb_plugins.formats.form.reader import read_fields, read_file
+from esb_plugins.formats.form.writer import MULTIPART
 
 from esb import (
     Accept,
@@ -34,6 +36,7 @@ from esb import (
     Closing,
     ContentType,
     Context,
+    DecodeError,
     EsbError,
     Incoming,
     Unauthorized,
@@ -183,9 +186,12 @@ class RouteHandler:
 
     def _read_form(self, content_type: str, body: bytes) -> tuple[bytes, str, str]:
         """Returns the message body that the option `form` makes of a form, its media type, and the name of the file."""
-        if self._options.form == "fields":
-            return _json(read_fields(content_type, body)), "application/json", ""
-        file = read_file(content_type, body)
+        try:
+            if self._options.form == "fields":
+                return _json(read_fields(content_type, body)), "application/json", ""
+            file = read_file(content_type, body)
+        except DecodeError as error:
+            raise RequestRefused("A316", str(error)) from error
         return file.content, file.media_type, file.file or ""
 
     def _secrets(self, rule: Verify) -> list[str]:

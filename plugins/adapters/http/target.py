@@ -15,6 +15,7 @@ from esb_plugins.adapters.http.client import Client, ClientSettings, post_form
 from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.outcome import OutcomeClass, OutcomeClassifier, classify, delivery_error
 from esb_plugins.adapters.http.request_type import type_of_body
+from esb_plugins.adapters.http.upload import Upload, as_form
 from msgspec import Struct
 
 from esb import (
@@ -70,6 +71,7 @@ class HttpTarget(Struct, frozen=True, forbid_unknown_fields=True):
     proxy_login: Secret | None = None
     connect: Duration = Duration(10)
     max_reply: Size = Size(1_000_000)
+    upload: Upload | None = None
 
 
 class HttpCaller:
@@ -109,7 +111,9 @@ class HttpCaller:
             seconds -= took
         body: bytes | AsyncIterator[bytes] = b""
         size = 0
-        if method not in _BODILESS:
+        if self._options.upload is not None:
+            body, size, headers["Content-Type"] = await as_form(self._options.upload, delivery)
+        elif method not in _BODILESS:
             size = delivery.size
             body = delivery.chunks() if size > MAX_INLINE_BYTES else await delivery.body()
             if size and not delivery.media_type and "content-type" not in self._configured_names:
@@ -232,6 +236,8 @@ def check_options(options: HttpTarget) -> None:
     for name in options.headers:
         if name.lower() in _RESERVED_HEADERS or not re.fullmatch(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+", name):
             raise OptionError("headers", f'"{name}" is not a header that a target may set')
+    if options.upload is not None and (match[1] in _BODILESS or "content-type" in map(str.lower, options.headers)):
+        raise OptionError("upload", "an upload needs a method with a body, and sets the Content-Type itself")
     for status in options.classes:
         if not re.fullmatch(r"[1-5][0-9][0-9]", status):
             raise OptionError("classes", f'"{status}" is not a status', 'write { 409 = "delivered" }')

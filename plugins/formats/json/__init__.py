@@ -16,7 +16,7 @@ from esb_plugins.formats.json.lines import read_lines
 from esb_plugins.formats.json.reader import Reader
 from esb_plugins.formats.json.writer import Writer
 from msgspec import Struct
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from esb import (
     BadPart,
@@ -58,6 +58,22 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     indent: int = 0
     many: bool = False
     arrays: list[str] = []
+
+
+class LineOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """JSON Lines: the codec `json` with `many = true`, and with its other options."""
+
+    format: Literal["jsonl"] = "jsonl"
+    encoding: Encoding = Encoding("utf-8")
+    depth: int = 100
+    duplicates: Literal["refuse", "last"] = "refuse"
+    max_number: int = 1000
+    max_size: Size = Size(64_000_000)
+    nulls: Literal["keep", "omit"] = "keep"
+    arrays: list[str] = []
+
+    def as_json(self) -> Options:
+        return Options(**asdict(self) | {"format": "json", "many": True})
 
 
 class JsonCodec:
@@ -168,5 +184,17 @@ def esb_codecs() -> list[Component[Any]]:
                 body='{"id":"Ä-1","lines":[{"qty":2,"price":1.50},{"qty":1,"note":null}]}'.encode(), parts="lines"
             ),
             example='do = [{ read = "json", depth = 50 }, { write = "json", nulls = "omit" }]',
-        )
+        ),
+        Component(
+            kind="codec",
+            name="jsonl",
+            about="JSON Lines: a JSON document in each line",
+            options=LineOptions,
+            main="format",
+            reading=frozenset({"arrays", "duplicates", "max_number", "max_size"}),
+            writing=frozenset({"nulls"}),
+            open=lambda options, context: open_codec(options.as_json(), context),
+            sample=Sample(body=b'{"id":1}\n{"id":2}\n'),
+            example='do = [{ read = "jsonl" }, { split = "rows" }, { write = "json" }]',
+        ),
     ]

@@ -21,7 +21,8 @@ def read_lines(reader: Reader, chunks: Iterable[bytes], encoding: str) -> Iterat
     outer: dict[str, Any] = {"rows": []}
     for index, (raw, line, offset) in enumerate(_lines(to_utf8(chunks, encoding) if is_recoded else chunks)):
         if not index and raw.strip() in (b"{", b"[", b"[{"):
-            raise DecodeError(f"a document of several lines begins in line {line}; remove many = true", line=line)
+            hint = "remove many = true, or write json for jsonl"
+            raise DecodeError(f"a document of several lines begins in line {line}; {hint}", line=line)
         original = raw.decode("utf-8", "surrogatepass").encode(encoding) if is_recoded else raw
         try:
             yield Part(tree=reader.read(raw), raw=original, line=line, outer=outer)

@@ -1,0 +1,121 @@
+"""Reads HTML forms: the bodies of `multipart/form-data` and `application/x-www-form-urlencoded`. Pure functions."""
+
+from __future__ import annotations
+
+import re
+from base64 import b64encode
+from codecs import BOM_UTF8
+from collections.abc import Iterator
+from email.message import Message as Headers
+from email.parser import HeaderParser
+from email.utils import collapse_rfc2231_value
+from itertools import islice
+from typing import Any, Final
+from urllib.parse import parse_qsl
+
+from esb_plugins.formats.form.writer import MULTIPART, URLENCODED, FormField
+
+from esb import ContentType, DecodeError, refuse_other_format
+
+MAX_FIELDS: Final = 1000
+_FIRST_BOUNDARY: Final = re.compile(rb"\s*--([0-9A-Za-z'()+_,./:=? -]{1,70}?)(?:[ \t]*\r\n(?=.)|--\s*\Z)", re.DOTALL)
+_NO_PAIRS: Final = re.compile(rb"\A\s*[\[{<]|\A[^=]+\Z|\A[^=]*[\r\n]|\0")
+
+
+def read_untyped(body: bytes, encoding: str) -> dict[str, Any]:
+    """Like `read_fields`, for a body whose media type is not known. Raises DecodeError when it is no form."""
+    if boundary := _FIRST_BOUNDARY.match(body):
+        return read_fields(f'{MULTIPART}; charset={encoding}; boundary="{boundary[1].decode()}"', body)
+    refuse_other_format(body)
+    pairs = body.removeprefix(BOM_UTF8).strip(b"\r\n")
+    if _NO_PAIRS.search(pairs):
+        raise DecodeError("this is no form: NAME=VALUE is expected", offset=0)
+    return read_fields(f"{URLENCODED}; charset={encoding}", pairs)
+
+
+def read_fields(content_type: str, body: bytes) -> dict[str, Any]:
+    """Returns the fields of a form. A field that occurs several times is a list. A file is a map with its name, its
+    type and its content in Base64. Raises DecodeError."""
+    fields: dict[str, Any] = {}
+    for field in _read_form(content_type, body):
+        value: Any
+        if field.file is None:
+            value = _decode(
+                field.content,
+                ContentType.parse(field.media_type).encoding or ContentType.parse(content_type).encoding or "utf-8",
+            )
+        else:
+            value = {"name": field.file, "type": field.media_type, "content": b64encode(field.content).decode()}
+        earlier = fields.get(field.name)
+        fields[field.name] = (
+            value if earlier is None else [*(earlier if isinstance(earlier, list) else [earlier]), value]
+        )
+    return fields
+
+
+def read_file(content_type: str, body: bytes) -> FormField:
+    """Returns the only file of a form. Raises DecodeError."""
+    files = [field for field in _read_form(content_type, body) if field.file is not None]
+    if len(files) != 1:
+        raise DecodeError(f"this route takes a form with one file, and this form has {len(files)}")
+    return files[0]
+
+
+def _read_form(content_type: str, body: bytes) -> list[FormField]:
+    media = ContentType.parse(content_type)
+    encoding = media.encoding or "utf-8"
+    found = _read_parts(content_type, body, encoding) if media.name == MULTIPART else _read_pairs(body, encoding)
+    fields = list(islice(found, MAX_FIELDS + 1))
+    if len(fields) > MAX_FIELDS:
+        raise DecodeError(f"the form has over {MAX_FIELDS} fields")
+    return fields
+
+
+def _read_pairs(body: bytes, encoding: str) -> Iterator[FormField]:
+    try:
+        pairs = parse_qsl(body.decode("latin-1"), keep_blank_values=True, encoding="latin-1", max_num_fields=MAX_FIELDS)
+    except ValueError as error:
+        raise DecodeError(f"the form has over {MAX_FIELDS} fields") from error
+    for name, value in pairs:
+        yield FormField(_decode(name.encode("latin-1"), encoding), value.encode("latin-1"))
+
+
+def _read_parts(content_type: str, body: bytes, encoding: str) -> Iterator[FormField]:
+    """Reads the parts of RFC 7578."""
+    boundary = _parse_headers(f"Content-Type: {content_type}").get_param("boundary")
+    if not isinstance(boundary, str) or not boundary:
+        raise DecodeError("the Content-Type of the form has no boundary")
+    separator = re.compile(rb"\r\n--" + re.escape(boundary.encode("latin-1", "replace")) + rb"(--)?[ \t]*(?=\r\n|$)")
+    data = b"\r\n" + body
+    begin: int | None = None
+    for found in separator.finditer(data):
+        if begin is not None:
+            yield _read_part(data[begin : found.start()], encoding)
+        if found[1]:
+            return
+        begin = found.end() + 2
+    raise DecodeError("the form breaks off")
+
+
+def _read_part(part: bytes, encoding: str) -> FormField:
+    head, found, content = part.partition(b"\r\n\r\n")
+    headers = _parse_headers(head.decode(encoding, "replace"))
+    name = headers.get_param("name", header="content-disposition")
+    if not found or name is None:
+        raise DecodeError("a field of the form has no name")
+    file = headers.get_filename()
+    if not file and not content:
+        file = None  # a browser sends this when no file was chosen
+    return FormField(collapse_rfc2231_value(name), content, file, headers.get("content-type", ""))
+
+
+def _parse_headers(text: str) -> Headers:
+    return HeaderParser().parsestr(text)
+
+
+def _decode(text: bytes, charset: str) -> str:
+    """Decodes a value. Raises DecodeError instead of changing letters."""
+    try:
+        return text.decode(charset)
+    except ValueError as error:
+        raise DecodeError(f"a value of the form is not {charset}") from error

@@ -1,0 +1,142 @@
+"""The codec `text`: a text in an encoding, as a whole or line by line."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import nullcontext
+from typing import Any, Final, Literal
+
+from esb_plugins.formats.fixed.records import TextForm, read_records
+from msgspec import Struct
+
+from esb import (
+    BadPart,
+    Component,
+    Decoded,
+    DecodeError,
+    EncodeError,
+    Encoding,
+    LineEncoding,
+    Part,
+    Sample,
+    Size,
+    as_declared,
+    hook,
+)
+
+_CHARSETS: Final = (("cp125", "windows-125"), ("iso8859", "iso-8859"), ("-le", "le"), ("-be", "be"), ("-sig", ""))
+"""Python's names of encodings, and those of IANA."""
+
+
+class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """`many`: each line that is not blank is a row. `newline`: the line end for writing; without it a text keeps its
+    line ends, and rows end with LF."""
+
+    format: Literal["text"] = "text"
+    encoding: Encoding = Encoding("utf-8")
+    many: bool = False
+    newline: Literal["\r\n", "\n"] | None = None
+    max_size: Size = Size(64_000_000)
+
+
+class TextCodec:
+    """The tree is `{"text": ...}`, and with `many` it is `{"rows": [{"text": ...}]}`."""
+
+    def __init__(self, options: Options) -> None:
+        self._options = options
+        self._form = TextForm(options.encoding)
+        self.encoding: str = options.encoding
+        charset = self.encoding
+        for ours, registered in _CHARSETS:
+            charset = charset.replace(ours, registered)
+        self.media_type = f"text/plain; charset={charset}"
+
+    def decode(self, body: bytes, /) -> Decoded:
+        if len(body) > self._options.max_size:
+            raise DecodeError(f"a text of over {self._options.max_size} (option max_size)", code="M215", line=1)
+        if self._options.many:
+            letters = LineEncoding(self.encoding)
+            lines = ((self._form.decode(raw, line, letters)) for line, raw in self._lines([body], letters))
+            return Decoded({"rows": [{"text": text} for text in lines]}, plain=True)
+        data = b"".join(as_declared([body], self.encoding))
+        try:
+            return Decoded({"text": data.decode(self.encoding)}, plain=True)
+        except UnicodeDecodeError as error:
+            line = data[: error.start].decode(self.encoding, "replace").count("\n") + 1
+            raise DecodeError(f"line {line} is not {self.encoding}", code="M213", line=line) from None
+
+    def decode_part(self, raw: bytes, /) -> Decoded:
+        return Decoded({"text": self._form.decode(raw, 1, LineEncoding(self.encoding))}, plain=True)
+
+    def parts(self, chunks: Iterable[bytes], path: str, /) -> Iterator[Part | BadPart]:
+        """Yields each line. A line with wrong bytes is a BadPart."""
+        if not self._options.many or path not in ("rows", ""):
+            hint = '{ read = "text", many = true }, { split = "rows" }'
+            raise DecodeError(f"a text is split into lines by {hint}", code="M219", place="body")
+        outer: dict[str, Any] = {"rows": []}
+        letters = LineEncoding(self.encoding)
+        for line, raw in self._lines(chunks, letters):
+            try:
+                yield Part(tree={"text": self._form.decode(raw, line, letters)}, raw=raw, line=line, outer=outer)
+            except DecodeError as error:
+                yield BadPart(raw, error, line)
+
+    def _lines(self, chunks: Iterable[bytes], letters: LineEncoding) -> Iterator[tuple[int, bytes]]:
+        for line, raw in read_records(letters.watch(chunks), self._form, None):
+            if raw.decode(self.encoding, "replace").strip():
+                yield line, raw
+
+    def encode(self, tree: Any, memory: Any = None, /) -> bytes:
+        """Writes a text, or an object with only `text`. A list of these, or `rows`, gives a line for each."""
+        newline = self._options.newline
+        if isinstance(tree, Mapping) and tree.keys() == {"rows"}:
+            tree = tree["rows"]
+        if isinstance(tree, (list, tuple)):
+            text = "".join(_line(row, f"body.rows[{at}]") + (newline or "\n") for at, row in enumerate(tree))
+        elif self._options.many:
+            text = _line(tree, "body") + (newline or "\n")
+        else:
+            text = _text(tree, "body")
+            text = text.replace("\r\n", "\n").replace("\n", newline) if newline else text
+        try:
+            return text.encode(self.encoding)
+        except UnicodeEncodeError as error:
+            message = f"U+{ord(error.object[error.start]):04X} is not in {self.encoding}"
+            raise EncodeError(message, code="M225", place="body") from None
+
+    def keeps(self, codec: object) -> bool:
+        """Never: the original bytes may have a byte order mark, or the media type of another format."""
+        return False
+
+
+def _text(value: Any, place: str) -> str:
+    if isinstance(value, Mapping) and value.keys() == {"text"}:
+        value = value["text"]
+    if not isinstance(value, str):
+        raise EncodeError("a text is written from an object with one field, text; make it with a map", place=place)
+    return value
+
+
+def _line(value: Any, place: str) -> str:
+    text = _text(value, place)
+    if "\n" in text or "\r" in text:
+        raise EncodeError("a line break in a line", code="M225", place=place)
+    return text
+
+
+@hook
+def esb_codecs() -> list[Component[Any]]:
+    return [
+        Component(
+            kind="codec",
+            name="text",
+            about="A text in any encoding, as a whole or line by line",
+            options=Options,
+            main="format",
+            reading=frozenset({"max_size"}),
+            writing=frozenset({"newline"}),
+            open=lambda options, context: nullcontext(TextCodec(options)),
+            sample=Sample(body="Größe 42\n".encode()),
+            example='do = [{ read = "text", encoding = "windows-1252" }, { write = "text" }]',
+        )
+    ]
