@@ -182,6 +182,22 @@ async def test_a_refused_unreadable_or_large_file_holds_up_no_other(server: Serv
     assert tree(folder) == done | {"bad/b": b"b", "bad/b.reason.txt": b"M230 no order\n", "f.txt": b""}
 
 
+async def test_a_file_whose_download_breaks_again_and_again_holds_up_no_other(
+    server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    folder, store = server.folder(), Store(services_for(server))
+    for name, content in {"a": b"a", "b": LARGE, "c": b"c"}.items():
+        server.put(folder / name, content)
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "absent"))
+    async with opened("source", server, folder, store.services) as source, running(source, store):
+        await until(lambda: len(store.services.healths) > 4)
+        assert store.bodies == [b"a", b"c"]
+        assert f"{folder}/b.esb-" in await polls(store.services, 1)
+        (tmp_path / "absent").mkdir()
+        assert await polls(store.services) == "up"
+    assert store.bodies == [b"a", b"c", LARGE]
+
+
 async def test_a_missing_folder_is_reported_until_it_is_back(server: Server) -> None:
     folder, store = server.folder() / "later", Store(services_for(server))
     given = {"after": "delete", "rename": False}

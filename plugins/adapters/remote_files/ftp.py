@@ -47,6 +47,10 @@ class NegativeReply(Refused):
     def is_unknown_command(self) -> bool:
         return self.code.startswith("50")
 
+    @property
+    def is_temporary(self) -> bool:
+        return self.code.startswith("4")
+
 
 class _Client(aioftp.Client):
     """Limits the lines of a reply."""
@@ -87,7 +91,7 @@ class FtpSession:
         try:
             await self._call(self._client.login(_to_wire(address.user), _to_wire(password)))
         except Refused as error:
-            if isinstance(error, NegativeReply) and error.code.startswith("4"):
+            if isinstance(error, NegativeReply) and error.is_temporary:
                 raise
             reason = str(error).replace(password, "***") if password else error
             raise Unauthorized(f'{address.server} refuses the login of "{address.user}": {reason}') from None
@@ -181,8 +185,10 @@ class FtpSession:
     async def _with_exact_time(self, entry: Entry) -> Entry:
         try:
             return replace(entry, mtime=ftp_listing.parse_time(await self._command(f"MDTM ./{entry.name}")))
-        except Refused:  # the file is gone, or the server knows no MDTM
-            return entry
+        except Refused as error:
+            if isinstance(error, NegativeReply) and error.is_temporary:
+                raise  # with another time the file would count as a new one
+            return entry  # the file is gone, or the server knows no MDTM
 
     async def _is_folder(self, path: str) -> bool:
         try:
@@ -202,9 +208,10 @@ class FtpSession:
         try:
             return None if command in self._unknown_commands else await send(command)
         except NegativeReply as error:
-            if not error.is_unknown_command and error.code != "550":
+            if error.is_unknown_command:
+                self._unknown_commands.add(command)
+            elif error.code != "550":  # vsftpd answers so to a command that its configuration forbids
                 raise
-            self._unknown_commands.add(command)
             return None
 
     async def _lines(self, command: str) -> list[str]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections import Counter
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import ExitStack, asynccontextmanager, contextmanager, nullcontext
 from posixpath import join
@@ -38,6 +39,12 @@ MIN_INTERVAL_S: Final = 0.05
 LOGIN_INTERVAL_S: Final = 300.0
 """The wait after a refused login: servers lock accounts that try too often."""
 MAX_DEPTH: Final = 20
+MAX_BREAKS: Final = 3
+"""A file whose download has ended a poll so often is read after all others."""
+
+
+class BrokenDownload(Exception):
+    """A download has ended in the middle, and its session with it."""
 
 
 class RemoteSource:
@@ -60,6 +67,8 @@ class RemoteSource:
         self._since: dict[RemoteFile, float] = {}
         self._stored: set[bytes] = set()
         self._problems: list[str] = []
+        self._breaks: Counter[RemoteFile] = Counter()
+        self._listed = 0
 
     async def run(self, accept: Accept) -> None:
         keys = await self._context.checkpoint() or b""
@@ -70,7 +79,7 @@ class RemoteSource:
     async def _poll_and_report(self, accept: Accept) -> float:
         """Returns the seconds until the next poll."""
         interval = self._context.every or POLL_INTERVAL_S
-        self._problems = []
+        self._problems, self._listed = [], 0
         try:
             async with self._sessions.session() as session:
                 is_settling = await self._poll(session, accept)
@@ -81,6 +90,9 @@ class RemoteSource:
             self._context.health("down", f"{error.code} {error}")
             is_refused = isinstance(error, Unauthorized) and error.code == Unauthorized.code
             return max(interval, LOGIN_INTERVAL_S) if is_refused else interval
+        except BrokenDownload as error:
+            self._context.health("degraded", str(error))
+            return interval
         except (Refused, OSError) as error:
             self._context.health("down", f"folder away: {self._address}: {describe(error)}")
             return interval
@@ -106,22 +118,26 @@ class RemoteSource:
             self._stored &= {file.key for file in present}
         with self._reporting(self._root, "cannot be checked for incomplete files"):
             await self._disposal.recheck(session)
+        self._breaks = Counter({file: count for file, count in self._breaks.items() if file in self._since})
         is_settling = False
         for files in folders:
             wanted = [file for file in files if self._selection.reads(file.name) and not self._is_stored(file)]
             unsettled = [file for file in wanted if now - self._since[file] < self._options.settled]
             is_settling = is_settling or bool(unsettled)
-            ready = await self._released(session, files, wanted, unsettled)
-            for batch in _batches([file for file in self._selection.in_order(ready) if self._fits(file)]):
-                if self._context.share.is_ending():
-                    return False
+            ready = self._selection.in_order(await self._released(session, files, wanted, unsettled))
+            for batch in _batches([file for file in ready if self._fits(file) and self._breaks[file] < MAX_BREAKS]):
                 await self._submit(session, batch, accept)
             self._report_unread([file for file in set(files).difference(ready) if not self._is_stored(file)], now)
+        for file, count in reversed(self._breaks.most_common()):
+            if count >= MAX_BREAKS:
+                await self._submit(session, [file], accept)
         return is_settling
 
     async def _list(self, session: Session, folder: str, depth: int) -> list[list[RemoteFile]]:
         """The files of a folder, and with `recursive` those of each subfolder."""
         entries = await session.entries(folder, self._needs_time)
+        self._listed += len(entries)
+        check_count(self._listed)
         found = [[RemoteFile.of(folder, entry) for entry in entries if not entry.is_folder]]
         for name in sorted(entry.name for entry in entries if entry.is_folder and self._options.recursive):
             path = join(folder, name)
@@ -131,7 +147,6 @@ class RemoteSource:
                 if depth >= MAX_DEPTH:
                     raise Refused(f"it is more than {MAX_DEPTH} folders deep")
                 found += await self._list(session, path, depth + 1)
-            check_count(len(found) + sum(map(len, found)))
         return found
 
     def _needs_time(self, name: str) -> bool:
@@ -196,6 +211,8 @@ class RemoteSource:
     async def _submit(self, session: Session, batch: Sequence[RemoteFile], accept: Accept) -> None:
         """Downloads files, stores them in one commit, and then removes them. Raises Refusal or StoreError when one of
         them must be offered again."""
+        if self._context.share.is_ending():
+            return
         with ExitStack() as spools:
             fetched = await self._fetch(session, batch, spools)
             last = [fetched.popitem()] if fetched and self._options.after == "leave" else []
@@ -212,8 +229,17 @@ class RemoteSource:
             with self._reporting(listed.path, "cannot be renamed"):
                 file = await self._claim(session, listed, new_claim())
                 with self._reporting(file.path, "cannot be read"):
-                    fetched[file] = await Download(file, spools, self._context).fetch(session, self._root)
+                    fetched[file] = await self._download(session, file, spools)
         return fetched
+
+    async def _download(self, session: Session, file: RemoteFile, spools: ExitStack) -> Incoming:
+        try:
+            message = await Download(file, spools, self._context).fetch(session, self._root)
+        except OSError as error:
+            self._breaks[file] += 1
+            raise BrokenDownload(f"the download of {display_name(file.path)} failed: {describe(error)}") from error
+        self._breaks.pop(file, None)
+        return message
 
     async def _store(self, session: Session, fetched: dict[RemoteFile, Incoming], accept: Accept) -> None:
         outcomes = await accept.many(list(fetched.values())) if fetched else []
