@@ -118,6 +118,7 @@ class Message(Struct, frozen=True, kw_only=True):
     `accepted_at`, `due` and `expires` are in seconds since the epoch, UTC, and the same on every attempt: a message is
     not sent before `due` and not tried after `expires`. `plain` has the same meaning as in `Decoded`, and is true only
     while the body certainly is plain. `decimal_mark` is that of the file that a mapped body was made of.
+    `raw_is_json`: the message is a part of a tree, and `raw` is that part as JSON whatever `format` is.
     """
 
     uid: str
@@ -143,6 +144,7 @@ class Message(Struct, frozen=True, kw_only=True):
     expires: float | None = None
     plain: bool = False
     decimal_mark: str = ""
+    raw_is_json: bool = False
 
     def with_body(self, body: Any) -> Message:
         """The same message with another tree, or other bytes, as its body."""

@@ -47,6 +47,8 @@ class Split:
             raise MessageError("split: the body has not been read; add a read before it", code="M280", place="body")
         if format == "text" and not self._keys and isinstance(tree, dict) and "rows" not in tree:
             raise MessageError('split: a text has lines only with { read = "text", many = true }', code="M283")
+        if format == "hl7" and self.path == "messages" and isinstance(tree, dict) and "MSH" in tree:
+            return [tree]  # a file with one message has no list
         if isinstance(tree, dict) and "rows" in tree:
             is_only_rows = not self.path and len(tree) == 1 and format != "xml"
             tree = tree["rows"] if self.path == "rows" or is_only_rows else tree

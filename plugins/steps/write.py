@@ -41,6 +41,7 @@ class Write:
             is_same_format
             and not message.changed
             and self._plain
+            and (self.format == "json" or not message.raw_is_json)
             and self._can_reuse(message.codec)
             and not _needs_charset(message)
         ):

@@ -61,6 +61,13 @@ def test_a_message_as_files_have_it_gives_the_same_tree_and_keeps_its_bytes(body
     assert rewritten(body.rstrip(b"\x1a") + b"\r" + body) == body.rstrip(b"\x1a") + b"\r" + body
 
 
+def test_a_waveform_may_have_many_components_but_one_number_cannot_blow_up_a_message() -> None:
+    body = MSH + b"\rOBX|1|NA|||" + b"^".join([b"7"] * 12_000) + b"\r"
+    assert CODEC.encode(CODEC.decode(body).tree) == body
+    with pytest.raises(EncodeError, match="1 to 9999"):
+        CODEC.encode({"MSH": {"999999999": "x"}})
+
+
 def test_own_separators_are_read_and_written() -> None:
     body = b"MSH#*!?+#A*B!C#?F?|^\rZ01#x+y\r"
     tree = CODEC.decode(body).tree

@@ -214,6 +214,7 @@ class PartReader:
         message = message.with_(
             body=part.tree,
             codec=codec,
+            raw_is_json=self._raw_json,
             part=part_variables(decisions),
             parent=carried,
             memory=part.memory,

@@ -150,7 +150,7 @@ def decode_part(
     seen = with_marks(
         message.with_(body=decoded.tree, memory=decoded.memory, format=format, codec=codec), decisions.marks
     )
-    return seen.with_(part=part_variables(decisions), parent=carried), None
+    return seen.with_(part=part_variables(decisions), parent=carried, raw_is_json=decisions.raw_json), None
 
 
 def _at_line_of_file(error: DecodeError, decisions: DecisionLog) -> DecodeError:

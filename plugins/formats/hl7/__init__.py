@@ -177,7 +177,7 @@ def esb_codecs() -> list[Component[Any]]:
             writing=frozenset({"newline", "file_header"}),
             joins=True,
             open=open_codec,
-            sample=Sample(body=ADMISSION, media_type=Header.MEDIA_TYPE),
+            sample=Sample(body=ADMISSION * 2, media_type=Header.MEDIA_TYPE, parts=MESSAGES),
             example='do = [{ read = "hl7" }, { set = { "body.MSH.5" = \'"LAB"\' } }, { write = "hl7" }]',
         )
     ]

@@ -22,7 +22,7 @@ LEAD: Final = re.compile(rb"(?:\xef\xbb\xbf|[ \t\r\n\x0b])*+")
 
 _BOUNDARY: Final = re.compile(rb"[\r\n\x1c](?=(?:\xef\xbb\xbf[\r\n]{0,4}|[ \t\x0b]){0,4}(?:MSH|[BF][HT]S)(?![\w ]))")
 _BOUNDARY_BYTES: Final = 32
-_LINE_END: Final = re.compile(r"([\r\n\x1c][\r\n\x1c\x1a\0 \t]*|\x1a++\Z)")
+_LINE_END: Final = re.compile(r"([\r\n\x1c][\r\n\x1c\x1a\0 \t]*|(?<!\x1a)\x1a++\Z)")
 _FIRST_LINE: Final = re.compile(rb"[^\r\n\x1c]*")
 
 

@@ -14,7 +14,8 @@ from esb import EncodeError, spell_number
 
 STANDARD_MARKS: Final = "^~\\&"
 MAX_NUMBER: Final = 9999
-"""The highest number of a field or a component."""
+"""The highest number of a field or a component, unless there are as many of them as in a waveform."""
+_NUMBER: Final = re.compile("[1-9][0-9]{0,8}")
 _CONTROLS: Final = "".join(chr(code) for code in range(32) if code != 9)
 
 
@@ -101,10 +102,10 @@ def simplest(parts: dict[str, Any]) -> Any:
 
 def in_order(parts: Mapping[Any, Any], place: str) -> list[Any]:
     """Numbered parts as a list, with None in the gaps. Raises EncodeError for another key."""
-    numbered = {}
+    numbered, limit = {}, max(MAX_NUMBER, 100 * len(parts))
     for key, value in parts.items():
-        if not re.fullmatch("[1-9][0-9]{0,3}", str(key)):
-            message = f'"{key!s:.40}" is not the number of a field or a component (1 to {MAX_NUMBER})'
+        if not _NUMBER.fullmatch(str(key)) or int(key) > limit:
+            message = f'"{key!s:.40}" is not the number of a field or a component (1 to {limit})'
             raise EncodeError(message, code="M224", place=place)
         numbered[int(key)] = value
     return [numbered.get(number) for number in range(1, max(numbered, default=0) + 1)]

@@ -16,7 +16,7 @@ from lxml import etree
 
 from esb import DecodeError, EncodeError
 
-_NUMBER: Final = re.compile(r".*\.([1-9][0-9]{0,3})")
+_NUMBER: Final = re.compile(r".*\.([1-9][0-9]{0,8})")
 
 
 def read_xml(body: bytes, *, many: bool) -> dict[str, Any]:
