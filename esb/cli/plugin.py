@@ -12,7 +12,7 @@ import click
 from esb.cli.config_files import load_config, load_config_plugins
 from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import CommandError, print_paths, print_response, print_table
-from esb.cli.plugin_templates import PLUGIN_TEMPLATES
+from esb.cli.plugin_templates import PLUGIN_KINDS, render_plugin
 from esb.cli.terminal import print_line
 from esb.config.locations import find_config
 from esb.config.tools.plugin_usage import PluginUsage, find_plugin_usage
@@ -80,23 +80,22 @@ def _print_plugins(response: Any) -> None:
 
 @plugin.command("new", epilog="Example: esb plugin new fax")
 @click.argument("name")
-@click.option("--kind", type=click.Choice(sorted(PLUGIN_TEMPLATES)), default="target", help="The kind of component.")
+@click.option("--kind", type=click.Choice(PLUGIN_KINDS), default="target", help="The kind of component.")
 @click.option(
     "--folder", type=click.Path(path_type=Path), default=Path("adapters"), help="The folder of the new files."
 )
 @json_option
 def new(name: str, kind: str, folder: Path, as_json: bool) -> None:
-    """Create a working plugin with its test: a target that appends each message to a file, a source that makes one
-    message of each line, or a step that stamps each message."""
+    """Create a working plugin with its test: a target that sends over TCP, a listener that receives from it, a source
+    that polls the lines of a file, a codec for lines of key=value, or a step that stamps each message."""
     if not name.isidentifier() or not name.islower():
         raise CommandError(f"{name!r} is not a valid plugin name: use lower-case letters, digits and _", 2)
     folder.mkdir(mode=0o755, exist_ok=True)
-    draft, test = PLUGIN_TEMPLATES[kind]
-    made = {folder / f"{name}.py": draft, folder / f"test_{name}.py": test}
+    made = {folder / file: text for file, text in render_plugin(kind, name).items()}
+    if existing := [path for path in made if path.exists()]:
+        raise CommandError(f"{existing[0]} already exists", 2)
     for path, text in made.items():
-        if path.exists():
-            raise CommandError(f"{path} already exists", 2)
-        path.write_text(text.replace("NAME", name).replace("CLASS", name.title().replace("_", "")))
+        path.write_text(text, "utf-8")
         path.chmod(0o644)
     print_response({"files": list(made)}, as_json, print_paths)
     print_line(f"next: esb plugin check {folder / name}.py", err=True)

@@ -1,77 +1,72 @@
-"""`esb plugin check`: what `plugin new` writes keeps every law, and a plugin that breaks one is told which."""
+"""What `esb plugin new` writes keeps every rule and passes its own test; a step that breaks a rule is told which."""
 
 from __future__ import annotations
 
 import json
+import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
 import pytest
 from click.testing import CliRunner
+from dry_runs import run_command
 
 from esb.cli import esb
+from esb.cli.plugin_templates import PLUGIN_KINDS
 
 
-def checked(folder: Path, kind: str, *changes: tuple[str, str]) -> tuple[int, dict[str, Any]]:
-    """The exit code and the laws that are broken, of a new plugin after these changes."""
-    runner = CliRunner()
-    made = runner.invoke(esb, ["plugin", "new", "mine", "--kind", kind, "--folder", str(folder)])
-    assert made.exit_code == 0, made.output
-    path = folder / "mine.py"
-    text = path.read_text()
+def create(folder: Path, kind: str, name: str = "mine") -> Path:
+    code, output = run_command("plugin", "new", name, "--kind", kind, "--folder", str(folder))
+    assert code == 0, output
+    return folder / f"{name}.py"
+
+
+def checked(folder: Path, kind: str, *changes: tuple[str, str]) -> tuple[int, list[dict[str, Any]]]:
+    """The exit code and the findings for a new plugin after these changes."""
+    path = create(folder, kind)
     for old, new in changes:
-        assert old in text
-        text = text.replace(old, new)
-    path.write_text(text)
-    said = runner.invoke(esb, ["plugin", "check", str(path), "--json"])
-    findings = json.loads(said.stdout)["findings"]
-    return said.exit_code, {item["law"]: item["said"] for item in findings if not item["kept"]}
+        assert old in path.read_text()
+        path.write_text(path.read_text().replace(old, new))
+    said = CliRunner().invoke(esb, ["plugin", "check", str(path), "--json"])
+    return said.exit_code, json.loads(said.stdout)["findings"]
 
 
-@pytest.mark.parametrize("kind", ["target", "source", "step"])
-def test_a_new_plugin_keeps_every_law(tmp_path: Path, kind: str) -> None:
-    assert checked(tmp_path, kind) == (0, {})
+@pytest.mark.parametrize("kind", PLUGIN_KINDS)
+def test_a_new_plugin_keeps_every_rule(tmp_path: Path, kind: str) -> None:
+    code, findings = checked(tmp_path, kind)
+    assert (code, [item for item in findings if not item["kept"]]) == (0, [])
+    expected = {"source": ["its protocol has no acknowledgement"], "codec": ["its sample names no parts"]}
+    assert [item["said"] for item in findings if not item["tried"]] == expected.get(kind, [])
+
+
+def test_the_tests_of_new_plugins_pass(tmp_path: Path) -> None:
+    """That of the source rotates and replaces its file."""
+    for kind in PLUGIN_KINDS:
+        create(tmp_path, kind, f"my_{kind}")
+    result = subprocess.run([sys.executable, "-m", "pytest", "-q"], cwd=tmp_path, capture_output=True, text=True)
+    assert f"{len(PLUGIN_KINDS)} passed" in result.stdout, result.stdout
+
+
+def test_nothing_is_written_when_one_of_the_files_exists(tmp_path: Path) -> None:
+    (tmp_path / "test_mine.py").write_text("")
+    code, _ = run_command("plugin", "new", "mine", "--folder", str(tmp_path))
+    assert (code, (tmp_path / "mine.py").exists()) == (2, False)
 
 
 @pytest.mark.parametrize(
-    ("kind", "change", "law", "said"),
+    ("change", "rule", "said"),
     [
-        (
-            "step",
-            ('if not isinstance(message.body, dict):\n            raise MessageError("mine wants an object: '
-             'read the message first")', "message.body['id']"),
-            "a message with bytes gives messages, or is refused",
-            "TypeError",
-        ),
-        (
-            "step",
-            ('return [message.with_body({**message.body, self._field: "mine"})]', "return message"),
-            "a message with a tree gives messages, or is refused",
-            "not a sequence",
-        ),
-        (
-            "step",
-            ("return [message.with", "message.body['id'] = 'other'\n        return [message.with"),
-            "it leaves the body that it was given",
-            "other",
-        ),
-        ("step", ('{ mine = "stamp" }', "{ mine = 7 }"), "its example is accepted", "7"),
-        (
-            "target",
-            ("raise Unavailable(", "raise RuntimeError("),
-            "a delivery returns, or raises a DeliveryError",
-            "translate foreign errors",
-        ),
-        ("source", ("while True:\n            lines", "return\n        while True:\n            lines"), "it runs until it is cancelled", "by itself"),
+        (("not isinstance(message.body, dict)", "not message.body['id']"), "with bytes gives messages", "(line 21)"),
+        (("return [message.with", "return message or [message.with"), "with a tree gives messages", "not a sequence"),
+        (("return [message", "message.body['id'] = 'other'\n        return [message"), "leaves the body", "other"),
+        (('{ mine = "stamp" }', "{ mine = 7 }"), "its example is accepted", "7"),
     ],
-)  # fmt: skip
-def test_a_law_that_is_broken_is_named_with_what_was_seen(
-    tmp_path: Path, kind: str, change: tuple[str, str], law: str, said: str
-) -> None:
-    more = [("context.folder / options.path)", 'context.folder / "none" / "there")')] if kind == "target" else []
-    code, broken = checked(tmp_path, kind, change, *(more if "RuntimeError" in change[1] else []))
+)
+def test_a_rule_that_a_step_breaks_is_named(tmp_path: Path, change: tuple[str, str], rule: str, said: str) -> None:
+    code, findings = checked(tmp_path, "step", change)
     assert code == 1
-    assert said in broken[law], broken
+    assert [item for item in findings if not item["kept"] and rule in item["law"] and said in item["said"]], findings
 
 
 @pytest.mark.parametrize("name", ["ask", "saga", "loop"])
@@ -97,9 +92,3 @@ def test_a_file_without_a_hook_says_that_it_brings_nothing(tmp_path: Path) -> No
     said = CliRunner().invoke(esb, ["plugin", "check", str(tmp_path / "mine.py")])
     assert (said.exit_code, said.stdout) == (0, "")
     assert "has no component to check" in said.stderr
-
-
-def test_the_plugins_own_slip_is_told_with_its_line(tmp_path: Path) -> None:
-    _, broken = checked(tmp_path, "target", ("body = await delivery.body()", "body = delivery.text"))
-    line = (tmp_path / "mine.py").read_text().splitlines().index("        body = delivery.text") + 1
-    assert f"(line {line})" in broken["a delivery returns, or raises a DeliveryError"]
