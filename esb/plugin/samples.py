@@ -43,7 +43,7 @@ class Script:
 
 
 class SourcePeer(Struct, frozen=True):
-    """The peer of a source. `options` lead the source to it, and replace those of the example. `send` hands over one
+    """The peer of a source. `options` lead the source to it; they are set in the example. `send` hands over one
     message and waits for the verdict. For a source that fetches, it returns "yes" when the item is deleted, moved or
     marked.
 
@@ -57,7 +57,9 @@ class SourcePeer(Struct, frozen=True):
 
 
 class Sample(Struct, frozen=True, kw_only=True):
-    """`body` is a message that the component takes; a codec must read it and write it again unchanged.
+    """What `esb plugin check` tries a component with.
+
+    `body` is a message that the component takes; a codec must read it and write it again unchanged.
 
     `target_peer(script)` starts a stand-in on the loopback, and yields the options that lead the target to it, as in
     the configuration. `moves` are those that the protocol has. `source_peer(folder)` does the same for a source.

@@ -212,9 +212,10 @@ def test_the_page_of_tests(reader: Reader) -> None:
     walk(DOCS / "testing.md", reader, {})
 
 
-def test_the_plugins_page(reader: Reader) -> None:
-    reader.ports = {"8080": free_port()}
-    first, *rest = blocks(DOCS / "plugins.md")
+@pytest.mark.parametrize("page", [DOCS / "plugins.md", DOCS / "plugins" / "example.md"], ids=lambda page: page.name)
+def test_the_plugins_page(reader: Reader, page: Path) -> None:
+    reader.ports = {"8080": free_port(), "9100": free_port()}
+    first, *rest = blocks(page)
     reader.follow(first)
     reader.folder = reader.folder / "shop"
     for block in rest:

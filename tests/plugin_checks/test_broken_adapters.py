@@ -133,6 +133,11 @@ def test_a_wrong_word_in_a_declaration_is_refused(tmp_path: Path) -> None:
         check_plugin(write(tmp_path, "target", ('kind="target",', 'kind="target", idempotent="maybe",')))
 
 
+def test_a_missing_library_is_named(tmp_path: Path) -> None:
+    (finding,) = check_plugin(write(tmp_path, "target", ('kind="target",', 'kind="target", needs={"nolib": "lab"},')))
+    assert (finding.tried, "pip install" in finding.detail) == (False, True)
+
+
 def test_functions_are_tried(tmp_path: Path) -> None:
     (tmp_path / "words.py").write_text(
         "import uuid\nfrom esb import hook\n@hook\ndef esb_functions():\n"

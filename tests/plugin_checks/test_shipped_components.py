@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 from dry_runs import run_command
 
@@ -9,13 +11,18 @@ from esb.plugin.registry import load_plugins
 from esb.testing.plugin_checks import check_shipped
 
 SHIPPED = sorted(key for key in load_plugins().components if key[0] != "step")
+WITHOUT_PEER = {"memory", "timer", "topic", "any_of"}
+"""These have no other side."""
 
 
 @pytest.mark.parametrize(("kind", "name"), SHIPPED)
 def test_a_shipped_component_keeps_every_rule(kind: str, name: str) -> None:
     findings = check_shipped(kind, name)
     assert [f"{item.rule}: {item.detail}" for item in findings if not item.passed] == []
-    assert findings[0].tried
+    untried = [item.detail for item in findings if not item.tried]
+    assert (
+        name in WITHOUT_PEER or [text for text in untried if re.search("no sample|_peer|needs|not opened", text)] == []
+    )
 
 
 def test_a_shipped_component_is_checked_by_its_name() -> None:

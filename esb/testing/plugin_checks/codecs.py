@@ -23,10 +23,10 @@ ODD_TREES: Final[tuple[Any, ...]] = (None, 7, "text", [], {}, [None], [[1]], {"a
 async def check_codec(trial: Trial) -> None:
     """Tries the rules for codecs."""
     report, sample = trial.report, trial.sample
-    codec: Codec | None = None
-    with report.rule(OPENS):
+    with report.rule(OPENS) as seen:
         codec = _open(trial)
-    if codec is None:
+        seen.append(codec.media_type)
+    if not seen:
         return
     with report.rule("its sample is read and written unchanged"), _no_error(trial):
         _try_round_trip(trial, codec)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import io
 from contextlib import redirect_stderr, redirect_stdout
 from functools import reduce
-from importlib.util import find_spec
 from typing import Any, Final
 
 from esb.errors import ConfigError, describe
@@ -21,6 +20,7 @@ from esb.testing.plugin_checks.steps import check_step
 from esb.testing.plugin_checks.targets import check_target
 from esb.testing.plugin_checks.trial import LEAKS, Trial
 
+MISSING_LIBRARY: Final = "E204"
 MAX_HOLD_S: Final = 0.25
 MIN_HOLDS: Final = 3
 """Fewer long callbacks can be caused by the machine."""
@@ -30,9 +30,6 @@ _RULES_OF_KIND: Final = {"source": check_source, "target": check_target, "codec"
 
 async def check_component(component: Component[Any], registry: Registry, request: Request, report: Report) -> None:
     """Tries every rule that applies to the component."""
-    if missing := [extra for module, extra in component.needs.items() if find_spec(module.partition(".")[0]) is None]:
-        report.skip("all rules", f"a library is missing: pip install 'esb[{missing[0]}]'")
-        return
     trial = Trial(component, registry, request, report)
     report.mask = lambda text: reduce(lambda rest, secret: rest.replace(secret, HIDDEN), trial.secrets, text)
     trial.observer.install()
@@ -41,8 +38,8 @@ async def check_component(component: Component[Any], registry: Registry, request
             _check_example(trial)
             await _RULES_OF_KIND[component.kind](trial)
             await _check_leaks(trial)
-    except Abandoned:
-        report.skip("the other rules", "mend the broken rule first")
+    except Abandoned as reason:
+        report.skip("the other rules", str(reason))
         return
     trial.observer.show("its output", printed.getvalue())
     if component.kind in ("source", "target"):
@@ -55,6 +52,8 @@ def _check_example(trial: Trial) -> None:
         try:
             Example(trial.component).load(trial.new_folder(), trial.registry)
         except ConfigError as error:
+            if {problem.code for problem in error.problems} == {MISSING_LIBRARY}:
+                raise Abandoned(describe(error)) from error
             raise Stuck(describe(error).replace("\n", "; ")) from error
     with trial.report.rule("an unknown option is refused with its place") as seen:
         try:

@@ -69,7 +69,7 @@ class Violation(Exception):
 
 
 class Stuck(Violation):
-    """A violation that leaves code of the component running, so that nothing more can be tried."""
+    """A violation after which nothing more can be tried, such as code that goes on running."""
 
 
 class NotTried(Exception):
@@ -77,7 +77,7 @@ class NotTried(Exception):
 
 
 class Abandoned(Exception):
-    """The check of a component ends early."""
+    """The check of a component ends early, for this reason."""
 
 
 class Report:
@@ -112,6 +112,6 @@ class Report:
             self.record(violation.rule or rule, False, str(violation))
             self.skip(rule, f'"{violation.rule}" is broken')
             if isinstance(violation, Stuck):
-                raise Abandoned("code of the component still runs") from violation
+                raise Abandoned("mend the broken rule first") from violation
         else:
             self.record(rule, True, "; ".join(seen))

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, nullcontext
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 from esb.errors import Busy, Closing, EsbError, Invalid, StoreError, describe
 from esb.plugin.samples import SourcePeer, Verdict
@@ -104,6 +104,10 @@ class Session:
         return problem if self.failure is None else f"{problem}; the source failed: {describe(self.failure)}"
 
 
+def _refuse_subscription(name: str) -> NoReturn:
+    raise EsbError("the events of topics need a running bus")
+
+
 @asynccontextmanager
 async def _session(trial: Trial) -> AsyncIterator[Session]:
     """The source against a new peer, or with its example when it has none."""
@@ -112,6 +116,7 @@ async def _session(trial: Trial) -> AsyncIterator[Session]:
         session = Session(trial, peer)
         given: tuple[Any, ...] = (None, {}) if peer is None else (peer.options, peer.sections)
         services = trial.configure(folder, *given, checkpoint=session.accept.checkpoint)  # type: ignore[misc]
+        services.subscriptions = _refuse_subscription
         services.checkpoint_writer = session.accept.save_checkpoint
         with nullcontext() if trial.request.connect and not peer else refuse_connections(loopback=bool(peer)):
             async with trial.running(services, session.run(services)):
@@ -133,9 +138,6 @@ async def _session(trial: Trial) -> AsyncIterator[Session]:
 async def check_source(trial: Trial) -> None:
     """Tries the rules for sources."""
     report = trial.report
-    if trial.component.name == "topic":
-        report.skip(RUNS, "its messages come from a running bus")
-        return
     if trial.sample.source_peer is None:
         for _ in range(2):
             with report.rule(RUNS):
