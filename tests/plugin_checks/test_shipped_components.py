@@ -3,21 +3,33 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
 
 import pytest
 from dry_runs import run_command
 
 from esb.plugin.registry import load_plugins
-from esb.testing.plugin_checks import check_shipped
+from esb.testing.plugin_checks import Finding, check_shipped
 
 SHIPPED = sorted(key for key in load_plugins().components if key[0] != "step")
+TEST = "test_a_shipped_component_keeps_every_rule"
 WITHOUT_PEER = {"memory", "timer", "topic", "any_of"}
 """These have no other side."""
 
 
+@pytest.fixture(scope="module")
+def checks(request: pytest.FixtureRequest) -> Iterator[dict[tuple[str, str], Future[list[Finding]]]]:
+    """The checks of the selected tests. They mostly wait, so several run at once."""
+    selected = [item.callspec.params for item in request.session.items if item.name.startswith(TEST)]
+    pool = ThreadPoolExecutor(4)
+    yield {(given["kind"], given["name"]): pool.submit(check_shipped, **given) for given in selected}
+    pool.shutdown(cancel_futures=True)
+
+
 @pytest.mark.parametrize(("kind", "name"), SHIPPED)
-def test_a_shipped_component_keeps_every_rule(kind: str, name: str) -> None:
-    findings = check_shipped(kind, name)
+def test_a_shipped_component_keeps_every_rule(checks, kind: str, name: str) -> None:
+    findings = checks[kind, name].result()
     assert [f"{item.rule}: {item.detail}" for item in findings if not item.passed] == []
     untried = [item.detail for item in findings if not item.tried]
     assert (
