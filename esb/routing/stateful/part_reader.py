@@ -5,7 +5,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
-from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Any
@@ -63,21 +62,25 @@ class PartReader:
     def start(self, skip: int, *, whole: bool = False) -> MessageError | None:
         """Opens the body and skips the parts that are made already. Returns the error of a body that cannot be used.
         With `whole` it reads the body to its end first."""
+        split_at = self._planner.route.split_index
+        assert split_at is not None
+        self._split = self._planner.route.steps[split_at].step
         try:
-            self._watchdog.guard_in_thread(
-                f"route {self._row.route}", self._row.size, partial(self._start, skip, whole=whole)
-            )
+            if whole or self._split.whole or self._has_totals():
+                self._read_to_end()
+            self._watchdog.guard_in_thread(f"route {self._row.route}", self._row.size, self._start, skip)
         except MessageError as error:
             return error
         return None
 
-    def _start(self, skip: int, *, whole: bool) -> None:
-        split_at = self._planner.route.split_index
-        assert split_at is not None
-        self._split = self._planner.route.steps[split_at].step
-        if whole or self._split.whole or self._has_totals():
-            for _ in self._source():
-                pass
+    def _read_to_end(self) -> None:
+        """The time limit holds for each part, as it does when the parts are made."""
+        within, owner = self._watchdog.guard_in_thread, f"route {self._row.route}"
+        parts = iter(within(owner, self._row.size, self._source))
+        while within(owner, self._row.size, next, parts, None) is not None:
+            pass
+
+    def _start(self, skip: int) -> None:
         self._parts = with_last(iter(self._source()))
         for _ in range(skip):
             found = next(self._parts, None)

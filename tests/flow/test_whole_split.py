@@ -1,0 +1,73 @@
+"""The pass that checks a whole body before its first part has the time limit for each part, as the split itself has."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from contextlib import nullcontext
+from typing import Any
+
+from msgspec import Struct
+
+from esb import Component, Decoded, Part, hook
+from esb.testing.harness import open_harness
+
+CONFIG = """
+esb = 1
+[bus]
+step_timeout = "1s"
+[defaults]
+owner = "tests@example.org"
+[target.erp]
+memory = "erp"
+[route.r]
+from = { memory = "in" }
+do = [{ read = "slow" }, { split = "rows", whole = true }]
+to = ["erp"]
+"""
+PARTS = 20
+
+
+class Options(Struct, frozen=True, forbid_unknown_fields=True):
+    format: str
+
+
+class Slow:
+    """Its first pass takes longer than `step_timeout`."""
+
+    media_type = "text/plain"
+    is_first_pass = True
+
+    def decode(self, body: bytes) -> Decoded:
+        return Decoded({})
+
+    decode_part = decode
+
+    def encode(self, tree: Any, memory: Any = None) -> bytes:
+        return b""
+
+    def parts(self, chunks: Any, path: str) -> Iterator[Part]:
+        for number in range(PARTS):
+            until = time.thread_time() + 0.08 * self.is_first_pass
+            while time.thread_time() < until:
+                pass
+            yield Part({"n": number}, b"%d" % number)
+        self.is_first_pass = False
+
+
+class Plugin:
+    @hook
+    def esb_codecs(self) -> list[Component[Any]]:
+        return [
+            Component(
+                kind="codec", name="slow", about="Numbers", options=Options, main="format",
+                open=lambda options, context: nullcontext(Slow()), example='do = [{ read = "slow" }]',
+            )
+        ]  # fmt: skip
+
+
+async def test_a_body_of_many_parts_is_not_stopped_for_the_sum_of_their_times() -> None:
+    async with open_harness(CONFIG, plugins=[Plugin()]) as bus:
+        await bus.send("r", "numbers")
+        await bus.settled()
+        assert len(bus.targets["erp"].bodies) == PARTS
