@@ -4,20 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import json
-import shutil
-import socket
 import sys
 import tempfile
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, closing, suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
 from aiohttp import web
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from loopback import LOOPBACK, connect, free_ports, report, running_bus
+
 HERE = Path(__file__).resolve().parent
-ESB = (sys.executable, "-c", "from esb.cli import main; main()")
-LOOPBACK = "127.0.0.1"
 PATIENCE_S = 60
 EXPECTED: dict[str, list[Any]] = {
     "acknowledgements": ["AA", "AA", "CA", "AA", "AE"],
@@ -59,32 +57,6 @@ class StandIns:
         }
 
 
-@asynccontextmanager
-async def running_bus(ports: dict[int, int]) -> AsyncIterator[asyncio.subprocess.Process]:
-    """Runs a copy of the configuration with other ports."""
-    with tempfile.TemporaryDirectory() as folder:
-        shutil.copytree(HERE, folder, dirs_exist_ok=True, ignore=shutil.ignore_patterns("var"))
-        text = (HERE / "routes.toml").read_text("utf-8")
-        for old, new in ports.items():
-            text = text.replace(f"{LOOPBACK}:{old}", f"{LOOPBACK}:{new}")
-        await asyncio.to_thread(Path(folder, "routes.toml").write_text, text, "utf-8")
-        bus = await asyncio.create_subprocess_exec(*ESB, "run", cwd=folder, stdout=sys.stderr)
-        try:
-            yield bus
-        finally:
-            with suppress(ProcessLookupError):
-                bus.terminate()
-            await bus.wait()
-
-
-async def connect(port: int, bus: asyncio.subprocess.Process) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    while bus.returncode is None:
-        with suppress(ConnectionRefusedError):
-            return await asyncio.open_connection(LOOPBACK, port)
-        await asyncio.sleep(0.05)
-    raise SystemExit("esb has not started")
-
-
 async def send_messages(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> list[str]:
     """Sends an admission twice, a result in enhanced mode, and a message without a patient. Returns each MSA-1."""
     admission, result = ((HERE / "messages" / name).read_bytes() for name in ("admission.hl7", "result.hl7"))
@@ -97,14 +69,13 @@ async def send_messages(reader: asyncio.StreamReader, writer: asyncio.StreamWrit
     return codes
 
 
-async def play() -> dict[str, Any]:
+async def play(folder: Path) -> dict[str, Any]:
     others = StandIns()
     portal = await asyncio.get_running_loop().create_server(web.Server(others.portal), LOOPBACK, 0)
     host = await asyncio.start_server(others.host, LOOPBACK, 0)
-    with socket.create_server((LOOPBACK, 0)) as free:
-        mllp = free.getsockname()[1]
+    (mllp,) = free_ports(1)
     ports = {2575: mllp, 8081: portal.sockets[0].getsockname()[1], 4001: host.sockets[0].getsockname()[1]}
-    async with portal, host, running_bus(ports) as bus, asyncio.timeout(PATIENCE_S):
+    async with portal, host, running_bus(HERE, folder, ports) as bus, asyncio.timeout(PATIENCE_S):
         codes = await send_messages(*await connect(mllp, bus))
         for _ in EXPECTED["portal"] + EXPECTED["wards"]:
             await others.arrivals.acquire()
@@ -112,10 +83,8 @@ async def play() -> dict[str, Any]:
 
 
 def main() -> int:
-    found = asyncio.run(play())
-    for name, expected in EXPECTED.items():
-        print(f"ok     {name}: {found[name]}" if found[name] == expected else f"WRONG  {name}: {found[name]}")
-    return int(found != EXPECTED)
+    with tempfile.TemporaryDirectory() as folder:
+        return report(asyncio.run(play(Path(folder))), EXPECTED)
 
 
 if __name__ == "__main__":
