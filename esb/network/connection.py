@@ -172,8 +172,11 @@ class Connection(asyncio.Protocol):
             self._transport.resume_reading()
             self._time_pause()
         try:
-            async with asyncio.timeout_at(until):
+            if until is None:
                 await self._arrived.wait()
+            else:
+                async with asyncio.timeout_at(until):
+                    await self._arrived.wait()
         finally:
             self._is_receiving = False
 

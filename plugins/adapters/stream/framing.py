@@ -53,7 +53,7 @@ class Dialect(Struct, frozen=True):
 def read_dialect(frame: Frame | FrameName | None, ack: str, nak: str) -> Dialect:
     """The dialect of these options. Raises OptionError."""
     given = _NAMED_FRAMES[frame] if isinstance(frame, str) else frame or Frame()
-    if given.quiet == 0:
+    if given.quiet is not None and not given.quiet:
         raise OptionError("frame", "a pause of 0 cannot end a message", 'write for example quiet = "200ms"')
     try:
         frames = Frames(

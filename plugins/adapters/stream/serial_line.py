@@ -42,8 +42,11 @@ class _LineConnection(Connection):
     async def send_raw(self, data: bytes) -> None:
         """Returns when the bytes have left the machine, which takes long at the speed of a line."""
         await super().send_raw(data)
-        while self.is_open and self.detail("serial").out_waiting:  # noqa: ASYNC110 (the system has no event for it)
+        while not self._transport.is_closing():
+            if not self.detail("serial").out_waiting:
+                return
             await asyncio.sleep(SENT_CHECK_S)
+        raise ConnectionResetError("the line was closed")
 
     def close(self) -> None:
         self.abort()
