@@ -14,7 +14,7 @@ from table_of_tests import BEGIN, HEAD, errors, loaded, registry, told
 from esb.config.model import OutcomeSpec, ReplySpec
 from esb.plugin.interfaces import Component
 from esb.plugin.option_types import Duration, Rate
-from esb.plugin.registry import PluginFile, Registry
+from esb.plugin.registry import PluginFile, Registry, load_plugins
 
 OPEN = '[route.a]\nfrom = { http = "POST /a" }\n'
 """The head of a route: what a test adds to `BEGIN + OPEN` begins in line 9."""
@@ -25,9 +25,10 @@ READ = 'do = [{ read = "json" }]\n'
 
 
 def test_exactly_one_key_names_a_component() -> None:
+    names = ", ".join(load_plugins().names("target"))
     assert errors(HEAD + '[target.two]\nhttp = "POST http://x/"\nfile = "out"\n[target.none]\nauth = "x"\n') == [
         '4:1 E202 target "two": "http" and "file" are both a target; keep one',
-        '7:1 E201 target "none": no target is named here; write one of amqp, any_of, file, http, memory, run',
+        f'7:1 E201 target "none": no target is named here; write one of {names}',
         '8:8 E209 target "none": no auth named "x"; there is none',
     ]
 
@@ -111,9 +112,9 @@ def test_a_missing_extra_is_told_with_the_line_to_type() -> None:
 
 
 def test_a_plugin_that_was_left_out_is_named_with_its_reason() -> None:
-    left_out = PluginFile(name="target_sftp", refused="ImportError: no asyncssh")
-    assert errors(HEAD + '[target.x]\nsftp = "host"\n', plugins=with_component(plugins=[left_out])) == [
-        '5:1 E203 target "x": no target named "sftp"; the plugin target_sftp was not loaded: ImportError: no asyncssh'
+    left_out = PluginFile(name="target_fax", refused="ImportError: no asyncssh")
+    assert errors(HEAD + '[target.x]\nfax = "host"\n', plugins=with_component(plugins=[left_out])) == [
+        '5:1 E203 target "x": no target named "fax"; the plugin target_fax was not loaded: ImportError: no asyncssh'
     ]
 
 
