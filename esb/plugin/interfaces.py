@@ -183,6 +183,8 @@ class Codec(Protocol):
     Two members are optional. `keeps(codec)` tells whether this codec writes the format that `codec` reads, so that an
     unchanged body is sent as its original bytes; without it they are always sent. `whole = True`: a body is read to its
     end before its first part is used, because the end can make it invalid.
+
+    `personal` is optional too: the paths of numbered fields about persons (`"PID"`, `"PV1.7"`), for `esb record`.
     """
 
     media_type: str

@@ -157,3 +157,20 @@ def test_values_keep_their_type_and_form():
     assert [name for name, value in found.items() if value == tree["address"][name]] == ["country"]
     assert (found["zip"][0], len(found["zip"]), found["since"][-5:]) == ("0", 5, ".1961")
     assert (10 <= found["floor"] <= 99, found["area"].as_tuple().exponent) == (True, -2)
+
+
+@pytest.mark.parametrize(
+    ("name", "body", "kept"),
+    [
+        ("hl7", "MSH|^~\\&|A|B|C|D|20260301||ADT^A01|7|P|2.5\rPID|1||778899||Quandt^Jo\rOBX|1|TX|X||Quandt is well\r", "ADT^A01"),
+        ("edifact", "UNB+UNOC:3+A+B+260301:0930+7'UNH+1+ORDERS:D:96A:UN'NAD+BY+12::9++Jo Quandt'UNT+3+1'UNZ+1+7'", "NAD+BY+12::9++"),
+    ],
+    ids=["hl7", "edifact"],
+)  # fmt: skip
+def test_the_segments_about_persons_are_replaced(run, tmp_path, name, body, kept):
+    run(HTTP, f'{{ read = "{name}" }}', [body])
+    assert typed("record", "orders")[0] == 0
+    [message] = read_recording(tmp_path / "fixtures" / "orders").messages
+    assert ([word for word in PERSONAL if word.encode() in message.body], kept.encode() in message.body) == ([], True)
+    assert len(message.body) == len(body)
+    assert "=> done" in typed("mock", "fixtures/orders")[1]

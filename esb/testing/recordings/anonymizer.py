@@ -136,10 +136,11 @@ def _matches(path: Path, patterns: Collection[str]) -> bool:
 
 
 def _map_leaves(tree: Any, change: Callable[[Path, Any], Any], path: Path = ()) -> Any:
-    """A copy with changed leaves. The `tag` of a segment in a list counts as its name."""
+    """A copy with changed leaves. Each of `segments` is a list of its name and its elements, which count from 1."""
     if isinstance(tree, Mapping):
-        inside = (*path, tag) if isinstance(tag := tree.get("tag"), str) else path
-        return {key: _map_leaves(item, change, (*inside, str(key))) for key, item in tree.items()}
+        return {key: _map_leaves(item, change, (*path, str(key))) for key, item in tree.items()}
+    if path[-1:] == ("segments",) and isinstance(tree, list) and tree and isinstance(name := tree[0], str):
+        return [name, *(_map_leaves(item, change, (*path, name, str(at))) for at, item in enumerate(tree[1:], 1))]
     if isinstance(tree, Sequence) and not isinstance(tree, (str, bytes)):
         return [_map_leaves(item, change, path) for item in tree]
     return change(path, tree)

@@ -36,6 +36,10 @@ class EdiCodec:
     """Reads and writes EDIFACT or X12."""
 
     whole = True
+    personal = (
+        "NAD.3", "NAD.4", "NAD.5", "NAD.6", "NAD.8", "CTA.2", "COM", "FII.2", "FTX.4", "PNA", "ADR",
+        "N1.2", "N2", "N3", "N4.1", "N4.3", "NM1", "PER", "DMG", "NTE.2", "MSG",
+    )  # fmt: skip
 
     def __init__(self, options: EdifactOptions | X12Options) -> None:
         self._options = options

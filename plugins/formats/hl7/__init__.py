@@ -66,6 +66,11 @@ class Hl7Codec:
 
     whole = True
     """The counts at the end of a batch can make it invalid."""
+    personal = (
+        "PID", "PD1", "MRG", "NK1", "GT1", "IN1", "IN2", "IN3", "ROL", "PRT", "ACC", "NTE.3", "PV1.7", "PV1.8", "PV1.9",
+        "PV1.17", "PV1.19", "PV1.50", "PV1.52", "EVN.5", "ORC.10", "ORC.11", "ORC.12", "ORC.14", "OBR.10", "OBR.16",
+        "OBR.17", "OBR.28", "OBR.32", "OBX.16", "QRD.8", "QPD.3", "TXA.5", "TXA.9", "AIP.3",
+    )  # fmt: skip
 
     def __init__(self, options: Options) -> None:
         self._options = options
