@@ -37,6 +37,7 @@ from esb import (
     Unavailable,
 )
 from esb.cli import esb
+from esb.cluster.standalone import LocalLeases
 from esb.store.operator import source_resets
 from esb.testing.harness import Harness, open_harness
 
@@ -551,6 +552,32 @@ async def test_a_table_without_transactions_is_refused(db: Server) -> None:
     async with reading(db, delete=True) as bus:
         assert "has no transactions" in health(bus)
     assert db.run("SELECT id FROM t") == ["1"]
+
+
+@pytest.mark.parametrize(
+    ("source", "waits"),
+    [
+        ('sql = "sqlite:///a.db"\ntable = "t"\ngrowing = "id"', True),
+        ('sql = "sqlite:///a.db"\ntable = "t"\ndelete = true', False),
+        ('poll = "GET http://127.0.0.1/orders"', True),
+    ],
+    ids=["growing", "delete", "poll"],
+)
+async def test_a_source_whose_node_keeps_its_position_is_not_taken_over_without_the_broker(
+    source: str, waits: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    asked = []
+    monkeypatch.setenv("SQL_PASSWORD", PASSWORD)
+
+    @asynccontextmanager
+    async def lease(self: LocalLeases, name: str, *, can_wait: bool = False) -> AsyncIterator[None]:
+        asked.append(can_wait)
+        yield await asyncio.Future()  # another node has it
+
+    monkeypatch.setattr(LocalLeases, "lease", lease)
+    async with open_harness(CONFIG.format(target='memory = "out"', steps="", source=source), sources=True):
+        await until(lambda: asked)
+    assert asked == [waits]
 
 
 # The configuration

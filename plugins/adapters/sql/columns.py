@@ -63,6 +63,8 @@ def fit(value: Any, column: Column) -> Any:
 def _exact(value: Any, scale: int | None) -> int | Decimal:
     if isinstance(value, int) and (scale is None or scale >= 0):
         return int(value)
+    if isinstance(value, Decimal) and scale and -scale <= int(value.as_tuple().exponent) <= 0:
+        return value
     is_number = isinstance(value, int | Decimal) or (isinstance(value, str) and _NUMBER.fullmatch(value))
     try:
         number = Decimal(value if is_number else "")

@@ -119,14 +119,14 @@ class Mariadb:
         if _size(values) > self._max_packet:  # the server would end the connection, in every attempt
             raise Rejected(f"the row is larger than the max_allowed_packet of the database, {self._max_packet} bytes")
         with _errors():
-            return await (await self._prepare(sql)).execute([_parameter(value) for value in values])
+            return await (await self._prepare(sql)).execute(_parameters(values))
 
     async def _run_bulk(self, sql: str, rows: Sequence[Values]) -> bool:
         """Sends all rows at once. Returns False, and has changed nothing, if the server or the values do not allow
         that."""
         with _errors():
             try:
-                await (await self._prepare(sql)).execute_bulk([tuple(map(_parameter, row)) for row in rows])
+                await (await self._prepare(sql)).execute_bulk([_parameters(row) for row in rows])
             except (ValueError, MySQLError) as error:
                 is_refused_by_driver = isinstance(error, ValueError | NotSupportedError) and len(error.args) == 1
                 if is_refused_by_driver or error.args[0] == _UNSUPPORTED_IN_BULK:
@@ -184,14 +184,25 @@ def _error_of(error: Any) -> DeliveryError:
     return error_of(_STATES.get(error.args[0], error.sqlstate or "08000"), str(error.args[-1]))
 
 
-def _parameter(value: Any) -> Any:
-    return value.astimezone(UTC).replace(tzinfo=None) if isinstance(value, datetime) and value.tzinfo else value
+def _parameters(values: Values) -> Values:
+    if datetime not in map(type, values):
+        return values
+    return [_in_utc(value) if isinstance(value, datetime) else value for value in values]
+
+
+def _in_utc(moment: datetime) -> datetime:
+    return moment if moment.tzinfo is None else moment.astimezone(UTC).replace(tzinfo=None)
 
 
 def _size(values: Values) -> int:
     """A little more than the bytes that the values take in a packet."""
-    texts = (value.encode() if isinstance(value, str) else value for value in values)
-    return sum(len(text) + 16 if isinstance(text, bytes) else 100 for text in texts) + 32
+    size = 100 * len(values)
+    for value in values:
+        if type(value) is str:
+            size += len(value if value.isascii() else value.encode())
+        elif type(value) is bytes:
+            size += len(value)
+    return size
 
 
 def _single(value: float) -> Decimal:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
 import msgspec
 from esb_plugins.adapters.sql.database import Database
 from esb_plugins.adapters.sql.handover import hand_over
@@ -56,7 +54,7 @@ class MarkedRows:
         await in_time(database.begin())
         page = await pages.read(after, count, lock=True)
         try:
-            await self._mark(database, pages, page.rows, after)
+            await self._mark(database, pages, page, after)
         except Rejected as refusal:
             await in_time(database.rollback())
             if len(page.rows) > 1:
@@ -73,9 +71,9 @@ class MarkedRows:
         await in_time(database.commit())
         return page
 
-    async def _mark(self, database: Database, pages: Pages, rows: Sequence[Row], after: Row | None) -> None:
+    async def _mark(self, database: Database, pages: Pages, page: Page, after: Row | None) -> None:
         """Raises Unavailable when a row would be read again in every poll."""
-        if not rows:
+        if not (rows := page.rows):
             return
         mark = self._options.mark
         change = f"DELETE FROM {pages.origin}" if mark is None else f"UPDATE {pages.origin} SET {mark}\n"
@@ -85,6 +83,9 @@ class MarkedRows:
         else:
             sql = change + where([database.dialect.equal(pages.order), *pages.conditions])
             await in_time(database.execute_many(sql, [row.place for row in rows]))
-        places = {tuple(row.place) for row in rows}
-        if any(tuple(row.place) in places for row in (await pages.read(after, len(rows))).rows):
+        # The first row that is left tells, unless another transaction has just committed it among those of the page.
+        places, left = [row.place for row in rows], await pages.read(after, 1)
+        if left.rows and left.rows[0].place not in places and left.rows[0].place != page.following:
+            left = await pages.read(after, len(rows))
+        if not {tuple(place) for place in places}.isdisjoint(tuple(row.place) for row in left.rows):
             raise Unavailable("a row is still there to be read after it was marked or deleted: check mark and where")

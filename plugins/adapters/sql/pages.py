@@ -30,13 +30,20 @@ class Row(Struct, frozen=True):
     def digest(self, *, with_content: bool) -> bytes:
         """Tells this row from all others; `with_content` also from its other versions."""
         values = self.values if with_content else self.place
-        text = repr([bytes(value) if isinstance(value, Raw) else value for value in values])
-        return blake2b(text.encode(), digest_size=16).digest()
+        if Raw in map(type, values):
+            values = [bytes(value) if isinstance(value, Raw) else value for value in values]
+        return blake2b(repr(list(values)).encode(), digest_size=16).digest()
 
 
 class Page(Struct, frozen=True):
+    """`following` is the place of the first row after the page; None when there is none."""
+
     rows: Sequence[Row]
-    has_more: bool
+    following: Values | None = None
+
+    @property
+    def has_more(self) -> bool:
+        return self.following is not None
 
 
 class Pages:
@@ -67,14 +74,14 @@ class Pages:
         sql = self._dialect.select(self.origin, conditions, self.order, count + 1)
         found = await in_time(self._database.fetch(sql + self._dialect.lock if lock else sql, values, count + 1))
         if not found.values:
-            return Page([], False)
+            return Page([])
         if len(set(found.names)) < len(found.names):
             raise Unavailable("two columns of the query have the same name: rename one with AS")
         indexes = [_index(found.names, name) for name in self.order]
         rows = [Row(found.names, row, [row[index] for index in indexes]) for row in found.values]
         if any(row.place == following.place for row, following in pairwise(rows)):
             raise Unavailable(f"two rows have the same {', '.join(self.order)}: set key to columns that are unique")
-        return Page(rows[:count], len(rows) > count)
+        return Page(rows[:count], rows[count].place if len(rows) > count else None)
 
     async def unordered(self) -> str:
         """Describes the rows that cannot be read because they have no place in the order; "" if there are none."""

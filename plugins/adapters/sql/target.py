@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from itertools import count
 from typing import Any, Final
 
 from esb_plugins.adapters.sql.address import parse_address
@@ -171,9 +170,9 @@ class RowTarget:
 def _bind_all(writer: Writer, items: Sequence[Item]) -> bool:
     """Binds the rows of each item, or gives it its refusal. Returns whether all fit."""
     for item in items:
-        ids = (f"{item.delivery.id}/{n}" if n > 1 else item.delivery.id for n in count(1))
+        name, item.result = item.delivery.id, None
         try:
-            item.bound, item.result = [writer.bind(row, next(ids)) for row in item.rows], None
+            item.bound = [writer.bind(row, f"{name}/{n}" if n > 1 else name) for n, row in enumerate(item.rows, 1)]
         except Rejected as refusal:
             item.result = refusal
     return all(item.result is None for item in items)
