@@ -312,13 +312,18 @@ def describe(error: BaseException) -> str:
 
 
 def failing_line(file: str, error: BaseException) -> str:
-    """` (line 12)`: the line of this file that raised the error; "" when no code of the file was running."""
-    lines = []
+    """` (line 12)`: the line of this file that raised the error; ` (wire.py, line 12)` for a file in this folder; ""
+    when no such code was running."""
+    place = ""
     traceback = error.__traceback__
     while traceback is not None:
-        lines += [traceback.tb_lineno] if traceback.tb_frame.f_code.co_filename == file else []
+        running = traceback.tb_frame.f_code.co_filename
+        if running == file:
+            place = f" (line {traceback.tb_lineno})"
+        elif file and running.startswith(file + os.sep):
+            place = f" ({running.removeprefix(file + os.sep)}, line {traceback.tb_lineno})"
         traceback = traceback.tb_next
-    return f" (line {lines[-1]})" if lines else ""
+    return place
 
 
 def problems_as_dicts(problems: Sequence[Problem]) -> list[dict[str, Any]]:

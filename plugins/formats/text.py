@@ -136,7 +136,7 @@ def esb_codecs() -> list[Component[Any]]:
             reading=frozenset({"max_size"}),
             writing=frozenset({"newline"}),
             open=lambda options, context: nullcontext(TextCodec(options)),
-            sample=Sample(body="Größe 42\n".encode()),
+            sample=Sample(body="Größe 42\n".encode("cp1252")),
             example='do = [{ read = "text", encoding = "windows-1252" }, { write = "text" }]',
         )
     ]

@@ -62,6 +62,11 @@ BROKEN = {
         (CANCELLED, "raise\n"),
         ('key != body.split(b"|")[1]', 'key == b"0"'),
     ),
+    "target says MaybeSent before it is connected": ("nothing was sent, but MaybeSent", ("raise Unavailable(", "raise MaybeSent(")),
+    "target counts a refused batch as delivered": (
+        "a refused batch does not count as delivered: lost",
+        ("    def drop(self):", "    async def deliver_many(self, batch):\n        return [None] * len(batch)\n\n    def drop(self):"),
+    ),
     "source logs its password": (f"{SECRET}: in the log", ("self.accept = accept", "self.accept = accept\n        logging.info(self.password)")),
     "source gives two messages one claim": ("have the claim", ("Incoming(body=message)", 'Incoming(body=message, claim="1")')),
     "target ends the process": ("the process of the check has ended", (SEND, "__import__('os')._exit(3)\n")),
@@ -131,6 +136,14 @@ def test_a_port_in_use_is_not_tried(tmp_path: Path) -> None:
 def test_a_wrong_word_in_a_declaration_is_refused(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"E135 .* has idempotent='maybe'; write \"yes\" or"):
         check_plugin(write(tmp_path, "target", ('kind="target",', 'kind="target", idempotent="maybe",')))
+
+
+def test_an_error_in_a_plugin_of_several_files_has_its_file_and_line(tmp_path: Path) -> None:
+    (folder := tmp_path / "several").mkdir(mode=0o755)
+    write(folder, "codec", ('not body.startswith(b"MSH")', "body[2] != 72"))
+    (folder / "__init__.py").write_text("from .lab import esb_codecs\n")
+    line = (folder / "lab.py").read_text().splitlines().index("        if body[2] != 72:") + 1
+    assert f"(lab.py, line {line})" in broken(check_plugin(folder))[0]
 
 
 def test_a_missing_library_is_named(tmp_path: Path) -> None:

@@ -216,7 +216,7 @@ async def _try_unreachable(trial: Trial) -> None:
     error: BaseException | None
     try:
         async with _session(trial, refused=refused) as session:
-            error = await session.deliver(seconds=END_S if trial.sample.target_peer else 1.0)
+            error = await session.deliver(seconds=END_S)
     except NotOpened as failure:
         error = failure.__cause__
     if not refused:

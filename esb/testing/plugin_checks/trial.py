@@ -61,7 +61,7 @@ class Trial:
 
     def fault(self, error: BaseException) -> str:
         """An error of the plugin's code, with the line in its file."""
-        line = failing_line(str(Path(self.request.path).resolve()), error)
+        line = failing_line(self.request.path and str(Path(self.request.path).resolve()), error)
         return f"{type(error).__name__}: {describe(error)}{line}"
 
     def configure(
