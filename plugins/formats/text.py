@@ -46,7 +46,7 @@ class TextCodec:
         self._options = options
         self._form = TextForm(options.encoding)
         self.encoding: str = options.encoding
-        charset = self.encoding
+        charset = str(self.encoding)
         for ours, registered in _CHARSETS:
             charset = charset.replace(ours, registered)
         self.media_type = f"text/plain; charset={charset}"
@@ -136,7 +136,7 @@ def esb_codecs() -> list[Component[Any]]:
             reading=frozenset({"max_size"}),
             writing=frozenset({"newline"}),
             open=lambda options, context: nullcontext(TextCodec(options)),
-            sample=Sample(body="Größe 42\n".encode("cp1252")),
-            example='do = [{ read = "text", encoding = "windows-1252" }, { write = "text" }]',
+            sample=Sample(body="Größe 42\nGröße 44\n".encode(), options={"many": True}, parts="rows"),
+            example='do = [{ read = "text" }, { write = "text", encoding = "windows-1252" }]',
         )
     ]

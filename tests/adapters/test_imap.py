@@ -9,10 +9,13 @@ from typing import Any
 import pytest
 from dovecot_server import PASSWORD, Dovecot, dovecot
 from esb_plugins.adapters.mail import IMAP_SOURCE
+from esb_plugins.adapters.mail.mailbox import Mailbox
 from mails import mail_with
+from msgspec.structs import replace
 from plugin_context import FakeAccept, FakeServices, eventually, make_context, options_of, running
 
 from esb import Busy, OptionError, Unauthorized, Unavailable
+from esb.testing.harness import open_harness
 
 
 @pytest.fixture(scope="module")
@@ -78,6 +81,38 @@ async def test_a_mail_that_cannot_be_moved_is_named_and_holds_up_nothing(server:
     state, reason = await one_round(server, user, accept, bad="no/such/name", search="NOT SUBJECT Holiday")
     assert state == "degraded" and reason.startswith("mail 1 stays: M200") and "mail 3" not in reason
     assert (len(accept.taken), server.mails(user)) == (1, 2)
+
+
+async def test_a_mail_at_which_the_connection_ends_holds_up_nothing(server: Dovecot, monkeypatch: Any) -> None:
+    user, accept, fetch = server.new_user(), FakeAccept(), Mailbox.fetch
+    server.put(user, *(mail_with({"a.csv": b"%d" % uid}) for uid in (1, 2, 3, 4)))
+
+    def hang_up_at_some(mailbox: Mailbox, uids: list[int]) -> Any:
+        if {1, 3} & set(uids):
+            mailbox.interrupt()
+        return fetch(mailbox, uids)
+
+    monkeypatch.setattr(Mailbox, "fetch", hang_up_at_some)
+    options, context = prepared(server, user)
+    async with IMAP_SOURCE.open(options, replace(context, every=0.01)) as source, running(source, accept):
+        await eventually(lambda: len(accept.taken) == 2)
+    assert [item.body for item in accept.taken] == [b"2", b"4"]
+    assert context.services.healths[1][2].endswith("(mail 1)")
+
+
+async def test_a_route_quarantines_one_attachment_and_delivers_the_other(server: Dovecot, monkeypatch: Any) -> None:
+    user = server.new_user()
+    server.put(user, mail_with({"a.json": b"wrong", "b.json": b'{"id": 1}'}))
+    monkeypatch.setenv("MAIL_PASSWORD", PASSWORD)
+    table = IMAP_SOURCE.example.replace("imaps://mail.example.org", f"imap://127.0.0.1:{server.port}")
+    table = table.replace('"orders"', f'"{user}"').replace(".csv", ".json") + 'do = [{ read = "json" }]'
+    async with open_harness(table, sources=True) as bus:
+        while not await asyncio.to_thread(server.mails, user, "esb-done"):
+            await asyncio.sleep(0.05)
+        await bus.settled()
+        assert bus.targets["out"].bodies == [b'{"id": 1}']
+        rows = await bus.bus.store.read(lambda db: db.execute("SELECT state FROM message").fetchall())
+    assert [row[0] for row in rows].count("quarantined") == 1
 
 
 async def test_the_same_uid_in_a_folder_that_was_made_again_is_another_mail(server: Dovecot) -> None:

@@ -161,3 +161,7 @@ def test_a_text_is_converted_and_a_wrong_line_is_rejected_alone() -> None:
 def test_a_value_that_would_be_lost_or_changed_is_refused(codec: Any, tree: Any, said: str) -> None:
     with pytest.raises(EncodeError, match=said):
         codec.encode(tree)
+
+
+def test_a_form_from_an_editor_has_the_same_values() -> None:
+    assert form.FormCodec(form.Options()).decode(b"\xef\xbb\xbfa=1+&b=2 \r\n  \r\n").tree == {"a": "1 ", "b": "2"}

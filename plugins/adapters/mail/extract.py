@@ -23,6 +23,7 @@ MAX_PARTS: Final = 1000
 MAX_HEADER_CHARS: Final = 20_000
 """What is read of one header."""
 _WORDS: Final = re.compile(r"=\?[^?\s]+\?[bBqQ]\?[^?]*\?=(?:\s*=\?[^?\s]+\?[bBqQ]\?[^?]*\?=)*")
+_BARE_ADDRESS: Final = re.compile(r"[\w.+-]+@[\w.-]+")
 _TRANSFER_ENCODINGS: Final = ("", "7bit", "8bit", "binary", "base64", "quoted-printable", "x-uuencode", "uuencode")
 _SIGNATURES: Final = ("pkcs7-signature", "pgp-signature")
 _ENCRYPTED: Final = ("multipart/encrypted", "application/pkcs7-mime", "application/x-pkcs7-mime")
@@ -153,7 +154,10 @@ def _describe(mail: Message) -> dict[str, Any]:
 
 
 def _mailboxes(mail: Message, header: str) -> list[str]:
-    return [mailbox for _, mailbox in getaddresses([mail.get(header, "")]) if mailbox]
+    text = mail.get(header, "")
+    if not text or _BARE_ADDRESS.fullmatch(text):
+        return [text] if text else []
+    return [mailbox for _, mailbox in getaddresses([text]) if mailbox]
 
 
 def _incoming(about: dict[str, Any], mail: Message, body: bytes, name: str, media_type: str) -> Incoming:

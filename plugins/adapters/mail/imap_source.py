@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import logging
+from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
 from itertools import islice
 from typing import Any, Final
 
@@ -22,6 +23,7 @@ from esb import (
     DeliveryError,
     Incoming,
     MessageError,
+    Refusal,
     Rejected,
     Unauthorized,
     Unavailable,
@@ -78,7 +80,10 @@ async def _open_session(options: ImapSource, context: Context) -> AsyncIterator[
 
 
 class FolderReader:
-    """Each round has a connection of its own, so that no UID outlives its UIDVALIDITY."""
+    """Each round has a connection of its own, so that no UID outlives its UIDVALIDITY.
+
+    A damaged mail can make a server hang up. So mails whose fetch has ended that way are fetched last, and alone.
+    """
 
     def __init__(self, options: ImapSource, context: Context) -> None:
         self._options = options
@@ -86,6 +91,7 @@ class FolderReader:
         self._content = MailContent.of(options)
         self._place = f"{options.user}@{options.server()}/{options.folder}"
         self._problems: dict[int, str] = {}
+        self._hang_ups: Counter[int] = Counter()
         self._last_bad = ""
 
     async def run(self, accept: Accept) -> None:
@@ -101,13 +107,15 @@ class FolderReader:
 
     async def _read_folder(self, session: Session, accept: Accept) -> None:
         mailbox = session.mailbox
-        suspects, self._problems = self._problems.keys(), {}
+        self._problems = {}
         waiting = await session.call(mailbox.waiting)
-        uids = iter([uid for uid in waiting if uid not in suspects])
-        while some := list(islice(uids, BATCH_MAILS)):
-            await self._read_mails(session, some, accept)
-        for uid in sorted(suspects & set(waiting)):  # last and alone: a mail can make a server hang up
-            await self._read_mails(session, [uid], accept)
+        self._hang_ups = Counter({uid: self._hang_ups[uid] for uid in waiting if uid in self._hang_ups})
+        with suppress(Refusal):  # later mails must not overtake those that the bus cannot take now
+            uids = iter([uid for uid in waiting if uid not in self._hang_ups])
+            while some := list(islice(uids, BATCH_MAILS)):
+                await self._read_mails(session, some, accept)
+            for uid in sorted(self._hang_ups, key=self._hang_ups.__getitem__):
+                await self._read_mails(session, [uid], accept)
         problems = [f"mail {uid} stays: {text}" for uid, text in islice(self._problems.items(), 3)]
         if count := await session.call(mailbox.count, self._options.bad):
             problems.append(f'bad mails in the folder "{self._options.bad}": {count}{self._last_bad}')
@@ -122,13 +130,12 @@ class FolderReader:
             try:
                 mails = await self._each_if_refused(session, session.mailbox.fetch, batch)
             except Unavailable as error:
-                self._problems |= dict.fromkeys(batch, str(error))
-                raise
+                self._hang_ups.update(batch)
+                raise Unavailable(f"{error} (mail {', '.join(map(str, batch[:3]))})") from error
             for uid in set(batch) - mails.keys():
                 self._problems.setdefault(uid, "the server gave no content")
             found = await self._context.thread(self._extract_all, session.mailbox.validity, mails)
-            stored = await self._store({uid: item for uid, item in found.items() if isinstance(item, list)}, accept)
-            await self._each_if_refused(session, session.mailbox.finish, stored)
+            await self._store(session, {uid: item for uid, item in found.items() if isinstance(item, list)}, accept)
             for uid, item in found.items():
                 if isinstance(item, MessageError):
                     await self._move_to_bad(session, uid, item)
@@ -173,14 +180,17 @@ class FolderReader:
     def _too_large(self) -> MessageError:
         return DecodeError(f"the mail has over {self._options.max_body} (option max_body)", code="M215")
 
-    async def _store(self, mails: Mapping[int, Sequence[Incoming]], accept: Accept) -> list[int]:
-        """The UIDs of the mails whose messages are all on disk."""
+    async def _store(self, session: Session, mails: Mapping[int, Sequence[Incoming]], accept: Accept) -> None:
+        """Puts the mails away whose messages are all on disk. Raises Refusal when the bus takes no more now."""
         owners = [uid for uid, messages in mails.items() for _ in messages]
         results = await accept.many([message for messages in mails.values() for message in messages]) if mails else []
         for uid, result in zip(owners, results, strict=True):
             if isinstance(result, Exception):
                 self._problems[uid] = describe(result)
-        return [uid for uid in mails if uid not in self._problems]
+        stored = [uid for uid in mails if uid not in self._problems]
+        await self._each_if_refused(session, session.mailbox.finish, stored)
+        if refusal := next((result for result in results if isinstance(result, Refusal)), None):
+            raise refusal
 
     async def _move_to_bad(self, session: Session, uid: int, error: MessageError) -> None:
         try:

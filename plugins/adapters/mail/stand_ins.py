@@ -86,7 +86,7 @@ async def smtp_client(folder: Path) -> AsyncIterator[SourcePeer]:
             await connection.receive()
             for line in (b"HELO x", b"MAIL FROM:<shop@example.org>", b"RCPT TO:<orders@example.org>", b"DATA"):
                 await connection.request(line)
-            await connection.send_raw(_mail_with(body, next(numbers)) + b"\r\n")
+            await connection.send_raw(_mail_with(body, next(numbers)))
             return _VERDICTS[(await connection.request(b"."))[:1]]
         except OSError:
             return "none"

@@ -76,7 +76,7 @@ def esb_codecs() -> list[Component[Any]]:
             reading=frozenset({"max_size"}),
             writing=frozenset({"multipart", "nested"}),
             open=open_codec,
-            sample=Sample(body=b"name=J%C3%B6rg+Lee&tag=a&tag=b", options={"nested": None}),
-            example='do = [{ read = "json" }, { write = "form", nested = "brackets" }]',
+            sample=Sample(body=b"name=J%C3%B6rg+Lee&tag=a&tag=b"),
+            example='do = [{ read = "form" }, { write = "json" }]',
         )
     ]

@@ -27,7 +27,7 @@ def read_untyped(body: bytes, encoding: str) -> dict[str, Any]:
     if boundary := _FIRST_BOUNDARY.match(body):
         return read_fields(f'{MULTIPART}; charset={encoding}; boundary="{boundary[1].decode()}"', body)
     refuse_other_format(body)
-    pairs = body.removeprefix(BOM_UTF8).strip(b"\r\n")
+    pairs = body.removeprefix(BOM_UTF8).strip()
     if _NO_PAIRS.search(pairs):
         raise DecodeError("this is no form: NAME=VALUE is expected", offset=0)
     return read_fields(f"{URLENCODED}; charset={encoding}", pairs)

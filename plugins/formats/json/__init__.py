@@ -194,7 +194,7 @@ def esb_codecs() -> list[Component[Any]]:
             reading=frozenset({"arrays", "duplicates", "max_number", "max_size"}),
             writing=frozenset({"nulls"}),
             open=lambda options, context: open_codec(options.as_json(), context),
-            sample=Sample(body=b'{"id":1}\n{"id":2}\n'),
+            sample=Sample(body=b'{"id":1}\n{"id":2}\n', parts="rows"),
             example='do = [{ read = "jsonl" }, { split = "rows" }, { write = "json" }]',
         ),
     ]
