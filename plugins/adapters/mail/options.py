@@ -22,6 +22,7 @@ from esb import (
     Size,
     Template,
     Tls,
+    split_address,
 )
 
 MAX_MAIL_BYTES: Final = Size(35_000_000)
@@ -169,10 +170,11 @@ class SmtpSource(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
         port = self.port()
         if port.listener is not None:
             raise OptionError("smtp", "mail cannot be received at a [listener]", 'write "HOST:PORT"')
+        host, _ = split_address(port.address, "smtp")
         port.check()
         MailContent.of(self)
         _check_login(self.user, self.password)
-        is_local = _LOOPBACK.fullmatch(port.address.rpartition(":")[0].strip("[]"))
+        is_local = _LOOPBACK.fullmatch(host)
         if self.tls is None and (self.has_implicit_tls or (self.user is not None and not is_local)):
             reason = "smtps:// needs tls" if self.has_implicit_tls else "a login over the network needs tls"
             raise OptionError("smtp", reason, 'write tls = { cert = "cert.pem", key = "key.pem" }')
