@@ -152,6 +152,29 @@ async def test_a_growing_file_waits_and_one_that_grows_after_it_was_read_is_repo
         assert await polls(store.services) == "up"
 
 
+async def test_a_file_is_deleted_only_when_it_has_not_grown_after_it_was_read_also_after_a_restart(
+    server: Server,
+) -> None:
+    folder, store, clock = server.folder(), Store(services_for(server)), SteppedClock()
+    server.put(folder / "paused", b"12")
+    server.put(folder / "whole", b"all")
+    given = {"settled": "10s", "after": "delete"}
+    with (folder / "paused").open("ab", buffering=0) as upload:
+        async with opened("source", server, folder, store.services, clock, **given) as source, running(source, store):
+            await polls(store.services)
+            clock.seconds += 11
+            assert await polls(store.services) == "up"
+        upload.write(b"3")
+    async with opened("source", server, folder, store.services, clock, **given) as source, running(source, store):
+        assert "has only 2 of 3 bytes" in await polls(store.services)
+        assert b"all" in tree(folder).values()
+        clock.seconds += 301
+        await polls(store.services)
+    assert (store.bodies, store.offers) == ([b"12", b"all"], 2)
+    assert sorted(tree(folder)) == ["bad/paused", "bad/paused.reason.txt"]
+    assert tree(folder)["bad/paused"] == b"123"
+
+
 async def test_a_trigger_releases_its_file_once_also_when_a_crash_interrupted_that(server: Server) -> None:
     folder, store, claim = server.folder(), Store(services_for(server)), ".esb-0123456789abcdef.tmp"
     files = ["a.csv", "a.ok", "b.csv", "c.csv", f"c.ok{claim}", f"d.csv{claim}", f"d.ok{claim}", "d.csv"]

@@ -26,6 +26,8 @@ from esb import Context
 log = logging.getLogger("esb.remote_files")
 
 MAX_NUMBER = 100_000
+MAX_KEPT = 10_000
+"""Files that wait to be deleted. They count towards the entries of a listing."""
 
 
 class Moved(Struct, frozen=True):
@@ -39,7 +41,7 @@ class Moved(Struct, frozen=True):
 
 class Disposal:
     """Never replaces a file in `done` or `bad`. `grown` has the paths of files in `bad` that were read too early, with
-    the reason. Each method raises Refused or OSError."""
+    the reason. `kept` counts the files that wait to be deleted. Each method raises Refused or OSError."""
 
     def __init__(self, options: SourceOptions, context: Context) -> None:
         self._options = options
@@ -48,6 +50,7 @@ class Disposal:
         self._moved: deque[Moved] = deque()
         self._existing: set[str] = set()
         self.grown: dict[str, str] = {}
+        self.kept = 0
 
     def is_own_folder(self, path: str, parent: str, home: str) -> bool:
         """Whether a subfolder of `parent` is `done` or `bad`, of any day."""
@@ -66,7 +69,21 @@ class Disposal:
         elif self._options.after == "delete":
             if await session.size(file.path) not in (file.size, None):
                 raise Refused(f"it has changed since it was stored as message {message}, and is read again")
-            await session.remove(file.path)
+            if file.claim and self._options.settled and self._options.trigger is None and self.kept < MAX_KEPT:
+                await session.rename(file.path, file.kept_path)  # its sender may only have paused
+                self.kept += 1
+            else:
+                await session.remove(file.path)
+
+    async def recheck_kept(self, session: Session, kept: RemoteFile, name: str, size: int, quiet_s: float) -> None:
+        """Deletes a file that has not changed for long, or moves it to `bad` if it has grown. It was stored with this
+        `name` and `size`."""
+        if kept.size > size:
+            await self._refuse_grown(session, RemoteFile(kept.folder, name, size, kept.mtime), kept.path, kept.size)
+        elif quiet_s >= RECHECK_FACTOR * self._options.settled:
+            await session.remove(kept.path)
+        else:
+            self.kept += 1
 
     async def refuse(self, session: Session, file: RemoteFile, reason: str, path: str = "") -> str:
         """Moves a file, which is at `path` if that is given, to `bad` with its reason. Returns its new path."""
@@ -97,14 +114,19 @@ class Disposal:
             moved = self._moved.popleft()
             size = await session.size(moved.path)
             if size is not None and size > moved.file.size:
-                reason = (
-                    f"the upload was not finished: message {moved.message} has only {moved.file.size} of {size} bytes;"
-                    " raise settled, or use trigger"
-                )
-                log.warning("%s: %s", display_name(moved.path), reason)
-                self.grown[moved.path] = reason
-                path = await self.refuse(session, moved.file, reason, moved.path)
-                self.grown[path] = self.grown.pop(moved.path)
+                await self._refuse_grown(session, moved.file, moved.path, size, f"message {moved.message}")
+
+    async def _refuse_grown(
+        self, session: Session, file: RemoteFile, path: str, size: int, message: str = "its message"
+    ) -> None:
+        reason = (
+            f"the upload was not finished: {message} has only {file.size} of {size} bytes;"
+            " raise settled, or use trigger"
+        )
+        log.warning("%s: %s", display_name(path), reason)
+        self.grown[path] = reason
+        new_path = await self.refuse(session, file, reason, path)
+        self.grown[new_path] = self.grown.pop(path)
 
     async def _folder(self, session: Session, name: str, file: RemoteFile) -> str:
         today = datetime.fromtimestamp(self._clock.now(), self._zone).date().isoformat()

@@ -14,6 +14,7 @@ from msgspec import Struct
 KEY_BYTES: Final = 12
 _CLAIMED: Final = re.compile(r"(.+)\.esb-([0-9a-f]{16})\.tmp", re.DOTALL)
 """Not hidden, because many FTP servers do not list hidden files."""
+_KEPT: Final = re.compile(r"(.+)\.esb-[0-9a-f]{6}-([0-9a-f]{1,16})\.tmp", re.DOTALL)
 
 
 class RemoteFile(Struct, frozen=True):
@@ -36,6 +37,11 @@ class RemoteFile(Struct, frozen=True):
         return join(self.folder, f"{self.name}.esb-{self.claim}.tmp" if self.claim else self.name)
 
     @property
+    def kept_path(self) -> str:
+        """Where it waits to be deleted. The name has the size that is stored, so that a restart forgets nothing."""
+        return join(self.folder, f"{self.name}.esb-{self.claim[:6]}-{self.size:x}.tmp")
+
+    @property
     def key(self) -> bytes:
         """Recognises a file that is not renamed."""
         return hashlib.sha256(os.fsencode(f"{self.path}/{self.size}/{self.mtime:.3f}")).digest()[:KEY_BYTES]
@@ -45,6 +51,12 @@ def split_claimed(name: str) -> tuple[str, str]:
     """The name that the sender gave, and the claim id or ""."""
     found = _CLAIMED.fullmatch(name)
     return (found[1], found[2]) if found else (name, "")
+
+
+def split_kept(name: str) -> tuple[str, int] | None:
+    """Of a file that waits to be deleted: the name that the sender gave, and the size that is stored."""
+    found = _KEPT.fullmatch(name)
+    return (found[1], int(found[2], 16)) if found else None
 
 
 def new_claim() -> str:
