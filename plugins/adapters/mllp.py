@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from typing import Any
 
+from esb_plugins.adapters.stream.receiving import store_patiently
 from esb_plugins.formats.hl7.headers import MLLP
 from esb_plugins.formats.hl7.receiver import Receiver, ReceiverOptions
 from esb_plugins.formats.hl7.samples import MLLP_SAMPLE
@@ -15,14 +16,22 @@ import esb
 
 def open_source(options: ReceiverOptions, context: esb.Context) -> AbstractAsyncContextManager[esb.Source]:
     async def handle(message: bytes, connection: esb.Connection, accept: esb.Accept) -> None:
-        receiver = Receiver(message, options, context.clock, connection.post)
+        async def store(incoming: esb.Incoming) -> esb.Accepted:
+            if incoming.can_reject:
+                return await accept(incoming)
+            return (await store_patiently([incoming], connection, accept, context))[0]
+
+        receiver = Receiver(message, options, context, connection.post)
         try:
-            receiver.confirm(await accept(receiver.incoming(connection.peer)))
-        except (esb.MessageError, esb.Refusal) as error:
+            accepted = await store(receiver.incoming(connection.peer))
+            if accepted.duplicate and receiver.has_expired(accepted):
+                accepted = await store(receiver.incoming(connection.peer, as_new=True))
+            receiver.confirm(accepted)
+        except (esb.MessageError, esb.Refusal, esb.StoreError) as error:
             receiver.refuse(error)
 
     async def refuse(error: esb.BrokenFrame, connection: esb.Connection) -> None:
-        Receiver(error.head, options, context.clock, connection.post).refuse_frame(error)
+        Receiver(error.head, options, context, connection.post).refuse_frame(error)
 
     return nullcontext(esb.serve_frames(options, MLLP, context, handle, refuse))
 
@@ -42,8 +51,8 @@ class MllpTarget:
             try:
                 while sender.awaits_answer:
                     sender.read(await asyncio.wait_for(connection.receive(), self._result_wait))
-            except OSError:  # the peer has stored the message; its late result must not answer the next one
-                connection.close()
+            except (OSError, esb.BrokenFrame, esb.MaybeSent):
+                connection.close()  # the peer has stored the message; its late result must not answer the next one
         return sender.receipt
 
 

@@ -297,3 +297,43 @@ async def test_the_messages_of_the_corpus_are_acknowledged() -> None:
             line.writer.write(frame(body))
             answer = await line.reader.readuntil(b"\x1c\r")
             assert answer.split(b"\r")[1][4:6] == (b"AA" if body.startswith(b"MSH") else b"AR")
+
+
+@pytest.mark.parametrize("asks", ["NE|NE", "SU|NE"])
+async def test_a_message_whose_sender_hears_no_refusal_is_held_while_the_bus_is_busy(asks: str) -> None:
+    accept = FakeAccept([Busy("full"), StoreError("disk")])
+    async with source_line(accept) as line:
+        line.writer.write(frame(message(asks=asks)) + frame(message("last")))
+        while (await line.answer())["MSA.2"] != "last":
+            pass
+    assert [item.body for item in accept.taken] == [message(asks=asks), message("last")]
+
+
+async def test_a_sender_that_takes_silence_for_success_is_told_of_a_fault_of_the_store() -> None:
+    async with source_line(FakeAccept([StoreError("disk")])) as line:
+        assert (await line.ask(message(asks="ER|NE")))["MSA.1"] == "CE"
+
+
+@pytest.mark.parametrize("asks", ["|", "AL|AL"])
+async def test_the_repeat_of_a_message_that_has_expired_is_delivered(asks: str) -> None:
+    port = free_port()
+    async with bus_at(port, ', reply = { from = "lab", timeout = "5s" }') as bus, line_to(port) as line:
+
+        async def result() -> Any:
+            answer = await line.ask(message(asks=asks))
+            return (await line.answer() if answer["MSA.1"] == "CA" else answer)["MSA.1"]
+
+        bus.targets["lab"].answer("down for 1m")
+        first = asyncio.create_task(result())
+        await eventually(lambda: bus.targets["lab"].received)
+        await bus.advance(600)
+        assert await first == "AR"
+        await bus.settled()
+        assert bus.targets["lab"].bodies == []
+        assert await result() == "AA"
+        assert bus.targets["lab"].bodies == [message(asks=asks)]
+
+
+@pytest.mark.parametrize("rest", [frame(b"OK"), b"\x0bMSH|\x0b"], ids=["no HL7", "broken frame"])
+async def test_a_committed_message_is_delivered_although_its_result_cannot_be_read(rest: bytes) -> None:
+    assert (await deliver(message(asks="AL|AL"), ack("CA") + rest, result_wait="1m")).note == "CA"

@@ -9,6 +9,7 @@ from typing import Final
 
 import msgspec
 from esb_plugins.adapters.stream.framing import Dialect
+from msgspec.structs import replace
 
 from esb import (
     Accept,
@@ -31,6 +32,32 @@ RETRY_DELAY_S: Final = 0.2
 """Wait before a message that the bus could not take is offered again."""
 MAX_BATCH: Final = 500
 """Messages of a sender that gets no answers are stored together, up to this number."""
+
+
+async def store_patiently(
+    messages: Sequence[Incoming], connection: Connection, accept: Accept, context: Context
+) -> list[Accepted]:
+    """Stores messages whose sender cannot be refused. Returns when all are on disk, however long the bus is busy.
+    Invalid ones are quarantined."""
+    stored: list[Accepted] = []
+    has_waited = False
+    try:
+        while messages:
+            urgent = connection.is_stopped
+            results = await accept.many([replace(item, can_reject=False, urgent=urgent) for item in messages])
+            stored += [result for result in results if isinstance(result, Accepted)]
+            messages = [item for item, end in zip(messages, results, strict=True) if isinstance(end, Exception)]
+            if error := next((result for result in results if isinstance(result, Exception)), None):
+                has_waited = True
+                context.health("degraded", f"messages wait in memory: {describe(error)}")
+                await asyncio.sleep(RETRY_DELAY_S)
+    except asyncio.CancelledError:
+        text = "%s ends: %d messages and %d further bytes of %s may not be stored"
+        log.error(text, context.name, len(messages), connection.unread, connection.peer)
+        raise
+    if has_waited:
+        context.health("up")
+    return stored
 
 
 class Intake:
@@ -70,27 +97,8 @@ class Intake:
             raise error
 
     async def _store(self, messages: Sequence[bytes], connection: Connection, accept: Accept) -> list[Accepted]:
-        """Returns when all messages are on disk, however long the bus is busy."""
-        stored: list[Accepted] = []
-        about, has_waited = {"peer": connection.peer}, False
-        try:
-            while messages:
-                urgent = connection.is_stopped
-                offers = [Incoming(body=body, about=about, can_reject=False, urgent=urgent) for body in messages]
-                results = await accept.many(offers)
-                stored += [result for result in results if isinstance(result, Accepted)]
-                messages = [body for body, end in zip(messages, results, strict=True) if isinstance(end, Exception)]
-                if error := next((result for result in results if isinstance(result, Exception)), None):
-                    has_waited = True
-                    self._context.health("degraded", f"messages wait in memory: {describe(error)}")
-                    await asyncio.sleep(RETRY_DELAY_S)
-        except asyncio.CancelledError:
-            text = "%s ends: %d messages and %d further bytes of %s may not be stored"
-            log.error(text, self._context.name, len(messages), connection.unread, connection.peer)
-            raise
-        if has_waited:
-            self._context.health("up")
-        return stored
+        offers = [Incoming(body=body, about={"peer": connection.peer}) for body in messages]
+        return await store_patiently(offers, connection, accept, self._context)
 
     async def _answer(self, accepted: Accepted, connection: Connection) -> None:
         """Every message gets exactly one answer, so that a sender never takes one for that of another message."""

@@ -12,7 +12,19 @@ import msgspec
 from esb_plugins.formats.hl7.acknowledgements import Acknowledgement, acknowledge
 from esb_plugins.formats.hl7.headers import Header
 
-from esb import Accepted, BrokenFrame, Clock, DecodeError, Incoming, MessageError, PortOptions, Problem, Refusal, Reply
+from esb import (
+    Accepted,
+    BrokenFrame,
+    Context,
+    DecodeError,
+    Incoming,
+    MessageError,
+    PortOptions,
+    Problem,
+    Refusal,
+    Reply,
+    StoreError,
+)
 
 
 class ReceiverOptions(PortOptions, frozen=True, kw_only=True):
@@ -35,16 +47,19 @@ class _Failure(msgspec.Struct):
 class Receiver:
     """Decides about one received message. `send` is called with each acknowledgement."""
 
-    def __init__(self, message: bytes, options: ReceiverOptions, clock: Clock, send: Callable[[bytes], None]) -> None:
+    def __init__(
+        self, message: bytes, options: ReceiverOptions, context: Context, send: Callable[[bytes], None]
+    ) -> None:
         self._message = message
         self._options = options
-        self._clock = clock
+        self._clock = context.clock
+        self._relays = (context.reply or "").startswith("from:")
         self._send = send
         self._header = Header()
-        self._is_enhanced = False
+        self._is_enhanced = self._is_stored = False
 
-    def incoming(self, peer: str) -> Incoming:
-        """The message for `accept`. Raises DecodeError when it has no MSH."""
+    def incoming(self, peer: str, *, as_new: bool = False) -> Incoming:
+        """The message for `accept`; with `as_new` it is no duplicate. Raises DecodeError when it has no MSH."""
         header = self._read_header()
         kind, event = header.components(9)[:2]
         fields = {"type": kind, "event": event, "control_id": header.field(10)}
@@ -55,7 +70,7 @@ class Receiver:
         return Incoming(
             body=self._message,
             about={**about, "peer": peer},
-            once=once if header.field(10) and self._options.repeats == "recognise" else None,
+            once=once if header.field(10) and self._options.repeats == "recognise" and not as_new else None,
             media_type=Header.MEDIA_TYPE,
             can_reject=self._hears_errors,
             on_stored=self._on_stored,
@@ -75,8 +90,14 @@ class Receiver:
         return self._header.asks_for(number, success=success) if self._is_enhanced else number == 16
 
     def _on_stored(self) -> None:
-        if self._asks_for(15, success=True):
+        if self._asks_for(15, success=True) and not self._is_stored:
             self._acknowledge("CA")
+        self._is_stored = True
+
+    def has_expired(self, accepted: Accepted) -> bool:
+        """Whether the delivery has ended with the wait of its sender. Only a repeat can then bring the message."""
+        failure = _failure(accepted.reply or Reply()) if self._relays else _Failure()
+        return (failure.id, failure.state) == (accepted.id, "expired")
 
     def confirm(self, accepted: Accepted) -> None:
         """Answers a stored message with the result that its route has waited for."""
@@ -88,16 +109,20 @@ class Receiver:
                 self._send(answer.for_sender(self._header, code))
             return
         code, problems = _result(reply, accepted.id)
+        if self.has_expired(accepted) and not accepted.duplicate:
+            code = "AR"
         if self._asks_for(16, success=code == "AA"):
             self._acknowledge(code, problems)
 
-    def refuse(self, error: MessageError | Refusal) -> None:
-        """Answers a message that was not stored. Raises the error when the sender has asked for no such answer."""
-        if not self._hears_errors:
+    def refuse(self, error: MessageError | Refusal | StoreError) -> None:
+        """Answers a message that was not stored, or may not be. Raises the error when the sender has asked for no such
+        answer, and a StoreError unless the sender would take silence for a success."""
+        awaits_success = self._asks_for(15, success=True) or self._asks_for(16, success=True)
+        if not self._hears_errors or (isinstance(error, StoreError) and awaits_success):
             raise error
         is_final = isinstance(error, MessageError)
         problems = error.errors if isinstance(error, MessageError) else [Problem(error.code, str(error))]
-        if self._asks_for(15, success=False):
+        if self._asks_for(15, success=False) and not self._is_stored:
             self._acknowledge("CR" if is_final else "CE", problems)
         else:
             self._acknowledge("AE" if is_final and self._header.field(9) else "AR", problems)
@@ -112,11 +137,15 @@ class Receiver:
         self._send(acknowledge(self._header, code, self._clock.now(), problems))
 
 
+def _failure(reply: Reply) -> _Failure:
+    with suppress(msgspec.DecodeError, UnicodeDecodeError):
+        return msgspec.json.decode(reply.body, type=_Failure)
+    return _Failure()
+
+
 def _result(reply: Reply, uid: str) -> tuple[str, list[Problem]]:
     """The code for a reply that is not HL7. An outcome that is not known yet is no success."""
-    failure = _Failure()
-    with suppress(msgspec.DecodeError, UnicodeDecodeError):
-        failure = msgspec.json.decode(reply.body, type=_Failure)
+    failure = _failure(reply)
     if reply.status == 202 and (failure.id, failure.state) == (uid, "open"):
         return "AR", [Problem("D450", f"not delivered in time; the message is {uid}")]
     if reply.status < 400:
