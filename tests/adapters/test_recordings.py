@@ -21,7 +21,8 @@ from esb.config.loader import load
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import open_config_harness
 from esb.testing.recordings.anonymizer import Anonymizer
-from esb.testing.recordings.folder import read_recording
+from esb.testing.recordings.capture import Replacer
+from esb.testing.recordings.folder import Recorded, read_recording
 
 CONFIG = """esb = 1
 [bus]
@@ -174,3 +175,41 @@ def test_the_segments_about_persons_are_replaced(run, tmp_path, name, body, kept
     assert ([word for word in PERSONAL if word.encode() in message.body], kept.encode() in message.body) == ([], True)
     assert len(message.body) == len(body)
     assert "=> done" in typed("mock", "fixtures/orders")[1]
+
+
+def test_a_recorded_mllp_target_answers_each_message_with_its_control_id(run, tmp_path):
+    head = "MSH|^~\\&|A|B|C|D|20260301||"
+    found = f"{head}RSP^K22|9|P|2.5\rMSA|AA|1\rPID|1||778899||Quandt^Jo\r"
+    refused = f"{head}ACK|9|P|2.5\rMSA|AE|2\rERR|||204^Unknown key^HL70357|E\r"
+    bodies = [f"{head}QBP^Q22|1|P|2.5\rQPD|Q22|1|Quandt\r", f"{head}ADT^A08|2|P|2.5\rPID|1||778899\r"]
+    answers = [Reply(body=found.encode()), Rejected("AE", evidence=refused.encode())]
+    run('mllp = "127.0.0.1:1"', '{ read = "hl7" }', bodies, answers)
+    assert typed("record", "erp")[0] == 0
+    assert [word for word in PERSONAL if word in all_text(tmp_path / "fixtures")] == []
+
+    async def ask():
+        async with mocking("fixtures/erp", 2) as port:
+            connection = await connect(f"127.0.0.1:{port}", Frames(start=b"\x0b", end=b"\x1c\r"))
+            try:
+                return [await connection.request(body.replace("|P|", "0|P|").encode()) for body in bodies]
+            finally:
+                await connection.aclose()
+
+    first, second = asyncio.run(ask())
+    assert b"\rMSA|AA|10\rPID|1||" in first
+    assert second.endswith(b"\rMSA|AE|20\rERR|||204^Unknown key^HL70357|E\r")
+
+
+def test_personal_fields_in_the_query_of_a_url_are_replaced():
+    replacer = Replacer(Anonymizer(b"key", lambda name: name == "token"), None, [], as_text=False)
+    item = Recorded(path="/find?last_name=Quandt&token=hunter2&page=17", answer=b"Quandt")
+    replacer.learn(item)
+    found = replacer.replace(item)
+    assert [word for word in PERSONAL if word in found.path] == []
+    assert found.path.startswith(f"/find?last_name={found.answer.decode()}&token=")
+    assert found.path.endswith("&page=17")
+
+
+def test_a_floating_point_number_is_replaced():
+    found = Anonymizer(b"key", lambda name: False).tree({"address": {"lat": 52.520008}})["address"]["lat"]
+    assert (type(found), found == 52.520008) == (float, False)

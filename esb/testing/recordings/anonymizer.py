@@ -88,6 +88,8 @@ class Anonymizer:
     def _invent(self, value: Any) -> Any:
         if isinstance(value, bool) or value is None:
             return value
+        if isinstance(value, float):
+            return float(self._invent(Decimal(repr(value))))
         if isinstance(value, (int, Decimal)):
             return type(value)(re.sub(r"\d+", self._invent_word, format(value, "f" if type(value) is Decimal else "")))
         if isinstance(value, date):

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
-from urllib.parse import quote, unquote, urlsplit
+from urllib.parse import parse_qsl, quote, unquote, urlencode, urlsplit
 
 from msgspec.structs import replace
 
@@ -79,6 +79,10 @@ def _read_sent(
     return found
 
 
+def _query_fields(path: str) -> list[dict[str, str]]:
+    return [{name: value} for name, value in parse_qsl(path.partition("?")[2], keep_blank_values=True)]
+
+
 class Replacer:
     """Replaces personal data in recorded messages. `steps` are those whose formats the bodies may have. With `as_text`
     a body without a format is searched as a text."""
@@ -97,6 +101,7 @@ class Replacer:
 
     def learn(self, item: Recorded) -> None:
         """Remembers the personal words of a message."""
+        self._anonymizer.learn(_query_fields(item.path))
         for body, is_answer in ((item.body, False), (item.answer, True)):
             for codec, decoded in self._readings(body, is_answer=is_answer):
                 self._anonymizer.learn([decoded.tree, decoded.about], getattr(codec, "personal", ()))
@@ -104,15 +109,26 @@ class Replacer:
 
     def replace(self, item: Recorded) -> Recorded:
         """The message without personal data. Raises MessageError when the fields of a body cannot be found."""
-        text = self._anonymizer.text
         return replace(
             item,
             body=self._replace_body(item.body, is_answer=False),
             answer=self._replace_body(item.answer, is_answer=True),
             headers=self._anonymizer.tree(item.headers),
             source=self._replace_source(item.source),
-            path=item.path if (path := text(unquote(item.path))) == unquote(item.path) else quote(path, "/?&=:,"),
+            path=self._replace_path(item.path),
         )
+
+    def _replace_path(self, path: str) -> str:
+        """Parts without personal data keep their spelling."""
+        place, mark, query = path.partition("?")
+        fields = _query_fields(path)
+        if (replaced := self._anonymizer.tree(fields)) != fields:
+            query = urlencode([pair for field in replaced for pair in field.items()], safe="/:,", quote_via=quote)
+        elif (text := self._anonymizer.text(unquote(query))) != unquote(query):
+            query = quote(text, "/&=:,")
+        if (text := self._anonymizer.text(unquote(place))) != unquote(place):
+            place = quote(text, "/&=:,")
+        return place + mark + query
 
     def _replace_source(self, source: Any) -> Any:
         """The `name` of a source is that of a file, on which a route may decide."""
