@@ -29,6 +29,8 @@ WITHHELD: Final = "(may repeat hidden values; esb messages show ID --unmask REAS
 _BATCH_NOTE: Final = re.compile(r"\d+ in batch [^\s:]+")
 _READABLE_FORMATS: Final = ("json", "xml", "csv", "html", "x-www-form-urlencoded")
 """Media types of bodies in which a field can be found by its name."""
+_SEGMENTS: Final = re.compile(rb"(?:\xef\xbb\xbf)?\s*(?:(?:MSH|FHS|BHS|UNA|UNB|UNH|ISA)[^\w\s,;])")
+"""The beginning of HL7, EDIFACT and X12. Their fields have numbers, so that a hidden one cannot be found."""
 
 
 class Redactor:
@@ -45,11 +47,16 @@ class Redactor:
     def with_message(self, body: bytes | None, media: str) -> Redactor:
         """A redactor for all that was made of a message, from the body that came in; None when that was pruned."""
         redactor = self.with_body(body)
-        if body is not None and not self.knows_hidden_values and len(body) <= MAX_SEARCHED_BYTES:
+        if body is not None and self._hides_segments(body):
+            redactor.knows_hidden_values = False
+        elif body is not None and not self.knows_hidden_values and len(body) <= MAX_SEARCHED_BYTES:
             text = body.decode("utf-8", "replace")
             has_fields = _is_readable(body, media) or bool(self._mask.csv_delimiter(text))
             redactor.knows_hidden_values = has_fields and "\ufffd" not in text
         return redactor
+
+    def _hides_segments(self, body: bytes) -> bool:
+        return bool(self._config.bus.hide) and not self.unmasked and _SEGMENTS.match(body) is not None
 
     def with_placeholders(self, values: Mapping[str, str]) -> Redactor:
         """A redactor that also hides the values of a target's `{CEL}` parts that may be hidden ones, also within a
@@ -120,13 +127,14 @@ class Redactor:
 
     async def redact_body(self, body: bytes | None, media: str = "", cut: int | None = None) -> dict[str, Any] | None:
         """A body in JSON. `masked` says that values were hidden. Where contracts hide fields, a body without readable
-        fields is not shown at all."""
+        fields is not shown at all; with `[bus] hide`, a body of segments."""
         if body is None or self.unmasked:
             return body_json(body, media, cut)
         plain = body_json(body, media, None if cut is None else 4 * cut)
         assert plain is not None
-        if self._config.field_classes and not (
-            "text" in plain and (_is_readable(body, media) or self._mask.csv_delimiter(plain["text"]))
+        if self._hides_segments(body) or (
+            self._config.field_classes
+            and not ("text" in plain and (_is_readable(body, media) or self._mask.csv_delimiter(plain["text"])))
         ):
             notice = f"({len(body)} bytes in which no field can be found; --unmask shows them)"
             return {"text": notice, "masked": True, "size": len(body), **({"media": media} if media else {})}

@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
+from esb import Reply
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import ENDPOINTS
 from esb.admin.http_api import render_page
@@ -24,7 +25,7 @@ from esb.cli import esb
 from esb.config.loader import load
 from esb.plugin.registry import load_plugins
 from esb.store.operator import message_queries
-from esb.testing.harness import Harness, open_config_harness
+from esb.testing.harness import Harness, open_config_harness, open_harness
 
 CONTRACT = """
 [field]
@@ -217,3 +218,25 @@ async def test_one_value_has_one_pseudonym_in_every_message_and_format(
     assert cards[0] == cards[1] == cards[2] != set()
     key = tmp_path / "var" / "pseudonyms.key"
     assert (stat.S_IMODE(key.stat().st_mode), key.stat().st_size) == (0o600, 32)
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        "MSH|^~\\&|A|B|C|D|20260301||ADT^A01|7|P|2.5\rPID|1||7||Grete Samsa\rNTE|1||token=abc\r",
+        "\ufeffUNB+UNOC:3+A+B+260301:0930+7'UNH+1+ORDERS:D:96A:UN'NAD+BY+++Grete Samsa'UNT+3+1'UNZ+1+7'",
+        "ISA*00*          *00*~N1*BY*Grete Samsa~",
+    ],
+    ids=["hl7", "edifact", "x12"],
+)
+async def test_a_body_of_segments_is_withheld_when_fields_are_hidden(body: str) -> None:
+    table = TABLE.partition("[map.short]")[0] + '[route.orders]\nfrom = { memory = "orders" }\nto = ["erp"]\n'
+    async with open_harness(table) as bus:
+        bus.targets["erp"].answer(Reply(body=b"Grete Samsa is admitted"))
+        asked = {"id": (await bus.send("orders", body)).id, "body": "1"}
+        await bus.settled()
+        control = ControlBus(bus.bus.config, writable_access(bus.bus.store), bus.bus)
+        shown = await control.show_message(asked)
+        assert seen_in(json.dumps(shown, default=str)) == []
+        assert "--unmask" in shown["body"]["text"]
+        assert (await control.show_message({**asked, "unmask": "a complaint"}))["body"]["text"].endswith(body[-20:])
