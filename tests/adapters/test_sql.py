@@ -326,6 +326,25 @@ async def test_rows_that_the_bus_refuses_for_now_stay_in_the_table(db: Server) -
     assert accept.taken[0].incoming.claim == accept.taken[1].incoming.claim
 
 
+@on_sqlite
+async def test_a_row_that_is_inserted_again_while_the_bus_is_busy_is_a_new_message(db: Server) -> None:
+    db.run("CREATE TABLE t (id int); INSERT INTO t VALUES (1), (2)")
+    accept = FakeAccept([None, Busy("full")])
+    async with opened(SOURCE, db, table="t", delete=True, page=1) as source:
+        wait = source._context.clock.sleep
+
+        async def insert_again(seconds: float) -> None:
+            if len(accept.taken) == 1:
+                db.run("INSERT INTO t VALUES (1)")
+            await wait(0.01)
+
+        source._context.clock.sleep = insert_again
+        async with running(source, accept):
+            await until(lambda: len(accept.taken) == 3)
+    assert sorted(json.loads(item.body)["id"] for item in accept.taken) == [1, 1, 2]
+    assert len({item.incoming.claim for item in accept.taken}) == 3
+
+
 TYPES = {
     "postgresql": (
         "price numeric(30,10), at timestamptz, since timestamp, day date, clock time, ratio real, bytes bytea, "

@@ -31,21 +31,25 @@ class MarkedRows:
         self._context = context
         self._round = 0 if checkpoint is None else msgspec.json.decode(checkpoint, type=Progress).round
         self._is_round_used = True
+        self._last: Row | None = None
         self._problem = ""
 
     async def read(self, database: Database, accept: Accept, *, is_poll: bool) -> str:
-        """Hands over all rows. Returns the description of rows that need attention."""
+        """Hands over all rows. Returns the description of rows that need attention.
+
+        An interrupted round continues after its last committed row. From the beginning it could meet a row that was
+        inserted again meanwhile, and take it for the one that is stored."""
         pages = Pages(self._options, database)
         self._problem = await pages.unordered() if is_poll else self._problem
         # Without a row to take, no transaction is begun: in SQLite it would lock the whole file.
-        last, has_more = None, bool((await pages.read(None, 1)).rows)
+        has_more = bool((await pages.read(self._last, 1)).rows)
         while has_more:
             self._is_round_used = True
-            page = await self._take(database, pages, accept, last, self._options.page)
-            last, has_more = page.rows[-1] if page.rows else last, page.has_more
+            page = await self._take(database, pages, accept, self._last, self._options.page)
+            self._last, has_more = page.rows[-1] if page.rows else self._last, page.has_more
         if self._is_round_used:
             await self._context.save_checkpoint(msgspec.json.encode(Progress(self._round + 1)))
-            self._round, self._is_round_used = self._round + 1, False
+            self._round, self._is_round_used, self._last = self._round + 1, False, None
         return self._problem
 
     async def _take(self, database: Database, pages: Pages, accept: Accept, after: Row | None, count: int) -> Page:
