@@ -54,6 +54,7 @@ bench: $(DEV)
 docs: $(DEV)
 	$(PY) -m esb.config.tools.reference docs/table.md
 	$(PY) -m esb.cli.reference docs/commands.md
+	$(PY) tests/adapter_overview.py
 	$(PY) -m esb.config.tools.plugin_reference docs/plugins/reference.md
 
 soak: $(DEV)

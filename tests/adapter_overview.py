@@ -11,7 +11,7 @@ PAGE = Path(__file__).resolve().parents[1] / "docs" / "adapters" / "README.md"
 HEAD = "| component | `pip install` | tested against | rules kept | not tried |\n| --- | --- | --- | --- | --- |\n"
 KNOWN = {
     "amqp": ("../amqp.md", "RabbitMQ 3.10 and 4"),
-    "edifact": ("edi.md", "pydifact, public sample files"),
+    "edifact": ("../edi.md", "pydifact, public sample files"),
     "file": ("../files.md", "the file system"),
     "form": ("../more-formats.md", "curl"),
     "ftp": ("sftp.md", "vsftpd"),
@@ -29,7 +29,7 @@ KNOWN = {
     "sql": ("sql.md", "PostgreSQL, MariaDB, SQLite, ODBC with SQLite"),
     "tcp": ("tcp.md", "socat"),
     "text": ("../more-formats.md", "curl"),
-    "x12": ("edi.md", "pyx12, public sample files"),
+    "x12": ("../edi.md", "pyx12, public sample files"),
 }
 """The page of each component in the table, and its peers in the tests."""
 REGISTRY = load_plugins()
