@@ -13,12 +13,12 @@ KNOWN = {
     "amqp": ("../amqp.md", "RabbitMQ 3.10 and 4"),
     "edifact": ("../edi.md", "pydifact, public sample files"),
     "file": ("../files.md", "the file system"),
-    "form": ("../more-formats.md", "curl"),
+    "form": ("text.md", "curl"),
     "ftp": ("sftp.md", "vsftpd"),
     "hl7": ("hl7.md", "public sample files"),
     "http": ("../http.md", "curl, aiohttp"),
     "imap": ("mail.md", "Dovecot"),
-    "jsonl": ("../more-formats.md", "curl"),
+    "jsonl": ("text.md", "curl"),
     "mllp": ("mllp.md", "python-hl7, a raw socket"),
     "poll": ("../http.md", "aiohttp"),
     "run": ("../recipes.md", "programs of Debian"),
@@ -28,7 +28,7 @@ KNOWN = {
     "soap": ("soap.md", "zeep, xmlsec"),
     "sql": ("sql.md", "PostgreSQL, MariaDB, SQLite, ODBC with SQLite"),
     "tcp": ("tcp.md", "socat"),
-    "text": ("../more-formats.md", "curl"),
+    "text": ("text.md", "curl"),
     "x12": ("../edi.md", "pyx12, public sample files"),
 }
 """The page of each component in the table, and its peers in the tests."""

@@ -23,6 +23,7 @@ NOT_RUN = {
 }
 """What is not typed here, and why."""
 ELSEWHERE = {
+    "docs/recording.md": "tests/adapters/test_recordings.py",
     "README.md": "tests/acceptance/test_readme.py",
     "docs/commands.md": "tests/acceptance/test_docs_night.py",
 }

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 
 import pytest
+from adapter_overview import PAGE
 from dry_runs import run_command
 
 from esb.plugin.registry import load_plugins
@@ -42,3 +43,8 @@ def test_a_shipped_component_is_checked_by_its_name() -> None:
     assert (code, "ok\tcodec json\tits example is accepted" in output) == (0, True)
     code, output = run_command("plugin", "check", "codec:jsn")
     assert (code, "E203 there is no codec jsn" in output) == (1, True)
+
+
+def test_the_table_of_adapters_has_every_source_and_target() -> None:
+    wanted = [f"[{kind} `{name}`]" for kind, name in SHIPPED if kind != "codec" and name not in WITHOUT_PEER]
+    assert [name for name in wanted if name not in PAGE.read_text()] == [], "run make docs"
