@@ -41,7 +41,7 @@ from esb.store.records import NewBody
 from esb.testing.harness import Harness, open_config_harness, write_config
 
 BAR = 30.0
-PASSING = ("read", "write")
+PASSING = ("acknowledge", "read", "write")
 """The steps of a route that only passes on, from XML to JSON."""
 MESSAGES, ROUNDS = 300, 3
 TURNS, BATCH = 151, 30
@@ -73,12 +73,13 @@ def parsed(then: Callable[[Any], object]) -> Callable[[], object]:
 
 class Line(Struct, frozen=True):
     """A step as it stands in the route, and what stands before and behind it, there and in the route without it.
-    `bare` is what its library needs for the same."""
+    `bare` is what its library needs for the same. `body` replaces the order."""
 
     step: str
     before: str = READ
     behind: str = WRITE
     bare: Callable[[], Callable[[], object]] | None = None
+    body: bytes = b""
 
     @property
     def name(self) -> str:
@@ -86,7 +87,9 @@ class Line(Struct, frozen=True):
         return self.step.split()[1]
 
 
+INTERCHANGE = b"UNB+UNOC:3+SHOP+MILL+260301:0930+7'UNH+1+ORDERS:D:96A:UN'BGM+220+4711'UNT+3+1'UNZ+1+7'"
 LINES: Mapping[str, Line] = {
+    "acknowledge": Line("{ acknowledge = 'contrl' }", "", "", body=INTERCHANGE),
     "answers": Line("""{ answers = '{body.Order["@id"]}' }"""),
     "ask": Line("{ ask = ['x'], with = '{body.Order.Country}', missing = 'null', into = 'body.said' }"),
     "cases": Line("{ cases = [{ when = 'has(body.Old)', do = [] }, { when = 'has(body.Order)', do = [] }] }"),
@@ -187,7 +190,7 @@ def order(number: int) -> bytes:
 
 def planning(planner: Planner) -> Callable[[], object]:
     """One plan() of the order."""
-    data = order(1)
+    data = LINES[planner.spec.name.removesuffix("-0")].body or order(1)
     message = Message(uid=UID, route=planner.spec.name, accepted_at=1.0, body=data, raw=data, headers=Headers())
     body = NewBody(data=data, size=len(data))
     return lambda: planner.plan(message, body)

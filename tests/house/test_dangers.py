@@ -13,10 +13,13 @@ RUNNERS = {"eval", "exec", "compile", "__import__"}
 ALLOWED = {
     ("esb/expressions/program.py", "exec"),
     ("esb/expressions/program.py", "compile"),
+    ("esb/plugin/local_files.py", "exec"),
+    ("esb/plugin/local_files.py", "compile"),
     ("plugins/formats/yaml/reader.py", "yaml"),
     ("plugins/formats/yaml/writer.py", "yaml"),
 }
-"""The one generator of code: from a parsed and checked expression or field table, never from a message. Of YAML's
+"""The one generator of code: from a parsed and checked expression or field table, never from a message. The
+importer of plugins runs the bytes whose owner and hash it has checked. Of YAML's
 library only events are used, which build nothing."""
 
 
