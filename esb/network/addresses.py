@@ -14,5 +14,6 @@ def split_address(address: str, option: str = "") -> tuple[str, int]:
     """The host and the port of `lab.local:2575`, `[::1]:2575` or `:2575`. Raises OptionError for that option."""
     found = _ADDRESS.fullmatch(address.strip())
     if found is None or int(found[3]) > 65535:
-        raise OptionError(option, f'"{address}" is not an address', 'write "HOST:PORT", for example "127.0.0.1:2575"')
+        problem = "an address takes no login" if "@" in address else f'"{address}" is not an address'
+        raise OptionError(option, problem, 'write "HOST:PORT", for example "127.0.0.1:2575"')
     return found[1] or found[2], int(found[3])

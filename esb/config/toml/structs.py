@@ -34,6 +34,9 @@ _TYPE_NAMES: Final = {
 }
 _REFERENCE_KEYS: Final = ("auth", "retry", "policy", "listener")
 """Keys whose value is the name of another table."""
+_SYNONYMS: Final = {"query": "statement", "body": "text"}
+"""Keys that other products use, with ours."""
+_USER_IN_ADDRESS: Final = frozenset({"sql", "sftp", "ftp"})
 
 
 def convert(
@@ -114,8 +117,7 @@ class StructValidator:
             if key in fields:
                 self.check_value(item, fields[key].type, (*place, aliases.get(key, key)))
             else:
-                match = closest_name(key, [*field_keys, *other_keys])
-                hint = f'did you mean "{match}"?' if match else suggest_name(key, field_keys)
+                hint = _suggest_key(key, field_keys, other_keys)
                 keys.add_unknown_key(self._diagnostics, place, key, hint, self._prefix)
         for name, field in fields.items():
             if field.required and name not in value:
@@ -166,6 +168,15 @@ class StructValidator:
             self._diagnostics.add(place, code, f"{prefix}is wrong: {message[0].lower() + message[1:]}", hint)
 
 
+def _suggest_key(key: str, field_keys: list[str], other_keys: Iterable[str]) -> str:
+    """The hint for a key that a Struct does not have."""
+    if key in ("user", "username") and _USER_IN_ADDRESS.intersection(field_keys):
+        return "write the user into the address, as in USER@HOST"
+    synonym = _SYNONYMS.get(key, "")
+    match = synonym if synonym in field_keys else closest_name(key, [*field_keys, *other_keys])
+    return f'did you mean "{match}"?' if match else suggest_name(key, field_keys)
+
+
 def _union_members(kind: Any) -> tuple[Any, ...]:
     """The members of a union without None; any other type alone."""
     if isinstance(kind, types.UnionType) or typing.get_origin(kind) is Union:
@@ -186,6 +197,8 @@ def suggest_value(value: Any, type_names: list[str], key: object) -> str:
         return f"write {key} = false"
     if {"int", "float"} & set(type_names) and isinstance(value, str) and re.fullmatch(r"-?\d+(\.\d+)?", value):
         return f"write {key} = {value}"
+    if "object" in type_names and key == "tls" and isinstance(value, bool):
+        return "write tls = {}" if value else "leave tls out"
     if "array" in type_names and isinstance(value, str):
         return f'write {key} = ["{value}"]'
     return ""
