@@ -185,6 +185,7 @@ class Codec(Protocol):
     end before its first part is used, because the end can make it invalid.
 
     `personal` is optional too: the paths of numbered fields about persons (`"PID"`, `"PV1.7"`), for `esb record`.
+    A `?` stands for any character.
     """
 
     media_type: str

@@ -213,3 +213,23 @@ def test_personal_fields_in_the_query_of_a_url_are_replaced():
 def test_a_floating_point_number_is_replaced():
     found = Anonymizer(b"key", lambda name: False).tree({"address": {"lat": 52.520008}})["address"]["lat"]
     assert (type(found), found == 52.520008) == (float, False)
+
+
+@pytest.mark.parametrize("split", ["", '{ split = "body.messages" }, '], ids=["whole", "part"])
+def test_a_personal_value_is_replaced_under_the_name_that_a_map_gave_it(run, tmp_path, split):
+    target = f'{HTTP}\n[map.row]\nmrn = "body.PID.3.1"\nevent = "body.MSH.9.2"'
+    body = "MSH|^~\\&|A|B|C|D|20260301||ADT^A01|7|P|2.5\rPID|1||778899||Quandt^Jo\r"
+    run(target, '{ read = "hl7" }, ' + split + '{ map = "row" }, { write = "json" }', [body])
+    assert [typed("record", name)[0] for name in ("orders", "erp")] == [0, 0]
+    [received], [sent] = (read_recording(tmp_path / "fixtures" / name).messages for name in ("orders", "erp"))
+    assert b"778899" not in sent.body
+    assert json.loads(sent.body) == {"mrn": received.body.decode().split("PID|1||")[1][:6], "event": "A01"}
+
+
+def test_local_segments_are_replaced_and_a_segment_is_not_said_to_be_replaced_for_one_field(run, tmp_path):
+    segments = ["MSH|^~\\&|A|B|C|D|20260301||ORU^R01|7|P|2.5", "OBX|1|NM|GLU||5.5" + "|" * 11 + "Jürgen"]
+    segments += ["DG1|1||B20" + "|" * 13 + "778899", "ZPI|1|Quandt|ward"]
+    run(HTTP, '{ read = "hl7" }', ["\r".join(segments)])
+    assert "replaced: DG1.16, OBX.16, ZPI." in typed("record", "orders", "--keep", "ZPI.3")[1]
+    text = all_text(tmp_path / "fixtures")
+    assert [word for word in (*PERSONAL, "|5.5|", "|ward") if word in text] == ["|5.5|", "|ward"]

@@ -9,9 +9,14 @@ import msgspec
 from esb.store.operator.message_queries import Journey, journey
 from esb.store.records import SentRecord
 
+StoredBody = tuple[bytes | None, str | None]
+"""The bytes of a body, or its file."""
+
 _RECEIVED = "SELECT uid FROM message WHERE route = ? AND made = 'source' AND accepted_at >= ? ORDER BY id DESC LIMIT ?"
-_SENT = """SELECT s.record, d.state = 'dead', b.data, b.file FROM sent s JOIN delivery d ON d.id = s.delivery
-LEFT JOIN body b ON b.id = s.body WHERE d.target = ? AND d.state IN ('delivered', 'dead') AND d.ended_at >= ?
+_SENT = """SELECT s.record, d.state = 'dead', b.data, b.file, o.data, o.file FROM sent s
+JOIN delivery d ON d.id = s.delivery LEFT JOIN body b ON b.id = s.body
+LEFT JOIN message m ON m.id = d.message LEFT JOIN body o ON o.id = m.body AND o.id <> coalesce(s.body, -1)
+WHERE d.target = ? AND d.state IN ('delivered', 'dead') AND d.ended_at >= ?
 ORDER BY s.delivery DESC LIMIT ?"""
 
 
@@ -23,11 +28,13 @@ def read_received(db: sqlite3.Connection, route: str, since: float, limit: int) 
 
 def read_sent(
     db: sqlite3.Connection, target: str, since: float, limit: int
-) -> list[tuple[SentRecord, bool, bytes | None, str | None]]:
-    """The last attempts of ended deliveries, the oldest first: the record, whether the delivery is dead, and the bytes
-    or the file of its body. A delivery that died without an answer is left out."""
+) -> list[tuple[SentRecord, bool, StoredBody, StoredBody]]:
+    """The last attempts of ended deliveries, the oldest first: the record, whether the delivery is dead, its body, and
+    that of its message where it is another. A delivery that died without an answer is left out."""
     rows = reversed(db.execute(_SENT, (target, since, limit)).fetchall())
-    found = [(msgspec.msgpack.decode(record, type=SentRecord), bool(dead), *body) for record, dead, *body in rows]
+    found = [(msgspec.msgpack.decode(row[0], type=SentRecord), bool(row[1]), row[2:4], row[4:6]) for row in rows]
     return [
-        (record, dead, data, file) for record, dead, data, file in found if not dead or record.status or record.answer
+        (record, dead, body, origin)
+        for record, dead, body, origin in found
+        if not dead or record.status or record.answer
     ]

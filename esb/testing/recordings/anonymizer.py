@@ -8,6 +8,7 @@ import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from datetime import date
 from decimal import Decimal
+from fnmatch import fnmatchcase
 from typing import Any, Final
 
 _PERSONAL_NAME: Final = re.compile(
@@ -60,7 +61,9 @@ class Anonymizer:
 
         def replace(path: Path, value: Any) -> Any:
             if self._is_personal(path, personal):
-                self.fields.add(next((name for name in reversed(path) if not name.isdigit()), ""))
+                named = (field for field in (*personal, *self._replaced) if field[-1:].isdigit())
+                numbered = next((field for field in named if _matches(path, [field])), "")
+                self.fields.add(numbered or next((name for name in reversed(path) if not name.isdigit()), ""))
                 return self._invent(value)
             return self.text(value) if isinstance(value, str) and not _matches(path, self._kept) else value
 
@@ -134,7 +137,10 @@ def _invent_character(character: str, chance: int, at: int) -> str:
 
 def _matches(path: Path, patterns: Collection[str]) -> bool:
     text = f".{'.'.join(path).lower()}."
-    return any(f".{pattern.lower()}." in text for pattern in patterns)
+    return any(
+        fnmatchcase(text, f"*.{pattern.lower()}.*") if "?" in pattern else f".{pattern.lower()}." in text
+        for pattern in patterns
+    )
 
 
 def _map_leaves(tree: Any, change: Callable[[Path, Any], Any], path: Path = ()) -> Any:

@@ -65,7 +65,7 @@ def _read_sent(
     db: sqlite3.Connection, bodies: BodyFiles, target: str, since: float, limit: int
 ) -> list[tuple[float, Recorded]]:
     found = []
-    for record, is_dead, data, file in recent_traffic.read_sent(db, target, since, limit):
+    for record, is_dead, (data, file), (origin, origin_file) in recent_traffic.read_sent(db, target, since, limit):
         body = b"" if record.size is None else bodies.read(file) if file else data
         if body is None or record.batch or record.answer_size > len(record.answer):
             continue
@@ -75,7 +75,8 @@ def _read_sent(
         recorded = Recorded(
             body=body, media_type=record.media, path=path, rejected=is_dead, status=status, answer=record.answer
         )
-        found.append((record.at, recorded))
+        origin = bodies.read(origin_file) if origin_file else origin
+        found.append((record.at, replace(recorded, origin=origin or b"")))
     return found
 
 
@@ -102,7 +103,7 @@ class Replacer:
     def learn(self, item: Recorded) -> None:
         """Remembers the personal words of a message."""
         self._anonymizer.learn(_query_fields(item.path))
-        for body, is_answer in ((item.body, False), (item.answer, True)):
+        for body, is_answer in ((item.origin, False), (item.body, False), (item.answer, True)):
             for codec, decoded in self._readings(body, is_answer=is_answer):
                 self._anonymizer.learn([decoded.tree, decoded.about], getattr(codec, "personal", ()))
                 break
@@ -111,6 +112,7 @@ class Replacer:
         """The message without personal data. Raises MessageError when the fields of a body cannot be found."""
         return replace(
             item,
+            origin=b"",
             body=self._replace_body(item.body, is_answer=False),
             answer=self._replace_body(item.answer, is_answer=True),
             headers=self._anonymizer.tree(item.headers),

@@ -20,7 +20,8 @@ _ENDINGS: Final = ("json", "xml", "csv", "hl7", "edifact", "x12", "yaml")
 
 
 class Recorded(Struct, frozen=True, kw_only=True):
-    """One message that a route received, or one that a target got, with its answer. `path` is the end of a URL."""
+    """One message that a route received, or one that a target got, with its answer. `path` is the end of a URL.
+    `origin` is the message from which the body was made. It shows which words are personal, and is never written."""
 
     body: bytes = b""
     media_type: str = ""
@@ -30,6 +31,7 @@ class Recorded(Struct, frozen=True, kw_only=True):
     rejected: bool = False
     status: int = 200
     answer: bytes = b""
+    origin: bytes = b""
 
 
 class Recording(Struct, frozen=True):
@@ -85,7 +87,7 @@ def write_recording(recording: Recording, folder: Path) -> None:
 
     entries = [
         {
-            **msgspec.structs.asdict(item),
+            **{name: getattr(item, name) for name in _Entry.__struct_fields__},
             "body": save(f"{number:03}", item.body, item.media_type),
             "answer": save(f"{number:03}-answer", item.answer, media_type_of(item.answer)),
         }

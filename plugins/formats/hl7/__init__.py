@@ -69,7 +69,9 @@ class Hl7Codec:
     personal = (
         "PID", "PD1", "MRG", "NK1", "GT1", "IN1", "IN2", "IN3", "ROL", "PRT", "ACC", "NTE.3", "PV1.7", "PV1.8", "PV1.9",
         "PV1.17", "PV1.19", "PV1.50", "PV1.52", "EVN.5", "ORC.10", "ORC.11", "ORC.12", "ORC.14", "OBR.10", "OBR.16",
-        "OBR.17", "OBR.28", "OBR.32", "OBX.16", "QRD.8", "QPD.3", "TXA.5", "TXA.9", "AIP.3",
+        "OBR.17", "OBR.28", "OBR.32", "OBX.16", "QRD.8", "QPD.3", "TXA.5", "TXA.9", "AIP.3", "DG1.16",
+        "PR1.8", "PR1.11", "PR1.12", "PV2.13", "ORC.19", "OBR.33", "OBR.34", "OBR.35", "OBX.25", "RXA.10", "TXA.10",
+        "TXA.11", "TXA.22", "TXA.23", "SCH.12", "SCH.13", "SCH.16", "SCH.20", "FT1.20", "FT1.21", "STF", "Z??",
     )  # fmt: skip
 
     def __init__(self, options: Options) -> None:
