@@ -18,12 +18,14 @@ import asyncpg
 import msgspec
 from esb_plugins.adapters.sql import SOURCE, TARGET
 from esb_plugins.formats.json import esb_codecs
-from plugin_context import FakeAccept, FakeServices, eventually, make_context, options_of, running
+from plugin_context import FakeAccept, FakeServices, make_context, options_of, running
 from sql_server import PASSWORD, Server, mariadb_server, postgresql_server, sqlite_file
 
 from esb import Delivery, Incoming
+from esb.clock import VirtualClock
 
 BATCH, PAGE = 100, 500
+EVERY_S = 10.0
 TABLE = "CREATE TABLE t (id int PRIMARY KEY, sku text, price numeric(9,2), delivery varchar(80) UNIQUE)"
 NAMES = ("id", "sku", "price", "delivery")
 decode = msgspec.json.Decoder(float_hook=Decimal).decode
@@ -38,6 +40,21 @@ class Bare(msgspec.Struct):
 
     insert: Store
     take: Callable[[Store], Awaitable[None]]
+
+
+class Services(FakeServices):
+    """A source reports its health at the end of each poll."""
+
+    def __init__(self) -> None:
+        super().__init__(secrets={"db": PASSWORD})
+        self._reports = asyncio.Queue[tuple[str, str]]()
+
+    def health(self, component: str, state: str, reason: str, /) -> None:
+        self._reports.put_nowait((state, reason))
+
+    async def next_poll(self) -> None:
+        state, reason = await self._reports.get()
+        assert state == "up", reason
 
 
 @asynccontextmanager
@@ -117,8 +134,9 @@ async def write_rate(server: Server, count: int, size: int, send: Callable[[list
 
 async def compare(server: Server, bare: Bare, count: int) -> dict[str, tuple[float, float]]:
     server.run(TABLE)
-    services = FakeServices(secrets={"db": PASSWORD})
-    context, (json,) = make_context(services), [codec for codec in esb_codecs() if codec.name == "json"]
+    services, clock = Services(), VirtualClock()
+    context = make_context(services, clock=clock, every=EVERY_S)
+    (json,) = [codec for codec in esb_codecs() if codec.name == "json"]
     login = {"sql": server.url, "table": "t", **({"password": "secret:db"} if server.port else {})}
     ours, theirs, total = FakeAccept(), FakeAccept(), count + BATCH
 
@@ -137,19 +155,19 @@ async def compare(server: Server, bare: Bare, count: int) -> dict[str, tuple[flo
         singles = [await write_rate(server, count // 10 + 1, 1, send) for send in (target.deliver_many, insert)]
         written = await write_rate(server, count, BATCH, target.deliver_many)
         async with running(source, ours):
-            await ours.arrived.wait()  # the time of connecting does not count
+            await services.next_poll()  # on both sides the first pass only prepares the statements
+            await write_rate(server, count, BATCH, insert)
             begun = time.perf_counter()
-            await eventually(lambda: services.healths)
+            clock.advance(EVERY_S)
+            await services.next_poll()
             read = total / (time.perf_counter() - begun)
-    bare_written = await write_rate(server, count, BATCH, insert)
-    taking = asyncio.ensure_future(bare.take(store))
-    await theirs.arrived.wait()
-    begun = time.perf_counter()
-    await taking
-    while len(theirs.taken) < total:
-        await bare.take(store)
-    bare_read = total / (time.perf_counter() - begun)
-    assert len(ours.taken) == total
+    for passes in (1, 2):
+        bare_written = await write_rate(server, count, BATCH, insert)
+        begun = time.perf_counter()
+        while len(theirs.taken) < passes * total:
+            await bare.take(store)
+        bare_read = total / (time.perf_counter() - begun)
+    assert len(ours.taken) == 2 * total
     jobs = {"insert": (singles[0], singles[1]), "insert batches": (written, bare_written), "outbox": (read, bare_read)}
     return {f"{server.kind} {job}": rates for job, rates in jobs.items()}
 
