@@ -229,6 +229,17 @@ async def test_a_row_that_cannot_be_marked_holds_up_no_other_and_an_unmarked_row
         assert taken(bus) == [1, 3, 4, 5, 5]
 
 
+@on_postgresql
+@pytest.mark.parametrize("kind", ["bigint", "numeric", "text"])
+async def test_a_page_is_marked_by_its_exact_keys(db: Server, kind: str) -> None:
+    keys = [1, 2, 3, 2**63 - 2, 2**63 - 1]
+    db.run(f"CREATE TABLE t (id {kind} PRIMARY KEY, sent int DEFAULT 0, CHECK (id <> '2' OR sent = 0))")
+    db.run("INSERT INTO t VALUES " + ", ".join(f"('{key}')" for key in keys))
+    async with reading(db, where="sent = 0", mark="sent = 1", page=3) as bus:
+        assert list(map(int, taken(bus))) == [key for key in keys if key != 2]
+        assert db.run("SELECT id FROM t WHERE sent = 0") == ["2"]
+
+
 @on_sqlite
 async def test_a_mark_without_effect_on_where_sends_nothing(db: Server) -> None:
     db.run("CREATE TABLE t (id int, sent int, done int); INSERT INTO t VALUES (1, 0, 0)")
@@ -385,6 +396,7 @@ async def test_a_value_that_its_column_would_change_is_refused(db: Server) -> No
     db.run(f"CREATE TABLE t (n int, price numeric(9,2), at {local}, day date, name varchar(3))")
     wrong = [{"n": 1.5}, {"n": 2**40}, {"price": 1.005}, {"price": "1,5"}, {"at": "2025-03-01T10:00:00.5"}]
     wrong += [{"at": "01/02/2025"}, {"day": "2025-03-01T10:00:00"}, {"name": "long"}, {"name": "a", "NAME": "b"}]
+    wrong += [{"price": -0.001}, {"price": 1e-7}, {"price": 1.5e-7}]
     right = '{"N": 2.0, "price": 1.500, "at": "2025-03-01T10:00:00.000+01:00", "name": 1.0}'
     async with opened(TARGET, db, table="t") as target:
         results = await target.deliver_many([*map(delivery, wrong), delivery(right)])

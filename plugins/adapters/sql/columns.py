@@ -63,8 +63,10 @@ def fit(value: Any, column: Column) -> Any:
 def _exact(value: Any, scale: int | None) -> int | Decimal:
     if isinstance(value, int) and (scale is None or scale >= 0):
         return int(value)
-    if isinstance(value, Decimal) and scale and -scale <= int(value.as_tuple().exponent) <= 0:
-        return value
+    if isinstance(value, Decimal) and scale:
+        whole, _, fraction = str(value).partition(".")
+        if len(fraction) <= scale and (whole.lstrip("-") + fraction).isdigit():  # it has no exponent
+            return value
     is_number = isinstance(value, int | Decimal) or (isinstance(value, str) and _NUMBER.fullmatch(value))
     try:
         number = Decimal(value if is_number else "")

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
+from itertools import chain
 from typing import Any, Final
 
 import asyncmy
@@ -80,7 +81,7 @@ class Mariadb:
         return int((await self._run(sql, values)).affected_rows)
 
     async def execute_many(self, sql: str, rows: Sequence[Values]) -> None:
-        if len(rows) > 1 and sum(map(_size, rows)) > self._max_packet:
+        if len(rows) > 1 and _size(list(chain.from_iterable(rows))) > self._max_packet:
             for half in (rows[: len(rows) // 2], rows[len(rows) // 2 :]):
                 await self.execute_many(sql, half)
         elif len(rows) == 1 or not await self._run_bulk(sql, rows):
@@ -124,9 +125,11 @@ class Mariadb:
     async def _run_bulk(self, sql: str, rows: Sequence[Values]) -> bool:
         """Sends all rows at once. Returns False, and has changed nothing, if the server or the values do not allow
         that."""
+        if datetime in map(type, chain.from_iterable(rows)):
+            rows = [_parameters(row) for row in rows]
         with _errors():
             try:
-                await (await self._prepare(sql)).execute_bulk([_parameters(row) for row in rows])
+                await (await self._prepare(sql)).execute_bulk(rows)
             except (ValueError, MySQLError) as error:
                 is_refused_by_driver = isinstance(error, ValueError | NotSupportedError) and len(error.args) == 1
                 if is_refused_by_driver or error.args[0] == _UNSUPPORTED_IN_BULK:

@@ -91,5 +91,5 @@ class MarkedRows:
         places, left = [row.place for row in rows], await pages.read(after, 1)
         if left.rows and left.rows[0].place not in places and left.rows[0].place != page.following:
             left = await pages.read(after, len(rows))
-        if not {tuple(place) for place in places}.isdisjoint(tuple(row.place) for row in left.rows):
+        if not {tuple(row.place) for row in left.rows}.isdisjoint(map(tuple, places)):
             raise Unavailable("a row is still there to be read after it was marked or deleted: check mark and where")

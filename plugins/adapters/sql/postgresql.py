@@ -64,9 +64,10 @@ _READ_AS_TEXT: Final[dict[str, Callable[[str], Any]]] = {
 
 
 class Postgresql:
-    """Every parameter is bound as a text and converted by the server, so that any type can be written exactly."""
+    """Every parameter is bound as a text and converted by the server, so that any type can be written exactly. Only
+    the tuple of `Dialect.among` is bound as it is."""
 
-    dialect = Dialect('"', lock=" FOR UPDATE", merges=True)
+    dialect = Dialect('"', lock=" FOR UPDATE", merges=True, arrays=True)
 
     def __init__(self, connection: Any) -> None:
         self._connection = connection
@@ -74,12 +75,12 @@ class Postgresql:
 
     async def fetch(self, sql: str, values: Values, count: int) -> Rows:
         with self._errors():
-            records = await self._connection.fetch((await self._prepare(sql))[0], *map(_text, values))
+            records = await self._connection.fetch(*await self._bind(sql, values))
         return Rows(list(records[0].keys()) if records else [], [tuple(record) for record in records[:count]])
 
     async def execute(self, sql: str, values: Values) -> int:
         with self._errors():
-            status = await self._connection.execute((await self._prepare(sql))[0], *map(_text, values))
+            status = await self._connection.execute(*await self._bind(sql, values))
         count = status.rpartition(" ")[2]
         return int(count) if count.isdigit() else -1
 
@@ -113,6 +114,12 @@ class Postgresql:
         self._connection.add_termination_listener(lambda connection: on_end())
         with self._errors():
             await self._connection.add_listener(channel, lambda connection, pid, name, text: on_notification(text))
+
+    async def _bind(self, sql: str, values: Values) -> Values:
+        """The statement and its parameters, as the driver takes them."""
+        if len(values) == 1 and type(values[0]) is tuple:
+            return _numbered(sql, [""]), values[0]
+        return (await self._prepare(sql))[0], *map(_text, values)
 
     async def _prepare(self, sql: str) -> tuple[str, Sequence[str]]:
         """The statement with a cast of each parameter from text, and the types that the server expects."""
@@ -174,6 +181,8 @@ def _column(name: str, declared: str, is_unique: bool = False) -> Column:
 def _text(value: Any) -> str | None:
     if value is None or type(value) is str:
         return value
+    if type(value) is int:
+        return str(value)
     match value:
         case bool():
             return "true" if value else "false"

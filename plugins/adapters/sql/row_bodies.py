@@ -19,6 +19,7 @@ from msgspec.json import Encoder
 from esb import Unavailable
 
 JSON: Final = "application/json"
+_UNCHANGED: Final = (int, Raw)
 _encode: Final = Encoder().encode
 
 
@@ -45,13 +46,13 @@ def row_text(value: Any, name: str) -> str | int | None:
 
 
 def _field(value: Any, name: str) -> Any:
-    if value is None or isinstance(value, int | Raw):
+    if value is None or isinstance(value, _UNCHANGED):
         return value
+    if isinstance(value, str):  # the most frequent types come before the match, whose class patterns are slow
+        return value if value.isascii() else _text(value)
+    if isinstance(value, Decimal):
+        return Raw(f"{value:f}") if value.is_finite() else str(value)
     match value:
-        case str():
-            return value if value.isascii() else _text(value)
-        case Decimal():
-            return Raw(f"{value:f}") if value.is_finite() else str(value)
         case float():
             return value if isfinite(value) else str(Decimal(value))
         case date() | time():

@@ -81,8 +81,9 @@ class TableWriter:
             raise Rejected("the row has no field to write")
         if self._id_column is not None:
             values[self._id_column] = row_id
-        if missing := [name for name in self._key if values.get(name) is None]:
-            raise Rejected(f"the row has no value for its key {missing[0]}")
+        for name in self._key:
+            if values.get(name) is None:
+                raise Rejected(f"the row has no value for its key {name}")
         return tuple(values), list(values.values())
 
     async def write(self, rows: Sequence[BoundRow]) -> str:

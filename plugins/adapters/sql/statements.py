@@ -37,12 +37,14 @@ def parameters(count: int) -> str:
 
 class Dialect(Struct, frozen=True):
     """What differs between databases. `quote` encloses a name. `limits`: it knows LIMIT. `lock` ends a SELECT that
-    locks its rows. `merges`: it knows ON CONFLICT. `call` is the statement for a procedure and its parameters."""
+    locks its rows. `merges`: it knows ON CONFLICT. `arrays`: it takes a tuple of whole numbers as one parameter.
+    `call` is the statement for a procedure and its parameters."""
 
     quote: str
     limits: bool = True
     lock: str = ""
     merges: bool = False
+    arrays: bool = False
     call: str = "CALL {}({})"
 
     def name(self, name: str) -> str:
@@ -63,6 +65,9 @@ class Dialect(Struct, frozen=True):
     def among(self, name: str, values: Sequence[Any]) -> Iterator[tuple[str, list[Any]]]:
         """Conditions for a column that has one of the values, each with its parameters. The last value is repeated up
         to a power of two, so that few different statements are prepared."""
+        if self.arrays and set(map(type, values)) == {int}:
+            yield f"{self.name(name)} = ANY({PARAMETER})", [tuple(values)]
+            return
         for begin in range(0, len(values), MAX_LIST_VALUES):
             part = list(values[begin : begin + MAX_LIST_VALUES])
             part += part[-1:] * ((1 << (len(part) - 1).bit_length()) - len(part))

@@ -16,6 +16,7 @@ from msgspec import Struct
 from esb import Context, DecodeError, Delivery, DeliveryError, MaybeSent, Receipt, Rejected
 
 MAX_BODY_BYTES: Final = 64_000_000
+_REPEAT: Final = Receipt(note="the database has it already")
 
 Result = Receipt | Exception
 
@@ -82,7 +83,9 @@ class RowTarget:
         except DecodeError as error:
             return Item(delivery, result=Rejected(f'the body is not JSON; add {{ write = "json" }}: {error}'))
         if isinstance(tree, dict):
-            tree = tree["rows"] if list(tree) == ["rows"] and isinstance(tree["rows"], list) else [tree]
+            if len(tree) != 1 or not isinstance(tree.get("rows"), list):
+                return Item(delivery, [tree])
+            tree = tree["rows"]
         if not isinstance(tree, list) or not all(isinstance(row, dict) for row in tree):
             return Item(delivery, result=Rejected("the body is neither an object nor a list of objects"))
         return Item(delivery, tree)
@@ -147,9 +150,10 @@ class RowTarget:
             if is_undone:
                 raise
             raise MaybeSent(str(error), code="D453") from error
+        counts = {len(item.rows) for item in items}
+        receipts = {count: Receipt(note=f"{count} row{'' if count == 1 else 's'}{remark}") for count in counts}
         for item in items:
-            note = f"{len(item.rows)} row{'' if len(item.rows) == 1 else 's'}{remark}"
-            item.result = Receipt(note="the database has it already" if item.delivery.id in known else note)
+            item.result = _REPEAT if item.delivery.id in known else receipts[len(item.rows)]
 
     async def _register(self, database: Database, ids: Sequence[str]) -> set[str]:
         """Returns the ids that the database has already. Writes the others to `id_table`, if there is one."""
