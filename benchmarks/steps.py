@@ -42,7 +42,7 @@ from esb.testing.harness import Harness, open_config_harness, write_config
 
 BAR = 30.0
 PASSING = ("acknowledge", "read", "write")
-"""The steps of a route that only passes on, from XML to JSON."""
+"""These have no bar: the steps of a route that only passes on, and one that reads and writes a whole interchange."""
 MESSAGES, ROUNDS = 300, 3
 TURNS, BATCH = 151, 30
 """Short ones: what else the machine does then falls on few of them."""
