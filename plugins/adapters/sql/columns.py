@@ -19,6 +19,8 @@ Kind = Literal["any", "text", "exact", "double", "date", "time", "local", "insta
 `local` is a date with a time and without an offset, `instant` one with an offset."""
 
 MICROSECOND_DIGITS: Final = 6
+FLOAT_DIGITS: Final = 15
+"""A float keeps every number of so many digits."""
 _FRACTION: Final = re.compile(r"\d\d[.,](\d+)")
 _NUMBER: Final = re.compile(r" *[-+.0-9eE]+ *")
 _encode: Final = msgspec.json.Encoder(decimal_format="number").encode
@@ -80,6 +82,10 @@ def _exact(value: Any, scale: int | None) -> int | Decimal:
 
 
 def _double(value: Any) -> Any:
+    if type(value) is int and -(2**63) <= value < 2**63:
+        return value
+    if type(value) is Decimal and len(text := str(value)) <= FLOAT_DIGITS and "E" not in text:
+        return int(short) if (short := float(text)).is_integer() else short
     try:
         number = _exact(value, None)
     except ValueError:
