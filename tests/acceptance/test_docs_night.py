@@ -25,6 +25,7 @@ ENDS = {
     "esb probe TARGET": 1,
     "esb restore nightly/esb-2027-03-01T020000Z": 3,
     "esb sources reset orders --set since=2026-03-01": 2,
+    "esb sources reset orders --set id=1000": 2,
     "esb restore SRC": 3,
     "esb dead list --fail-if-any": 1,
     "esb test --coverage --fail-under 80": 1,
