@@ -115,6 +115,8 @@ async def run_source(state: SourceState, runner: SourceRunner) -> None:
         try:
             if state.paused is not None:
                 await _wait_for_resume(state, runner)
+                if state.paused is None and runs_on_one_node(state.spec):  # another process may be the one to open it
+                    runner.services.health(state.name, "up", "")
             elif state.spec.window is not None and not state.spec.window.is_open(begun, runner.services.zone):
                 await _wait_for_hours(state, state.spec.window, runner)
             else:
