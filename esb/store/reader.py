@@ -5,7 +5,7 @@ from __future__ import annotations
 import sqlite3
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import AsyncExitStack, contextmanager
 from pathlib import Path
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
@@ -163,11 +163,14 @@ class Readers:
             raise _as_query_error(error, self._file) from error
 
     async def close(self) -> None:
-        """Closes both connections and ends their threads."""
-        for connection in (self._engine, self._operators):
-            if connection is not None:
-                await connection.close()
-        self._engine = self._operators = None
+        """Closes both connections and ends their threads, also when it is cancelled."""
+        try:
+            async with AsyncExitStack() as stack:
+                for connection in (self._operators, self._engine):
+                    if connection is not None:
+                        stack.push_async_callback(connection.close)
+        finally:
+            self._engine = self._operators = None
 
 
 def _in_read_transaction(

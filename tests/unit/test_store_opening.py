@@ -19,6 +19,7 @@ from esb.clock import SystemClock, VirtualClock
 from esb.errors import StoreCorrupt, StoreError, StoreLocked
 from esb.store import open_reader, open_store, startup
 from esb.store.operator import dead_letter_queries
+from esb.store.reader import Readers
 from esb.store.sqlite import migrations, open_checks
 from esb.store.sqlite.inflight_journal import InflightJournal, decode_row
 
@@ -479,3 +480,17 @@ def test_what_is_under_way_has_its_room_on_the_disk_before_it_is_written_faults_
     InflightJournal(tmp_path / "ring")
     kept = (tmp_path / "ring").stat()
     assert kept.st_blocks * 512 >= kept.st_size
+
+
+async def test_both_reading_connections_are_closed_when_closing_is_cancelled(tmp_path: Path) -> None:
+    async with opened(tmp_path):
+        readers = Readers(tmp_path)
+        await readers.open()
+        connections = (readers._engine, readers._operators)
+        closing = asyncio.ensure_future(readers.close())
+        await asyncio.sleep(0)
+        closing.cancel()
+        await asyncio.wait([closing])
+        left = [item for item in connections if item._connection is not None]
+        await asyncio.gather(*(item.close() for item in left))
+        assert left == []
