@@ -115,8 +115,6 @@ async def run_source(state: SourceState, runner: SourceRunner) -> None:
         try:
             if state.paused is not None:
                 await _wait_for_resume(state, runner)
-                if state.paused is None and runs_on_one_node(state.spec):  # another process may be the one to open it
-                    runner.services.health(state.name, "up", "")
             elif state.spec.window is not None and not state.spec.window.is_open(begun, runner.services.zone):
                 await _wait_for_hours(state, state.spec.window, runner)
             else:
@@ -155,10 +153,12 @@ async def _wait_for_resume(state: SourceState, runner: SourceRunner) -> None:
     await _serve_closed(state, runner)
     if state.paused_until is None:
         await state.changed.wait()
-        return
-    await sleep_or_event(runner.clock, state.paused_until - runner.clock.now(), state.changed)
-    if not state.changed.is_set():
-        runner.end_pause(state)
+    else:
+        await sleep_or_event(runner.clock, state.paused_until - runner.clock.now(), state.changed)
+        if not state.changed.is_set():
+            runner.end_pause(state)
+    if state.paused is None and runs_on_one_node(state.spec):  # another process may be the one to open it
+        runner.services.health(state.name, "up", "")
 
 
 async def _run_until_changed(state: SourceState, runner: SourceRunner) -> None:
