@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from email import message_from_bytes
 from email.mime.application import MIMEApplication
 from email.mime.multipart import MIMEMultipart
@@ -13,6 +13,7 @@ from functools import partial
 from typing import Any
 
 import aiosmtplib
+from adapter_cases._rates import rate
 from aiosmtpd.smtp import SMTP
 from dovecot_server import PASSWORD, Dovecot, dovecot
 from esb_plugins.adapters.mail import IMAP_SOURCE, SMTP_SOURCE, SMTP_TARGET
@@ -36,14 +37,6 @@ def attachments(raw: bytes) -> list[Incoming]:
     return [
         Incoming(body=part.get_payload(decode=True)) for part in message_from_bytes(raw).walk() if part.get_filename()
     ]
-
-
-async def rate(count: int, send: Callable[[], Awaitable[object]]) -> float:
-    await send()
-    begun = time.perf_counter()
-    for _ in range(count):
-        await send()
-    return count / (time.perf_counter() - begun)
 
 
 async def bare_sender(count: int, port: int, make: Callable[[], bytes]) -> float:

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import os
 import sqlite3
 import sys
 import tempfile
@@ -16,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import hl7
+from adapter_cases._rates import rate
 from esb_plugins.adapters import mllp
 from esb_plugins.formats.hl7.samples import ADMISSION
 from hl7.mllp import open_hl7_connection, start_hl7_server
@@ -33,14 +35,6 @@ to = ["sink"]
 memory = "sink"
 paused = "only the way in is measured"
 """
-
-
-async def rate(count: int, send: Callable[[], Awaitable[object]]) -> float:
-    await send()
-    begun = time.perf_counter()
-    for _ in range(count):
-        await send()
-    return count / (time.perf_counter() - begun)
 
 
 async def connect(port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
@@ -128,7 +122,10 @@ async def serve_durably(port: int) -> None:
 async def process(port: int, *arguments: str) -> AsyncIterator[None]:
     with tempfile.TemporaryDirectory() as folder:
         await asyncio.to_thread(Path(folder, "routes.toml").write_text, TABLE.format(port=port))
-        child = await asyncio.create_subprocess_exec(sys.executable, "-P", *arguments, cwd=folder, stdout=sys.stderr)
+        env = {**os.environ, "PYTHONPATH": str(Path(__file__).resolve().parents[1])}
+        child = await asyncio.create_subprocess_exec(
+            sys.executable, "-P", *arguments, cwd=folder, env=env, stdout=sys.stderr
+        )
         try:
             yield
         finally:

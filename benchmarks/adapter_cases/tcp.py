@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import time
-from collections.abc import Awaitable, Callable
 from contextlib import closing, suppress
 
+from adapter_cases._rates import rate
 from esb_plugins.adapters.stream.tcp import TCP_SOURCE, TCP_TARGET
 from plugin_context import FakeAccept, FakeServices, make_context, options_of, running
 from ports import free_port
@@ -16,14 +15,6 @@ from esb import Delivery, Incoming
 BODY = b"ST,GS,+0012.50kg" * 8
 DIALECT = {"frame": "stx-etx", "ack": "<ACK>", "nak": "<NAK>"}
 TIMEOUT_S = 30
-
-
-async def rate(count: int, send: Callable[[], Awaitable[object]]) -> float:
-    await send()
-    begun = time.perf_counter()
-    for _ in range(count):
-        await send()
-    return count / (time.perf_counter() - begun)
 
 
 async def bare_sender(count: int, streams: tuple[asyncio.StreamReader, asyncio.StreamWriter]) -> float:
