@@ -1,8 +1,8 @@
 """Keeps a spreadsheet from running or shortening the cells of rejected rows, in a way that can be undone.
 
-An apostrophe is put before a formula, before digits that a spreadsheet would change (`00123`, 12 digits or more), and
-before apostrophes that stand before either. The text of a record is not parsed strictly, because its quotes can be
-wrong.
+An apostrophe is put before a formula, and before apostrophes that stand before a formula. Digits that a spreadsheet
+would change (`00123`, 12 digits or more) are written as `="00123"`, which the reader also knows in any other file. The
+text of a record is not parsed strictly, because its quotes can be wrong.
 """
 
 from __future__ import annotations
@@ -11,7 +11,9 @@ import re
 from collections.abc import Callable
 from typing import Final
 
-_FORMULA: Final = re.compile(r"'*(?:[ \n]*[=+\-@\t\r＝＋－＠]|(?:0[0-9]+|[0-9]{12,})\Z)")
+_FORMULA: Final = re.compile(r"'*[ \n]*[=+\-@\t\r＝＋－＠]")
+_FRAGILE_DIGITS: Final = re.compile(r"0[0-9]+|[0-9]{12,}")
+_GUARDED_DIGITS: Final = re.compile(rf'=(""?)({_FRAGILE_DIGITS.pattern})\1')
 _HARMLESS: Final = re.compile(
     r""" *[+-][-\d.,'()/ \xa0\u202f%$€£¥]*(?:(?<=\d)[eE][+-]?\d+|(?<=\d )[A-Z]{3})?|="[^"]*\""""
 )
@@ -19,21 +21,33 @@ _HARMLESS: Final = re.compile(
 
 
 def guard_formulas(text: str, delimiter: str) -> str:
-    """The text of a record with an apostrophe before each formula."""
-    return _change_formulas(
-        text, delimiter, lambda cell: cell if _HARMLESS.fullmatch(cell.strip("\r\n")) else f"'{cell}"
-    )
+    """The text of a record with an apostrophe before each formula, and with fragile digits as texts."""
+    return _change_cells(text, delimiter, _guard)
 
 
 def unguard_formulas(text: str, delimiter: str) -> str:
-    """The text of a record without the apostrophes that `guard_formulas` has added."""
-    return _change_formulas(text, delimiter, lambda cell: cell.removeprefix("'"))
+    """The text of a record without what `guard_formulas` has added."""
+    return _change_cells(text, delimiter, _unguard)
 
 
-def _change_formulas(text: str, delimiter: str, change: Callable[[str], str]) -> str:
+def _guard(cell: str, quote: str) -> str:
+    if _FRAGILE_DIGITS.fullmatch(cell):
+        return f"={quote}{cell}{quote}"
+    return f"'{cell}" if _FORMULA.match(cell) and not _HARMLESS.fullmatch(cell.strip("\r\n")) else cell
+
+
+def _unguard(cell: str, quote: str) -> str:
+    if (guarded := _GUARDED_DIGITS.fullmatch(cell)) and guarded[1] == quote:
+        return guarded[2]
+    return cell.removeprefix("'") if _FORMULA.match(cell) else cell
+
+
+def _change_cells(text: str, delimiter: str, change: Callable[[str, str], str]) -> str:
+    """`change` gets the text of each cell, and how a quote is written in it."""
+
     def replace(found: re.Match[str]) -> str:
         before, cell, after = (found[1], found[2], '"') if found[1] else (found[3], found[4], "")
-        return f"{before}{change(cell)}{after}" if _FORMULA.match(cell) else found[0]
+        return before + change(cell, '""' if before.endswith('"') else '"') + after
 
     mark = re.escape(delimiter)
     return re.sub(rf'(?<![^{mark}\r\n])(?:( *")((?:[^"]|"")*+)"|( *"?)([^{mark}\r\n]*))', replace, text)

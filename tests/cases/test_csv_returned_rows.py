@@ -164,11 +164,19 @@ def test_a_spreadsheet_cannot_shorten_the_digits_of_a_returned_row() -> None:
     options: dict[str, Any] = {"columns": ["no", "ean", "qty"], "types": {"qty": "int"}}
     bad = returned(b"no,ean,qty\n004712,4006381333931,three\n", **options)
     saved = re.sub(rb"(?m)(?:^|(?<=,))\d+(?=,)", lambda cell: b"%g" % int(cell[0]), saved_by_a_spreadsheet(bad))
+    assert b"4.00638e+12" not in saved
     rows = csv_codec(**options).decode(saved.replace(b"three,2", b"3,2", 1)).tree["rows"]
     assert rows == [{"no": "004712", "ean": "4006381333931", "qty": 3}]
 
 
-def test_a_row_whose_quotes_are_still_wrong_comes_back_with_one_apostrophe() -> None:
+def test_a_row_whose_quotes_are_still_wrong_comes_back_guarded_once() -> None:
     bad = returned(b'no,name\n007,"Nut"x\n8,Bolt\n')
-    assert b"\n'007," in bad
-    assert b"\n'007," in returned(bad)
+    assert b'\n="007",' in bad
+    assert b'\n="007",' in returned(bad)
+
+
+@pytest.mark.parametrize("cell", [b"004712", b'"004712"'])
+def test_guarded_digits_are_right_also_in_a_file_that_is_not_recognised_as_returned(cell: bytes) -> None:
+    bad = returned(b"no,name,qty\n" + cell + b",Nut\n")
+    assert csv_codec().decode(bad.replace(b"line,reason", b"row,why")).tree["rows"][0]["no"] == "004712"
+    assert csv_codec(formula="keep").decode(bad).tree["rows"][0]["no"] == "004712"

@@ -23,7 +23,7 @@ def format_rejected(rejected: Sequence[tuple[int | None, bytes, str]]) -> bytes:
     Bytes in any other encoding are copied unchanged, and the reason is written in ASCII. The delimiter is the one that
     the header uses most. A row with too few cells gets empty ones, so that line and reason are below their names.
     The reason names the line: the codec `csv` recognises both columns by it when the corrected file comes back. It
-    then also removes the apostrophe that is put before each formula and each number with leading zeros.
+    then also removes the apostrophe that is put before each formula, and the guard of digits such as `00123`.
     """
     encoding = _detect_encoding([raw for _, raw, _ in rejected])
     documents = [_split_document(raw.decode(encoding, "surrogateescape")) for _, raw, _ in rejected]
