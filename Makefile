@@ -18,7 +18,7 @@ demo-rabbit: $(RUN)
 
 test: $(DEV)
 	.ci/packages chromium curl strace openssl socat postgresql mariadb-server unixodbc libsqliteodbc rabbitmq-server \
-		openssh-server vsftpd dovecot-imapd
+		openssh-server vsftpd dovecot-imapd prometheus
 	$(PYTEST) $(SPREAD)
 	$(MAKE) --no-print-directory test-rabbitmq-4
 
