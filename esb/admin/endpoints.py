@@ -5,9 +5,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from msgspec import Struct
+from msgspec.structs import force_setattr
 
 from esb.admin.canary import canary_status, promote_canary, start_canary, undo_canary
 from esb.admin.cluster_members import forget_node, list_nodes
@@ -28,6 +29,7 @@ from esb.admin.run_test import run_test
 from esb.admin.shadow_comparison import list_comparisons, reset_comparison
 from esb.admin.sources import list_sources, reset_source
 from esb.admin.topics import list_topics, replay_subscription
+from esb.config.model import Role
 
 Handler = Callable[[ControlBus, Mapping[str, Any]], Awaitable[Any]]
 
@@ -44,7 +46,8 @@ class Parameter(Struct, frozen=True):
 
 class Endpoint(Struct, frozen=True, kw_only=True):
     """One endpoint. A local one (`is_local`) is answered by the node that gets the request, never by the whole group.
-    `rejection` says when the response may have another status of 400 or more."""
+    `rejection` says when the response may have another status of 400 or more. `payloads` says whether the content of
+    messages comes out: "partly" is withheld from a user without the right, "always" refuses that user."""
 
     method: str
     path: str
@@ -53,6 +56,18 @@ class Endpoint(Struct, frozen=True, kw_only=True):
     parameters: tuple[Parameter, ...] = ()
     is_local: bool = False
     rejection: str = ""
+    role: Role | None = None
+    payloads: Literal["never", "partly", "always"] = "never"
+
+    def __post_init__(self) -> None:
+        if self.payloads == "partly":
+            withhold = Parameter("withhold", "query", {"type": "string", "enum": ["1"]})
+            force_setattr(self, "parameters", (*self.parameters, withhold))
+
+    @property
+    def needed_role(self) -> Role:
+        """The lowest role that may call it: `role`, or else viewer to read and operator to act."""
+        return self.role or ("viewer" if self.method == "GET" else "operator")
 
     def parse(self, places: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
         """The parameters of a request by name, from path, query and body. Raises BadRequest for a value that does not
@@ -204,6 +219,7 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
     Endpoint(
         method="GET",
         path="/messages/{id}",
+        payloads="partly",
         about="One message with its decisions, deliveries and attempts",
         handler=ControlBus.show_message,
         parameters=(_ID, _WITH_BODY, *_UNMASK),
@@ -256,6 +272,7 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
     Endpoint(
         method="GET",
         path="/held/{kind}",
+        payloads="partly",
         about="Dead, parked or quarantined items by reason",
         handler=_with_contacts(_dead_letter_handler(DeadLetterCommands.list)),
         parameters=(_KIND, _LIMIT, *_SELECTION_PARAMETERS, Parameter("answers", "query", _WITH_BODY.schema)),
@@ -263,6 +280,7 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
     Endpoint(
         method="GET",
         path="/held/{kind}/show",
+        payloads="partly",
         about="Dead, parked or quarantined items with all details, one page at a time",
         handler=_with_contacts(_dead_letter_handler(DeadLetterCommands.show)),
         parameters=(_KIND, _LIMIT, *_SELECTION_PARAMETERS, Parameter("after", "query", _TEXT), _WITH_BODY, *_UNMASK),
@@ -320,6 +338,7 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
     Endpoint(
         method="POST",
         path="/replan",
+        role="admin",
         about="Replaces the outputs of waiting deliveries",
         handler=replan_deliveries,
         parameters=_body_parameters(
@@ -366,6 +385,7 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
     Endpoint(
         method="POST",
         path="/backup",
+        role="admin",
         about="Backs up the store into a new folder on the machine of the bus",
         handler=ControlBus.back_up,
         is_local=True,
@@ -411,6 +431,7 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
     Endpoint(
         method="POST",
         path="/drain",
+        role="admin",
         about="Closes the sources and finishes deliveries in progress",
         handler=ControlBus.drain,
         is_local=True,
@@ -426,6 +447,7 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
     Endpoint(
         method="POST",
         path="/apply",
+        role="admin",
         about="Applies the configuration on disk to the running bus, if it is the one that was planned",
         handler=apply_plan,
         parameters=_body_parameters(
@@ -441,6 +463,7 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
     Endpoint(
         method="POST",
         path="/approve",
+        role="admin",
         about="Signs a plan with a key of [bus] approvers",
         handler=approve_plan,
         parameters=_body_parameters(
@@ -451,6 +474,7 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
     Endpoint(
         method="POST",
         path="/reload",
+        role="admin",
         about='Applies the configuration on disk without a plan, where [bus] reload = "watch"',
         handler=reload_config,
         parameters=_body_parameters(dry=({"type": "boolean"}, False)),
@@ -459,6 +483,7 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
     Endpoint(
         method="POST",
         path="/rollback",
+        role="admin",
         about="Goes back to a previous configuration",
         handler=roll_back_config,
         parameters=_body_parameters(table=(_TEXT, False), dry=({"type": "boolean"}, False), **_ACTOR_FIELDS),
@@ -487,6 +512,7 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
     Endpoint(
         method="POST",
         path="/canary/start",
+        role="admin",
         about="Starts the test of the configuration that [bus] canary names",
         handler=start_canary,
         parameters=_body_parameters(table=(_TEXT, False), dry=({"type": "boolean"}, False), **_ACTOR_FIELDS),
@@ -495,6 +521,7 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
     Endpoint(
         method="POST",
         path="/canary/undo",
+        role="admin",
         about="Ends the test: the running configuration plans all messages again, on every node",
         handler=undo_canary,
         parameters=_body_parameters(**_ACTOR_FIELDS),
@@ -503,6 +530,7 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
     Endpoint(
         method="POST",
         path="/canary/promote",
+        role="admin",
         about="Applies the tested configuration; with proven only if esb may do that by itself and the "
         "test is complete",
         handler=promote_canary,
@@ -515,6 +543,7 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
     Endpoint(
         method="POST",
         path="/nodes/forget",
+        role="admin",
         about="Removes a node that will never come back",
         handler=forget_node,
         parameters=_body_parameters(name=(_TEXT, True), **_ACTOR_FIELDS, unheard=({"type": "boolean"}, False)),

@@ -16,6 +16,7 @@ import msgspec
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
+from esb.admin.access import PRINCIPAL, SOCKET_OWNER
 from esb.admin.addresses import Address, admin_addresses, format_address, short_socket_path
 from esb.admin.cluster_query import SCOPE_HEADER, ClusterQuery
 from esb.admin.control_bus import ControlBus
@@ -91,6 +92,8 @@ class AdminApi:
     @web.middleware
     async def _check_request(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         """Checks the right to unmask and the content type, after the key."""
+        if self._key is None:
+            request[PRINCIPAL] = SOCKET_OWNER
         if self._hosts and "unmask" in request.query and not self._unmask:
             raise Unauthorized("over TCP hidden values are shown only for keys of [bus] unmask", code="C710")
         if request.method == "POST" and request.content_type != "application/json" and request.path not in FORM_PATHS:

@@ -48,6 +48,12 @@ class BusNotRunning(EsbError):
     code = "C503"
 
 
+class Forbidden(EsbError):
+    """The user lacks the role or the right for this request."""
+
+    code = "C403"
+
+
 class BadRequest(EsbError):
     """The request is not valid."""
 

@@ -12,6 +12,7 @@ from urllib.parse import parse_qs
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
+from esb.admin.access import PRINCIPAL, SOCKET_OWNER, Principal
 from esb.admin.status_page import render_sign_in
 from esb.clock import Clock
 from esb.errors import Busy
@@ -94,10 +95,14 @@ class SignIn:
     @web.middleware
     async def _guard(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         is_page = request.path == "/"
-        if request.path in _OPEN_PATHS or (is_page and self._sessions.is_valid(session_token(request))):
+        if request.path in _OPEN_PATHS:
+            return await handler(request)
+        if is_page and self._sessions.is_valid(session_token(request)):
+            request[PRINCIPAL] = Principal(role="viewer")
             return await handler(request)
         key = request.headers.get("Authorization")
         if key is not None and await self._keys.accepts(key.removeprefix("Bearer "), request.remote or "the socket"):
+            request[PRINCIPAL] = SOCKET_OWNER
             return await handler(request)
         if is_page and "text/html" in request.headers.get("Accept", ""):
             return _form(401)

@@ -300,6 +300,9 @@ class Canary(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
         return re.fullmatch(r"[0-9a-f]{8,64}", self.table) is not None
 
 
+Role = Literal["viewer", "operator", "admin"]
+
+
 class BusSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """`[bus]`. `data` is relative to the folder of the main file. `admin` defaults to `unix:DATA/admin.sock`."""
 
