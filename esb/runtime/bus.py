@@ -40,6 +40,7 @@ from esb.routing.reply_correlation import PendingReplies, Senders, decode_reply
 from esb.routing.shadow_comparison import ShadowComparer, answer_reader, compared_targets
 from esb.routing.stateful.stage_context import StageContext
 from esb.runtime.canary_slot import CanarySlot
+from esb.runtime.disk_sampler import DiskSampler
 from esb.runtime.drift_detector import DriftDetector
 from esb.runtime.free_memory import release_free_memory
 from esb.runtime.inbound import Inbound
@@ -205,6 +206,7 @@ class Bus:
             "deliveries of removed targets": self._park_orphans_unless_changing,
             "the comparison of targets": self.shadow_comparer.compare,
             "canary results": self.canary.update,
+            "the size of the store": DiskSampler(store, clock, self.config.data_folder).sample,
             "free memory": release_free_memory,
             "the clock": partial(check_clock, clock),
         }
