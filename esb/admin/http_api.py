@@ -22,12 +22,16 @@ from esb.admin.cluster_query import SCOPE_HEADER, ClusterQuery
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import ENDPOINTS, Endpoint, openapi_document
 from esb.admin.metrics import Metrics
+from esb.admin.page.site import add_pages
+from esb.admin.page.visit import Site
 from esb.admin.problem_responses import error_response, problem
 from esb.admin.request_parsing import KINDS, BadRequest
+from esb.admin.serializers import to_plain
 from esb.admin.sign_in import FORM_PATHS, SignIn, session_token
 from esb.admin.status_page import RETRY_S, render_status_page, render_unavailable
 from esb.admin.store_access import writable_access
 from esb.clock import SystemClock
+from esb.config.sections.expressions import bus_time_zone
 from esb.errors import Busy, EsbError, StoreError, Unauthorized, describe
 from esb.runtime.bus import Bus
 
@@ -35,10 +39,10 @@ log = logging.getLogger("esb.admin")
 
 MAX_BODY_BYTES = 64_000_000
 _SECURITY_HEADERS = {
-    "Content-Security-Policy": "default-src 'none'; style-src 'self'; base-uri 'none'; form-action 'self'",
+    "Content-Security-Policy": "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; "
+    "connect-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'",
     "X-Content-Type-Options": "nosniff",
     "Referrer-Policy": "no-referrer",
-    "Cache-Control": "no-store",
     "X-Frame-Options": "DENY",
 }
 
@@ -68,7 +72,23 @@ class AdminApi:
         app.router.add_get("/openapi.json", self._serve_openapi)
         app.router.add_get("/style.css", self._serve_style)
         app.router.add_get("/", self._serve_page)
+        add_pages(app, self._site())
+        app.on_response_prepare.append(_add_security_headers)
         return app
+
+    def _site(self) -> Site:
+        control = self._control
+        return Site(
+            name=self._name,
+            call=self._call,
+            now=lambda: control.current_time,
+            zone=lambda: bus_time_zone(control.config),
+        )
+
+    async def _call(self, endpoint: Endpoint, fields: Mapping[str, Any]) -> tuple[int, Any]:
+        """Status and JSON values of an endpoint for the whole group, for a page."""
+        status, response = await self._cluster.query(endpoint, fields)
+        return status, to_plain(response)
 
     @web.middleware
     async def _guard_request(self, request: web.Request, handler: Any) -> web.StreamResponse:
@@ -86,7 +106,6 @@ class AdminApi:
         except Exception:
             log.exception("the admin API failed at %s", request.path)
             response = json_response(500, problem(500, "C500", "the admin API failed; see the log"))
-        response.headers.update(_SECURITY_HEADERS)
         return response
 
     @web.middleware
@@ -96,7 +115,8 @@ class AdminApi:
             request[PRINCIPAL] = SOCKET_OWNER
         if self._hosts and "unmask" in request.query and not self._unmask:
             raise Unauthorized("over TCP hidden values are shown only for keys of [bus] unmask", code="C710")
-        if request.method == "POST" and request.content_type != "application/json" and request.path not in FORM_PATHS:
+        is_form = request.path in FORM_PATHS or request.path.startswith("/ui/")
+        if request.method == "POST" and request.content_type != "application/json" and not is_form:
             raise web.HTTPUnsupportedMediaType
         return await handler(request)
 
@@ -123,6 +143,11 @@ class AdminApi:
 
     async def _serve_page(self, request: web.Request) -> web.Response:
         return await page_response(request, self._cluster.query_path)
+
+
+async def _add_security_headers(request: web.Request, response: web.StreamResponse) -> None:
+    response.headers.update(_SECURITY_HEADERS)
+    response.headers.setdefault("Cache-Control", "no-store")
 
 
 GetResponse = Callable[[str, Mapping[str, Any]], Awaitable[Any]]

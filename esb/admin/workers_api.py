@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Any, Final
-from urllib.parse import parse_qs, urlencode
+from urllib.parse import parse_qs, quote, urlencode
 
 import aiohttp
 import msgspec
@@ -23,9 +23,13 @@ from esb.admin.endpoints import ENDPOINTS, Endpoint
 from esb.admin.http_api import AdminApi, json_response, page_response, parse_request, serve_application
 from esb.admin.merge_responses import AbsentMember, MemberResponse, merge_responses
 from esb.admin.metrics import SILENT_WORKER
+from esb.admin.page.visit import Site
 from esb.admin.problem_responses import problem
+from esb.admin.serializers import to_plain
+from esb.clock import SystemClock
 from esb.config.locations import copy_worker_snapshot
 from esb.config.model import Config
+from esb.config.sections.expressions import bus_time_zone
 from esb.errors import Busy, ConfigError
 from esb.redaction import Secrets
 from esb.runtime.approvals import NotApproved
@@ -203,6 +207,28 @@ class WorkersApi(AdminApi):
         self._hosts = hosts
         self._unmask = config.bus.unmask
         self._client = client
+        self._zone = bus_time_zone(config)
+
+    def _site(self) -> Site:
+        return Site(name=self._name, call=self._call, now=SystemClock().now, zone=lambda: self._zone)
+
+    async def _call(self, endpoint: Endpoint, fields: Mapping[str, Any]) -> tuple[int, Any]:
+        if endpoint.path == "/backup":
+            return 200, to_plain(await back_up_workers(self._data, fields))
+        path, query, body = (
+            {
+                item.name: fields[item.name]
+                for item in endpoint.parameters
+                if item.place == place and item.name in fields
+            }
+            for place in ("path", "query", "body")
+        )
+        address = endpoint.path.format_map({name: quote(value, safe="") for name, value in path.items()})
+        address += f"?{urlencode(query, doseq=True)}" if query else ""
+        status, response = await self._client.request(
+            endpoint.method, address, json.dumps(body).encode() if body else b""
+        )
+        return status, to_plain(response)
 
     def _handler(self, endpoint: Endpoint) -> Any:
         async def handle(request: web.Request) -> web.Response:

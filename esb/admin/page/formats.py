@@ -1,0 +1,69 @@
+"""Numbers, sizes and times as the page writes them. Pure functions."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, tzinfo
+from itertools import pairwise
+from typing import Final
+
+Moment = str | float
+"""A time of the API (ISO 8601 with its offset), or seconds since 1970."""
+
+_TIME_UNITS: Final = (("d", 86400), ("h", 3600), ("min", 60), ("s", 1))
+
+
+def format_number(value: float) -> str:
+    """With groups of thousands. A fraction keeps two significant digits, so that a small rate is not shown as 0."""
+    if value == int(value) or abs(value) >= 10:
+        return f"{value:,.0f}"
+    return f"{value:.2g}" if abs(value) >= 0.01 else "< 0.01"
+
+
+def format_percent(share: float) -> str:
+    """A share between 0 and 1. Only none is 0 % and only all is 100 %."""
+    if 0 < share < 0.001:
+        return "< 0.1 %"
+    if 0.995 <= share < 1:
+        return "> 99 %"
+    return f"{format_number(share * 100)} %"
+
+
+def format_size(size: float) -> str:
+    """Bytes in decimal units."""
+    for unit, factor in (("TB", 1e12), ("GB", 1e9), ("MB", 1e6), ("kB", 1e3)):
+        if size >= factor:
+            return f"{format_number(size / factor)} {unit}"
+    return f"{size:.0f} B"
+
+
+def format_duration(seconds: float) -> str:
+    """In its largest unit; with the next unit for hours and days."""
+    if 0 < seconds < 1:
+        return f"{seconds * 1000:.0f} ms"
+    for (unit, length), (smaller, part) in pairwise(_TIME_UNITS):
+        if seconds >= length:
+            rest = int(seconds % length // part) if length >= 3600 else 0
+            return f"{int(seconds // length)} {unit}" + (f" {rest} {smaller}" if rest else "")
+    return f"{max(0, int(seconds))} s"
+
+
+def to_seconds(moment: Moment) -> float:
+    return datetime.fromisoformat(moment).timestamp() if isinstance(moment, str) else moment
+
+
+def format_age(moment: Moment, now: float) -> str:
+    """ "3 min ago", or "in 3 min"."""
+    seconds = int(now - to_seconds(moment))
+    if seconds == 0:
+        return "just now"
+    return f"{format_duration(seconds)} ago" if seconds > 0 else f"in {format_duration(-seconds)}"
+
+
+def format_moment(moment: Moment, zone: tzinfo = UTC) -> str:
+    """Day and time in a time zone."""
+    return f"{datetime.fromtimestamp(to_seconds(moment), zone):%Y-%m-%d %H:%M:%S %Z}"
+
+
+def format_count(count: int, singular: str, plural: str = "") -> str:
+    """ "1 route", "2 routes"."""
+    return f"{count:,} {singular if count == 1 else plural or singular + 's'}"
