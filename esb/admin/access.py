@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, Final, get_args
 
 from aiohttp import web
@@ -11,6 +11,7 @@ from msgspec import Struct
 from esb.admin.endpoints import Endpoint
 from esb.admin.request_parsing import Forbidden
 from esb.config.model import Role
+from esb.errors import Unauthorized
 
 ROLES: Final[tuple[Role, ...]] = get_args(Role)
 """Each role may do all that the roles before it may."""
@@ -20,12 +21,20 @@ CSRF_FIELD: Final = "csrf"
 
 class Principal(Struct, frozen=True, kw_only=True):
     """The caller of a request. `name` is empty for the socket and the admin key, which stand for no person.
-    `csrf_token` is empty without a browser session."""
+    `csrf_token` is empty without a browser session. `is_remote` is false for the socket, whose owner can read the store
+    anyway."""
 
     name: str = ""
     role: Role
     sees_payloads: bool = False
     csrf_token: str = ""
+    may_unmask: bool = True
+    is_remote: bool = False
+
+    @property
+    def actor(self) -> str:
+        """The name in the journal."""
+        return self.name or "admin key"
 
     def has_role(self, role: Role) -> bool:
         """Whether the caller has this role or a higher one."""
@@ -37,14 +46,17 @@ class Principal(Struct, frozen=True, kw_only=True):
 
 
 SOCKET_OWNER: Final = Principal(role="admin", sees_payloads=True)
-PRINCIPAL: Final = web.RequestKey("principal", Principal)
+FIND_PRINCIPAL: Final[web.RequestKey[Callable[[], Principal | None]]] = web.RequestKey("find_principal")
+"""A request keeps a function, because a stream of events outlasts a change of rights."""
 
 
 def principal_of(request: web.Request) -> Principal:
-    """The caller of a request. Raises HTTPUnauthorized on a path that is open to everyone."""
-    if PRINCIPAL not in request:
+    """The caller of a request, with the rights of this moment. Raises HTTPUnauthorized when the session has ended, and
+    on a path that is open to everyone."""
+    principal = request[FIND_PRINCIPAL]() if FIND_PRINCIPAL in request else None
+    if principal is None:
         raise web.HTTPUnauthorized
-    return request[PRINCIPAL]
+    return principal
 
 
 def require_role(principal: Principal, role: Role) -> None:
@@ -65,9 +77,11 @@ def authorize(principal: Principal, endpoint: Endpoint, parameters: Mapping[str,
     require_role(principal, endpoint.needed_role)
     if endpoint.payloads == "always" or "unmask" in parameters:
         require_payloads(principal)
+    if "unmask" in parameters and not principal.may_unmask:
+        raise Unauthorized("over TCP hidden values are shown only for keys of [bus] unmask", code="C710")
     allowed = dict(parameters)
-    if principal.name and any(item.name == "actor" for item in endpoint.parameters):
-        allowed["actor"] = principal.name
+    if (principal.name or principal.csrf_token) and any(item.name == "actor" for item in endpoint.parameters):
+        allowed["actor"] = principal.actor
     if endpoint.payloads == "partly" and not principal.sees_payloads:
         allowed["withhold"] = "1"
     return allowed

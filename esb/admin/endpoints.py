@@ -584,6 +584,7 @@ def _operation(endpoint: Endpoint) -> dict[str, Any]:
     for status, text in (
         ("400", "invalid request"),
         ("401", "the key is missing or has no permission"),
+        ("403", "the user lacks the role or the right to see payloads"),
         ("404", "not found"),
         ("409", "not possible"),
         ("421", "wrong host name"),

@@ -6,6 +6,8 @@ from __future__ import annotations
 import json
 import logging
 import os
+import re
+import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from importlib.metadata import version
@@ -15,29 +17,37 @@ from typing import Any
 import msgspec
 from aiohttp import web
 from aiohttp.typedefs import Handler
+from prometheus_client import Counter
 
-from esb.admin.access import PRINCIPAL, SOCKET_OWNER
+from esb.admin.access import FIND_PRINCIPAL, SOCKET_OWNER, Principal, authorize, principal_of, require_role
 from esb.admin.addresses import Address, admin_addresses, format_address, short_socket_path
 from esb.admin.cluster_query import SCOPE_HEADER, ClusterQuery
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import ENDPOINTS, Endpoint, openapi_document
+from esb.admin.logins import LoginCheck, Users
 from esb.admin.metrics import Metrics
 from esb.admin.page.site import add_pages
 from esb.admin.page.visit import Site
+from esb.admin.payload_audit import VIEW_ACTION, PayloadAudit
 from esb.admin.problem_responses import error_response, problem
 from esb.admin.request_parsing import KINDS, BadRequest
 from esb.admin.serializers import to_plain
-from esb.admin.sign_in import FORM_PATHS, SignIn, session_token
+from esb.admin.sign_in import FORM_PATHS, SignIn
 from esb.admin.status_page import RETRY_S, render_status_page, render_unavailable
 from esb.admin.store_access import writable_access
 from esb.clock import SystemClock
+from esb.config.model import Config
 from esb.config.sections.expressions import bus_time_zone
-from esb.errors import Busy, EsbError, StoreError, Unauthorized, describe
+from esb.errors import Busy, ConfigError, EsbError, Problem, describe
+from esb.network.server_tls import ServerTls
 from esb.runtime.bus import Bus
+from esb.store import OperatorAction
 
 log = logging.getLogger("esb.admin")
 
 MAX_BODY_BYTES = 64_000_000
+USERS_PATH, VIEWS_PATH = "/worker/users", "/worker/views"
+"""For the supervisor of a worker, on the socket only: it has neither the running configuration nor a store."""
 _SECURITY_HEADERS = {
     "Content-Security-Policy": "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; "
     "connect-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'",
@@ -48,23 +58,36 @@ _SECURITY_HEADERS = {
 
 
 class AdminApi:
-    """The web application of one running bus."""
+    """The web application of one running bus. With a `key` or `hosts` callers must sign in; without both it belongs on
+    a socket that only its owner can open."""
 
     def __init__(
         self, bus: Bus, metrics: Metrics, *, key: str | None = None, hosts: frozenset[str] = frozenset()
     ) -> None:
-        self._name = bus.config.bus.name
         self._metrics = metrics
-        self._key = key
-        self._hosts = hosts
-        self._unmask = bus.config.bus.unmask
         self._control = create_control_bus(bus)
         self._cluster = ClusterQuery(self._control, bus.cluster)
+        self._set_access(bus.config, key, hosts, lambda: bus.config.users, metrics.failed_logins)
+
+    def _set_access(
+        self, config: Config, key: str | None, hosts: frozenset[str], users: Users, failed: Counter
+    ) -> None:
+        clock = SystemClock()
+        self._name = config.bus.name
+        self._hosts = hosts
+        self._audit = PayloadAudit(self._record_view, clock)
+        self._sign_in = None
+        if key is not None or hosts:
+            logins = LoginCheck(key, users, clock, failed.inc)
+            self._sign_in = SignIn(logins, clock, may_unmask=not hosts or bool(config.bus.unmask))
 
     def build_application(self) -> web.Application:
         app = web.Application(client_max_size=MAX_BODY_BYTES, middlewares=[self._guard_request])
-        if self._key is not None:
-            SignIn(self._key, SystemClock()).add_to(app)
+        if self._sign_in is None:
+            app.router.add_get(USERS_PATH, self._serve_users)
+            app.router.add_post(VIEWS_PATH, self._serve_view)
+        else:
+            self._sign_in.add_to(app)
         app.middlewares.append(self._check_request)
         for endpoint in ENDPOINTS:
             app.router.add_route(endpoint.method, endpoint.path, self._handler(endpoint))
@@ -85,16 +108,16 @@ class AdminApi:
             zone=lambda: bus_time_zone(control.config),
         )
 
-    async def _call(self, endpoint: Endpoint, fields: Mapping[str, Any]) -> tuple[int, Any]:
+    async def _call(self, caller: Principal, endpoint: Endpoint, fields: Mapping[str, Any]) -> tuple[int, Any]:
         """Status and JSON values of an endpoint for the whole group, for a page."""
-        status, response = await self._cluster.query(endpoint, fields)
+        status, response = await self._answer(caller, endpoint, fields)
         return status, to_plain(response)
 
     @web.middleware
     async def _guard_request(self, request: web.Request, handler: Any) -> web.StreamResponse:
         """Checks the host. Every error becomes problem+json without internal details."""
         try:
-            if self._hosts and request.host.rpartition(":")[0] not in self._hosts:
+            if self._hosts and re.sub(r":\d*$", "", request.host).lower() not in self._hosts:
                 raise web.HTTPMisdirectedRequest
             response: web.StreamResponse = await handler(request)
         except web.HTTPException as error:
@@ -110,11 +133,9 @@ class AdminApi:
 
     @web.middleware
     async def _check_request(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """Checks the right to unmask and the content type, after the key."""
-        if self._key is None:
-            request[PRINCIPAL] = SOCKET_OWNER
-        if self._hosts and "unmask" in request.query and not self._unmask:
-            raise Unauthorized("over TCP hidden values are shown only for keys of [bus] unmask", code="C710")
+        """Checks the content type, after the login."""
+        if self._sign_in is None:
+            request[FIND_PRINCIPAL] = lambda: SOCKET_OWNER
         is_form = request.path in FORM_PATHS or request.path.startswith("/ui/")
         if request.method == "POST" and request.content_type != "application/json" and not is_form:
             raise web.HTTPUnsupportedMediaType
@@ -122,13 +143,38 @@ class AdminApi:
 
     def _handler(self, endpoint: Endpoint) -> Any:
         async def handle(request: web.Request) -> web.Response:
+            caller = principal_of(request)
+            require_role(caller, endpoint.needed_role)
             fields = await parse_request(endpoint, request)
-            status, response = await self._cluster.query(endpoint, fields, request.headers.get(SCOPE_HEADER, ""))
-            if endpoint.path == "/ready" and response["state"] != "ready":
+            status, response = await self._answer(caller, endpoint, fields, request.headers.get(SCOPE_HEADER, ""))
+            if endpoint.path == "/ready" and status == 200 and response["state"] != "ready":
                 status = 503
             return json_response(status, response)
 
         return handle
+
+    async def _answer(
+        self, caller: Principal, endpoint: Endpoint, fields: Mapping[str, Any], scope: str = ""
+    ) -> tuple[int, Any]:
+        """Status and response of the whole group, with the rights of the caller. Raises EsbError."""
+        allowed = authorize(caller, endpoint, fields)
+        status, response = await self._query(endpoint, allowed, scope)
+        if status == 200:
+            await self._audit.record(caller, endpoint, allowed, response)
+        return status, response
+
+    async def _query(self, endpoint: Endpoint, fields: Mapping[str, Any], scope: str) -> tuple[int, Any]:
+        return await self._cluster.query(endpoint, fields, scope)
+
+    async def _record_view(self, actor: str, object: str) -> None:
+        await self._control.record_action(OperatorAction(what=VIEW_ACTION, actor=actor), object)
+
+    async def _serve_view(self, request: web.Request) -> web.Response:
+        await self._record_view(*msgspec.json.decode(await request.read(), type=tuple[str, str]))
+        return json_response(200, {})
+
+    async def _serve_users(self, request: web.Request) -> web.Response:
+        return json_response(200, self._control.config.users)
 
     async def _serve_metrics(self, request: web.Request) -> web.Response:
         body = self._metrics.render(await self._control.status({}))
@@ -156,21 +202,21 @@ GetResponse = Callable[[str, Mapping[str, Any]], Awaitable[Any]]
 async def page_response(request: web.Request, get: GetResponse) -> web.Response:
     """The status page, or 503 with a page that says why there is no status."""
     try:
-        page = await render_page(get, signed_in=bool(session_token(request)))
+        page = await render_page(get, csrf_token=principal_of(request).csrf_token)
     except EsbError as error:
         page = render_unavailable(describe(error))
         return web.Response(status=503, text=page, content_type="text/html", headers={"Retry-After": str(RETRY_S)})
     return web.Response(text=page, content_type="text/html")
 
 
-async def render_page(get: GetResponse, *, signed_in: bool = False) -> str:
+async def render_page(get: GetResponse, *, csrf_token: str = "") -> str:
     """The status page. `get` gives the response to a path. Raises Busy when that is a refusal."""
     dead_letters: dict[str, Any] = {kind: await get("/held/{kind}", {"kind": kind, "limit": 50}) for kind in KINDS}
     status = await get("/status", {})
     for response in (status, *dead_letters.values()):
         if "title" in response:
             raise Busy(response["title"])
-    return render_status_page(status, None, dead_letters, signed_in=signed_in)
+    return render_status_page(status, None, dead_letters, csrf_token=csrf_token)
 
 
 def create_control_bus(bus: Bus) -> ControlBus:
@@ -218,6 +264,7 @@ def serve_api(bus: Bus, metrics: Metrics) -> AbstractAsyncContextManager[str]:
     addresses = admin_addresses(bus.config)
     is_worker = bus.cluster.workers.own_folder is not None  # the socket of the whole bus is its supervisor's
     return serve_application(
+        bus.config,
         addresses[-1:] if is_worker else addresses,
         key,
         lambda key, hosts: AdminApi(bus, metrics, key=key, hosts=hosts).build_application(),
@@ -226,7 +273,10 @@ def serve_api(bus: Bus, metrics: Metrics) -> AbstractAsyncContextManager[str]:
 
 @asynccontextmanager
 async def serve_application(
-    addresses: Sequence[Address], key: str | None, application: Callable[[str | None, frozenset[str]], web.Application]
+    config: Config,
+    addresses: Sequence[Address],
+    key: str | None,
+    application: Callable[[str | None, frozenset[str]], web.Application],
 ) -> AsyncIterator[str]:
     """Serves an application at each address, and gives the addresses as text. The key is for the last address, which
     is the configured one. A socket beside it is protected by its file mode."""
@@ -237,13 +287,24 @@ async def serve_application(
                 runner = await stack.enter_async_context(_open_runner(application(own_key, frozenset())))
                 await _listen_on_socket(runner, address)
                 continue
-            if key is None:
-                raise StoreError(f"the admin API on {address} needs a key: [bus] admin_key")
             host, _, port = address.rpartition(":")
-            hosts = frozenset({"127.0.0.1", "localhost", "[::1]", host})
+            hosts = frozenset(map(str.lower, {"127.0.0.1", "localhost", "[::1]", host, *config.bus.admin_hosts}))
             runner = await stack.enter_async_context(_open_runner(application(key, hosts)))
-            await web.TCPSite(runner, host.strip("[]"), int(port)).start()
+            await web.TCPSite(runner, host.strip("[]"), int(port), ssl_context=_load_tls(config)).start()
         yield " and ".join(map(format_address, reversed(addresses)))
+
+
+def _load_tls(config: Config) -> ssl.SSLContext | None:
+    """The context of `[bus] admin_tls`; it follows changes of the files. Raises ConfigError."""
+    tls, folder = config.bus.admin_tls, config.folder
+    if tls is None:
+        return None
+    client_ca = None if tls.client_ca is None else folder / tls.client_ca
+    try:
+        return ServerTls(folder / tls.cert, folder / tls.key, client_ca, SystemClock(), ["http/1.1"]).context()
+    except OSError as error:
+        fault = Problem("E731", f"admin_tls cannot be used: {error}", "name PEM files that belong together")
+        raise ConfigError(config.locate(("bus", "admin_tls"), fault)) from error
 
 
 @asynccontextmanager

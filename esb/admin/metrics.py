@@ -18,6 +18,11 @@ SILENT_WORKER = f'# HELP esb_problem {_PROBLEM_HELP}\n# TYPE esb_problem gauge\n
 _BUCKETS_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 300, 3600)
 
 
+def count_failed_logins(registry: CollectorRegistry) -> Counter:
+    """The counter of the process that serves `[bus] admin`: a bus, or the supervisor of its workers."""
+    return Counter("esb_failed_logins", "Refused keys and passwords at the admin address", registry=registry)
+
+
 class Metrics:
     """Implements the counters that the bus updates, with cached label children. Each bus has a registry of its own."""
 
@@ -84,6 +89,7 @@ class Metrics:
         self._connections = Gauge(
             "esb_open_connections", "Open connections of a source or target", ["component"], registry=registry
         )
+        self.failed_logins = count_failed_logins(registry)
         self._routes: dict[str, tuple[Any, Any]] = {}
         self._pairs: dict[tuple[str, str], tuple[Any, Any, Any]] = {}
 

@@ -1,89 +1,45 @@
-"""The admin key over TCP: checks it, slows down guessing, and gives browsers a session for reading the page."""
+"""Signing in at `[bus] admin`: finds the caller of each request by its key or its session, and refuses forged
+requests."""
 
 from __future__ import annotations
 
-import hashlib
 import hmac
 import logging
-import secrets
+import re
+from datetime import UTC
+from functools import partial
 from typing import Final
 from urllib.parse import parse_qs
 
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-from esb.admin.access import PRINCIPAL, SOCKET_OWNER, Principal
-from esb.admin.status_page import render_sign_in
+from esb.admin.access import CSRF_FIELD, FIND_PRINCIPAL, Principal
+from esb.admin.logins import Login, LoginCheck
+from esb.admin.page.rendering import render
+from esb.admin.request_parsing import Forbidden
+from esb.admin.sessions import Sessions
 from esb.clock import Clock
+from esb.config.credentials import hash_key
 from esb.errors import Busy
 
 log = logging.getLogger("esb.admin")
 
-SESSION_S: Final = 12 * 3600
-MAX_SESSIONS: Final = 1000
-"""With one more session the oldest ends."""
-REFUSAL_DELAY_S: Final = 0.5
-MAX_WAIT_S: Final = 5.0
-"""An address whose wrong keys have added up to a longer wait is refused at once."""
 MAX_FORM_BYTES: Final = 16_000
 FORM_PATHS: Final = frozenset({"/login", "/logout"})
-_OPEN_PATHS: Final = FORM_PATHS | {"/style.css"}
-
-
-class KeyCheck:
-    """Compares keys. Each wrong key delays all later answers to its address, so that guessing in parallel is no
-    faster."""
-
-    def __init__(self, key: str, clock: Clock) -> None:
-        self._digest = _digest(key)
-        self._clock = clock
-        self._answer_at: dict[str, float] = {}
-
-    async def accepts(self, key: str, address: str) -> bool:
-        """Whether the key is right. Raises Busy, without looking at the key, after too many wrong ones."""
-        now = self._clock.now()
-        self._answer_at = {name: at for name, at in self._answer_at.items() if at > now}
-        wait = self._answer_at.get(address, now) - now
-        if wait >= MAX_WAIT_S:
-            raise Busy("too many wrong keys from this address; try again in a few seconds")
-        is_right = hmac.compare_digest(_digest(key), self._digest)
-        if not is_right:
-            log.warning("admin login from %s refused: wrong key", address)
-            wait += REFUSAL_DELAY_S
-            self._answer_at[address] = now + wait
-        if wait:
-            await self._clock.sleep(wait)
-        return is_right
-
-
-class Sessions:
-    """The sessions of browsers. They are in memory only: a restart ends them."""
-
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
-        self._ends: dict[bytes, float] = {}
-
-    def begin(self) -> str:
-        """Returns the token of a new session."""
-        if len(self._ends) >= MAX_SESSIONS:
-            del self._ends[next(iter(self._ends))]
-        token = secrets.token_urlsafe(32)
-        self._ends[_digest(token)] = self._clock.now() + SESSION_S
-        return token
-
-    def is_valid(self, token: str) -> bool:
-        return self._ends.get(_digest(token), 0.0) > self._clock.now()
-
-    def end(self, token: str) -> None:
-        self._ends.pop(_digest(token), None)
+CSRF_HEADER: Final = "X-CSRF-Token"
+_OPEN_PATH: Final = re.compile(r"/login|/style\.css|/static/.+")
+_PAGE_ADDRESS: Final = re.compile(r"/(ui/[!-~]*|\?[!-~]*)?")
+"""A page of this site, with its query."""
 
 
 class SignIn:
-    """Decides who gets a response. The key opens everything, a session only `GET /`."""
+    """Decides who gets a response. `may_unmask` is false where hidden values are shown to nobody."""
 
-    def __init__(self, key: str, clock: Clock) -> None:
-        self._keys = KeyCheck(key, clock)
+    def __init__(self, logins: LoginCheck, clock: Clock, *, may_unmask: bool) -> None:
+        self._logins = logins
         self._sessions = Sessions(clock)
+        self._may_unmask = may_unmask
 
     def add_to(self, app: web.Application) -> None:
         """Protects all routes of an application."""
@@ -94,44 +50,69 @@ class SignIn:
 
     @web.middleware
     async def _guard(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        is_page = request.path == "/"
-        if request.path in _OPEN_PATHS:
+        if _OPEN_PATH.fullmatch(request.path):
             return await handler(request)
-        if is_page and self._sessions.is_valid(session_token(request)):
-            request[PRINCIPAL] = Principal(role="viewer")
-            return await handler(request)
-        key = request.headers.get("Authorization")
-        if key is not None and await self._keys.accepts(key.removeprefix("Bearer "), request.remote or "the socket"):
-            request[PRINCIPAL] = SOCKET_OWNER
-            return await handler(request)
-        if is_page and "text/html" in request.headers.get("Accept", ""):
-            return _form(401)
-        raise web.HTTPUnauthorized
+        token, key = session_token(request), request.headers.get("Authorization")
+        if (principal := self._find_in_session(token)) is not None:
+            await _refuse_forgery(request, principal)
+            request[FIND_PRINCIPAL] = partial(self._find_in_session, token)
+        elif key is not None and (login := await self._logins.check(key.removeprefix("Bearer "), _address(request))):
+            request[FIND_PRINCIPAL] = partial(self._find_principal, login)
+        elif request.path == "/logout":
+            return _redirect("/login")
+        elif _PAGE_ADDRESS.fullmatch(request.raw_path) and "text/html" in request.headers.get("Accept", ""):
+            is_read = request.method == "GET"
+            error = "" if is_read else "Your session has ended, and nothing was changed. Sign in and try again."
+            return _form(401, error, request.raw_path if is_read else "/")
+        else:
+            raise web.HTTPUnauthorized
+        return await handler(request)
+
+    def _find_in_session(self, token: str) -> Principal | None:
+        session = self._sessions.find(token)
+        principal = None if session is None else self._find_principal(session.login, session.csrf_token)
+        if principal is None:
+            self._sessions.end(token)
+        return principal
+
+    def _find_principal(self, login: Login, csrf_token: str = "") -> Principal | None:
+        """The rights that a login has now; None when its user is gone or has another key or password."""
+        caller = partial(Principal, name=login.user, csrf_token=csrf_token, may_unmask=self._may_unmask, is_remote=True)
+        if not login.user:
+            return caller(role="admin", sees_payloads=True)
+        user = self._logins.users().get(login.user)
+        if user is None or login.credential_hash not in (user.key_hash, user.password_hash):
+            return None
+        return caller(role=user.role, sees_payloads=user.payloads)
 
     async def _serve_form(self, request: web.Request) -> web.Response:
         return _form(200)
 
     async def _sign_in(self, request: web.Request) -> web.Response:
-        _refuse_other_sites(request)
-        form = await request.clone(client_max_size=MAX_FORM_BYTES).read()
-        key = parse_qs(form.decode("utf-8", "replace")).get("key", [""])[0]
+        if _is_from_other_site(request):
+            raise web.HTTPUnauthorized
+        form = parse_qs((await request.clone(client_max_size=MAX_FORM_BYTES).read()).decode("utf-8", "replace"))
+        name, secret, page = (form.get(field, [""])[0] for field in ("user", "key", "next"))
+        page = page if _PAGE_ADDRESS.fullmatch(page) else "/"
         try:
-            if not await self._keys.accepts(key, request.remote or "the socket"):
-                return _form(401, "This is not the admin key.")
+            login = await self._logins.check(secret, _address(request), name.strip().lower())
         except Busy:
-            return _form(429, "Too many wrong keys. Try again in a few seconds.")
-        log.info("admin login from %s", request.remote)
-        response = web.Response(status=303, headers={"Location": "/"})
+            return _form(429, "Too many wrong attempts. Try again in a few seconds.", page, name)
+        if login is None:
+            error = "The user or the password is wrong." if name else "This is no key. A password needs its user."
+            return _form(401, error, page, name)
+        log.info("admin login from %s as %s", _address(request), login.user or "the admin key")
+        self._sessions.end(session_token(request))
+        response = _redirect(page)
         response.set_cookie(
-            _cookie_name(request), self._sessions.begin(), httponly=True, samesite="Strict",
+            _cookie_name(request), self._sessions.begin(login), httponly=True, samesite="Lax",
             secure=request.secure or request.headers.get("X-Forwarded-Proto") == "https",
         )  # fmt: skip
         return response
 
     async def _sign_out(self, request: web.Request) -> web.Response:
-        _refuse_other_sites(request)
         self._sessions.end(session_token(request))
-        response = web.Response(status=303, headers={"Location": "/login"})
+        response = _redirect("/login")
         response.del_cookie(_cookie_name(request))
         return response
 
@@ -147,14 +128,37 @@ def _cookie_name(request: web.Request) -> str:
     return f"esb_session_{port}" if port.isascii() and port.isdigit() else "esb_session"
 
 
-def _refuse_other_sites(request: web.Request) -> None:
-    if request.headers.get("Sec-Fetch-Site", "none") not in ("same-origin", "none"):
-        raise web.HTTPUnauthorized
+async def _refuse_forgery(request: web.Request, principal: Principal) -> None:
+    """A browser sends its cookie with requests that other sites cause. Those may only open a page."""
+    if request.method in ("GET", "HEAD"):
+        if _is_from_other_site(request) and not (_PAGE_ADDRESS.fullmatch(request.raw_path) and _is_link(request)):
+            raise Forbidden("another site may only link to a page")
+        return
+    try:
+        sent = request.headers.get(CSRF_HEADER) or (await request.post()).get(CSRF_FIELD)
+    except (ValueError, LookupError):
+        sent = None
+    is_right = isinstance(sent, str) and hmac.compare_digest(hash_key(sent), hash_key(principal.csrf_token))
+    if not is_right or _is_from_other_site(request):
+        raise Forbidden("the request lacks the token of this session; load the page again")
 
 
-def _form(status: int, error: str = "") -> web.Response:
-    return web.Response(status=status, text=render_sign_in(error), content_type="text/html")
+def _is_from_other_site(request: web.Request) -> bool:
+    return request.headers.get("Sec-Fetch-Site", "none") not in ("same-origin", "none")
 
 
-def _digest(text: str) -> bytes:
-    return hashlib.sha256(text.encode("utf-8", "surrogatepass")).digest()
+def _is_link(request: web.Request) -> bool:
+    return request.headers.get("Sec-Fetch-Dest") == "document" and "unmask" not in request.query
+
+
+def _address(request: web.Request) -> str:
+    return request.remote or "the socket"
+
+
+def _redirect(page: str) -> web.Response:
+    return web.Response(status=303, headers={"Location": page})
+
+
+def _form(status: int, error: str = "", page: str = "/", name: str = "") -> web.Response:
+    text = render("sign_in.html", now=0, zone=UTC, error=error, page=page, name=name)
+    return web.Response(status=status, text=text, content_type="text/html")

@@ -33,7 +33,7 @@ def render_status_page(
     held: Mapping[str, Any],
     *,
     inline: bool = False,
-    signed_in: bool = False,
+    csrf_token: str = "",
 ) -> str:
     """The page as HTML. `account` is a recount; without one the totals of the status count. `inline` includes the style
     sheet, for a page in a single file."""
@@ -48,14 +48,9 @@ def render_status_page(
     return _render(
         "status.html", status=status, held=held, incidents=incidents, concerned=concerned, of_route=of_route,
         problems=sum(item.severity != "paused" for item in incidents), recounted=account is not None,
-        now=format_time(time()), signed_in=signed_in, refresh_s=0 if inline else REFRESH_S,
+        now=format_time(time()), csrf_token=csrf_token, refresh_s=0 if inline else REFRESH_S,
         style=(_TEMPLATE_FOLDER / "style.css").read_text() if inline else "",
     )  # fmt: skip
-
-
-def render_sign_in(error: str) -> str:
-    """The form that asks for the admin key."""
-    return _render("sign_in.html", error=error)
 
 
 def render_unavailable(reason: str) -> str:

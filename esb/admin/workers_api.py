@@ -15,20 +15,28 @@ import aiohttp
 import msgspec
 from aiohttp import web
 from msgspec import Struct
+from prometheus_client import CollectorRegistry, generate_latest
+from yarl import URL
 
 from esb.admin.addresses import admin_addresses
 from esb.admin.backup import back_up_workers
 from esb.admin.cluster_query import SCOPE_HEADER
 from esb.admin.endpoints import ENDPOINTS, Endpoint
-from esb.admin.http_api import AdminApi, json_response, page_response, parse_request, serve_application
+from esb.admin.http_api import (
+    USERS_PATH,
+    VIEWS_PATH,
+    AdminApi,
+    json_response,
+    page_response,
+    serve_application,
+)
 from esb.admin.merge_responses import AbsentMember, MemberResponse, merge_responses
-from esb.admin.metrics import SILENT_WORKER
+from esb.admin.metrics import SILENT_WORKER, count_failed_logins
 from esb.admin.page.visit import Site
 from esb.admin.problem_responses import problem
-from esb.admin.serializers import to_plain
 from esb.clock import SystemClock
 from esb.config.locations import copy_worker_snapshot
-from esb.config.model import Config
+from esb.config.model import Config, UserSpec
 from esb.config.sections.expressions import bus_time_zone
 from esb.errors import Busy, ConfigError
 from esb.redaction import Secrets
@@ -66,6 +74,20 @@ def merge_metrics(texts: Mapping[str, str]) -> str:
     return "".join(f"{line}\n" for head, samples in families.values() for line in (*head, *samples))
 
 
+def encode_request(endpoint: Endpoint, fields: Mapping[str, Any]) -> tuple[str, bytes]:
+    """The path with its query, and the body, that carry these parameters."""
+
+    def select(place: str) -> dict[str, Any]:
+        names = (item.name for item in endpoint.parameters if item.place == place)
+        return {name: fields[name] for name in names if name in fields}
+
+    path = endpoint.path.format_map({name: quote(str(value), safe="") for name, value in select("path").items()})
+    query = urlencode(select("query"), doseq=True)
+    return f"{path}?{query}" if query else path, json.dumps(
+        select("body")
+    ).encode() if endpoint.method == "POST" else b""
+
+
 class OtherNodes(Struct, frozen=True):
     """The responses of nodes on other machines, as one worker has collected them."""
 
@@ -95,12 +117,15 @@ def _timed_out(item: MemberResponse) -> MemberResponse:
 class WorkersClient:
     """Sends requests to the workers of one machine. `sockets` has the admin socket of each by name. With
     `has_other_nodes` one of the workers also asks the nodes on other machines. `data_folder` keeps the files for the
-    next start."""
+    next start. `users` are those of the configuration that the workers run."""
 
     def __init__(self, sockets: Mapping[str, Path]) -> None:
         self.sockets = sockets
         self.has_other_nodes = False
         self.data_folder: Path | None = None
+        self.users: Mapping[str, UserSpec] = {}
+        self.registry = CollectorRegistry()
+        self.failed_logins = count_failed_logins(self.registry)
         self._changing = asyncio.Lock()
 
     async def request(self, method: str, path: str, body: bytes = b"", *, here: bool = False) -> tuple[int, Any]:
@@ -142,7 +167,23 @@ class WorkersClient:
         """Applies a change to all workers or to none: a dry run asks each of them first. Changes run one at a time,
         because two could reach the workers in different orders."""
         async with self._changing:
-            return await self._change_all(path, fields)
+            result = await self._change_all(path, fields)
+            await self._read_users()
+            return result
+
+    async def _read_users(self) -> None:
+        """Runs after each change, so also with each `promote`: that finds a change which came from another node."""
+        for item in await self._request_any("GET", USERS_PATH, b""):
+            if item.status == 200:
+                self.users = msgspec.convert(item.answer, dict[str, UserSpec])
+
+    async def record_view(self, actor: str, object: str) -> None:
+        """Writes a view of payloads to the journal of one worker. Raises Busy."""
+        status, response = merge_responses(
+            await self._request_any("POST", VIEWS_PATH, json.dumps([actor, object]).encode())
+        )
+        if status != 200:
+            raise Busy(response["title"])
 
     async def _change_all(self, path: str, fields: Mapping[str, Any]) -> tuple[int, Any]:
         async def request_change(**more: Any) -> tuple[int, Any]:
@@ -187,7 +228,9 @@ class WorkersClient:
             headers = {SCOPE_HEADER: scope, **({"Content-Type": "application/json"} if method == "POST" else {})}
             async with (
                 aiohttp.ClientSession(connector=connector, timeout=REQUEST_TIMEOUTS[method]) as session,
-                session.request(method, f"http://esb{path}", data=body or None, headers=headers) as response,
+                session.request(
+                    method, URL(f"http://esb{path}", encoded=True), data=body or None, headers=headers
+                ) as response,
             ):
                 text = await response.text()
                 return response.status, json.loads(text) if text[:1] in ("{", "[") else text
@@ -201,53 +244,30 @@ class WorkersApi(AdminApi):
     def __init__(
         self, config: Config, client: WorkersClient, *, key: str | None = None, hosts: frozenset[str] = frozenset()
     ) -> None:
-        self._name = config.bus.name
         self._data = config.data_folder
-        self._key = key
-        self._hosts = hosts
-        self._unmask = config.bus.unmask
         self._client = client
+        self._set_access(config, key, hosts, lambda: client.users, client.failed_logins)
         self._zone = bus_time_zone(config)
 
     def _site(self) -> Site:
         return Site(name=self._name, call=self._call, now=SystemClock().now, zone=lambda: self._zone)
 
-    async def _call(self, endpoint: Endpoint, fields: Mapping[str, Any]) -> tuple[int, Any]:
+    async def _query(self, endpoint: Endpoint, fields: Mapping[str, Any], scope: str) -> tuple[int, Any]:
         if endpoint.path == "/backup":
-            return 200, to_plain(await back_up_workers(self._data, fields))
-        path, query, body = (
-            {
-                item.name: fields[item.name]
-                for item in endpoint.parameters
-                if item.place == place and item.name in fields
-            }
-            for place in ("path", "query", "body")
-        )
-        address = endpoint.path.format_map({name: quote(value, safe="") for name, value in path.items()})
-        address += f"?{urlencode(query, doseq=True)}" if query else ""
-        status, response = await self._client.request(
-            endpoint.method, address, json.dumps(body).encode() if body else b""
-        )
-        return status, to_plain(response)
+            return 200, await back_up_workers(self._data, fields)
+        return await self._client.request(endpoint.method, *encode_request(endpoint, fields), here=scope == "here")
 
-    def _handler(self, endpoint: Endpoint) -> Any:
-        async def handle(request: web.Request) -> web.Response:
-            if endpoint.path == "/backup":
-                return json_response(200, await back_up_workers(self._data, await parse_request(endpoint, request)))
-            here = request.headers.get(SCOPE_HEADER) == "here"
-            status, response = await self._client.request(
-                request.method, request.path_qs, await request.read(), here=here
-            )
-            if endpoint.path == "/ready" and status == 200 and response["state"] != "ready":
-                status = 503
-            return json_response(status, response)
+    async def _record_view(self, actor: str, object: str) -> None:
+        await self._client.record_view(actor, object)
 
-        return handle
+    async def _serve_users(self, request: web.Request) -> web.Response:
+        return json_response(200, self._client.users)
 
     async def _serve_metrics(self, request: web.Request) -> web.Response:
         texts = {name: await self._client.request_worker(name, "GET", "/metrics") for name in self._client.sockets}
         body = merge_metrics(
             {name: str(text) if status == 200 else SILENT_WORKER for name, (status, text) in texts.items()}
+            | {"supervisor": generate_latest(self._client.registry).decode()}
         )
         return web.Response(text=body, headers={"Content-Type": "text/plain; version=0.0.4; charset=utf-8"})
 
@@ -262,9 +282,11 @@ class WorkersApi(AdminApi):
 def serve_workers_api(config: Config, client: WorkersClient) -> AbstractAsyncContextManager[str]:
     """Serves the API at the admin address of the configuration and gives the address."""
     client.data_folder = config.data_folder
+    client.users = config.users
     client.has_other_nodes = config.bus.broker != "embedded"
     key = None if config.bus.admin_key is None else Secrets(config.secrets, config.folder).read(config.bus.admin_key)
     return serve_application(
+        config,
         admin_addresses(config),
         key,
         lambda key, hosts: WorkersApi(config, client, key=key, hosts=hosts).build_application(),

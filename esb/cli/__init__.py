@@ -58,6 +58,7 @@ COMMANDS = {
     "lookups": "lookups:lookups",
     "contracts": "contracts:contracts",
     "key": "secrets:key",
+    "user": "users:user",
     "secrets": "secrets:secrets",
     "doctor": "doctor:doctor",
 }
@@ -111,6 +112,7 @@ ABOUT = {
     "lookups": "Read lookups from databases",
     "contracts": "Compare versions of a contract",
     "key": "Create API keys",
+    "user": "Make keys and password hashes for users",
     "secrets": "List secrets without their values",
     "doctor": "Check the machine, the configuration and the store",
 }

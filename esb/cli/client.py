@@ -6,6 +6,7 @@ import asyncio
 import getpass
 import json
 import os
+import ssl
 import time
 from collections.abc import Mapping
 from contextlib import nullcontext, suppress
@@ -201,22 +202,42 @@ async def _call_any_address(config: Config, method: str, path: str, request: Map
     for socket in sockets:
         with suppress(NotConnected):
             return await _request(socket, None, method, path, request)
-    name = config.bus.admin_key
-    key = None if name is None else Secrets(config.secrets, config.folder).read(name)
-    return await _request(configured, key, method, path, request)
+    name, key = config.bus.admin_key, os.environ.get("ESB_USER_KEY") or None
+    if key is None and name is not None:
+        key = Secrets(config.secrets, config.folder).read(name)
+    return await _request(configured, key, method, path, request, _client_tls(config, configured))
 
 
-async def _request(address: Address, key: str | None, method: str, path: str, request: Mapping[str, Any]) -> Any:
+def _client_tls(config: Config, address: Address) -> ssl.SSLContext | None:
+    """Trusts the certificate of `[bus] admin_tls` itself, under any name: the address may be that of every interface.
+    Where the file is missing, the authorities of the system check the server."""
+    if config.bus.admin_tls is None or isinstance(address, Path):
+        return None
+    try:
+        text = (config.folder / config.bus.admin_tls.cert).read_text("latin-1")
+        own = text[text.index(ssl.PEM_HEADER) : text.index(ssl.PEM_FOOTER) + len(ssl.PEM_FOOTER)]
+        context = ssl.create_default_context(cadata=own)
+    except (OSError, ValueError):
+        return ssl.create_default_context()
+    context.check_hostname = False
+    context.verify_flags = ssl.VERIFY_X509_PARTIAL_CHAIN
+    return context
+
+
+async def _request(
+    address: Address, key: str | None, method: str, path: str, request: Mapping[str, Any],
+    tls: ssl.SSLContext | None = None,
+) -> Any:  # fmt: skip
     import aiohttp
 
     filled_path, fields = _fill_path(path, request)
-    url = f"http://{'esb' if isinstance(address, Path) else address}{filled_path}"
+    url = f"{'https' if tls else 'http'}://{'esb' if isinstance(address, Path) else address}{filled_path}"
     content: dict[str, Any] = {"json": fields} if method == "POST" else {"params": _query_pairs(fields)}
     headers = {} if key is None else {"Authorization": f"Bearer {key}"}
     timeout = aiohttp.ClientTimeout(total=REQUEST_TIMEOUT_S.get(path, 300))
     try:
         with short_socket_path(address) if isinstance(address, Path) else nullcontext("") as socket:
-            connector = aiohttp.UnixConnector(path=socket) if socket else aiohttp.TCPConnector()
+            connector = aiohttp.UnixConnector(path=socket) if socket else aiohttp.TCPConnector(ssl=tls or True)
             async with (
                 aiohttp.ClientSession(connector=connector, headers=headers, timeout=timeout) as session,
                 session.request(method, url, **content) as response,

@@ -11,7 +11,7 @@ GROUPS: Final = {
         "They need no running bus.",
         (
             *("init", "new", "check", "fmt", "render", "graph", "test", "mock", "explain", "eval", "convert"),
-            *("record", "plugin", "library", "contracts", "schemas", "lookups", "key", "secrets", "doctor"),
+            *("record", "plugin", "library", "contracts", "schemas", "lookups", "key", "user", "secrets", "doctor"),
         ),
     ),
     "Monitoring": (

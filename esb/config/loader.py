@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from esb.config.contracts.sensitive_fields import sensitive_fields
 from esb.config.lint.linter import Linter
-from esb.config.model import BusSettings, Config, Defaults, Listener, MapSpec, OutcomeSpec, Place, TargetSpec
+from esb.config.model import BusSettings, Config, Defaults, Listener, MapSpec, OutcomeSpec, Place, TargetSpec, UserSpec
 from esb.config.policies.retry import RetryPolicy
 from esb.config.sections import settings
 from esb.config.sections import short_forms as forms
@@ -155,6 +155,7 @@ class ConfigBuilder:
             defaults=defaults,
             secrets=secrets,
             auth=auth,
+            users=self._read_structs("user", UserSpec, UserSpec()),
             listeners=listeners,
             retry=retry,
             namespaces=settings.read_namespaces(self._section("namespaces"), self._diagnostics),

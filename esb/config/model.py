@@ -303,6 +303,16 @@ class Canary(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 Role = Literal["viewer", "operator", "admin"]
 
 
+class UserSpec(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """One `[user.NAME]`: a person or a program that signs in at `[bus] admin`."""
+
+    about: str = ""
+    role: Role = "viewer"
+    payloads: bool = False
+    password_hash: str = ""
+    key_hash: str = ""
+
+
 class BusSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """`[bus]`. `data` is relative to the folder of the main file. `admin` defaults to `unix:DATA/admin.sock`."""
 
@@ -317,6 +327,8 @@ class BusSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     http: str = "127.0.0.1:8080"
     admin: str = ""
     admin_key: str | None = None
+    admin_tls: TlsOptions | None = None
+    admin_hosts: tuple[str, ...] = ()
     plugins: str | None = None
     library: tuple[str, ...] = ()
     time_zone: str = "UTC"
@@ -467,6 +479,7 @@ class Config(Struct, frozen=True, kw_only=True):
     defaults: Defaults
     secrets: Mapping[str, str] = {}
     auth: Mapping[str, AuthSpec] = {}
+    users: Mapping[str, UserSpec] = {}
     listeners: Mapping[str, Listener] = {}
     retry: Mapping[str, RetryPolicy] = {}
     namespaces: Mapping[str, str] = {}

@@ -209,7 +209,8 @@ async def roll_back(bus: Bus, name: str, act: OperatorAction, *, dry: bool = Fal
 def _for_rollback(running: Config, earlier: Config) -> Config:
     """The earlier configuration with the admin address that is open now. Raises ConfigError when other settings need a
     restart."""
-    config = replace(earlier, bus=replace(earlier.bus, admin=running.bus.admin, admin_key=running.bus.admin_key))
+    address = {name: getattr(running.bus, name) for name in ("admin", "admin_key", "admin_tls", "admin_hosts")}
+    config = replace(earlier, bus=replace(earlier.bus, **address))
     if problems := find_restart_problems(running, config, {}):
         hint = f"put its earlier value back into the file, restart the bus, then esb rollback {earlier.hash[:12]}"
         raise ConfigError([replace(problem, hint=hint) for problem in problems])

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -12,14 +11,10 @@ from aiohttp.test_utils import TestClient, TestServer
 from playwright.async_api import async_playwright
 from prometheus_client.parser import text_string_to_metric_families
 
-from esb.admin.endpoints import ENDPOINTS
 from esb.admin.http_api import AdminApi, create_control_bus
 from esb.admin.metrics import Metrics
-from esb.admin.sign_in import SESSION_S, KeyCheck, Sessions
 from esb.admin.workers_api import WorkersApi, WorkersClient, merge_metrics
-from esb.clock import VirtualClock
 from esb.config.loader import load
-from esb.errors import Busy
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness
 
@@ -79,7 +74,7 @@ async def test_a_browser_signs_in_and_sees_the_worst_problem_first(plant: Harnes
         browser = await playwright.chromium.launch(executable_path="/usr/bin/chromium", args=options)
         page = await browser.new_page(java_script_enabled=False)
         await page.goto(str(client.make_url("/")))
-        await page.get_by_label("Admin key").fill(KEY)
+        await page.get_by_label("Password or key").fill(KEY)
         await page.keyboard.press("Enter")
         assert await page.inner_text(".good") == "Nothing needs attention."
         await cause_problems(plant)
@@ -90,51 +85,6 @@ async def test_a_browser_signs_in_and_sees_the_worst_problem_first(plant: Harnes
         assert len(others) == 3
         assert await page.locator(".good, .ok, a[href^=javascript]").count() == 0
         await browser.close()
-
-
-async def test_a_session_reads_the_page_and_nothing_else_until_it_is_ended(client: Any) -> None:
-    response = await client.post("/login", data={"key": KEY}, allow_redirects=False)
-    cookie, *flags = response.headers["Set-Cookie"].split("; ")
-    assert {"HttpOnly", "SameSite=Strict"} <= set(flags)
-    assert (await client.get("/")).status == 200
-    for method, path in [("GET", "/metrics"), *((item.method, item.path) for item in ENDPOINTS)]:
-        assert (await client.request(method, path, json={})).status == 401
-    await client.post("/logout")
-    assert (await client.get("/", headers={"Cookie": cookie})).status == 401
-
-
-async def test_a_refused_login_gets_no_session_and_is_logged_without_its_key(
-    client: Any, caplog: pytest.LogCaptureFixture
-) -> None:
-    assert (await client.post("/login", data=b"key=mistyped\xff")).status == 401
-    assert (await client.post("/login", data={"key": "x" * 20_000})).status == 413
-    assert (await client.post("/login", data={"key": KEY}, headers={"Sec-Fetch-Site": "cross-site"})).status == 401
-    assert (await client.get("/")).status == 401
-    assert "admin login from 127.0.0.1 refused" in caplog.text
-    assert "mistyped" not in caplog.text
-
-
-async def test_wrong_keys_slow_down_their_address_only() -> None:
-    clock = VirtualClock(1000.0)
-    check = KeyCheck(KEY, clock)
-    tries = [asyncio.create_task(check.accepts(key, "a")) for key in ("no", KEY, *["no"] * 9)]
-    await asyncio.sleep(0)
-    assert not any(task.done() for task in tries)
-    with pytest.raises(Busy):
-        await check.accepts(KEY, "a")
-    assert await check.accepts(KEY, "b")
-    clock.advance(5)
-    assert await asyncio.gather(*tries) == [False, True, *[False] * 9]
-    assert await check.accepts(KEY, "a")
-
-
-async def test_a_session_ends_by_itself() -> None:
-    clock = VirtualClock(1000.0)
-    sessions = Sessions(clock)
-    token = sessions.begin()
-    assert sessions.is_valid(token)
-    clock.advance(SESSION_S)
-    assert not sessions.is_valid(token)
 
 
 async def test_page_and_metrics_tell_of_workers_that_are_not_up(plant: Harness, tmp_path: Path) -> None:

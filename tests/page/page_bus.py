@@ -43,11 +43,13 @@ class PageBus(Struct, frozen=True):
 async def open_page_bus(
     folder: Path, config: str, files: Mapping[str, str | bytes] = {}, **options: Any
 ) -> AsyncIterator[PageBus]:
-    """A bus with doubles and a virtual clock. `options` are those of `open_config_harness`. Callers have all rights."""
+    """A bus with doubles and a virtual clock. `options` are those of `open_config_harness`. Callers have all rights,
+    unless the configuration has users."""
     registry = load_plugins()
     loaded = load(write_config(folder, config, files), registry)
     async with open_config_harness(loaded, registry, folder, **options) as harness:
-        server = TestServer(AdminApi(harness.bus, Metrics()).build_application(), port=free_port())
+        hosts = frozenset({"127.0.0.1"} if loaded.users else ())
+        server = TestServer(AdminApi(harness.bus, Metrics(), hosts=hosts).build_application(), port=free_port())
         async with TestClient(server) as client:
             yield PageBus(harness, client, str(client.make_url("")))
 

@@ -10,7 +10,7 @@ from typing import Any, Final, Literal
 from aiohttp import web
 from msgspec import Struct
 
-from esb.admin.access import authorize, principal_of
+from esb.admin.access import Principal, authorize, principal_of
 from esb.admin.endpoints import ENDPOINTS, Endpoint
 from esb.admin.page.rendering import render
 from esb.admin.problem_responses import error_response
@@ -43,10 +43,10 @@ class Notice(Struct, frozen=True):
 
 class Site(Struct, frozen=True, kw_only=True):
     """What all pages of one admin address share. `call` gives the status and the JSON values of an endpoint for the
-    whole group."""
+    whole group, with the rights of the caller."""
 
     name: str
-    call: Callable[[Endpoint, Mapping[str, Any]], Awaitable[tuple[int, Any]]]
+    call: Callable[[Principal, Endpoint, Mapping[str, Any]], Awaitable[tuple[int, Any]]]
     now: Callable[[], float]
     zone: Callable[[], tzinfo]
     notices: dict[str, Notice] = {}
@@ -78,7 +78,7 @@ class Visit:
             raise TypeError(f"{method} {path} has no parameter {', '.join(sorted(unknown))}")
         try:
             fields = endpoint.parse({"path": given, "query": given, "body": given})
-            status, response = await self.site.call(endpoint, authorize(self.principal, endpoint, fields))
+            status, response = await self.site.call(self.principal, endpoint, fields)
         except EsbError as error:
             status, response = error_response(error)
         if status >= 400:

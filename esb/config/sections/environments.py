@@ -17,8 +17,10 @@ ENVIRONMENT_VARIABLE: Final = "ESB_ENV"
 """Selects the environment. `--env` sets it too, so that child processes run in the same one."""
 ENVIRONMENT_FILE: Final = "environment"
 """The file in a snapshot with the name of the environment that it ran in."""
-_FIXED_NAMES: Final = frozenset({*keys.NAMED_TABLES, *keys.SINGLE_TABLES} - {"secrets", "auth", "listener", "retry"})
-"""Sections to which an environment may add no names. It may add secrets, logins, listeners and retry policies."""
+_FIXED_NAMES: Final = frozenset(
+    {*keys.NAMED_TABLES, *keys.SINGLE_TABLES} - {"secrets", "auth", "user", "listener", "retry"}
+)
+"""Sections to which an environment may add no names. It may add secrets, logins, users, listeners, retry policies."""
 _NOT_OVERRIDABLE: Final = frozenset({"include", "test", "waive"})
 
 

@@ -17,6 +17,7 @@ from esb.config.policies.canary_limits import parse_limit
 from esb.config.policies.retry import RetryPolicy
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.logins import check_reference
+from esb.config.sections.users import check_users
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
 
@@ -73,6 +74,7 @@ class SettingsChecker:
     def check(self, listeners: Iterable[str]) -> None:
         """Reports every impossible value. `listeners` are the names that have a section of their own."""
         self._check_bus()
+        check_users(self._config.users, self._diagnostics)
         self._check_address(self._config.bus.http, ("bus", "http"))
         for name in listeners:
             self._check_listener(self._config.listeners[name], ("listener", name))
@@ -144,12 +146,12 @@ class SettingsChecker:
             check_reference(bus.broker_password, self._config.secrets, ("bus", "broker_password"), self._diagnostics)
 
     def _check_admin(self, admin: str, key: str | None) -> None:
-        """A TCP address needs a key."""
+        """A TCP address needs a key or a user."""
         if not admin or admin.startswith("unix:"):
             return
         self._check_address(admin, ("bus", "admin"))
-        if key is None:
-            hint = 'write admin_key = "secret:NAME", or admin = "unix:PATH"'
+        if key is None and not self._config.users:
+            hint = 'write admin_key = "secret:NAME" or a [user.NAME], or admin = "unix:PATH"'
             self._diagnostics.add(("bus", "admin"), "E118", "the admin API on TCP needs a key", hint)
 
     def _check_address(self, bind: str, place: Place) -> None:

@@ -13,7 +13,8 @@ from esb.config.toml.positions import KeyPath, Positions
 from esb.plugin.interfaces import RESERVED_KEYS
 
 NAMED_TABLES: Final = (
-    "auth", "listener", "retry", "steps", "target", "map", "lookup", "decision", "template", "policy", "topic", "route"
+    "auth", "listener", "retry", "steps", "target", "map", "lookup", "decision", "template", "policy", "topic", "route",
+    "user",
 )  # fmt: skip
 """Tables that contain named tables: `[route.orders]`."""
 SINGLE_TABLES: Final = ("secrets", "namespaces", "var")

@@ -21,6 +21,7 @@ from esb.config.model import (
     RouteSpec,
     StepSpec,
     TargetSpec,
+    UserSpec,
 )
 from esb.plugin.option_types import Secret
 from esb.redaction import is_secret, mask, mask_login
@@ -94,6 +95,13 @@ def describe_probe(probe: ProbeSpec) -> dict[str, Fact]:
 def describe_auth(auth: AuthSpec) -> dict[str, Fact]:
     """All settings of a login."""
     return describe_struct(auth, _IDENTITY_FIELDS)
+
+
+def describe_user(user: UserSpec) -> dict[str, Fact]:
+    """The rights of a user. The end of each hash shows that it changed."""
+    hashes = {"password_hash": user.password_hash, "key_hash": user.key_hash}
+    ends = {name: f"...{text[-8:]}" for name, text in hashes.items() if text}
+    return {**describe_struct(user), "role": user.role, **ends}
 
 
 def describe_step(step: StepSpec) -> str:

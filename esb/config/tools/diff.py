@@ -199,6 +199,7 @@ _KINDS: Final[Mapping[str, tuple[Callable[[Config], Mapping[str, Any]], Callable
     "probe": (lambda config: {item.name: replace(item, place=()) for item in config.probes}, facts.describe_probe),
     "retry": (lambda config: config.retry, facts.describe_struct),
     "auth": (lambda config: config.auth, facts.describe_auth),
+    "user": (lambda config: config.users, facts.describe_user),
     "secret": (lambda config: _with_names(config.secrets), _describe_named_value),
     "namespace": (lambda config: _with_names(config.namespaces), _describe_named_value),
     "var": (lambda config: _with_names(config.var), _describe_named_value),

@@ -83,6 +83,7 @@ def build_schema(registry: Registry) -> Schema:
             "additionalProperties": _closed_object({"do": _one_or_list(_TYPE_SCHEMAS[model.StepSpec])}, ["do"]),
         },
         "auth": {"type": "object", "additionalProperties": _closed_object(_described_keys("auth"))},
+        "user": {**named, "additionalProperties": type_schema(model.UserSpec)},
         "listener": {**named, "additionalProperties": type_schema(model.Listener)},
         "retry": {**named, "additionalProperties": type_schema(RetryPolicy)},
         "target": {**named, "additionalProperties": {"$ref": "#/definitions/target"}},

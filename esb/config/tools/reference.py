@@ -83,6 +83,7 @@ SECTIONS: Final[tuple[tuple[str, str, type[Struct] | None, str], ...]] = (
      "For deliveries that were sent and got no response: the target may have them."),
     ("retry.fault", "`[retry.NAME]` fault", retry.FaultPolicy, "For errors in the code of a plugin."),
     ("auth", "`[auth.NAME]`", None, "A login. It has exactly one of the keys `bearer basic oauth2 header api-key`."),
+    ("user", "`[user.NAME]`", model.UserSpec, "A user of the page and the admin API: [access.md](access.md)."),
     ("test", "`[[test]]`", None, "Run by `esb test`, without a network and with a simulated clock."),
     ("probe", "`[[probe]]`", None,
      "A test message that the running bus sends regularly, to check that a route works."),
