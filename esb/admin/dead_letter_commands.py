@@ -3,6 +3,7 @@ quarantine`."""
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import re
 import shlex
@@ -13,6 +14,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from esb.admin.body_editing import apply_edit, fingerprint
 from esb.admin.dead_letter_details import PREVIEW_BYTES, DeadLetterDetails
 from esb.admin.redactor import Redactor
 from esb.admin.request_parsing import (
@@ -62,6 +64,7 @@ class DeadLetterCommands:
         self._redactor = redactor
         self._details = details
         self._wake_lanes = wake_lanes
+        self._fixing = asyncio.Lock()
 
     async def list(self, request: Mapping[str, Any]) -> Any:
         """Dead, parked or quarantined items: groups by reason with their counts, then one row for each item.
@@ -154,6 +157,10 @@ class DeadLetterCommands:
             outputs = _decode_outputs(base64.b64decode(text, validate=True)) if text else []
         except (ValueError, msgspec.DecodeError) as error:
             raise BadRequest(f"the output is not from esb dead replay: {error}") from None
+        return await self.write_outputs(outputs)
+
+    async def write_outputs(self, outputs: Sequence[EncodedOutput]) -> Sequence[Output]:
+        """Stores the bodies of planned outputs."""
         return [
             Output(
                 replace(await self._access.bodies.write(item.body), media=item.media), item.params, item.target,
@@ -224,6 +231,25 @@ class DeadLetterCommands:
                 await self._access.commit(partial(change, number=number, body=stored, act=action))
         return {"edited": len(deliveries) + len(messages), "next": f"esb {kind} release {name}"}
 
+    async def fix(self, request: Mapping[str, Any]) -> Any:
+        """Puts the changes of an edited text into the body that a release sends. `base` is the SHA-256 of the bytes
+        that the person saw: a text that was made of a masked or an outdated body is refused."""
+        kind, name, text = parse_kind(request), str(request["id"]), str(request["text"])
+        async with self._fixing:
+            deliveries, messages = await self._select_rows(kind, Selection(ids=(name,)))
+            found = await self._details.read_current(name) if len(deliveries) + len(messages) == 1 else None
+            if found is None:
+                raise NotFound(f"{name!r:.60} is not a dead, parked or quarantined item with a body")
+            body, media = found
+            edited = await asyncio.to_thread(apply_edit, body, media, text)
+            if edited == body:
+                return {"edited": 0, "next": f"esb {kind} release {name}"}
+            if request["base"] != fingerprint(body):
+                raise BadRequest(
+                    "this text was not made of the stored body: it had hidden values, or somebody has changed it since"
+                )
+            return await self.edit({**request, "body": base64.b64encode(edited).decode()})
+
     async def _select_rows(self, kind: HeldQueue, selection: Selection) -> tuple[Sequence[int], Sequence[int]]:
         """The rows of the selected deliveries, and those of the selected messages."""
         rows = await self._access.query(dead_letter_queries.read_dead_letters, kind, selection, limit=MAX_ROWS)
@@ -252,7 +278,7 @@ def next_list_command(kind: str, request: Mapping[str, Any], ids: Sequence[str])
         return "esb status"
     if len(ids) == 1 or request.get("ids"):
         return f"esb {kind} show {ids[0]}"
-    options = {name: request[name] for name in ("group", "since", "until", "target") if request.get(name)}
+    options = {name: request[name] for name in ("group", "since", "until", "route", "target") if request.get(name)}
     words = [f"--{name} {shlex.quote(str(value))}" for name, value in options.items()]
     return " ".join([f"esb {kind} list", *words, "--all"])
 
@@ -278,6 +304,8 @@ def _apply_change(
 def _matches(selection: Selection, row: message_queries.DeliveryRow) -> bool:
     """Whether a delivery that needs no attention belongs to the selection."""
     if selection.ids and row.id not in selection.ids and row.uid not in selection.ids:
+        return False
+    if selection.route not in (None, row.route):
         return False
     if selection.fingerprint and row.fingerprint != selection.fingerprint:
         return False

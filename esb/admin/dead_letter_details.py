@@ -76,6 +76,13 @@ class DeadLetterDetails:
         content = await self._read_versions(record, edit)
         return content.original, content.failing, content.edited
 
+    async def read_current(self, name: str) -> tuple[bytes, str] | None:
+        """The body that a release sends, with its media type; None when there is none."""
+        record = await self._access.query(dead_letter_queries.read_details, name)
+        if record is None or (body := await self._read_body(record.edited or record.sent)) is None:
+            return None
+        return body, _sent_media(record)
+
     async def _read_last_edit(self, item: dead_letter_queries.DeadLetter) -> message_queries.ActionRow | None:
         object = f"message {item.uid}" if item.kind == "message" else f"delivery {item.id}"
         action: message_queries.ActionRow | None = await self._access.query(message_queries.last_action, "edit", object)
@@ -125,11 +132,14 @@ def _last_failure_time(record: DeadLetterRecord) -> float:
     return record.letter.ended_at or record.letter.accepted_at
 
 
+def _sent_media(record: DeadLetterRecord) -> str:
+    return record.journey.media if record.sent is None else record.sent.media or record.journey.media
+
+
 async def _redact_versions(
     content: BodyVersions, record: DeadLetterRecord, cut: int | None, redactor: Redactor
 ) -> Mapping[str, Any]:
-    media = record.journey.media
-    sent = media if record.sent is None else record.sent.media or media
+    media, sent = record.journey.media, _sent_media(record)
     return {
         "original": await redactor.redact_body(content.original, media, cut),
         "failing": await redactor.redact_body(content.failing, sent if record.letter.kind == "delivery" else "", cut),

@@ -24,6 +24,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.data_quality import accept_drift, score_routes
 from esb.admin.dead_letter_commands import DeadLetterCommands
 from esb.admin.message_trace import explain_message, trace_message
+from esb.admin.replays import list_replays, preview_replay, show_replay, start_replay, stop_replay
 from esb.admin.request_parsing import KINDS, BadRequest, NotFound, check_unicode
 from esb.admin.run_test import run_test
 from esb.admin.shadow_comparison import list_comparisons, reset_comparison
@@ -155,6 +156,7 @@ _SELECTION_FIELDS: Final[Mapping[str, tuple[Mapping[str, Any], bool]]] = {
     "all": ({"type": "boolean"}, False),
     "since": (_TIME, False),
     "until": (_TIME, False),
+    "route": (_TEXT, False),
     "target": (_TEXT, False),
 }
 _SELECTION_PARAMETERS: Final = tuple(
@@ -325,6 +327,53 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
                 **_ACTOR_FIELDS,
             ),
         ),
+    ),
+    Endpoint(
+        method="POST",
+        path="/held/{kind}/fix",
+        about="Puts the changed lines of a text into the body of an item; base is the SHA-256 of the body before",
+        handler=_dead_letter_handler(DeadLetterCommands.fix),
+        payloads="always",
+        parameters=(
+            _KIND,
+            *_body_parameters(id=(_TEXT, True), text=(_TEXT, True), base=(_TEXT, True), **_ACTOR_FIELDS),
+        ),
+    ),
+    Endpoint(
+        method="GET",
+        path="/held/{kind}/preview",
+        about="What a replay would send now; nothing is changed",
+        handler=preview_replay,
+        payloads="partly",
+        parameters=(_KIND, _LIMIT, *_SELECTION_PARAMETERS, Parameter("through", "query", _TEXT)),
+    ),
+    Endpoint(
+        method="POST",
+        path="/replays",
+        about="Starts a replay at a rate, slowly at first; the same name starts it only once",
+        handler=start_replay,
+        parameters=_body_parameters(
+            name=(_TEXT, True),
+            kind=({"type": "string", "enum": [*KINDS, "delivered"]}, True),
+            **_SELECTION_FIELDS,
+            **dict.fromkeys(("table", "through", "rate", "wait", "configuration", "total"), (_TEXT, False)),
+            **_ACTOR_FIELDS,
+        ),
+    ),
+    Endpoint(method="GET", path="/replays", about="The replays with their progress", handler=list_replays),
+    Endpoint(
+        method="GET",
+        path="/replays/{name}",
+        about="The progress of one replay",
+        handler=show_replay,
+        parameters=(Parameter("name", "path", _TEXT, True),),
+    ),
+    Endpoint(
+        method="POST",
+        path="/replays/{name}/stop",
+        about="Stops a replay; what was sent is still delivered",
+        handler=stop_replay,
+        parameters=(Parameter("name", "path", _TEXT, True), *_body_parameters(**_ACTOR_FIELDS)),
     ),
     Endpoint(
         method="POST",

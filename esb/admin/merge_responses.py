@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from typing import Any, Final, get_args
 
 from msgspec import Struct
+
+from esb.store.operator.replay_runs import Phase
 
 _IDENTITY: Final = (
     ("group", "route", "target"), ("route", "target", "again"), ("route", "kind", "what"), ("book", "name"), ("name",),
@@ -108,6 +110,8 @@ def _merge_field(name: str, values: Sequence[Any]) -> Any:
             return min((item for item in values if item), default=None)
         case "last" | "last_hour":
             return max((item for item in values if item), default=None)
+        case "phase":
+            return min(values, key=get_args(Phase).index)
         case "at":
             return ", ".join(dict.fromkeys(values))
         case "after":

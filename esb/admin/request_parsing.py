@@ -77,10 +77,11 @@ def check_name(kind: str, name: Any, known: Iterable[str]) -> str:
 
 
 def parse_selection(request: Mapping[str, Any]) -> Selection:
-    """The selected dead letters by ids, group, time range and target; without any of these all are selected."""
+    """The selected dead letters by ids, group, time range, route and target; without any of these all are selected."""
     return Selection(
         ids=tuple(sorted({str(item) for item in request.get("ids") or ()})),
         fingerprint=request.get("group") or None,
+        route=request.get("route") or None,
         target=request.get("target"),
         since=parse_time(request.get("since")),
         until=parse_time(request.get("until")),

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 import click
+from click.core import ParameterSource
 
 from esb.admin.dead_letter_commands import next_list_command
+from esb.admin.replay_trials import selection_command
 from esb.cli.client import call_api
 from esb.cli.export_edit import body_text, edit_command, export_command
 from esb.cli.messages import format_failure
@@ -32,8 +34,7 @@ def dead_letter_group(kind: str, about: str) -> click.Group:
         context.obj = file
 
     builders = [list_command, show_command, release_command, discard_command, edit_command, export_command]
-    extra = {"dead": replay_command, "quarantine": waive_command}
-    for command in [*builders, *([extra[kind]] if kind in extra else [])]:
+    for command in [*builders, replay_command, *([waive_command] if kind == "quarantine" else [])]:
         group.add_command(command(kind))
     return group
 
@@ -177,42 +178,38 @@ def waive_command(kind: str) -> click.Command:
 def replay_command(kind: str) -> click.Command:
     """`esb dead replay`."""
 
-    @click.command("replay", epilog=f"Example: esb {kind} replay --target erp; esb {kind} replay --all --diff")
+    @click.command(
+        "replay", epilog=f"Example: esb {kind} replay --route orders --rate 5/s; esb {kind} replay --all --diff"
+    )
     @selection_options
     @click.option(
         "--delivered", is_flag=True, help="Also send delivered items again, with a new number added to the ID."
     )
     @replay_options
+    @click.option("--why", "--reason", "why", default="", help="The reason; stored in the journal of actions.")
     @config_option
     @json_option
     @click.pass_context
     def replayed(
         context: click.Context, /, file: Path | None, as_json: bool, delivered: bool, through: str | None, diff: bool,
-        rate: str, wait: str, **selection: Any,
+        rate: str, wait: str, why: str, **selection: Any,
     ) -> None:  # fmt: skip
         """Release items for one target. Targets that already have the message do not get it again, unless --delivered
         is set.
 
-        With --through the messages are planned again. They are sent slowly at first, and sending stops when one fails
-        again. --diff only shows the old error and the new output."""
-        if through or diff:
+        With --through the messages are planned again. With --through or --rate they are sent slowly at first, and
+        sending stops when one fails again. --diff only shows the old error and the new output."""
+        has_rate = context.get_parameter_source("rate") is not ParameterSource.DEFAULT
+        if through or diff or (has_rate and not delivered):
             require_selection(selection)
             request = {"kind": kind, **selection_fields(**selection)}
-            options = ReplayOptions(through or "now", diff, rate, wait, "")
-            run_replay(file or context.obj, request, options, as_json, _replay_command(kind, request))
+            options = ReplayOptions(through or ("now" if diff else "sent"), diff, rate, wait, why)
+            run_replay(file or context.obj, request, options, as_json, selection_command(request, "replay"))
             return
-        request = {"kind": kind, **change_fields(**selection), "delivered": True if delivered else None}
+        request = {"kind": kind, **change_fields(**selection), "delivered": delivered or None, "reason": why or None}
         _run_action(file or context.obj, as_json, "/held/{kind}/release", request, "released")
 
     return replayed
-
-
-def _replay_command(kind: str, request: Mapping[str, Any]) -> str:
-    """The command with the same selection, to type again."""
-    options = [
-        f"--{name} {shlex.quote(request[name])}" for name in ("group", "since", "until", "target") if request[name]
-    ]
-    return " ".join([f"esb {kind} replay", *(request["ids"] or options or ["--all"])])
 
 
 def _run_action(file: Path | None, as_json: bool, path: str, request: dict[str, Any], word: str) -> None:

@@ -1,29 +1,38 @@
-"""`dead replay --through`, `messages replay` and `waiting replay`: plans deliveries again, shows the result, and sends
-it at a growing rate."""
+"""`dead replay --through`, `messages replay` and `waiting replay`: plans deliveries again, shows the result, and lets
+the bus send it at a growing rate."""
 
 from __future__ import annotations
 
 import asyncio
 import base64
-import math
-import time
+import secrets
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 import msgspec
 from msgspec import Struct
-from msgspec.structs import replace
 
+from esb.admin.replay_trials import (
+    VERDICT_WORDS,
+    check_runs,
+    check_through,
+    count_verdicts,
+    is_sent,
+    select_items,
+    targets_of,
+    trial_json,
+)
+from esb.admin.replays import DEFAULT_RATE, DEFAULT_WAIT
 from esb.cli.client import call_api
 from esb.cli.config_files import load_config
 from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError, format_next, print_next, print_other_nodes, print_response
+from esb.cli.replays import follow_replay, print_progress
 from esb.cli.terminal import print_line
-from esb.config.model import Config, TargetSpec
-from esb.plugin.option_types import Duration, Rate
+from esb.config.model import Config
 from esb.plugin.registry import Registry
 from esb.redaction import printable
 
@@ -31,17 +40,12 @@ if TYPE_CHECKING:
     from esb.routing.dry_run.failed_deliveries import DeliveryTrial
     from esb.store.reader import Reader
 
-U = TypeVar("U", Duration, Rate)
 BATCH_SIZE = 50
 """Deliveries in one request."""
 MAX_DELIVERIES = 10_000
 """Deliveries in one replay."""
 MAX_SHOWN = 20
 """Deliveries that are printed."""
-SENT_VERDICTS = {
-    "delivered": ("changes", "same"), "dead": ("changes", "same", "elsewhere"), "waiting": ("changes", "elsewhere")
-}  # fmt: skip
-"""For each kind the verdicts whose deliveries are sent or replaced."""
 
 
 class ReplayOptions(Struct, frozen=True):
@@ -63,9 +67,11 @@ _REPLAY_OPTIONS = (
         "one (now), or send them as before (sent).",
     ),
     click.option("--diff", is_flag=True, help="Only compare the old with the new output; nothing is sent."),
-    click.option("--rate", default="50/s", help="The highest rate. It starts with one and doubles each second."),
+    click.option("--rate", default=DEFAULT_RATE, help="The highest rate. It starts with one and doubles each second."),
     click.option(
-        "--wait", default="30s", help="How long to wait for the outcomes of each step. Increase it for a slow target."
+        "--wait",
+        default=DEFAULT_WAIT,
+        help="How long to wait for the outcomes of each step. Increase it for a slow target.",
     ),
 )
 
@@ -142,28 +148,25 @@ def run_replay(
             else ""
         )
         raise CommandError(f"there is nothing to replay{hint}", 1)
-    if options.through == "sent":
-        trials = [item if item.verdict == "untried" else replace(item, verdict="same", details=()) for item in trials]
-    sent_verdicts = SENT_VERDICTS[request["kind"]]
-    ready = [item for item in trials if item.verdict in sent_verdicts and (item.outputs or options.through == "sent")]
+    ready = [item for item in trials if is_sent(item, request["kind"])]
     response: dict[str, Any] = {
-        "deliveries": [_trial_json(item) for item in trials],
-        "counts": {verdict: n for verdict in VERDICT_WORDS if (n := sum(item.verdict == verdict for item in trials))},
+        "deliveries": [trial_json(item) for item in trials],
+        "counts": count_verdicts(trials),
         "others": others,
     }
     if options.diff:
         response["next"] = f"{command} --through {options.through}" if ready else "esb status"
-        if request["kind"] == "dead" and all(item.verdict == "same" for item in ready):
-            response["next"] = f"esb dead show {trials[0].id}"  # the same content would meet the same error
+        if request["kind"] not in ("delivered", "waiting") and all(item.verdict == "same" for item in ready):
+            response["next"] = f"esb {request['kind']} show {trials[0].id}"  # the same content meets the same error
     elif request["kind"] == "waiting":
         response |= _replan(file, ready, options)
         response["next"] = f"esb waiting --target {request['target']}"
     else:
         _check_halts(file, ready)
-        response |= _send_in_steps(file, ready, options)
+        response |= _send(file, request, ready, options)
         more = " --first-time" if request["kind"] == "delivered" else ""
         response["next"] = f"{command} --through {options.through}{more}" if response["left"] else "esb status"
-        if response["open"]:
+        if response["open"] and response["open"][0]["target"]:
             response["next"] = f"esb waiting --target {response['open'][0]['target']}"
     print_response(response, as_json, _print_trials if options.diff else _print_outcome)
     print_next(response)
@@ -171,13 +174,14 @@ def run_replay(
         raise CommandError("the replay stopped at the first delivery that failed again", 1)
     if response.get("open"):
         raise CommandError("the replay stopped because outcomes are missing: deliveries already sent continue", 1)
+    if response.get("phase", "done") != "done":
+        raise CommandError(f"the replay is {response['phase']}: {response['left']} were not sent", 1)
 
 
 def _check_halts(file: Path | None, items: Sequence[DeliveryTrial]) -> None:
     """Ends with 1 before anything is sent when a target is halted, because its deliveries would never have an
     outcome."""
-    selection = {output.target for item in items for output in item.outputs if output.target}
-    selection |= {item.target for item in items if not any(output.target for output in item.outputs)}
+    selection = targets_of(items)
     for row in call_api(file, "GET", "/status", local=False)["targets"] if items else ():
         if row["name"] in selection and row["halt"] is not None:
             text = f"{row['name']} accepts nothing now, {printable(row['halt']['why'])}: nothing was sent"
@@ -191,24 +195,6 @@ def _resume_command(target: Any) -> str:
         return str(halt["type"])
     resume = f"esb resume target {name}"
     return f"esb waiting replay {name} --through now, then {resume}" if target["waiting"] else resume
-
-
-VERDICT_WORDS = {
-    "changes": "have new content", "same": "have the same content as before",
-    "fails": "would fail in planning: not changed",
-    "elsewhere": "have other targets now: sent there, but not where they were already delivered",
-    "untried": "cannot be planned again: not changed",
-}  # fmt: skip
-"""The verdicts of a trial, in words."""
-
-
-def _trial_json(item: DeliveryTrial) -> dict[str, Any]:
-    from esb.admin.serializers import format_time
-
-    return {
-        "id": item.id, "route": item.route, "target": item.target, "accepted": format_time(item.accepted_at),
-        "failure": item.failure, "verdict": item.verdict, "details": list(item.details),
-    }  # fmt: skip
 
 
 def _try_deliveries(
@@ -230,8 +216,10 @@ def _try_deliveries(
             for store in find_stores(config.data_folder).values():
                 with open_reader(store, seconds=600.0) as reader:
                     trials += [
-                        _check_target_runs(item, running)
-                        for item in asyncio.run(_read_trials(reader, store, config, registry, request))
+                        check_runs(item, config, running)
+                        for item in asyncio.run(
+                            _read_trials(reader, store, config, registry, {**request, "through": through})
+                        )
                     ]
             others = read_other_nodes(config.data_folder)
     except (BadRequest, ConfigError) as error:
@@ -241,96 +229,53 @@ def _try_deliveries(
     return sorted(trials, key=lambda item: (item.accepted_at, item.id))[:MAX_DELIVERIES], others
 
 
-def _check_target_runs(trial: DeliveryTrial, running: Mapping[str, TargetSpec]) -> DeliveryTrial:
-    """Marks a trial as untried when the running configuration lacks its new target."""
-    missing = next((item.target for item in trial.outputs if item.target and item.target not in running), None)
-    if missing is None:
-        return trial
-    return replace(
-        trial, verdict="untried", details=(*trial.details, f"{missing} is not running yet: esb apply"), outputs=()
-    )
-
-
 async def _read_trials(
     reader: Reader, store: Path, config: Config, registry: Registry, request: Mapping[str, Any]
 ) -> list[DeliveryTrial]:
-    from esb.admin.request_parsing import parse_selection
     from esb.clock import SystemClock
+    from esb.config.pseudonyms import build_mask
     from esb.plugin.watchdog import Watchdog
-    from esb.routing.dry_run.failed_deliveries import try_deliveries
+    from esb.routing.dry_run.failed_deliveries import read_stored, try_stored
     from esb.routing.dry_run.replan import open_replanner
-    from esb.store.operator import dead_letter_queries
-    from esb.store.operator.replay import read_delivered, read_unsent
 
-    selection = replace(parse_selection(request), route=request.get("route"))
-    if request["kind"] == "delivered":
-        rows = reader.query(
-            read_delivered, selection, MAX_DELIVERIES, first_time=request["first_time"], table=request["table"]
-        )
-    elif request["kind"] == "waiting":
-        rows = reader.query(read_unsent, request["target"], MAX_DELIVERIES)
-    else:
-        letters = reader.query(dead_letter_queries.read_dead_letters, request["kind"], selection, limit=MAX_DELIVERIES)
-        rows = [item.row for item in letters if item.kind == "delivery"]
+    rows = [(item.row, item.is_message) for item in reader.query(select_items, request, MAX_DELIVERIES)]
+    stored = (item for row in rows for item in reader.query(read_stored, store, [row]))
     watchdog = Watchdog(float(config.bus.step_timeout))
     with watchdog.watching():
         async with open_replanner(config, registry, SystemClock(), watchdog) as rerun:
-            return await asyncio.to_thread(lambda: list(try_deliveries(reader, store, rerun, rows)))
+            trials = try_stored(stored, rerun, build_mask(config), as_sent=request["through"] == "sent")
+            return await asyncio.to_thread(list, trials)
 
 
 @contextmanager
-def _open_config(file: Path | None, through: str) -> Iterator[tuple[Config, Registry, Mapping[str, TargetSpec]]]:
-    """The configuration that `--through` names, with its plugins, and the targets of the running one."""
+def _open_config(file: Path | None, through: str) -> Iterator[tuple[Config, Registry, Config]]:
+    """The configuration that `--through` names, with its plugins, and the running one."""
     from esb.cli.running_config import open_planned_config, open_running_config
 
-    if through not in ("now", "sent") and not through.startswith("plan:"):
-        raise CommandError(f"--through {through}: write plan:HASH, now or sent", 2)
+    check_through(through)
     config, registry = load_config(file)
     with open_running_config(file, config, registry) as running:
         if through.startswith("plan:"):
             with open_planned_config(through.removeprefix("plan:"), running, config, registry) as planned:
-                yield *planned, running.config.targets
+                yield *planned, running.config
         else:
-            yield running.config, running.registry, running.config.targets
+            yield running.config, running.registry, running.config
 
 
-def _send_in_steps(file: Path | None, items: Sequence[DeliveryTrial], options: ReplayOptions) -> dict[str, Any]:
-    """Sends one delivery, then two, four and so on in a second, up to the rate. Each step waits for the outcomes of the
-    one before."""
-    max_step = max(1, math.floor(_parse_option(Rate, "--rate", options.rate).per_second))
-    timeout_s = float(_parse_option(Duration, "--wait", options.wait))
-    step, position, count, unchanged = 1, 0, 0, 0
-    failed: list[dict[str, Any]] = []
-    open_deliveries: list[dict[str, Any]] = []
-    while position < len(items) and not failed and not open_deliveries:
-        began = time.monotonic()
-        batch = items[position : position + step]
-        position += len(batch)
-        names = [
-            name
-            for start in range(0, len(batch), BATCH_SIZE)
-            for name in _send_batch(file, batch[start : start + BATCH_SIZE], options)
-        ]
-        count += len(names)
-        unchanged += len(batch) - len(names)
-        failed, open_deliveries = _await_outcomes(file, " ".join(names).split(), timeout_s)
-        step = min(step * 2, max_step)
-        if position < len(items) and not failed and not open_deliveries:
-            time.sleep(max(0.0, 1.0 - (time.monotonic() - began)))
-    return {
-        "replayed": count,
-        "had": unchanged,
-        "failed": failed,
-        "open": open_deliveries,
-        "left": len(items) - position,
-    }
-
-
-def _parse_option(kind: type[U], option: str, text: str) -> U:
-    try:
-        return kind.parse(text)
-    except ValueError as error:
-        raise CommandError(f"{option}: {error}", 2) from error
+def _send(
+    file: Path | None, request: Mapping[str, Any], items: Sequence[DeliveryTrial], options: ReplayOptions
+) -> dict[str, Any]:
+    """Lets the bus replay exactly the items that were planned here, and waits for the end."""
+    fields = {
+        **request, "name": secrets.token_hex(6), "ids": [item.id for item in items], "all": not request.get("ids"),
+        "total": str(len(items)), "through": options.through, "rate": options.rate, "wait": options.wait,
+        "reason": options.why,
+    }  # fmt: skip
+    selected = call_api(file, "POST", "/replays", fields, local=False)["selected"] if items else 0
+    if not selected:
+        return {"replayed": 0, "had": len(items), "failed": [], "open": [], "left": 0}
+    run = follow_replay(file, fields["name"])
+    return {**run, "had": run["had"] + len(items) - selected}
 
 
 def _replan(file: Path | None, items: Sequence[DeliveryTrial], options: ReplayOptions) -> dict[str, Any]:
@@ -340,61 +285,14 @@ def _replan(file: Path | None, items: Sequence[DeliveryTrial], options: ReplayOp
         batch = items[start : start + BATCH_SIZE]
         request = {
             "deliveries": {item.id: _encode_outputs(item.outputs) for item in batch},
-            "reason": options.why or _default_reason(options),
+            "reason": options.why or f"through {options.through}",
         }
         count += len(call_api(file, "POST", "/replan", request, local=False)["replayed"])
     return {"replanned": count, "had": len(items) - count}
 
 
-def _default_reason(options: ReplayOptions) -> str:
-    return f"through {options.through}"
-
-
-def _send_batch(file: Path | None, batch: Sequence[DeliveryTrial], options: ReplayOptions) -> list[str]:
-    """Sends the deliveries and gives their new ids."""
-    outputs = {item.id: "" if options.through == "sent" else _encode_outputs(item.outputs) for item in batch}
-    request = {"deliveries": outputs, "reason": options.why or _default_reason(options)}
-    return list(call_api(file, "POST", "/replay", request, local=False)["replayed"].values())
-
-
 def _encode_outputs(outputs: Any) -> str:
     return base64.b64encode(msgspec.msgpack.encode(outputs)).decode()
-
-
-def _await_outcomes(file: Path | None, names: Sequence[str], timeout_s: float) -> tuple[list[Any], list[Any]]:
-    """The deliveries that have failed, and those without an outcome after `patience` seconds. Returns as soon as one
-    has failed or all have ended."""
-    deadline = time.monotonic() + timeout_s
-    remaining = list(names)
-    while remaining:
-        is_late = time.monotonic() > deadline
-        rows = [
-            row
-            for at in range(0, len(remaining), BATCH_SIZE)
-            for row in _read_states(file, remaining[at : at + BATCH_SIZE])
-        ]
-        rows = [row for row in rows if row["state"] != "delivered"]
-        failed = [row for row in rows if row["attempts"] or row["state"] not in ("due", "forwarded")]
-        if failed:
-            return [
-                {"id": row["id"], "reason": row["reason"] or _last_error(row) or row["state"]} for row in failed
-            ], []
-        if is_late:
-            return [], [{"id": row["id"], "target": row["target"]} for row in rows]
-        remaining = [row["id"] for row in rows]
-        if remaining:
-            time.sleep(0.1)
-    return [], []
-
-
-def _last_error(row: Mapping[str, Any]) -> str:
-    """The error of the last attempt."""
-    return next((str(attempt["said"].get("text") or attempt["code"]) for attempt in reversed(row["history"])), "")
-
-
-def _read_states(file: Path | None, names: Sequence[str]) -> list[dict[str, Any]]:
-    states: list[dict[str, Any]] = call_api(file, "GET", "/deliveries", {"ids": list(names)}, local=False)["deliveries"]
-    return states
 
 
 def _print_trials(response: Any) -> None:
@@ -422,11 +320,4 @@ def _print_outcome(response: Any) -> None:
         if response["had"]:
             print_line(f"{response['had']} not changed: they are being sent, or were sent in the meantime")
         return
-    print_line(f"{response['replayed']} replayed")
-    if response["had"]:
-        print_line(f"{response['had']} not sent: the target already has them, or they were released or discarded")
-    for item in response["failed"]:
-        print_line(f"! {item['id']} failed again: {item['reason']}")
-    for item in response["open"]:
-        why = f"{item['target']} is slow or has a long backlog; use a longer --wait"
-        print_line(f"{item['id']} has no outcome yet: {why}")
+    print_progress(response)

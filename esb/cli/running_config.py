@@ -20,7 +20,7 @@ from esb.errors import ConfigError, EsbError, StoreError
 from esb.plugin.registry import Registry
 from esb.routing.dry_run.replan import load_definition
 from esb.store import open_reader
-from esb.store.operator.config_history import history, requested_plan
+from esb.store.operator.config_history import find_applied, requested_plan
 from esb.store.outbox.engine_queries import definition
 from esb.store.sqlite.locations import find_stores
 
@@ -103,7 +103,7 @@ def open_planned_config(
 ) -> Iterator[tuple[Config, Registry]]:
     """The configuration of a plan: the one on disk, or one that was applied since. Ends with 2 for any other plan."""
     wanted = config.hash if len(plan) >= 8 and requested_plan(running.config, config).hash.startswith(plan) else None
-    wanted = wanted or (_find_applied(plan, config) if len(plan) >= 8 else None)
+    wanted = wanted or _find_applied(plan, config)
     if wanted == config.hash:
         yield config, registry
         return
@@ -122,7 +122,6 @@ def _find_applied(plan: str, config: Config) -> str | None:
     """The hash of the configuration that this plan applied, from the history."""
     for store in find_stores(config.data_folder).values():
         with open_reader(store) as reader:
-            for change in reader.query(history, 10_000):
-                if (change.plan.name or change.plan.hash).startswith(plan):
-                    return change.plan.after
+            if applied := reader.query(find_applied, plan):
+                return applied
     return None

@@ -16,6 +16,7 @@ _SELECTION_OPTIONS = (
     click.option("--all", "everything", is_flag=True, help="All items."),
     click.option("--since", help="Only messages accepted from this time on."),
     click.option("--until", help="Only messages accepted up to this time."),
+    click.option("--route", help="Only messages of this route."),
     click.option("--target", help="Only deliveries to this target."),
 )
 _IDS_PER_REQUEST = 50
@@ -25,33 +26,34 @@ _PAGE_SIZE, _PAGE_SIZE_WITH_BODIES = 100, 5
 
 
 def selection_options(command: Any) -> Any:
-    """Adds `[ID]... --group --all --since --until --target` to a command."""
+    """Adds `[ID]... --group --all --since --until --route --target` to a command."""
     for option in reversed(_SELECTION_OPTIONS):
         command = option(command)
     return command
 
 
 def selection_fields(
-    names: Sequence[str], group: Any, everything: bool, since: Any, until: Any, target: Any
+    names: Sequence[str], group: Any, everything: bool, since: Any, until: Any, route: Any, target: Any
 ) -> dict[str, Any]:
     """The selection as fields of a request. The name of a group may be given in the place of an id."""
     ids = list(names)
     if len(ids) == 1 and "/" in ids[0] and not group:
         group = ids.pop()
-    return {"ids": ids or None, "group": group, "since": since, "until": until, "target": target}
+    return {"ids": ids or None, "group": group, "since": since, "until": until, "route": route, "target": target}
 
 
 def change_fields(**which: Any) -> dict[str, Any]:
-    """The selection for a command that changes something: a target alone selects everything of that target."""
+    """The selection for a command that changes something: a route or a target alone selects all its items."""
     request = selection_fields(**which)
-    alone = not (request["ids"] or request["group"] or request["since"] or request["until"]) and bool(request["target"])
+    is_narrow = request["ids"] or request["group"] or request["since"] or request["until"]
+    alone = not is_narrow and bool(request["route"] or request["target"])
     return {**request, "all": True if which["everything"] or alone else None}
 
 
 def require_selection(which: Mapping[str, Any]) -> None:
     """Raises UsageError when nothing is selected."""
     if not any(which.values()):
-        raise click.UsageError("select items: an ID, --group, --since, --until, --target or --all")
+        raise click.UsageError("select items: an ID, --group, --since, --until, --route, --target or --all")
 
 
 def is_single_id(which: Mapping[str, Any]) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Mapping
 
@@ -11,7 +12,8 @@ import pytest
 from esb.errors import Invalid
 from esb.plugin.interfaces import Reply
 from esb.plugin.watchdog import Watchdog
-from esb.routing.dry_run.failed_deliveries import try_deliveries
+from esb.redaction import Mask
+from esb.routing.dry_run.failed_deliveries import read_stored, try_stored
 from esb.routing.dry_run.replan import open_replanner
 from esb.store import OperatorAction, Selection
 from esb.testing.harness import Harness, open_harness
@@ -136,9 +138,8 @@ async def test_a_copy_is_no_message_that_could_take_the_way_of_its_route_again()
         watchdog = Watchdog(2.0)
         with watchdog.watching():
             async with open_replanner(bus.bus.config, bus.bus.registry, bus.clock, watchdog) as rerun:
-                (trial,) = await bus.bus.store.with_reader(
-                    lambda reader: list(try_deliveries(reader, bus.bus.store.folder, rerun, [dead.row]))
-                )
+                stored = await bus.bus.store.query(read_stored, bus.bus.store.folder, [(dead.row, False)])
+                (trial,) = await asyncio.to_thread(list, try_stored(stored, rerun, Mask()))
         assert (trial.target, trial.verdict, trial.outputs) == ("lab", "untried", ())
 
 

@@ -174,7 +174,7 @@ def test_the_verbs_that_the_page_tells_once_are_the_same() -> None:
         kind: {name.split()[1] for name in found if name.startswith(f"{kind} ")}
         for kind in ("dead", "parked", "quarantine")
     }
-    assert verbs["dead"] - verbs["parked"] == {"replay"}
+    assert verbs["dead"] == verbs["parked"]
     assert verbs["quarantine"] - verbs["parked"] == {"waive"}
     assert verbs["parked"] < verbs["quarantine"]
 

@@ -3,7 +3,8 @@ with a preview."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import sqlite3
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Literal
@@ -11,28 +12,28 @@ from typing import Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.config.pseudonyms import build_mask
 from esb.message.diff import describe_changes
 from esb.redaction import Mask
 from esb.routing.dry_run.impact import FAILED_STATES
 from esb.routing.dry_run.replan import PlanResult, Replanner
 from esb.routing.shadow_comparison import planned_values
-from esb.store import Reader
-from esb.store.operator.message_queries import DeliveryRow, deliveries
+from esb.store.operator.dead_letter_queries import DeadLetter, read_by_row
 from esb.store.operator.replay import EncodedOutput
 from esb.store.outbox.engine_queries import messages_with_answers
 from esb.store.outbox.rows import DeliveryParams
 from esb.store.outbox.transaction import read_deliveries
-from esb.store.records import NewDelivery, StoredDelivery
+from esb.store.records import NewDelivery, OpenMessage, StoredDelivery
 
-Verdict = Literal["changes", "same", "elsewhere", "fails", "untried"]
+Verdict = Literal["changes", "same", "elsewhere", "passes", "fails", "untried"]
 """changes: the target gets other content. same: it gets the same again. elsewhere: other targets get the message, or
-none. fails: planning fails. untried: the body was pruned, or this configuration does not run the route here."""
+none. passes: a message that ended in planning gets through. fails: planning fails. untried: the body was pruned, or
+this configuration does not run the route here."""
 
 
 class DeliveryTrial(Struct, frozen=True, kw_only=True):
     """One delivery, and the `outputs` that would be sent in its place. `failure` is the reason why it failed, "" when
-    it was delivered."""
+    it was delivered. A message that ended in planning has no `target`. `edited_body` is what a person made of the
+    message."""
 
     id: str
     route: str
@@ -42,45 +43,92 @@ class DeliveryTrial(Struct, frozen=True, kw_only=True):
     verdict: Verdict
     details: tuple[str, ...] = ()
     outputs: tuple[EncodedOutput, ...] = ()
+    is_edited: bool = False
+    edited_body: bytes | None = None
 
 
-def try_deliveries(reader: Reader, store: Path, replanner: Replanner, rows: Sequence[int]) -> Iterator[DeliveryTrial]:
-    """Yields the trial of each of these deliveries of one store, planned by one configuration."""
-    mask = build_mask(replanner.config)
-    for row in rows:
-        (delivery,) = reader.query(deliveries, after=row - 1, limit=1)
-        (sent,) = reader.query(read_deliveries, (row,))
-        (message,) = reader.query(messages_with_answers, [sent.message], partial(Path, store, "bodies"))
-        if message.made == "tap":
-            yield _new_trial(
-                delivery, mask, "untried", ("it is a copy made by a tap: esb dead release sends it unchanged",)
-            )
-            continue
+class StoredItem(Struct, frozen=True):
+    """All that a trial needs of a store. `sent` is None for a message that ended in planning."""
+
+    letter: DeadLetter
+    message: OpenMessage
+    sent: StoredDelivery | None
+    store: Path
+
+
+def read_stored(db: sqlite3.Connection, store: Path, rows: Sequence[tuple[int, bool]]) -> list[StoredItem]:
+    """Reads the rows of deliveries, and of messages (True). Those that were pruned are left out."""
+    found = []
+    for row, is_message in rows:
+        letter = read_by_row(db, "message" if is_message else "delivery", row)
+        if letter is not None:
+            sent = None if is_message else read_deliveries(db, (row,))[0]
+            (message,) = messages_with_answers(db, [sent.message if sent else row], partial(Path, store, "bodies"))
+            found.append(StoredItem(letter, message, sent, store))
+    return found
+
+
+def try_stored(
+    items: Iterable[StoredItem], replanner: Replanner | None, mask: Mask, *, as_sent: bool = False
+) -> Iterator[DeliveryTrial]:
+    """Yields the trial of each item. `replanner` is None where the route does not run. With `as_sent` deliveries keep
+    their content."""
+    for item in items:
         try:
-            if message.body is None and message.body_file is None:
-                raise FileNotFoundError("its body is deleted")
-            result = replanner.plan(message)
-            before = _sent_body(sent, store)
+            yield _try_item(item, replanner, mask, as_sent)
         except KeyError:
-            yield _new_trial(
-                delivery, mask, "untried", (f"the configuration does not run route {delivery.route} here",)
-            )
+            why = f"the configuration does not run route {item.letter.route} here"
+            yield _new_trial(item.letter, mask, "untried", (why,))
         except OSError as error:
-            yield _new_trial(delivery, mask, "untried", (str(error),))
-        else:
-            yield _compare(delivery, sent, before, result, replanner, mask)
+            yield _new_trial(item.letter, mask, "untried", (str(error),))
 
 
-def _new_trial(delivery: DeliveryRow, mask: Mask, verdict: Verdict, details: tuple[str, ...]) -> DeliveryTrial:
-    failure = "" if delivery.state == "delivered" else mask.text(delivery.reason)
+def _try_item(item: StoredItem, replanner: Replanner | None, mask: Mask, as_sent: bool) -> DeliveryTrial:
+    letter, message, sent = item.letter, item.message, item.sent
+    if sent is not None and as_sent:
+        output = EncodedOutput(_sent_body(sent, item.store), sent.media)
+        return replace(_new_trial(letter, mask, "same", ()), outputs=(output,))
+    if message.made == "tap":
+        return _new_trial(letter, mask, "untried", ("it is a copy made by a tap: esb dead release sends it unchanged",))
+    if message.body is None and message.body_file is None:
+        raise FileNotFoundError("its body is deleted")
+    if replanner is None:
+        raise KeyError(message.route)
+    result = replanner.plan(message)
+    if sent is None:
+        trial = _message_trial(letter, result, mask)
+    else:
+        trial = _compare(letter, sent, _sent_body(sent, item.store), result, replanner, mask)
+    return replace(trial, edited_body=result.body if letter.edited else None)
+
+
+def _new_trial(letter: DeadLetter, mask: Mask, verdict: Verdict, details: tuple[str, ...]) -> DeliveryTrial:
+    failure = "" if letter.state == "delivered" else mask.text(letter.reason)
     return DeliveryTrial(
-        id=delivery.id, route=delivery.route, target=delivery.target, accepted_at=delivery.accepted_at, failure=failure,
-        verdict=verdict, details=details,
+        id=letter.id, route=letter.route, target=letter.target, accepted_at=letter.accepted_at, failure=failure,
+        verdict=verdict, details=details, is_edited=letter.edited,
     )  # fmt: skip
 
 
+def _message_trial(letter: DeadLetter, result: PlanResult, mask: Mask) -> DeliveryTrial:
+    """The trial of a message that ended in planning, with all deliveries that would be made of it."""
+    if result.state in FAILED_STATES:
+        return _new_trial(letter, mask, "fails", (mask.text(f"{result.state}: {result.reason}"),))
+    plans = list(result.with_inner())
+    outputs = tuple(output for plan in plans for output in _outputs(plan))
+    names = ", ".join(sorted({output.target for output in outputs}))
+    if result.state == "unknown":
+        details = [f"what goes out depends on {result.reason}"]
+    else:
+        details = [f"to {names}" if names else f"nothing goes out now: {result.state}"]
+    details += [mask.text(f"a part is {plan.state}: {plan.reason}") for plan in plans if plan.state in FAILED_STATES][
+        :3
+    ]
+    return replace(_new_trial(letter, mask, "passes", tuple(details)), outputs=outputs)
+
+
 def _compare(
-    delivery: DeliveryRow, sent: StoredDelivery, before: bytes, result: PlanResult, replanner: Replanner, mask: Mask
+    delivery: DeadLetter, sent: StoredDelivery, before: bytes, result: PlanResult, replanner: Replanner, mask: Mask
 ) -> DeliveryTrial:
     found = next((new for new in result.deliveries if (new.target, new.nr) == (sent.target, sent.nr)), None)
     if found is None:
@@ -106,9 +154,8 @@ def _content(new: NewDelivery, result: PlanResult) -> bytes:
     return result.body if new.body is None else new.body.data or b""
 
 
-def _moved_trial(trial: DeliveryTrial, result: PlanResult) -> DeliveryTrial:
-    """The trial of a delivery whose message now goes to other targets, or to none."""
-    others = tuple(
+def _outputs(result: PlanResult) -> tuple[EncodedOutput, ...]:
+    return tuple(
         EncodedOutput(
             _content(new, result), new.media, DeliveryParams(new.values, new.headers, None, new.head), new.target,
             new.nr,
@@ -116,6 +163,11 @@ def _moved_trial(trial: DeliveryTrial, result: PlanResult) -> DeliveryTrial:
         )
         for new in result.deliveries
     )  # fmt: skip
+
+
+def _moved_trial(trial: DeliveryTrial, result: PlanResult) -> DeliveryTrial:
+    """The trial of a delivery whose message now goes to other targets, or to none."""
+    others = _outputs(result)
     names = ", ".join(sorted({new.target for new in others}))
     return replace(trial, details=(f"to {names}, not to {trial.target}" if names else result.state,), outputs=others)
 

@@ -172,3 +172,9 @@ def read_moved_targets(db: sqlite3.Connection) -> Mapping[str, str]:
     """Where deliveries for removed targets go."""
     found = db.execute("SELECT value FROM cursor WHERE source = 'table' AND name = 'moved'").fetchone()
     return {} if found is None else msgspec.msgpack.decode(found[0], type=dict[str, str])
+
+
+def find_applied(db: sqlite3.Connection, plan: str) -> str | None:
+    """The hash of the configuration that a plan applied, by at least eight letters of the plan's name."""
+    changes = history(db, 10_000) if len(plan) >= 8 else ()
+    return next((item.plan.after for item in changes if (item.plan.name or item.plan.hash).startswith(plan)), None)

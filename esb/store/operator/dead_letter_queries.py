@@ -344,6 +344,15 @@ def read_dead_letter(db: sqlite3.Connection, name: str) -> DeadLetter | None:
     return None if row is None else _message_letter(row)
 
 
+def read_by_row(db: sqlite3.Connection, kind: Kind, number: int) -> DeadLetter | None:
+    """A delivery or a message by its row, in any state."""
+    if kind == "delivery":
+        row = db.execute(_ONE_DELIVERY, (number,)).fetchone()
+        return None if row is None else _delivery_letter(row)
+    row = db.execute("SELECT uid FROM message WHERE id = ?", (number,)).fetchone()
+    return None if row is None else read_dead_letter(db, row[0])
+
+
 def read_details(db: sqlite3.Connection, name: str) -> DeadLetterRecord | None:
     """Everything known of one dead letter; None when there is no such id."""
     item = read_dead_letter(db, name)

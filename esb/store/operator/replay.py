@@ -72,7 +72,10 @@ def read_delivered(
     `table`: only those that this configuration planned, by the beginning of its hash."""
     given = {name: getattr(which, name) for name in ("route", "target", "since", "until")}
     given |= {"limit": limit, "rounds": 0 if first_time else 1_000_000, "table": table}
-    return [row for (row,) in db.execute(_DELIVERED, given).fetchall()]
+    if not which.ids:
+        return [row for (row,) in db.execute(_DELIVERED, given).fetchall()]
+    named = {row.row for row in read_deliveries(db, which.ids)}
+    return [row for (row,) in db.execute(_DELIVERED, given | {"limit": -1}) if row in named][:limit]
 
 
 def read_unsent(db: sqlite3.Connection, target: str, limit: int) -> Sequence[int]:

@@ -1,0 +1,106 @@
+"""A body as text in a form, and the edited text as bytes again. Pure functions.
+
+A browser sends UTF-8 with CRLF, whatever the body had. So the text is not stored: its changed lines are put into the
+body, in the encoding and with the line ends of the body.
+"""
+
+from __future__ import annotations
+
+import codecs
+import hashlib
+import re
+from collections.abc import Iterator, Sequence
+from difflib import SequenceMatcher
+from typing import Final
+
+from msgspec import Struct
+
+from esb.admin.request_parsing import BadRequest
+from esb.message.content_type import ContentType
+
+MAX_EDITED_BYTES: Final = 200_000
+MAX_COMPARED_LINES: Final = 2000
+"""Lines between the first and the last change that are matched by content; more are matched by position."""
+
+_MARKS: Final = {
+    codecs.BOM_UTF32_LE: "utf-32-le", codecs.BOM_UTF32_BE: "utf-32-be", codecs.BOM_UTF8: "utf-8",
+    codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be",
+}  # fmt: skip
+_XML_ENCODING: Final = re.compile(rb"<\?xml[^>]*?encoding\s*=\s*[\"']([\w.-]+)")
+_LINE_END: Final = re.compile(r"(\r\n|\r|\n)")
+_NOT_TEXT: Final = re.compile("[\x00-\x08\x0e-\x19\x1b]")
+"""Control characters that no text has. Those of HL7 frames and the end mark of DOS pass a form unchanged."""
+
+
+class EditableText(Struct, frozen=True):
+    """The text of a body, its encoding, and the byte order mark before it."""
+
+    text: str
+    encoding: str
+    mark: bytes = b""
+
+
+def fingerprint(body: bytes) -> str:
+    """Identifies the body that a person has seen."""
+    return hashlib.sha256(body).hexdigest()
+
+
+def decode_body(body: bytes, media: str = "") -> EditableText:
+    """The text from which exactly these bytes can be made again. Raises BadRequest when there is none."""
+    if len(body) > MAX_EDITED_BYTES:
+        raise BadRequest(f"a body of more than {MAX_EDITED_BYTES} bytes is edited as a file")
+    mark = next((mark for mark in _MARKS if body.startswith(mark)), b"")
+    content = body[len(mark) :]
+    for encoding in [_MARKS[mark]] if mark else _likely_encodings(content, media):
+        try:
+            text = content.decode(encoding)
+            if text.encode(encoding) == content and not _NOT_TEXT.search(text):
+                return EditableText(text, codecs.lookup(encoding).name, mark)
+        except (UnicodeError, LookupError):
+            continue
+    raise BadRequest("this body is not text, so it is edited as a file")
+
+
+def _likely_encodings(body: bytes, media: str) -> Iterator[str]:
+    if not body.isascii():
+        yield "utf-8"  # a text in another encoding is hardly ever valid UTF-8, whatever is declared
+    if charset := ContentType.parse(media).encoding:
+        yield charset
+    if declared := _XML_ENCODING.match(body):
+        yield declared[1].decode()
+    yield from ("utf-8", "cp1252", "latin-1")
+
+
+def apply_edit(body: bytes, media: str, edited: str) -> bytes:
+    """The body with the changes of the edited text; all else keeps its bytes. Raises BadRequest."""
+    before = decode_body(body, media)
+    pieces = _LINE_END.split(before.text)
+    old, ends, new = pieces[::2], pieces[1::2], _LINE_END.split(edited)[::2]
+    kept = {position: ends[number] for number, position in _match_lines(old, new) if number < len(ends)}
+    usual = max(dict.fromkeys(ends), key=ends.count, default="\n")
+    text = "".join(line + kept.get(position, usual) for position, line in enumerate(new[:-1])) + new[-1]
+    try:
+        return before.mark + text.encode(before.encoding)
+    except UnicodeEncodeError as error:
+        line = len(_LINE_END.findall(text, 0, error.start)) + 1
+        raise BadRequest(
+            f"line {line} has {text[error.start]!r}, which {before.encoding}, the encoding of this body, does not have"
+        ) from None
+
+
+def _match_lines(old: Sequence[str], new: Sequence[str]) -> Iterator[tuple[int, int]]:
+    """The numbers of old lines, each with that of the new line that is the same or takes its place."""
+    head = _count_equal(old, new)
+    tail = _count_equal(old[head:][::-1], new[head:][::-1])
+    yield from ((number, number) for number in range(head))
+    yield from ((len(old) - back, len(new) - back) for back in range(1, tail + 1))
+    was, now = old[head : len(old) - tail], new[head : len(new) - tail]
+    is_short = max(len(was), len(now)) <= MAX_COMPARED_LINES
+    blocks = SequenceMatcher(None, was, now).get_opcodes() if is_short else [("", 0, len(was), 0, len(now))]
+    for _, begin, end, new_begin, new_end in blocks:
+        yield from zip(range(head + begin, head + end), range(head + new_begin, head + new_end), strict=False)
+
+
+def _count_equal(old: Sequence[str], new: Sequence[str]) -> int:
+    pairs = enumerate(zip(old, new, strict=False))
+    return next((number for number, (was, now) in pairs if was != now), min(len(old), len(new)))

@@ -1,0 +1,145 @@
+"""What a replay selects, and what it would send now. The dry run and the replay itself use the same functions."""
+
+from __future__ import annotations
+
+import asyncio
+import shlex
+import sqlite3
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager
+from itertools import groupby
+from typing import Any, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.past_configs import ConfigUnavailable
+from esb.admin.request_parsing import BadRequest, parse_kind, parse_selection
+from esb.admin.serializers import format_time
+from esb.config.model import Config
+from esb.config.pseudonyms import build_mask
+from esb.plugin.registry import Registry
+from esb.routing.dry_run.failed_deliveries import DeliveryTrial, read_stored, try_stored
+from esb.runtime.config_versions import PlanOutdated, load_planned
+from esb.store.operator import config_history, dead_letter_queries
+from esb.store.operator.replay import read_delivered, read_unsent
+
+SENT_VERDICTS: Final = {"delivered": ("changes", "same"), "waiting": ("changes", "elsewhere")}
+"""The verdicts whose deliveries are sent or replaced, for the kinds that are not held."""
+VERDICT_WORDS: Final = {
+    "changes": "have new content", "same": "have the same content as before", "passes": "pass their route now",
+    "fails": "would fail in planning: not changed",
+    "elsewhere": "have other targets now: sent there, but not where they were already delivered",
+    "untried": "cannot be planned again: not changed",
+}  # fmt: skip
+"""The verdicts of a trial, in words."""
+SELECTION_OPTIONS: Final = ("route", "target", "group", "since", "until", "table")
+"""The fields of a request that are options of a command too."""
+
+
+class Selected(Struct, frozen=True):
+    """The row of a delivery, or of a message that ended in planning."""
+
+    row: int
+    is_message: bool = False
+
+
+class Planning(Struct, frozen=True):
+    """The configuration that plans a replay. With `as_sent` deliveries keep their stored content."""
+
+    config: Config
+    registry: Registry
+    as_sent: bool = False
+
+
+def select_items(db: sqlite3.Connection, request: Mapping[str, Any], limit: int) -> list[Selected]:
+    """The items of one store that a request selects, the oldest first. Raises BadRequest."""
+    selection = parse_selection(request)
+    if request["kind"] == "waiting":
+        return [Selected(row) for row in read_unsent(db, request["target"], limit)]
+    if request["kind"] == "delivered":
+        first_time, table = bool(request.get("first_time")), request.get("table")
+        return [Selected(row) for row in read_delivered(db, selection, limit, first_time=first_time, table=table)]
+    letters = dead_letter_queries.read_dead_letters(db, parse_kind(request), selection, limit=limit)
+    unique = {(item.accepted_at, item.row, item.kind == "message") for item in letters}
+    return [Selected(row, is_message) for _, row, is_message in sorted(unique)]
+
+
+def check_through(through: str) -> str:
+    """Gives the word back. Raises BadRequest."""
+    if through not in ("now", "sent") and not through.startswith("plan:"):
+        raise BadRequest(f"--through {through:.60}: write plan:HASH, now or sent")
+    return through
+
+
+@asynccontextmanager
+async def open_planning(control: ControlBus, through: str) -> AsyncIterator[Planning]:
+    """The configuration that `through` names: the running one, that on disk, or one that a plan has applied. Raises
+    BadRequest, PlanOutdated and ConfigUnavailable."""
+    bus, past, plan = control.require_bus(), control.past_configs, check_through(through).removeprefix("plan:")
+    if plan == through:
+        yield Planning(bus.config, bus.registry, through == "sent")
+    elif applied := await control.query(config_history.find_applied, plan):
+        async with past.open_config(applied) as config:
+            yield Planning(config, bus.registry)
+    elif len(plan) < 8:
+        raise PlanOutdated(f"there is no plan {plan}: esb plan")
+    else:
+        yield Planning(*await load_planned(bus, plan, {}))
+
+
+async def try_items(control: ControlBus, planning: Planning, items: Sequence[Selected]) -> list[DeliveryTrial]:
+    """The trial of each item that still exists, in the same order."""
+    bus, mask = control.require_bus(), build_mask(planning.config)
+    stored = await control.query(read_stored, bus.store.folder, [(item.row, item.is_message) for item in items])
+    trials: list[DeliveryTrial] = []
+    for route, group in groupby(stored, lambda item: item.message.route):
+        some = list(group)
+        try:
+            async with control.past_configs.open_rerun(planning.config, route, planning.registry) as replanner:
+                trials += await asyncio.to_thread(list, try_stored(some, replanner, mask, as_sent=planning.as_sent))
+        except ConfigUnavailable:
+            trials += await asyncio.to_thread(list, try_stored(some, None, mask, as_sent=planning.as_sent))
+    return [check_runs(trial, planning.config, bus.config) for trial in trials]
+
+
+def check_runs(trial: DeliveryTrial, planned_by: Config, running: Config) -> DeliveryTrial:
+    """Marks a trial as untried when it needs a configuration that does not run yet."""
+    missing = next((item.target for item in trial.outputs if item.target and item.target not in running.targets), None)
+    if trial.verdict == "passes" and planned_by.stable_hash != running.stable_hash:
+        missing = "this configuration"  # a message is released to the running one
+    if missing is None:
+        return trial
+    details = (*trial.details, f"{missing} is not running yet: esb apply")
+    return replace(trial, verdict="untried", details=details, outputs=())
+
+
+def is_sent(trial: DeliveryTrial, kind: str) -> bool:
+    """Whether a replay of this kind sends the item."""
+    verdicts = SENT_VERDICTS.get(kind, ("changes", "same", "elsewhere"))
+    return trial.verdict == "passes" or (trial.verdict in verdicts and bool(trial.outputs))
+
+
+def targets_of(trials: Sequence[DeliveryTrial]) -> set[str]:
+    """The targets that would get these items."""
+    return {output.target or trial.target for trial in trials for output in trial.outputs}
+
+
+def count_verdicts(trials: Sequence[DeliveryTrial]) -> dict[str, int]:
+    return {verdict: n for verdict in VERDICT_WORDS if (n := sum(item.verdict == verdict for item in trials))}
+
+
+def trial_json(item: DeliveryTrial) -> dict[str, Any]:
+    return {
+        "id": item.id, "route": item.route, "target": item.target, "accepted": format_time(item.accepted_at),
+        "failure": item.failure, "verdict": item.verdict, "details": list(item.details),
+    }  # fmt: skip
+
+
+def selection_command(request: Mapping[str, Any], verb: str) -> str:
+    """The command that selects the same items."""
+    kind = "messages" if request["kind"] == "delivered" else request["kind"]
+    options = [f"--{name} {shlex.quote(request[name])}" for name in SELECTION_OPTIONS if request.get(name)]
+    ids = [shlex.quote(name) for name in request.get("ids") or ()]
+    return " ".join([f"esb {kind} {verb}", *(ids or options or ["--all"])])

@@ -1,0 +1,119 @@
+"""`esb replays`: shows the progress of replays, and stops one."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+from typing import Any
+
+import click
+
+from esb.cli.client import call_api
+from esb.cli.options import config_option, json_option, table_options
+from esb.cli.output import CommandError, print_next, print_response, print_table
+from esb.cli.terminal import print_line
+from esb.redaction import printable
+
+POLL_S = 0.2
+REPORT_S = 2.0
+"""Seconds between two lines about a replay that runs."""
+
+
+@click.group(epilog="Example: esb replays list")
+@config_option
+@click.pass_context
+def replays(context: click.Context, file: Path | None) -> None:
+    """Replays at a rate, whether a command or the page started them."""
+    context.obj = file
+
+
+@replays.command("list", epilog="Example: esb replays list")
+@config_option
+@table_options
+@click.pass_context
+def list_replays(context: click.Context, file: Path | None, as_json: bool) -> None:
+    """List the replays with their progress, the newest first."""
+    print_response(call_api(file or context.obj, "GET", "/replays"), as_json, _print_list)
+
+
+@replays.command("show", epilog="Example: esb replays show NAME")
+@click.argument("name")
+@config_option
+@json_option
+@click.pass_context
+def show_replay(context: click.Context, name: str, file: Path | None, as_json: bool) -> None:
+    """Show the progress of one replay, and why it ended."""
+    print_response(call_api(file or context.obj, "GET", "/replays/{name}", {"name": name}), as_json, _print_replay)
+
+
+@replays.command("stop", epilog="Example: esb replays stop NAME")
+@click.argument("name")
+@config_option
+@json_option
+@click.pass_context
+def stop_replay(context: click.Context, name: str, file: Path | None, as_json: bool) -> None:
+    """Stop a replay. What was sent is still delivered; the other items stay as they are."""
+    response = _stop(file or context.obj, name)
+    print_response(
+        response, as_json, lambda found: print_line("stopped" if found["stopped"] else "it had ended before")
+    )
+    print_next(response)
+
+
+def follow_replay(file: Path | None, name: str) -> dict[str, Any]:
+    """Reports the progress until the replay ends. Ctrl-C stops it, and so does a failure in any worker."""
+    next_report = time.monotonic() + REPORT_S
+    try:
+        while (run := _read(file, name))["phase"] == "running":
+            if run["failed"] or run["open"]:
+                _stop(file, name)
+            elif time.monotonic() >= next_report:
+                next_report = time.monotonic() + REPORT_S
+                print_line(
+                    f"{run['replayed']} of {run['selected']} sent; to stop: Ctrl-C or esb replays stop {name}", err=True
+                )
+            time.sleep(POLL_S)
+    except KeyboardInterrupt:
+        _stop(file, name)
+        return _read(file, name)
+    return run
+
+
+def _read(file: Path | None, name: str) -> dict[str, Any]:
+    run: dict[str, Any] = call_api(file, "GET", "/replays/{name}", {"name": name})
+    if any(item["name"].startswith("worker") for item in run.get("absent", ())) and run["phase"] != "running":
+        raise CommandError(f"the progress of a worker is not known: esb replays show {name}", 1)
+    return run
+
+
+def _stop(file: Path | None, name: str) -> Any:
+    return call_api(file, "POST", "/replays/{name}/stop", {"name": name})
+
+
+def _print_list(response: Any) -> None:
+    runs = sorted(response["replays"], key=lambda run: run["started"], reverse=True)
+    names = ("name", "started", "actor", "kind", "phase", "selected", "replayed", "left", "rate")
+    heads = ["name", "started", "who", "kind", "state", "selected", "sent", "left", "rate"]
+    print_table([[run[name] for name in names] for run in runs], heads)
+
+
+def _print_replay(run: Any) -> None:
+    print_line(f"{run['name']}  {run['phase']}  {printable(run['command'])} --rate {run['rate']}")
+    print_line(f"{run['selected']} selected, {run['succeeded']} arrived, {run['left']} left")
+    print_progress(run)
+
+
+def print_progress(run: Any) -> None:
+    """What a replay has sent, and what went wrong."""
+    print_line(f"{run['replayed']} replayed")
+    if run["had"]:
+        print_line(f"{run['had']} not sent: the target already has them, or they were released or discarded")
+    if run.get("skipped"):
+        print_line(f"{run['skipped']} not sent: they would fail in planning, or cannot be planned again")
+    if run.get("note"):
+        print_line(f"! {printable(run['note'])}")
+    for item in run["failed"]:
+        print_line(f"! {item['id']} failed again: {printable(item['reason'])}")
+    for item in run["open"]:
+        why = f"{item['target'] or 'its route'} is slow or has a long backlog; use a longer --wait"
+        print_line(f"{item['id']} has no outcome yet: {why}")

@@ -1,0 +1,159 @@
+"""Replays that run or have run: their records, and the transaction of one step.
+
+A step and its count are one commit, and an item is sent only in the state in which it was selected. So neither a stop
+of the bus nor a second replay of the same items sends one twice.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, Literal
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.store.operator.dead_letters import OperatorAction, log_action, release_messages
+from esb.store.operator.message_queries import find_delivery
+from esb.store.operator.replay import Output, resend_outputs
+from esb.store.outbox.transaction import Transaction
+
+Phase = Literal["running", "failed", "slow", "halted", "interrupted", "stopped", "done"]
+"""failed: an item failed again. slow: outcomes did not come in time. halted: a target is paused, or the configuration
+has changed. interrupted: the bus stopped. stopped: a person stopped it. Of several stores the first one counts."""
+
+MAX_RECORDS: Final = 100
+"""Replays that a store remembers."""
+
+_SAVE = "INSERT OR REPLACE INTO cursor (source, name, value) VALUES ('replays', ?, ?)"
+_STATE = """SELECT d.state, EXISTS (SELECT 1 FROM delivery r WHERE r.message = d.message AND r.target = d.target
+AND r.nr = d.nr AND r.round > d.round) FROM delivery d WHERE d.id = ?"""
+
+
+class Setback(Struct, frozen=True):
+    """An item that failed again, with the reason, or that has no outcome yet."""
+
+    id: str
+    target: str
+    reason: str = ""
+
+
+class ReplayRun(Struct, frozen=True, kw_only=True):
+    """One replay in one store. Of the `selected` items, `replayed` were sent and `succeeded` of those have arrived;
+    `had` were changed by somebody else, and `skipped` would not have been sent. `bus_started` identifies the process
+    that runs it."""
+
+    name: str
+    kind: str
+    selection: Mapping[str, Any]
+    through: str
+    rate: str
+    actor: str
+    why: str
+    started: float
+    last: float
+    bus_started: float
+    selected: int
+    phase: Phase = "running"
+    note: str = ""
+    replayed: int = 0
+    succeeded: int = 0
+    had: int = 0
+    skipped: int = 0
+    failed: tuple[Setback, ...] = ()
+    open: tuple[Setback, ...] = ()
+
+    @property
+    def action(self) -> OperatorAction:
+        """The entry in the journal for each item."""
+        return OperatorAction(what="replay", actor=self.actor, why=self.why or f"through {self.through}")
+
+
+_decode = msgspec.msgpack.Decoder(ReplayRun).decode
+
+
+def read_run(db: sqlite3.Connection, name: str) -> ReplayRun | None:
+    """One replay; None when this store has no part in it."""
+    found = db.execute("SELECT value FROM cursor WHERE source = 'replays' AND name = ?", (name,)).fetchone()
+    return None if found is None else _decode(found[0])
+
+
+def read_runs(db: sqlite3.Connection) -> list[ReplayRun]:
+    """All replays, the newest first."""
+    runs = [_decode(value) for (value,) in db.execute("SELECT value FROM cursor WHERE source = 'replays'")]
+    return sorted(runs, key=lambda run: -run.started)
+
+
+def begin_run(transaction: Transaction, run: ReplayRun) -> bool:
+    """Records a new replay and forgets the oldest that have ended. False when its name is known: nothing changes."""
+    if read_run(transaction.db, run.name) is not None:
+        return False
+    for old in read_runs(transaction.db)[MAX_RECORDS - 1 :]:
+        if old.phase != "running" or old.bus_started != run.bus_started:
+            transaction.db.execute("DELETE FROM cursor WHERE source = 'replays' AND name = ?", (old.name,))
+    _save(transaction, run)
+    why = f"{run.selected} {run.kind} at {run.rate}: {run.action.why}"
+    log_action(transaction, replace(run.action, what="start replay", why=why), f"replay {run.name}")
+    return True
+
+
+def send_step(
+    transaction: Transaction,
+    name: str,
+    deliveries: Mapping[str, Sequence[Output]],
+    messages: Sequence[str],
+    skipped: int,
+) -> list[str] | None:
+    """Sends deliveries, releases messages, and counts them. Returns the ids to wait for; None when the replay is over,
+    and nothing is sent."""
+    run = read_run(transaction.db, name)
+    if run is None or run.phase != "running":
+        return None
+    wanted = {item: outputs for item, outputs in deliveries.items() if _is_unchanged(transaction.db, item, run.kind)}
+    sent = list(resend_outputs(transaction, wanted, run.action).values())
+    for uid in messages:
+        rows = [row for (row,) in transaction.db.execute("SELECT id FROM message WHERE uid = ?", (uid,)).fetchall()]
+        sent += [uid] * release_messages(transaction, rows, run.action).count
+    had = len(deliveries) + len(messages) - len(sent)
+    _save(
+        transaction, replace(run, replayed=run.replayed + len(sent), had=run.had + had, skipped=run.skipped + skipped)
+    )
+    return sent
+
+
+def _is_unchanged(db: sqlite3.Connection, name: str, kind: str) -> bool:
+    """Whether a delivery is still in the selected state. A delivered one must not have been sent again since."""
+    found = db.execute(_STATE, (find_delivery(db, name),)).fetchone()
+    return found is not None and found[0] == kind and not (kind == "delivered" and found[1])
+
+
+def count_outcomes(
+    transaction: Transaction, name: str, succeeded: int, failed: Sequence[Setback], late: Sequence[Setback]
+) -> None:
+    """Counts the outcomes of a step. A failure or a missing outcome ends the replay."""
+    if (run := read_run(transaction.db, name)) is not None:
+        phase: Phase = "failed" if failed else "slow" if late and run.phase == "running" else run.phase
+        outcomes = replace(run, succeeded=run.succeeded + succeeded, failed=tuple(failed), open=tuple(late))
+        _save(transaction, replace(outcomes, phase=phase))
+
+
+def end_run(transaction: Transaction, name: str, phase: Phase, note: str = "") -> bool:
+    """Ends a replay. False when it has ended before."""
+    run = read_run(transaction.db, name)
+    if run is None or run.phase != "running":
+        return False
+    _save(transaction, replace(run, phase=phase, note=note))
+    return True
+
+
+def stop_run(transaction: Transaction, name: str, act: OperatorAction) -> bool:
+    """Ends a replay for a person. False when it has ended before."""
+    if not end_run(transaction, name, "stopped", f"stopped by {act.actor}" if act.actor else ""):
+        return False
+    log_action(transaction, act, f"replay {name}")
+    return True
+
+
+def _save(transaction: Transaction, run: ReplayRun) -> None:
+    transaction.db.execute(_SAVE, (run.name, msgspec.msgpack.encode(replace(run, last=transaction.now))))
