@@ -1,10 +1,11 @@
 """The bus on one box against floors measured in the same run. Ratios are the bar, rates are aims.
 
-    python benchmarks/onebox.py [--quick] [--only a,b,c,d]
+    python benchmarks/onebox.py [--quick] [--only a,b,c,d,e]
 
 (a) XML in, content route, JSON out, durable, delivered to a memory target and settled; (b) HTTP in to HTTP out over 64
 connections with nginx as the sink; (c) a backlog draining; (d) memory when idle, time to ready, `esb check` of 500
-routes, cost by number of routes. Each figure is taken in a process of its own; medians of interleaved runs."""
+routes, cost by number of routes; (e) the cost of keeping what was sent, for the work of (a) and of (b). Each figure is
+taken in a process of its own; medians of interleaved runs."""
 
 from __future__ import annotations
 
@@ -113,13 +114,15 @@ def free_port() -> int:
         return int(probe.getsockname()[1])
 
 
-def http_run(kind: str, sink: str, seconds: float, rate: float | None = None) -> dict[str, Any]:
+def http_run(kind: str, sink: str, seconds: float, rate: float | None = None, *, sent: bool = True) -> dict[str, Any]:
     """Accepted and settled a second over 64 connections, and the latency of the answers."""
     with tempfile.TemporaryDirectory(dir=HERE) as name:
         folder = Path(name)
         if kind == "bus":
             port = free_port()
-            (folder / "routes.toml").write_text(HTTP_TABLE.format(port=port, sink=sink))
+            text = HTTP_TABLE.format(port=port, sink=sink)
+            off = text.replace("[defaults]", '[defaults]\nretain = { sent = "0" }')
+            (folder / "routes.toml").write_text(text if sent else off)
             served = Served([ESB, "run"], folder, port)
             wait_ready(folder)
         else:
@@ -228,10 +231,23 @@ def part_d() -> None:
     print(f"    a message costs: {said}; {by_routes[1000] / by_routes[10]:.2f} times at 1,000 (flat is 1)")
 
 
+def part_e(runs: int, count: int, seconds: float) -> None:
+    found = interleaved(
+        runs, on=lambda: run(WORKLOADS, "bus", str(count)), off=lambda: run(WORKLOADS, "bus", str(count), "0")
+    )
+    rate, cpu = (median(found["on"], key) / median(found["off"], key) for key in ("rate", "cpu"))
+    print(f'(e) keeping what was sent: {rate:.2f} of the rate with sent = "0" (bar 0.9), {cpu:.2f} of the CPU time')
+    with nginx() as sink:
+        found = interleaved(
+            runs, on=lambda: http_run("bus", sink, seconds), off=lambda: http_run("bus", sink, seconds, sent=False)
+        )
+    print(f"    HTTP in, HTTP out: {median(found['on'], 'settled') / median(found['off'], 'settled'):.2f} (bar 0.9)")
+
+
 def main() -> None:
     options = argparse.ArgumentParser(description=__doc__)
     options.add_argument("--quick", action="store_true", help="shorter, fewer runs, a backlog of 100,000")
-    options.add_argument("--only", default="a,b,c,d")
+    options.add_argument("--only", default="a,b,c,d,e")
     given = options.parse_args()
     runs = 3 if given.quick else 5
     print(f"{os.cpu_count()} cores, Python {sys.version.split()[0]}")
@@ -244,6 +260,8 @@ def main() -> None:
         part_c(100_000 if given.quick else 1_000_000, 30_000)
     if "d" in parts:
         part_d()
+    if "e" in parts:
+        part_e(runs, 10_000 if given.quick else 60_000, 3 if given.quick else 10)
 
 
 if __name__ == "__main__":

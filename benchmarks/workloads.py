@@ -24,6 +24,7 @@ from esb.config.loader import load
 from esb.plugin.interfaces import Incoming
 from esb.plugin.registry import load_plugins
 from esb.runtime.bus import Bus, open_bus
+from esb.store.outbox.transaction import Transaction
 
 PRODUCERS = 256
 LINES = "".join(f"<Line><Sku>A-{n}</Sku><Qty>{n}</Qty><Price>19.90</Price></Line>" for n in range(1, 11))
@@ -77,12 +78,12 @@ async def floor(count: int) -> dict[str, object]:
             return {"rate": count / (time.perf_counter() - began)}
 
 
-async def opened(stack: AsyncExitStack, folder: Path, routes: int = 1, paused: bool = False) -> Bus:
+async def opened(stack: AsyncExitStack, folder: Path, routes: int = 1, paused: bool = False, sent: bool = True) -> Bus:
     text = TABLE.format(
         routes="".join(ROUTE.format(name=f"r{number}") for number in range(routes)),
         paused='paused = "filling"' if paused else "",
     )
-    (folder / "routes.toml").write_text(text)
+    (folder / "routes.toml").write_text(text if sent else text.replace("retain = {", 'retain = { sent = "0",'))
     registry = load_plugins()
     bus = await stack.enter_async_context(open_bus(load(folder / "routes.toml", registry), registry))
     while len(acceptors) < routes:
@@ -106,21 +107,29 @@ async def settled(bus: Bus) -> None:
         await asyncio.sleep(0.005)
 
 
-async def through_the_bus(count: int) -> dict[str, object]:
+def drop_search_indexes(transaction: Transaction) -> None:
+    for name in ("message_time", "message_reason", "delivery_reason"):
+        transaction.db.execute(f"DROP INDEX {name}")
+
+
+async def through_the_bus(count: int, sent: int = 1, indexed: int = 1) -> dict[str, object]:
+    """With `sent` 0 no record of what was sent is kept; with `indexed` 0 the store has no indexes for the search."""
     with tempfile.TemporaryDirectory(dir=".") as folder:
         async with AsyncExitStack() as stack:
-            bus = await opened(stack, Path(folder))
-            began = time.perf_counter()
+            bus = await opened(stack, Path(folder), sent=bool(sent))
+            if not indexed:
+                await bus.store.write(drop_search_indexes)
+            began, cpu_before = time.perf_counter(), time.process_time()
             await send(count)
             await settled(bus)
-            took = time.perf_counter() - began
+            took, cpu = time.perf_counter() - began, time.process_time() - cpu_before
             account = await bus.store.check_accounting()
             sums = [item for item in account.sums if item.book == "messages"]
             pruned = count - (
                 await bus.store.query(lambda db: db.execute("SELECT count(*) FROM message").fetchone()[0])
             )
             came = sum(item.came for item in sums)
-            return {"rate": count / took, "balanced": account.balanced and came == count, "pruned": pruned}
+            return {"rate": count / took, "balanced": account.balanced and came == count, "pruned": pruned, "cpu": cpu}
 
 
 async def backlog(waiting: int, count: int) -> dict[str, object]:

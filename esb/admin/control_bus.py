@@ -312,7 +312,7 @@ class ControlBus:
 
     async def list_messages(self, request: Mapping[str, Any]) -> Any:
         """The newest messages, by route, state, time or business key."""
-        await self._check_known("route", request.get("route"))
+        await self.check_known("route", request.get("route"))
         if request.get("state"):
             check_name("state", request["state"], get_args(MessageState))
         rows = await self.query(
@@ -328,7 +328,7 @@ class ControlBus:
         redactor = await self.redactor({}, "")
         return {"messages": [message_json(row, redactor) for row in rows]}
 
-    async def _check_known(self, kind: str, name: Any) -> None:
+    async def check_known(self, kind: str, name: Any) -> None:
         """Raises UnknownName for a route or target that is neither in the configuration nor in the store."""
         if not name:
             return
@@ -379,8 +379,8 @@ class ControlBus:
 
     async def list_waiting(self, request: Mapping[str, Any]) -> Any:
         """The backlog, the oldest first: why, since when, until when, and what to do."""
-        await self._check_known("route", request.get("route"))
-        await self._check_known("target", request.get("target"))
+        await self.check_known("route", request.get("route"))
+        await self.check_known("target", request.get("target"))
         return await self.backlog.list_waiting(request)
 
     async def list_actions(self, request: Mapping[str, Any]) -> Any:

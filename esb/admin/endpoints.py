@@ -24,9 +24,11 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.data_quality import accept_drift, score_routes
 from esb.admin.dead_letter_commands import DeadLetterCommands
 from esb.admin.message_trace import explain_message, trace_message
+from esb.admin.playground import explain_pasted
 from esb.admin.replays import list_replays, preview_replay, show_replay, start_replay, stop_replay
 from esb.admin.request_parsing import KINDS, BadRequest, NotFound, check_unicode
 from esb.admin.run_test import run_test
+from esb.admin.search import search_messages
 from esb.admin.shadow_comparison import list_comparisons, reset_comparison
 from esb.admin.sources import list_sources, reset_source
 from esb.admin.topics import list_topics, replay_subscription
@@ -220,6 +222,33 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
     ),
     Endpoint(
         method="GET",
+        path="/search",
+        payloads="partly",
+        about="Finds messages by id, business key, file name, text of a reason, route, target, state and time",
+        handler=search_messages,
+        parameters=(
+            *(Parameter(name, "query", _TEXT) for name in ("q", "route", "target", "state", "before")),
+            *(Parameter(name, "query", _TIME) for name in ("since", "until")),
+            _LIMIT,
+            *_UNMASK,
+        ),
+    ),
+    Endpoint(
+        method="POST",
+        path="/playground",
+        about="Explains how a route would treat a message (base64), with the output of each step; nothing is stored "
+        "or sent",
+        handler=explain_pasted,
+        is_local=True,
+        parameters=_body_parameters(
+            route=(_TEXT, True),
+            body=({"type": "string", "format": "byte"}, True),
+            headers=(_TEXT_MAP, False),
+            name=(_TEXT, False),
+        ),
+    ),
+    Endpoint(
+        method="GET",
         path="/messages/{id}",
         payloads="partly",
         about="One message with its decisions, deliveries and attempts",
@@ -232,7 +261,12 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
         about="Explains the route of a message, with the configuration that accepted it, the one on "
         "disk, or that of a time",
         handler=explain_message,
-        parameters=(_ID, Parameter("disk", "query", _WITH_BODY.schema), Parameter("at", "query", _TIME), *_UNMASK),
+        parameters=(
+            _ID,
+            *(Parameter(name, "query", _WITH_BODY.schema) for name in ("disk", "steps")),
+            Parameter("at", "query", _TIME),
+            *_UNMASK,
+        ),
     ),
     Endpoint(
         method="GET",

@@ -89,6 +89,8 @@ def merge_values(values: Sequence[Any]) -> Any:
     """Merges values of one place: numbers are added, booleans are combined by "and", lists are joined with one entry
     for each identity. Of texts the first that is not empty counts."""
     first = next((item for item in values if item is not None), None)
+    if isinstance(first, dict) and "by_key" in first:
+        return _merge_searches(values)
     if isinstance(first, dict):
         mappings = [item for item in values if isinstance(item, dict)]
         names = dict.fromkeys(name for item in mappings for name in item)
@@ -100,6 +102,19 @@ def merge_values(values: Sequence[Any]) -> Any:
     if isinstance(first, (int, float)):
         return sum(item for item in values if isinstance(item, (int, float)))
     return next((item for item in values if item), first)
+
+
+def _merge_searches(responses: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
+    """One page of a search. Where one member knows the key, what the others have found as text is left out."""
+    by_key = any(item["by_key"] for item in responses)
+    pages, limit = [item for item in responses if item["by_key"] == by_key], responses[0]["limit"]
+    rows = [row for item in pages for row in item["found"]]
+    rows.sort(key=lambda row: [float(number) for number in row["position"].split("-")], reverse=True)
+    has_more = len(rows) > limit or any(item["before"] for item in pages)
+    return {
+        "found": rows[:limit], "incomplete": any(item["incomplete"] for item in pages),
+        "before": rows[:limit][-1]["position"] if has_more else None, "limit": limit, "by_key": by_key,
+    }  # fmt: skip
 
 
 def _merge_field(name: str, values: Sequence[Any]) -> Any:

@@ -7,8 +7,10 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from esb.admin.control_bus import ControlBus
+from esb.admin.redactor import Redactor
 from esb.admin.request_parsing import NotFound, parse_time
 from esb.admin.serializers import format_time, to_plain
+from esb.admin.step_view import explain_steps
 from esb.cluster.nodes.key_routing import forwarded_ids
 from esb.config.model import Config
 from esb.config.sections.topics import local_subscriptions
@@ -129,7 +131,7 @@ async def explain_message(control: ControlBus, request: Mapping[str, Any]) -> An
     journey = await control.past_configs.read_journey(request)
     async with _open_config(control, request, journey) as (config, registry, which):
         redactor = await control.redactor(request, f"message {journey.message.uid}")
-        explanation = await _explain(control, journey, config, registry, clear=redactor.unmasked)
+        explanation = await _explain(control, journey, config, registry, redactor, steps=bool(request.get("steps")))
     return {
         "id": journey.message.uid, "route": journey.message.route, "accepted": format_time(journey.message.accepted_at),
         "by": which, "edited": journey.edited is not None, **to_plain(explanation),
@@ -155,15 +157,18 @@ async def _open_config(
 
 
 async def _explain(
-    control: ControlBus, journey: Journey, config: Config, registry: Registry | None, *, clear: bool
-) -> Explanation:
+    control: ControlBus, journey: Journey, config: Config, registry: Registry | None, redactor: Redactor, *, steps: bool
+) -> Explanation | dict[str, Any]:
     [row] = await control.access.query(
         engine_queries.messages_with_answers, [journey.message.row], control.access.bodies.path
     )
     if row.body is None and row.body_file is None:
         return _explain_without_body(journey, await control.past_configs.recall_cases(journey))
     async with control.past_configs.open_rerun(config, row.route, registry) as rerun:
-        return await explain(rerun, row, clear=clear)
+        if not steps:
+            return await explain(rerun, row, clear=redactor.unmasked)
+        body = await control.access.read_body(journey.body, journey.body_file)
+        return await explain_steps(rerun, row, redactor.with_message(body, journey.media))
 
 
 def _explain_without_body(journey: Journey, cases: Sequence[CaseDecision]) -> Explanation:

@@ -55,6 +55,12 @@ class Redactor:
             redactor.knows_hidden_values = has_fields and "\ufffd" not in text
         return redactor
 
+    def with_pasted(self, body: bytes) -> Redactor:
+        """A redactor for all that is made of a body which the person has given. Nothing of it is withheld."""
+        redactor = copy(self.with_body(body))
+        redactor.knows_hidden_values = True
+        return redactor
+
     def _hides_segments(self, body: bytes) -> bool:
         return bool(self._config.bus.hide) and not self.unmasked and _SEGMENTS.match(body) is not None
 

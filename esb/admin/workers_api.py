@@ -45,7 +45,9 @@ from esb.runtime.config_versions import CANNOT_PROMOTE, NoCanary
 
 REQUEST_TIMEOUTS: Final = {"GET": aiohttp.ClientTimeout(total=10), "POST": aiohttp.ClientTimeout(total=40)}
 """The time that a worker has to respond. A read gives up sooner than a change."""
-_ONE_WORKER_PATHS: Final = frozenset({"/inject", "/try", "/nodes", "/nodes/forget", "/history", "/canary/undo"})
+_ONE_WORKER_PATHS: Final = frozenset(
+    {"/inject", "/playground", "/try", "/nodes", "/nodes/forget", "/history", "/canary/undo"}
+)
 """Requests that any single worker can answer: it accepts a message, has the same knowledge as the others, or informs
 them."""
 _ALL_OR_NONE_PATHS: Final = frozenset({"/apply", "/reload", "/rollback", "/canary/start", "/canary/promote"})

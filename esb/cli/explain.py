@@ -15,6 +15,7 @@ from esb.cli.client import call_api
 from esb.cli.config_files import load_config
 from esb.cli.options import config_option, headers_option, json_option, parse_headers, unmask_option
 from esb.cli.output import CommandError, print_explanation, print_response
+from esb.cli.sent import print_steps
 from esb.config.model import Config
 from esb.errors import ConfigError, EsbError
 from esb.plugin.registry import Registry
@@ -33,18 +34,25 @@ from esb.plugin.registry import Registry
     is_flag=True,
     help="Explain a stored message with the configuration on disk, not with the one that accepted it.",
 )
+@click.option("--steps", is_flag=True, help="Also show the body after each step, or its difference.")
 @unmask_option
 @config_option
 @json_option
 def explain(
-    name: str, sent: Any, body: Any, headers: tuple[str, ...], at: str | None, disk: bool, unmask: str | None,
-    file: Path | None, as_json: bool,
+    name: str, sent: Any, body: Any, headers: tuple[str, ...], at: str | None, disk: bool, steps: bool,
+    unmask: str | None, file: Path | None, as_json: bool,
 ) -> None:  # fmt: skip
     """Explain the route of a message: steps, cases with the value of every condition, maps, contracts and deliveries.
     The message is a file for a route, or a stored message with its ID. Nothing is stored or sent."""
     body = sent or body
     if body is None:
-        request = {"id": name, "at": at, "unmask": unmask, **({"disk": "1"} if disk else {})}
+        request = {
+            "id": name,
+            "at": at,
+            "unmask": unmask,
+            "disk": "1" if disk else None,
+            "steps": "1" if steps else None,
+        }
         try:
             response = call_api(file, "GET", "/explain/{id}", request)
         except CommandError as failed:
@@ -52,23 +60,32 @@ def explain(
                 raise CommandError(f"{name} is a route; the message is missing: esb explain {name} FILE", 2) from failed
             raise
     else:
-        response = to_builtins(_explain_file(file, name, body, parse_headers(headers), at))
-    print_response(response, as_json, print_explanation)
+        response = to_builtins(_explain_file(file, name, body, parse_headers(headers), at, steps))
+    print_response(response, as_json, _print_with_steps)
     if response["state"] == "refused":
         raise SystemExit(1)
 
 
-def _explain_file(file: Path | None, route: str, body: BinaryIO, headers: dict[str, str], at: str | None) -> Any:
+def _print_with_steps(response: Any) -> None:
+    print_explanation(response)
+    print_steps(response)
+
+
+def _explain_file(
+    file: Path | None, route: str, body: BinaryIO, headers: dict[str, str], at: str | None, steps: bool
+) -> Any:
     config, registry = load_config(file)
     try:
-        return asyncio.run(_explain_body(config, registry, route, body, headers, at))
+        return asyncio.run(_explain_body(config, registry, route, body, headers, at, steps))
     except EsbError as error:
         raise CommandError(str(error) if isinstance(error, ConfigError) else f"{error.code} {error}", 2) from error
 
 
 async def _explain_body(
-    today: Config, registry: Registry, route: str, body: BinaryIO, headers: dict[str, str], at: str | None
+    today: Config, registry: Registry, route: str, body: BinaryIO, headers: dict[str, str], at: str | None, steps: bool
 ) -> Any:
+    from esb.admin.redactor import Redactor
+    from esb.admin.step_view import explain_steps
     from esb.clock import SystemClock
     from esb.plugin.watchdog import Watchdog
     from esb.routing.dry_run.explain import example_message, explain
@@ -83,6 +100,8 @@ async def _explain_body(
                 message = example_message(
                     route, body.read(), headers, clock.now(), Path(getattr(body, "name", "")).name
                 )
+                if steps:
+                    return await explain_steps(rerun, message, Redactor(config).with_pasted(message.body or b""))
                 return await explain(rerun, message)
 
 

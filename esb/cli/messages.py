@@ -12,7 +12,7 @@ import click
 
 from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option, table_options, unmask_option
-from esb.cli.output import print_next, print_response, print_table
+from esb.cli.output import CommandError, print_next, print_response, print_table
 from esb.cli.replay import replay_messages
 from esb.cli.sent import print_sent
 from esb.cli.terminal import print_line, print_text
@@ -65,6 +65,50 @@ def _print_messages(response: Any, *, with_headers: bool = True) -> None:
 
 def _format_keys(keys: Any) -> str:
     return " ".join(f"{name}={value}" for name, value in keys.items())
+
+
+@messages.command("search", epilog="Example: esb messages search 4711")
+@click.argument("q", metavar="[TEXT]", required=False)
+@click.option("--route", help="Only this route.")
+@click.option("--target", help="Only messages with a delivery to this target.")
+@click.option("--state", help="Only this state, or parked. With --target it is the state of that delivery.")
+@click.option("--since", help="Only messages accepted from this time on.")
+@click.option("--until", help="Only messages accepted before this time.")
+@click.option("--limit", type=int, default=50, help="The maximum number.")
+@click.option("--before", help="The next page; the page before prints the value.")
+@unmask_option
+@config_option
+@table_options
+@click.pass_context
+def search_messages(context: click.Context, /, file: Path | None, as_json: bool, **criteria: Any) -> None:
+    """Find messages by an ID, a business key, or a part of a file name, of a reason or of the answer to a failed
+    attempt. If one message has the ID, key or file name, its whole way is printed.
+
+    Exits with 1 when the search ran out of time, so that messages may be missing."""
+    from esb.admin.search import single_hit
+
+    response = call_api(file or context.obj, "GET", "/search", criteria)
+    uid = None if as_json or criteria["before"] else single_hit(response)
+    if uid is not None:
+        context.invoke(trace, name=uid, file=file or context.obj, as_json=False)
+        return
+    print_response(response, as_json, _print_hits)
+    if response["before"]:
+        print_line(f"! there are more messages: add --before {response['before']}", err=True)
+    if response["incomplete"]:
+        raise CommandError("the search ran out of time, and messages may be missing: add --since or --route", 1)
+    print_next({"next": f"esb trace {response['found'][0]['id']}" if response["found"] else "esb messages"})
+
+
+def _print_hits(response: Any) -> None:
+    rows = [
+        [
+            item["accepted"], item["id"], item["route"], item["state"], _format_keys(item["keys"]), item["file"],
+            item["match"]["text"] if item["match"] and item["match"]["in"] != "file" else item["reason"],
+        ]
+        for item in response["found"]
+    ]  # fmt: skip
+    print_table(rows, ["accepted", "id", "route", "state", "keys", "file", "reason"])
 
 
 @messages.command("show", epilog="Example: esb messages show ID")

@@ -1,4 +1,4 @@
-"""Prints what a delivery sent and what its target answered."""
+"""Prints bodies: what each step made, what a delivery sent, and what its target answered."""
 
 from __future__ import annotations
 
@@ -22,6 +22,21 @@ def print_sent(delivery: Any) -> None:
         lines += _body_lines("<", sent["answer"], "this is its beginning")
     for line in lines:
         print_line(f"   {line}")
+
+
+def print_steps(explanation: Any) -> None:
+    """Prints the output of each step: `-` and `+` before changed lines, `>` before a body in a new form."""
+    for step in explanation.get("steps", ()):
+        print_line(f"after {step['name']}: {'no change' if step['change'] == 'none' else step['change']}")
+        lines = [f"{mark} {line}" for mark, line in step["lines"]] or _body_lines(">", step["body"], "its beginning")
+        for line in [*(f"{mark} header {line}" for mark, line in step["headers"]), *lines]:
+            print_line(f"   {line}")
+    for output in explanation.get("outputs", ()):
+        print_line(f"for {output['target']}:")
+        for line in _body_lines(">", output["body"], "its beginning"):
+            print_line(f"   {line}")
+    if explanation.get("left_out"):
+        print_line(f"! {explanation['left_out']} more outputs are left out")
 
 
 def _body_lines(mark: str, body: Any, hint: str) -> list[str]:

@@ -33,6 +33,16 @@ def describe_changes(
     return (*lines[:MAX_LINES], *more)
 
 
+def mark_lines(before: str, after: str) -> list[tuple[str, str]]:
+    """The lines of both texts in one list, each with its mark: "-" removed, "+" added, " " in both."""
+    old, new = before.splitlines(), after.splitlines()
+    marked: list[tuple[str, str]] = []
+    for change, old_start, old_end, new_start, new_end in difflib.SequenceMatcher(None, old, new).get_opcodes():
+        marked += [("-", line) for line in old[old_start:old_end] if change != "equal"]
+        marked += [(" " if change == "equal" else "+", line) for line in new[new_start:new_end]]
+    return marked
+
+
 def changed_values(old: Any, new: Any, path: str = "") -> Iterator[tuple[str, Any, Any]]:
     """The path of each value that differs between two trees, with the old and the new value."""
     if isinstance(old, dict) and isinstance(new, dict):

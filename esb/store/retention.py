@@ -236,6 +236,7 @@ def _delete_messages(transaction: Transaction, messages: Sequence[int]) -> None:
         "DELETE FROM keyed WHERE value = ? AND name = ? AND message = ?",
         [entry for row, keys in keyed for entry in keyed_rows(unpack_keys(keys), row)],
     )
+    db.execute(f"DELETE FROM file_name WHERE message IN {_IN_IDS}", given)
     db.execute(f"DELETE FROM message WHERE id IN {_IN_IDS}", given)
     _save_row_numbers(transaction)
 

@@ -2,84 +2,27 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
-import sqlite3
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from typing import Any
 
 import pytest
-from click.testing import CliRunner
 from http_peer import answer, peer
+from order_bus import (
+    MAPPED,
+    ORDER,
+    SENT,
+    command,
+    count_rows,
+    delivery_of,
+    open_bus,
+    prune_after,
+    rewrite_in_version_11,
+    send,
+)
 
 from esb import Reply
 from esb.admin.http_api import create_control_bus
-from esb.cli import esb
-from esb.config.loader import load
-from esb.config.sections.topics import retention_by_name
-from esb.plugin.registry import load_plugins
-from esb.store.sqlite import migrations
-from esb.testing.harness import Harness, open_config_harness
-
-CONFIG = """
-esb = 1
-[defaults]
-owner = "tests@example.org"
-retain = {{ {retain} }}
-[map.short]
-number = "body.id"
-who = "body.customer"
-[target.erp]
-{target}
-[route.orders]
-from = {{ memory = "orders" }}
-do = [{{ read = "json" }}, {steps}]
-keys = {{ order = "{{body.id}}" }}
-bad = "quarantine"
-{route}
-"""
-MAPPED = '{ map = "short" }, { write = "json" }'
-ORDER = '{"id": "4711", "customer": "Huber"}'
-SENT = '{"number":"4711","who":"Huber"}'
-HOUR_S = 3600
-
-
-@asynccontextmanager
-async def open_bus(folder: Path, target: str = "", **parts: str) -> AsyncIterator[Harness]:
-    """A bus with this real target, or with a double."""
-    usual = {"retain": "", "steps": MAPPED, "route": 'to = ["erp"]', "target": target or 'memory = "erp"'}
-    (folder / "routes.toml").write_text(CONFIG.format_map(usual | parts))
-    registry = load_plugins()
-    config = load(folder / "routes.toml", registry)
-    async with open_config_harness(config, registry, folder, real=["erp"] if target else []) as bus:
-        yield bus
-
-
-async def send(bus: Harness, body: str = ORDER) -> str:
-    accepted = await bus.send("orders", body)
-    await bus.settled()
-    return accepted.id
-
-
-async def delivery_of(bus: Harness, uid: str, **request: str) -> Any:
-    return (await create_control_bus(bus.bus).show_message({"id": uid, **request}))["deliveries"][0]
-
-
-async def command(folder: Path, *words: str) -> str:
-    result = await asyncio.to_thread(CliRunner().invoke, esb, [*words, "-f", str(folder / "routes.toml")])
-    assert result.exit_code == 0, (result.output, result.exception)
-    return result.output
-
-
-async def prune_after(bus: Harness, hours: int, space: int | None = None) -> None:
-    bus.clock.advance(hours * HOUR_S)
-    await bus.bus.store.run_maintenance(retention_by_name(bus.bus.config), space)
-
-
-async def count_rows(bus: Harness, table: str) -> int:
-    return await bus.bus.store.query(lambda db: db.execute(f"SELECT count(*) FROM {table}").fetchone()[0])
 
 
 async def test_trace_and_show_print_request_and_answer_without_the_login(tmp_path: Path) -> None:
@@ -215,20 +158,6 @@ async def test_an_equal_body_for_two_targets_is_stored_once(tmp_path: Path, size
         uid = await send(bus, ORDER.replace("Huber", "x " * size))
         assert (await count_rows(bus, "sent"), await count_rows(bus, "body")) == (3, 2)
         assert (await delivery_of(bus, uid, body="1"))["sent"]["body"]["text"] == SENT.replace("Huber", "x " * size)
-
-
-def rewrite_in_version_11(file: Path) -> None:
-    """Replaces a store by one with the same rows in the schema that had neither records nor kept counts."""
-    old = file.with_name("old.db")
-    with pytest.MonkeyPatch.context() as patch, closing(sqlite3.connect(old, isolation_level=None)) as db:
-        patch.setattr(migrations, "MIGRATIONS", migrations.MIGRATIONS[:10])
-        db.execute("PRAGMA auto_vacuum = INCREMENTAL")
-        migrations.create_schema(db, "old")
-        db.execute("PRAGMA journal_mode = WAL")
-        db.execute("ATTACH ? AS new", (str(file),))
-        for (table,) in db.execute("SELECT name FROM main.sqlite_schema WHERE type = 'table'").fetchall():
-            db.executescript(f"DELETE FROM main.{table}; INSERT INTO main.{table} SELECT * FROM new.{table}")
-    file.write_bytes(old.read_bytes())
 
 
 async def test_an_older_store_is_read_while_stopped_and_migrated_at_the_start(tmp_path: Path) -> None:

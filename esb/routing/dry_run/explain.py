@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from contextvars import ContextVar
 from typing import Any
 
 from msgspec import Struct
@@ -25,6 +27,10 @@ from esb.store.records import NewDelivery, OpenMessage
 
 MAX_PARTS = 10_000
 """Parts of one message that are planned, so that a running bus is not kept busy."""
+
+_is_explaining: ContextVar[bool] = ContextVar("is_explaining", default=False)
+# The line of a `log` step would tell of a message that did not come.
+logging.getLogger("esb.steps").addFilter(lambda record: not _is_explaining.get())
 
 
 class Explanation(Struct, frozen=True):
@@ -53,8 +59,11 @@ def example_message(route: str, body: bytes, headers: dict[str, str], now: float
     )  # fmt: skip
 
 
-async def explain(replanner: Replanner, row: OpenMessage, *, clear: bool = False) -> Explanation:
-    """Plans a message and explains each decision; `clear` shows hidden values too. Nothing is stored or sent.
+async def explain(
+    replanner: Replanner, row: OpenMessage, *, clear: bool = False, outputs: PlanListener | None = None
+) -> Explanation:
+    """Plans a message and explains each decision; `clear` shows hidden values too. `outputs` also gets the steps and
+    deliveries that are explained. Nothing is stored, sent or logged.
 
     Raises KeyError for an unknown route, and Closing for a route that this machine cannot run, and for a copy or an
     event, which were not routed themselves."""
@@ -64,16 +73,17 @@ async def explain(replanner: Replanner, row: OpenMessage, *, clear: bool = False
         raise Closing("it is an event of another message: explain that message (esb trace shows its ID)")
     if row.route in replanner.config.stopped_routes:
         raise Closing(f"route {row.route} is stopped: {replanner.config.stopped_routes[row.route]}")
-    return await asyncio.to_thread(_explain, replanner, row, clear)
+    return await asyncio.to_thread(_explain, replanner, row, clear, outputs or PlanListener())
 
 
-def _explain(replanner: Replanner, row: OpenMessage, clear: bool) -> Explanation:
+def _explain(replanner: Replanner, row: OpenMessage, clear: bool, outputs: PlanListener) -> Explanation:
+    _is_explaining.set(True)  # the thread has a copy of the context
     config, route = replanner.config, replanner.planners[row.route].route
     mask = Mask() if clear else build_mask(config, hidden_fields(route))
     mask = mask if clear else mask.with_values_of((row.body or b"")[:MAX_SEARCHED_BYTES].decode("utf-8", "replace"))
     writer = ExplainWriter(config, mask)
     outcomes = PartOutcomes()
-    result = replanner.plan(row, FirstPartListener(writer), outcomes.add)
+    result = replanner.plan(row, FirstPartListener(writer, outputs), outcomes.add)
     for handed in result.inner:
         writer.lines.append(_made_line(result, handed))
     writer.lines += outcomes.lines()
@@ -150,8 +160,9 @@ def _destination(route: str) -> str:
 class FirstPartListener(PlanListener):
     """Passes on the events of the whole message and of its first part only."""
 
-    def __init__(self, writer: ExplainWriter) -> None:
+    def __init__(self, writer: ExplainWriter, outputs: PlanListener) -> None:
         self._writer = writer
+        self._outputs = outputs
         self._index = 0
 
     def _is_first(self, part: Mapping[str, Any] | None) -> bool:
@@ -163,6 +174,7 @@ class FirstPartListener(PlanListener):
     def on_step(self, step: CompiledStep, before: Message, after: Sequence[Message] | BaseException | None) -> None:
         if self._is_first(before.part):
             self._writer.on_step(step, before, after)
+            self._outputs.on_step(step, before, after)
 
     def on_waived(self, step: CompiledStep, waivers: Sequence[Waiver]) -> None:
         self._writer.on_waived(step, waivers)
@@ -186,6 +198,7 @@ class FirstPartListener(PlanListener):
     def on_delivery(self, message: Message, delivery: NewDelivery) -> None:
         if self._is_first(message.part):
             self._writer.on_delivery(message, delivery)
+            self._outputs.on_delivery(message, delivery)
 
 
 def retry_policy_text(config: Config, route: str, target: str) -> str:

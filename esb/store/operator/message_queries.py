@@ -141,13 +141,14 @@ coalesce(b.size, 0), m.keys, m.part, m.stage, m.open FROM message m LEFT JOIN bo
 _TERMS = {
     "route": "m.route = :route",
     "state": "m.state = :state",
-    "since": "m.accepted_at >= :since",
-    "until": "m.accepted_at < :until",
+    "since": "+m.accepted_at >= :since",
+    "until": "+m.accepted_at < :until",
     "after": "m.id < :after",
     "table": "substr(m.table_hash, 1, length(:table)) = :table",
     "key": """m.id IN (SELECT message FROM keyed WHERE value = :key
 UNION SELECT message FROM keyed WHERE value = :value AND name = :name UNION SELECT id FROM message WHERE uid = :key)""",
 }
+"""The `+` keeps SQLite from the index by time, whose rows it would have to sort."""
 _MORE = """SELECT m.headers, m.source, m.caller, m.table_hash, m.trace, m.body, b.data, b.file, b.media, p.uid, r.uid,
 m.edited FROM message m LEFT JOIN body b ON b.id = m.body LEFT JOIN message p ON p.id = m.parent
 LEFT JOIN message r ON r.id = m.root WHERE m.id = ?"""

@@ -12,7 +12,7 @@ from esb.store.records import SentRecord
 StoredBody = tuple[bytes | None, str | None]
 """The bytes of a body, or its file."""
 
-_RECEIVED = "SELECT uid FROM message WHERE route = ? AND made = 'source' AND accepted_at >= ? ORDER BY id DESC LIMIT ?"
+_RECEIVED = "SELECT uid FROM message WHERE route = ? AND made = 'source' AND +accepted_at >= ? ORDER BY id DESC LIMIT ?"
 _SENT = """SELECT s.record, d.state = 'dead', b.data, b.file, o.data, o.file FROM sent s
 JOIN delivery d ON d.id = s.delivery LEFT JOIN body b ON b.id = s.body
 LEFT JOIN message m ON m.id = d.message LEFT JOIN body o ON o.id = m.body AND o.id <> coalesce(s.body, -1)

@@ -13,6 +13,7 @@ import msgspec
 from msgspec import Struct
 
 from esb.plugin.remote_steps import Answer, requested_route
+from esb.store.outbox.file_names import fold_text, received_name
 from esb.store.records import (
     Acceptance,
     BusinessKeys,
@@ -107,6 +108,7 @@ class Draft:
         "body_files",
         "business_keys",
         "deliveries",
+        "file_names",
         "future",
         "handover_keys",
         "is_ordered",
@@ -125,6 +127,7 @@ class Draft:
         self.deliveries: list[Row] = []
         self.rows: list[StoredDelivery] = []
         self.business_keys: list[tuple[str, str, int]] | None = None
+        self.file_names: tuple[tuple[int, str], ...] = ()
         self.body_files: list[str] | None = None
         self.handover_keys: list[HandoverKey] | None = None
         self.reply_notices: list[ReplyNotice] | None = None
@@ -172,6 +175,8 @@ def add_message(
     )  # fmt: skip
     if new.keys:
         draft.business_keys = [*(draft.business_keys or ()), *keyed_rows(new.keys, row)]
+    if "name" in new.source and new.made == "source" and (name := received_name(new.source)):
+        draft.file_names += ((row, fold_text(name)),)
     if new.answer is not None or new.made in ("call", "gathered", "route"):
         draft.reply_notices = [*(draft.reply_notices or ()), (row, new.answer, "")]
     for made in new.made_messages:

@@ -26,6 +26,7 @@ _MESSAGE = insert_statements("""message (id, uid, made, parent, part, last, root
 accepted_at, stage, state, reason, open, worst, body, headers, source, keys, trace, expires, fingerprint, closed_at)""")
 _DELIVERY = insert_statements("""delivery (id, message, target, nr, state, due, order_key, seq, line, body, size,
 params, expires, error, fingerprint, ended_at, since)""")
+_FILE_NAME = insert_statements("file_name (message, name)")
 _EVENT = "INSERT INTO event (topic, message, at) VALUES (?, ?, ?)"
 _KEYED = "INSERT OR IGNORE INTO keyed (value, name, message) VALUES (?, ?, ?)"
 _READ = """SELECT d.id, d.message, m.uid, m.route, d.target, d.nr, d.round, m.made, m.accepted_at, d.due, d.order_key,
@@ -103,6 +104,8 @@ class Transaction:
                 [row for item in drafts for row in item.messages],
                 [row for item in drafts for row in item.deliveries],
             )
+        if names := [row for item in drafts for row in item.file_names]:
+            insert_rows(self.db, _FILE_NAME, names)
 
     def _count_draft(self, item: Draft, hours: dict[int, int]) -> None:
         """Adds one draft to the accounting and the backlog. `hours` are those of the messages; new ones are added."""

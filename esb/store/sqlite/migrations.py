@@ -10,6 +10,8 @@ from uuid import uuid4
 
 from esb.errors import StoreCorrupt, StoreError
 from esb.store.outbox.accounting import IS_PROBE
+from esb.store.outbox.file_names import fold_text, received_name
+from esb.store.outbox.rows import unpack_values
 
 APPLICATION_ID = 0x45534231
 """The id of esb's files in SQLite's header ("ESB1")."""
@@ -85,6 +87,7 @@ MIGRATIONS: tuple[str | Callable[[sqlite3.Connection], None], ...] = (
     CREATE INDEX message_held_age ON message (route, closed_at) WHERE state IN ('quarantined', 'unmatched', 'dead');
     """
     + SCHEMA_FILE.with_name("kept_counts.sql").read_text(),
+    SCHEMA_FILE.with_name("search_indexes.sql").read_text(),
 )
 """MIGRATIONS[0] makes version 2 of version 1, and so on: SQL, or a function on the connection."""
 
@@ -124,8 +127,14 @@ def check_version(db: sqlite3.Connection, file: Path) -> None:
 
 def add_stand_ins(db: sqlite3.Connection) -> None:
     """Lets a reading connection run today's queries on a store of an older version. The file is not changed."""
+    script = ""
     if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'sent'").fetchone() is None:
-        script = SCHEMA_FILE.with_name("older_store.sql").read_text()
+        script += SCHEMA_FILE.with_name("older_store.sql").read_text()
+    if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'file_name'").fetchone() is None:
+        _add_functions(db)
+        script += """CREATE TEMP VIEW file_name AS
+            SELECT id AS message, folded_file_name(source) AS name FROM message WHERE made = 'source';"""
+    if script:
         db.executescript(f"PRAGMA query_only = 0; PRAGMA temp_store = MEMORY;\n{script}PRAGMA query_only = 1;")
 
 
@@ -147,12 +156,18 @@ def migrate(db: sqlite3.Connection) -> int:
 def _apply(db: sqlite3.Connection, number: int) -> None:
     """Runs one migration, from this version to the next, within the open transaction."""
     step = MIGRATIONS[number - 1]
+    _add_functions(db)
     if callable(step):
         step(db)
     else:
         for statement in split_statements(step):
             db.execute(statement)
     db.execute(f"PRAGMA user_version = {number + 1}")
+
+
+def _add_functions(db: sqlite3.Connection) -> None:
+    """Adds the SQL functions that migrations and stand-ins use."""
+    db.create_function("folded_file_name", 1, lambda source: fold_text(received_name(unpack_values(source))))
 
 
 def split_statements(script: str) -> Iterator[str]:

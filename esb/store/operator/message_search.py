@@ -1,0 +1,263 @@
+"""Finds messages by key, text, route, target, state and time. Never writes.
+
+A criterion that few messages meet is turned into a list of rows, by one pass over a narrow index. One that many
+messages meet is tested row by row, the newest first: then a page is full soon."""
+
+from __future__ import annotations
+
+import json
+import re
+import sqlite3
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
+
+from msgspec import Struct
+
+from esb.store.operator.message_queries import MESSAGE, MessageRow, message_row
+from esb.store.outbox.file_names import fold_text
+from esb.store.outbox.rows import unpack_values
+from esb.store.sqlite.open_checks import primary_code
+
+MAX_LISTED_ROWS = 10_000
+"""Rows up to which a criterion becomes a list."""
+_STEPS_PER_CHECK = 1_000_000
+"""SQLite's steps between two checks of the time. Each check waits for the interpreter lock of a busy bus."""
+
+_DELIVERY_STATES: Final[Mapping[str, str]] = {
+    "open": "'due', 'forwarded', 'parked'", "done": "'delivered'", "dead": "'dead'", "parked": "'parked'",
+    "expired": "'expired'", "dropped": "'dropped'", "superseded": "'superseded'",
+}  # fmt: skip
+"""The states of a delivery that a state means beside a target."""
+_HELD = "SELECT message FROM delivery WHERE state IN ('dead', 'parked') AND state = :state"
+_FILE_NAME = "instr(f.name, :folded)"
+_MESSAGE_REASON = "r.reason <> '' AND r.reason LIKE :pattern ESCAPE '\\'"
+_DELIVERY_REASON = "d.error <> '' AND d.error LIKE :pattern ESCAPE '\\'"
+_ATTEMPT = "(instr(lower(a.params), :ascii) OR a.code = upper(:folded))"
+_TEXTS = """SELECT d.target, d.error, a.code, a.params FROM delivery d LEFT JOIN attempt a ON a.delivery = d.id
+WHERE d.message = ? ORDER BY d.id, a.n DESC"""
+_TARGETS = """SELECT json_group_array(json_array(message, target, state)) FROM
+(SELECT * FROM delivery WHERE message IN (SELECT value FROM json_each(?)) ORDER BY id)"""
+_ORIGIN = "SELECT m.source, b.data, b.file, b.media FROM message m LEFT JOIN body b ON b.id = m.body WHERE m.id = ?"
+
+Position = tuple[float, int]
+"""The place of a message in the order of a search: the time of its acceptance, and its row."""
+
+
+class KeyMatch(Struct, frozen=True):
+    """A business key with its value. Messages of `not_routes` are not found by it."""
+
+    name: str
+    value: str
+    not_routes: tuple[str, ...] = ()
+
+
+class Search(Struct, frozen=True, kw_only=True):
+    """The criteria of a search. A message must meet one of `uid`, `keys` and `text`, where any is given, and each of
+    the others. `before` is the position of the last message of the previous page."""
+
+    uid: str = ""
+    keys: tuple[KeyMatch, ...] = ()
+    text: str = ""
+    route: str = ""
+    target: str = ""
+    state: str = ""
+    table: str = ""
+    since: float | None = None
+    until: float | None = None
+    before: Position | None = None
+
+
+class Found(Struct, frozen=True):
+    """Messages, the newest first, and the targets of each row with the states of their deliveries. For a `text` some
+    may not contain it: compare with `read_texts`. `timed_out`: there may be more."""
+
+    rows: list[MessageRow]
+    targets: Mapping[int, Mapping[str, str]]
+    timed_out: bool = False
+
+
+class MessageTexts(Struct, frozen=True):
+    """The texts of a message that a search looks at, and its body. `reasons` have target and reason; `attempts`
+    have target, code, error and answer."""
+
+    source: Mapping[str, Any]
+    reasons: Sequence[tuple[str, str]]
+    attempts: Sequence[tuple[str, str, str, str]]
+    body: bytes | None
+    body_file: str | None
+    media: str
+
+
+class Criterion(Struct, frozen=True):
+    """One criterion in SQL: as a query for the rows that meet it, the highest first, and as a test of the row `m`."""
+
+    rows: str
+    test: str
+
+
+def key_names(db: sqlite3.Connection, value: str) -> list[str]:
+    """The names of the business keys that have this value in any message."""
+    names: list[str] = []
+    query = "SELECT min(name) FROM keyed WHERE value = ? AND name > ?"
+    while (name := db.execute(query, (value, names[-1] if names else "")).fetchone()[0]) is not None:
+        names.append(name)
+    return names
+
+
+def find_messages(db: sqlite3.Connection, search: Search, limit: int, seconds: float) -> Found:
+    """The newest messages that meet the criteria, as far as they are found within the time."""
+    deadline, timed_out = time.monotonic() + seconds, False
+    numbers: list[int] = []
+    db.set_progress_handler(lambda: int(time.monotonic() >= deadline), _STEPS_PER_CHECK)
+    try:
+        for (number,) in _select(db, search, limit):
+            numbers.append(number)  # the rows before an interruption count
+    except sqlite3.Error as error:
+        if primary_code(error) != sqlite3.SQLITE_INTERRUPT:
+            raise
+        timed_out = True
+    finally:
+        db.set_progress_handler(None, 0)
+    listed = json.dumps(numbers)
+    query = f"{MESSAGE} WHERE m.id IN (SELECT value FROM json_each(?)) ORDER BY m.accepted_at DESC, m.id DESC"
+    targets: dict[int, dict[str, str]] = {}
+    for message, target, state in json.loads(db.execute(_TARGETS, (listed,)).fetchone()[0]):
+        targets.setdefault(message, {})[target] = state
+    return Found([message_row(row) for row in db.execute(query, (listed,))], targets, timed_out)
+
+
+def _select(db: sqlite3.Connection, search: Search, limit: int) -> sqlite3.Cursor:
+    values = {**_parameters(search), "limit": limit, "most": MAX_LISTED_ROWS + 1}
+    is_migrated = db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'message_time'").fetchone() is not None
+    by_time = "INDEXED BY message_time" if is_migrated else ""
+    terms = list(_filter_terms(search))
+    groups = [group for group in (_content_criteria(search), _target_criteria(search)) if group]
+    count = f"SELECT count(*) FROM (SELECT 1 FROM message m {by_time} WHERE {' AND '.join(terms)} LIMIT :most)"
+    is_scanned = bool(search.text or search.target) and not (search.uid or search.keys)
+    is_narrow = is_scanned and db.execute(count, values).fetchone()[0] <= MAX_LISTED_ROWS
+    is_listed = False
+    for group in groups:
+        if is_narrow or is_listed:
+            terms.append(f"({' OR '.join(item.test for item in group)})")
+        else:
+            term, is_listed = _as_term(db, group, values)
+            terms.append(term)
+    source = f"message m {'NOT INDEXED' if is_listed else by_time}"
+    order = "ORDER BY m.accepted_at DESC, m.id DESC LIMIT :limit"
+    return db.execute(f"SELECT m.id FROM {source} WHERE {' AND '.join(terms)} {order}", values)
+
+
+def _as_term(db: sqlite3.Connection, group: Sequence[Criterion], values: dict[str, Any]) -> tuple[str, bool]:
+    """The term for messages that meet one of these criteria, and whether it is a list of rows. Adds its values."""
+    numbers: list[int] = []
+    tests: list[str] = []
+    for item in group:
+        query = f"WITH found (id) AS ({item.rows} LIMIT :most) SELECT json_group_array(id) FROM found"
+        found = json.loads(db.execute(query, values).fetchone()[0])
+        if len(found) > MAX_LISTED_ROWS:
+            tests.append(f"(+m.id <= {max(found)} AND {item.test})" if "DESC" in item.rows else item.test)
+        else:
+            numbers += found
+    name = f"rows{len(values)}"
+    values[name] = json.dumps(numbers)
+    listed = f"m.id IN (SELECT value FROM json_each(:{name}))"
+    return (f"({' OR '.join([f'+{listed}', *tests])})", False) if tests else (listed, True)
+
+
+def _parameters(search: Search) -> dict[str, Any]:
+    """SQLite ignores the case of ASCII letters only, so that other letters match any here."""
+    folded = fold_text(search.text)
+    at, row = search.before or (None, None)
+    values = {
+        "uid": search.uid, "route": search.route, "target": search.target, "state": search.state, "table": search.table,
+        "since": search.since, "until": search.until, "at": at, "row": row, "folded": folded,
+        "pattern": "%" + re.sub(r"[^\x01-\x7f]", "_", re.sub(r"([\\%_])", r"\\\1", folded)) + "%",
+        "ascii": max(re.split(r"[^\x01-\x7f]", folded), key=len),
+    }  # fmt: skip
+    for n, key in enumerate(search.keys):
+        values |= {f"name{n}": key.name, f"value{n}": key.value, f"not{n}": json.dumps(key.not_routes)}
+    return values
+
+
+def _filter_terms(search: Search) -> Iterator[str]:
+    yield "1"
+    if search.since is not None:
+        yield "m.accepted_at >= :since"
+    if search.until is not None and (search.before is None or search.before[0] >= search.until):
+        yield "m.accepted_at < :until"
+    elif search.before is not None:
+        yield "(m.accepted_at, m.id) < (:at, :row)"
+    if search.route:
+        yield "m.route = :route"
+    if search.table:
+        yield "substr(m.table_hash, 1, length(:table)) = :table"
+    if search.state and not (search.target and search.state in _DELIVERY_STATES):
+        own = "m.state = 'unmatched'" if search.state == "parked" else "m.state = :state"
+        is_held = search.state in ("dead", "parked")
+        yield f"({own} OR (m.state <> 'done' AND +m.id IN ({_HELD})))" if is_held else own
+
+
+def _target_criteria(search: Search) -> list[Criterion]:
+    if not search.target:
+        return []
+    term, order = "d.target = :target", "ORDER BY d.message DESC"
+    if search.state in ("dead", "parked"):
+        term, order = f"{term} AND d.state IN ('dead', 'parked') AND d.state = :state", ""
+    elif search.state in _DELIVERY_STATES:
+        term, order = f"{term} AND d.state IN ({_DELIVERY_STATES[search.state]})", ""
+    return [
+        Criterion(
+            f"SELECT d.message FROM delivery d WHERE {term} {order}",
+            f"EXISTS (SELECT 1 FROM delivery d WHERE d.message = m.id AND {term})",
+        )
+    ]
+
+
+def _content_criteria(search: Search) -> list[Criterion]:
+    criteria = [Criterion("SELECT id FROM message WHERE uid = :uid", "m.uid = :uid")] if search.uid else []
+    for n in range(len(search.keys)):
+        keyed = f"k.value = :value{n} AND k.name = :name{n} AND k.message = m.id"
+        term = f"{keyed} AND m.route NOT IN (SELECT value FROM json_each(:not{n}))"
+        rows = f"SELECT k.message FROM keyed k CROSS JOIN message m WHERE {term} ORDER BY k.message DESC"
+        criteria.append(Criterion(rows, f"EXISTS (SELECT 1 FROM keyed k WHERE {term})"))
+    if search.text:
+        criteria += [
+            _in_table("file_name f", "f.message", _FILE_NAME),
+            _in_table("message r", "r.id", _MESSAGE_REASON),
+            _in_table("delivery d", "d.message", _DELIVERY_REASON),
+            Criterion(
+                f"SELECT d.message FROM attempt a CROSS JOIN delivery d ON d.id = a.delivery WHERE {_ATTEMPT}",
+                "EXISTS (SELECT 1 FROM delivery d CROSS JOIN attempt a ON a.delivery = d.id"
+                f" WHERE d.message = m.id AND {_ATTEMPT})",
+            ),
+        ]
+    return criteria
+
+
+def _in_table(table: str, message: str, term: str) -> Criterion:
+    return Criterion(
+        f"SELECT {message} FROM {table} WHERE {term} ORDER BY {message} DESC",
+        f"EXISTS (SELECT 1 FROM {table} WHERE {message} = m.id AND {term})",
+    )
+
+
+def read_texts(db: sqlite3.Connection, messages: Sequence[int]) -> dict[int, MessageTexts]:
+    """The texts of these messages by their rows. Messages that were pruned meanwhile are left out."""
+    found = {}
+    for message in messages:
+        origin = db.execute(_ORIGIN, (message,)).fetchone()
+        if origin is not None:
+            rows = db.execute(_TEXTS, (message,)).fetchall()
+            reasons = dict.fromkeys((target, error) for target, error, _, _ in rows if error)
+            attempts = dict.fromkeys((target, code, *_said(params)) for target, _, code, params in rows if code)
+            found[message] = MessageTexts(
+                unpack_values(origin[0]), list(reasons), list(attempts), origin[1], origin[2], origin[3] or ""
+            )
+    return found
+
+
+def _said(params: bytes | None) -> tuple[str, str]:
+    """The error of a failed attempt, and the answer of its target."""
+    said = unpack_values(params)
+    return str(said.get("text", "")), str(said.get("evidence", ""))
