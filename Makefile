@@ -19,6 +19,8 @@ demo-rabbit: $(RUN)
 test: $(DEV)
 	.ci/packages chromium curl strace openssl socat postgresql mariadb-server unixodbc libsqliteodbc rabbitmq-server \
 		openssh-server vsftpd dovecot-imapd prometheus
+	@# Installing syslog-ng would remove rsyslog. Without syslog-ng the tests of deploy/logs are skipped.
+	[ -e /usr/sbin/rsyslogd ] || .ci/packages syslog-ng-core syslog-ng-mod-http
 	$(PYTEST) $(SPREAD)
 	$(MAKE) --no-print-directory test-rabbitmq-4
 

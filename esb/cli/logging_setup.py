@@ -14,9 +14,12 @@ from typing import Any
 
 import msgspec
 
+from esb.cli.log_fields import subject_fields
 from esb.cli.terminal import escape_document
 from esb.redaction import printable
 from esb.runtime.canary_trial import is_live_record
+
+ECS_VERSION = "8.11.0"
 
 
 @lru_cache(maxsize=4)
@@ -32,6 +35,9 @@ def _format_time(record: logging.LogRecord) -> str:
 class SlimRecord(logging.LogRecord):
     """A log record without the thread and the source line, which our lines do not show. Finding them takes the standard
     record longer than everything else in a line."""
+
+    pathname = filename = module = funcName = ""  # the log filters of libraries read them
+    lineno = 0
 
     def __init__(
         self, name: str, level: int, file: str, number: int, msg: object, args: Any, exc_info: Any, *rest: object
@@ -56,7 +62,11 @@ class TextFormatter(logging.Formatter):
 
 
 class JsonFormatter(logging.Formatter):
-    """JSON by the Elastic Common Schema."""
+    """JSON by the Elastic Common Schema. `service` is the name of the bus."""
+
+    def __init__(self, service: str = "esb") -> None:
+        super().__init__()
+        self._service = service
 
     def format(self, record: logging.LogRecord) -> str:
         fields = {
@@ -65,6 +75,10 @@ class JsonFormatter(logging.Formatter):
             "log.logger": record.name,
             "message": record.getMessage(),
             "process.pid": os.getpid(),
+            "ecs.version": ECS_VERSION,
+            "service.name": self._service,
+            "event.dataset": "esb.log",
+            **subject_fields(record),
         }
         if record.exc_info:
             fields["error.stack_trace"] = self.formatException(record.exc_info)
@@ -89,14 +103,14 @@ class LossyHandler(logging.StreamHandler):  # type: ignore[type-arg]
         self.lost_lines += 1
 
 
-def configure_logging(form: str) -> None:
+def configure_logging(form: str, service: str = "esb") -> None:
     """Logs to standard error: esb and its plugins from INFO, other libraries from WARNING."""
     # Our lines show neither thread nor source line, so that logging need not find them (see its optimization guide).
     logging.logThreads = logging.logProcesses = logging.logMultiprocessing = False
     logging._srcfile = None
     logging.setLogRecordFactory(SlimRecord)
     handler = LossyHandler(sys.stderr)
-    handler.setFormatter(JsonFormatter() if form == "json" else TextFormatter())
+    handler.setFormatter(JsonFormatter(service) if form == "json" else TextFormatter())
     handler.addFilter(is_live_record)
     logging.basicConfig(level=logging.WARNING, handlers=[handler], force=True)
     for name in ("esb", "esb_local"):

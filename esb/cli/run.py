@@ -34,6 +34,7 @@ from esb.config.tools.describe import describe_inputs
 from esb.errors import ConfigError, SecretMissing, StoreError
 from esb.plugin.registry import Registry
 from esb.plugin.stragglers import GIVE_UP_S
+from esb.routing.spans import Tracer
 from esb.runtime import canary_control, gc_tuning
 from esb.runtime.bus import open_bus
 from esb.runtime.config_versions import begin, promote_automatically, reload, set_files_notice
@@ -89,7 +90,7 @@ def run(
     changes: list[Callable[[Config], Config]] = []
     if broker is not None:
         changes.append(partial(_with_broker, _check_broker(broker)))
-    configure_logging("json" if as_json else config.bus.log)
+    configure_logging("json" if as_json else config.bus.log, config.bus.name)
     with_workers = worker is None and (workers > 1 or any(number > 0 for number in find_stores(config.data_folder)))
     try:
         refuse_unfinished_restore(config.data_folder)
@@ -254,8 +255,9 @@ async def _run_bus(
         if plugin.refused:
             log.warning("the plugin %s was not loaded: %s", plugin.name, plugin.refused)
     async with AsyncExitStack() as stack:
+        tracer = await _open_tracer(config, stack)
         bus = await stack.enter_async_context(
-            open_bus(config, registry, counters=metrics, workers=group, adapt_config=adapt_config)
+            open_bus(config, registry, counters=metrics, workers=group, adapt_config=adapt_config, tracer=tracer)
         )
         set_files_notice(bus, notice)
         await begin(bus)
@@ -284,6 +286,18 @@ async def _run_bus(
         drained = await bus.drain()
         log.info("drained" if drained else "not all deliveries were finished in time: they continue at the next start")
     return 0
+
+
+async def _open_tracer(config: Config, stack: AsyncExitStack) -> Tracer | None:
+    """The tracer of `[bus.tracing]`. Without its packages the bus runs untraced."""
+    if config.bus.tracing is None:
+        return None
+    try:
+        from esb.runtime.otlp_tracer import open_tracer
+    except ImportError:
+        log.error("no spans are sent: tracing needs pip install 'esb[otel]'")
+        return None
+    return await stack.enter_async_context(open_tracer(config, config.bus.tracing))
 
 
 def _watch_supervisor(loop: asyncio.AbstractEventLoop, stopping: asyncio.Event) -> None:

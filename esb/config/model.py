@@ -313,6 +313,15 @@ class UserSpec(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     key_hash: str = ""
 
 
+class Tracing(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """`[bus.tracing]`: where spans go. A value in `headers` may be `secret:NAME`."""
+
+    otlp: str
+    sample: Percent = Percent(1.0)
+    headers: dict[str, str] = {}
+    ca: str | None = None
+
+
 class BusSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """`[bus]`. `data` is relative to the folder of the main file. `admin` defaults to `unix:DATA/admin.sock`."""
 
@@ -345,6 +354,7 @@ class BusSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     unmask: str = ""
     outbox: OutboxLimits = OutboxLimits()
     log: Literal["text", "json"] = "text"
+    tracing: Tracing | None = None
 
 
 class Defaults(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):

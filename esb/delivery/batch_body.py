@@ -63,6 +63,7 @@ async def join_deliveries(name: str, deliveries: Sequence[Delivery], joiner: Bod
         media_type=joined.media_type,
         head=joined.head,
         values=first.values,
+        trace_headers=first.trace_headers,
         content=joined.content,
     )
 

@@ -14,6 +14,8 @@ from esb.routing.compiled_route import fill_template, iter_templates
 from esb.store import Store
 from esb.store.records import StoredDelivery
 
+_UNTRACED: Mapping[str, str] = {}
+
 
 class NeedsAttention(Exception):
     """The delivery is parked without an attempt. The text has the reason."""
@@ -64,6 +66,7 @@ class DeliveryBuilder:
             head=row.head,
             values=values,
             exchange=exchange,
+            trace_headers=row.trace_headers or _UNTRACED,
             content=row.content,
             load=None if row.content is not None else (lambda: store.read_body(body_id)),
             stream=None if row.content is not None else (lambda: store.stream_body(body_id)),

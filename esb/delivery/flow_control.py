@@ -239,13 +239,13 @@ class FlowControl:
         if self._refused_logins:
             self._suspects.extend(set(self._refused_logins).difference(self._suspects))
         if self.pause is not None and self.pause.probe is not None:
-            log.info("target %s works again: resumed", self._name)
+            log.info("target %s works again: resumed", self._name, extra={"event": "target.recovered"})
             self.resume()
             self._pause_store.clear_pause("target", self._name, by="bus")
         elif self._refused_logins or self._rejected_in_a_row or self._failed_in_a_row:
             self._circuit.record_success()
             if self.failure_summary:
-                log.warning("target %s works again", self._name)
+                log.warning("target %s works again", self._name, extra={"event": "target.recovered"})
             self._reset_counts()
 
     @property
@@ -282,7 +282,12 @@ class FlowControl:
             self._failed_in_a_row += 1
             self._last_failure = f"{failure.code} {failure.text[:200]}"
             if self._failed_in_a_row == FAILURES_BEFORE_WARNING:
-                log.warning("target %s fails: %s; its deliveries wait and are retried", self._name, self._last_failure)
+                log.warning(
+                    "target %s fails: %s; its deliveries wait and are retried",
+                    self._name,
+                    self._last_failure,
+                    extra={"event": "target.failing"},
+                )
             if self._circuit.record_failure(self._clock.now()):
                 reason = f"{OPEN_REASON}{self._breaker_rule}: {failure.text[:200]}"
                 self._pause_and_store(reason, str(self._breaker_rule), self.probe_interval(reason, policy))
@@ -291,7 +296,7 @@ class FlowControl:
         """Pauses the target, and saves the pause for the next start."""
         if self.pause is not None:
             return
-        log.error("target %s: %s: paused", self._name, summary)
+        log.error("target %s: %s: paused", self._name, summary, extra={"event": "target.paused"})
         pause = Pause(reason, None if probe is None else self._clock.now() + probe, probe)
         self.stop(pause)
         self._pause_store.set_pause("target", self._name, reason=reason, until=pause.until, by=pause.by)

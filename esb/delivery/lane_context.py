@@ -18,6 +18,7 @@ from esb.plugin.remote_steps import ROUTE_PREFIX
 from esb.plugin.watchdog import Watchdog
 from esb.redaction import Mask
 from esb.routing.reply_correlation import PendingReplies
+from esb.routing.spans import Tracer
 from esb.store import Store
 from esb.store.records import Settlement, SettlementResult, StoredDelivery
 
@@ -105,6 +106,7 @@ class LaneContext(Struct, frozen=True, kw_only=True):
     limits: TargetLimits
     keeps_sent: Callable[[str], bool]
     zone: tzinfo = UTC
+    tracer: Tracer | None = None
 
 
 def replies_of(config: Config) -> dict[str, ReplySpec]:

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from functools import partial
 
 from esb.config.model import Config, TargetSpec
+from esb.delivery.attempt_spans import TracedGrouping
 from esb.delivery.batch_body import joiner_for
 from esb.delivery.batch_deliveries import BatchDeliveries, BatchResults
 from esb.delivery.connection import TargetConnection
@@ -58,6 +59,8 @@ def make_lane(
             queue, sender, connection, builder, results, joiner=joiner_for(spec.batch.form, spec, services.codec),
             spec=spec.batch, target=spec.name, flow=flow, clock=context.clock, store=context.store,
         )  # fmt: skip
+    if context.tracer is not None and key_owner is None:
+        grouping = TracedGrouping(grouping, context.tracer)
     outage = OutageMonitor(settings, queue, context, may_defer=has_journal and key_owner is None)
     outcomes = OutcomeWriter(settings, policy, flow, queue, context, outage)
     return Lane(settings, connection, flow, grouping, outcomes, context)

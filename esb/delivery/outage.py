@@ -80,7 +80,11 @@ class OutageMonitor:
         if not self.is_open and self._applies_to(row, failure):
             self._failed.add(id)
             if len(self._failed) >= OPEN_AFTER_DELIVERIES:
-                log.warning("target %s: circuit open; one retry at a time tests it", self._target)
+                log.warning(
+                    "target %s: circuit open; one retry at a time tests it",
+                    self._target,
+                    extra={"event": "target.circuit_open"},
+                )
                 self.is_open = True
                 self._changed.set()
 

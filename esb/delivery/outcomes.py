@@ -24,6 +24,7 @@ from esb.metrics import NullCounters
 from esb.plugin.interfaces import Receipt, Reply
 from esb.plugin.remote_steps import Answer
 from esb.redaction import MAX_SEARCHED_BYTES, Mask
+from esb.routing.log_extras import about_delivery
 from esb.routing.probe_mark import is_marked
 from esb.routing.reply_correlation import delivered_reply, encode_reply, failed_reply, reply_spec_for
 from esb.routing.shadow_comparison import answer_to_compare
@@ -206,7 +207,13 @@ class OutcomeWriter:
     def _park(self, row: StoredDelivery, reason: str, attempt: AttemptRecord | None = None) -> None:
         """Leaves the delivery to an operator."""
         self._counters(row).ended(row.route, row.target, "parked")
-        log.warning("%s of route %s is parked: %s", row.id, row.route, self.mask_for(row).text(reason[:300]))
+        log.warning(
+            "%s of route %s is parked: %s",
+            row.id,
+            row.route,
+            self.mask_for(row).text(reason[:300]),
+            extra=about_delivery(row, "delivery.parked"),
+        )
         outcome = Settlement(
             delivery=row, state="parked", reason=reason, counts=False, maybe_sent=not reason.startswith("no-value"),
             when_stuck=self._settings.spec.when_stuck, attempt=attempt,
@@ -250,7 +257,14 @@ class OutcomeWriter:
         reply: Reply | None,
     ) -> Settlement:
         self._counters(row).ended(row.route, row.target, state)
-        log.warning("%s of route %s is %s: %s", row.id, row.route, state, reason[:300])
+        log.warning(
+            "%s of route %s is %s: %s",
+            row.id,
+            row.route,
+            state,
+            reason[:300],
+            extra=about_delivery(row, f"delivery.{state}", attempt.code),
+        )
         return Settlement(
             delivery=row,
             state=state,
@@ -274,7 +288,12 @@ class OutcomeWriter:
         error = done.exception()
         if error is not None:
             if not isinstance(error, StoreError):
-                log.error("the outcome of %s could not be saved", settlement.delivery.id, exc_info=error)
+                log.error(
+                    "the outcome of %s could not be saved",
+                    settlement.delivery.id,
+                    exc_info=error,
+                    extra=about_delivery(settlement.delivery, "outcome.unsaved"),
+                )
             asyncio.get_running_loop().call_later(WRITE_RETRY_S, self.settle, settlement, reply)
             return
         row, settled, context = settlement.delivery, done.result(), self._context
@@ -303,9 +322,22 @@ class OutcomeWriter:
     def _log_failure(self, row: StoredDelivery, failure: Failure, error: BaseException) -> None:
         if failure.kind == "fault":
             self._context.health(f"target.{row.target}", "degraded", f"plugin fault: {failure.text[:200]}")
-            log.error("target %s: error in its plugin for %s", row.target, row.id, exc_info=error)
+            log.error(
+                "target %s: error in its plugin for %s",
+                row.target,
+                row.id,
+                exc_info=error,
+                extra=about_delivery(row, "plugin.fault", failure.code),
+            )
         else:
-            attempts_log.info("target %s: %s of %s: %s", row.target, failure.kind, row.id, failure.code)
+            attempts_log.info(
+                "target %s: %s of %s: %s",
+                row.target,
+                failure.kind,
+                row.id,
+                failure.code,
+                extra=about_delivery(row, "attempt.failed", failure.code),
+            )
 
 
 def _answer_of(receipt: Receipt | None) -> Answer:

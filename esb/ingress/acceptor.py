@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from functools import partial
 from typing import Any, Protocol
 
@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from esb.clock import Clock
 from esb.config.model import ReplySpec
 from esb.errors import Closing, Conflict, EsbError, MessageError
+from esb.ingress.accept_spans import AcceptSpans
 from esb.ingress.forwarding import Forwarding, KnownOutcome, NoForwarding
 from esb.ingress.reply_waiter import ReplyWaiter
 from esb.message.ids import new_uid, uid_of_source_id
@@ -28,6 +29,7 @@ from esb.plugin.watchdog import Watchdog
 from esb.routing.planner import Plan, Planner
 from esb.routing.probe_mark import ProbeMark
 from esb.routing.reply_correlation import PendingReplies
+from esb.routing.spans import Tracer
 from esb.routing.step_runner import DecisionLog
 from esb.store import Store
 from esb.store.cluster.cluster_keys import KEY_PENDING
@@ -72,6 +74,7 @@ class IngressContext(Struct, frozen=True, kw_only=True):
     has_shared_keys: Callable[[str], bool] = lambda route: False
     choose_planner: Callable[[Planner, Message, int], Planner] = lambda planner, message, size: planner
     can_reject: bool = True
+    tracer: Tracer | None = None
 
 
 class Acceptor:
@@ -92,17 +95,21 @@ class Acceptor:
         self._name = name or source_name(route, 0)
         self._source_fields = {SOURCE_KEY: self._name} if source_number(self._name, route) else {}
         self._is_closed = False
+        self._spans = None if context.tracer is None else AcceptSpans(context.tracer, route, self._name)
 
     def close(self) -> None:
         """Refuses all further messages: the source was given up, and another one may run in its place."""
         self._is_closed = True
 
-    async def __call__(self, message: Incoming, /) -> Accepted:
+    def __call__(self, message: Incoming, /) -> Coroutine[Any, Any, Accepted]:
         """Accepts a message: it is on disk when this returns.
 
         Raises Busy or Closing when it cannot be accepted now, a MessageError when it is refused for good, and
         StoreError when it may or may not be stored.
         """
+        return self._accept(message) if self._spans is None else self._spans.accept(message, self._accept)
+
+    async def _accept(self, message: Incoming) -> Accepted:
         worker = self._context.forwarding.owner_before_planning(self._route, message)
         if worker is not None:
             return _result_or_raise((await self._forward(worker, [message]))[0])
@@ -123,7 +130,8 @@ class Acceptor:
             self._store.admit(planner.route.targets)
         body, data = await self._store_body(planner, incoming)
         try:
-            return await self._plan(planner, incoming, body, data, now)
+            planning = self._plan(planner, incoming, body, data, now)
+            return await (planning if self._spans is None else self._spans.plan(incoming, planning))
         except BaseException:
             if (
                 body.file is not None
@@ -214,16 +222,18 @@ class Acceptor:
 
     async def _commit(self, message: Incoming, acceptance: Acceptance, started: float) -> Accepted:
         """Commits a planned message: here, or at the worker that owns its idempotency key."""
-        context = self._context
+        context, spans = self._context, self._spans
         worker = context.forwarding.owner_after_planning(self._route, message, acceptance.key)
         if worker is not None:
             return await self._forward_planned(worker, message, acceptance)
         if self._reply_waiter is None:
-            stored, reply = await self._store.accept(acceptance), None
+            commit = self._store.accept(acceptance)
+            stored, reply = await (commit if spans is None else spans.stage("commit", message, commit)), None
             if message.on_stored is not None:
                 message.on_stored()
         else:
-            stored, reply = await self._reply_waiter.commit(acceptance, message.on_stored)
+            waiting = self._reply_waiter.commit(acceptance, message.on_stored)
+            stored, reply = await (waiting if spans is None else spans.stage("reply", message, waiting))
         context.forwarding.save_checkpoint(self._name, message)
         if stored.duplicate:
             context.counters.duplicate(self._route)
@@ -244,6 +254,9 @@ class Acceptor:
     async def many(self, messages: Sequence[Incoming], /) -> Sequence[Accepted | Exception]:
         """Accepts several messages: planned concurrently, accepted in their order in one commit. Returns their results
         in order."""
+        return await (self._many(messages) if self._spans is None else self._spans.accept_many(messages, self._many))
+
+    async def _many(self, messages: Sequence[Incoming]) -> Sequence[Accepted | Exception]:
         indexes: dict[int | None, list[int]] = defaultdict(list)
         for index, message in enumerate(messages):
             indexes[self._context.forwarding.owner_before_planning(self._route, message)].append(index)

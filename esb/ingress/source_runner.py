@@ -123,7 +123,7 @@ async def run_source(state: SourceState, runner: SourceRunner) -> None:
         except (Exception, SystemExit, KeyboardInterrupt, GeneratorExit) as error:
             runner.services.health(state.name, "down", describe(error))
             if not isinstance(error, (EsbError, OSError)):
-                log.error("%s: error in its code", state.name, exc_info=error)
+                log.error("%s: error in its code", state.name, exc_info=error, extra={"component": state.name})
         wait = MIN_RETRY_DELAY_S if runner.clock.now() - begun > MAX_RETRY_DELAY_S else min(wait * 2, MAX_RETRY_DELAY_S)
         await runner.clock.sleep(wait)
 

@@ -245,7 +245,7 @@ class Delivery(Struct, frozen=True, kw_only=True):
 
     `id` is the same on every attempt. `head` is the number of leading body bytes that are written only once to a file
     that joins several bodies; a target that does not join bodies ignores it. `exchange` takes what an operator sees
-    of this attempt in `esb trace`.
+    of this attempt in `esb trace`. `trace_headers` are the W3C trace context of this attempt; empty without tracing.
     """
 
     id: str
@@ -265,6 +265,7 @@ class Delivery(Struct, frozen=True, kw_only=True):
     load: Callable[[], Awaitable[bytes]] | None = None
     stream: Callable[[], AsyncIterator[bytes]] | None = None
     exchange: Exchange = field(default_factory=Exchange)
+    trace_headers: Mapping[str, str] = {}
 
     @property
     def hops(self) -> int:

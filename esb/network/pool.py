@@ -153,7 +153,12 @@ class ConnectionPool:
             async with asyncio.timeout(self._options.connect):
                 await self._heartbeat.send(connection)
         except Exception as error:  # the plugin's code; no message depends on it
-            log.warning("%s: no heartbeat, the connection is closed: %s", self._context.name, describe(error))
+            log.warning(
+                "%s: no heartbeat, the connection is closed: %s",
+                self._context.name,
+                describe(error),
+                extra={"component": self._context.name},
+            )
             return False
         return True
 

@@ -38,11 +38,19 @@ class Receiver:
             while await self._serve_next(connection, accept):
                 pass
         except OSError as error:
-            log.info("%s: %s got no answer: %s", self._context.name, connection.peer, describe(error))
+            log.info(
+                "%s: %s got no answer: %s",
+                self._context.name,
+                connection.peer,
+                describe(error),
+                extra={"component": self._context.name},
+            )
         except Exception as error:  # the sender gets no answer, and repeats its message
             self.report(f"a message of {connection.peer} was not accepted: {describe(error)}")
             if not isinstance(error, EsbError):
-                log.error("%s: error in its code", self._context.name, exc_info=error)
+                log.error(
+                    "%s: error in its code", self._context.name, exc_info=error, extra={"component": self._context.name}
+                )
         except asyncio.CancelledError:
             connection.abort()
             raise
@@ -65,7 +73,13 @@ class Receiver:
                 self.report(f"{connection.peer} sent {count} bytes outside of a frame; check its framing and TLS")
             return False
         if count := connection.take_skipped():
-            log.warning("%s: %d bytes of %s outside of a frame are skipped", self._context.name, count, connection.peer)
+            log.warning(
+                "%s: %d bytes of %s outside of a frame are skipped",
+                self._context.name,
+                count,
+                connection.peer,
+                extra={"component": self._context.name},
+            )
         await self._handle(message, connection, accept)
         if self._has_problem:
             self._has_problem = False

@@ -436,6 +436,7 @@ class Context(Struct, frozen=True, kw_only=True):
     `share` divides the work when several processes run the source, `taken` returns the message format of the route in
     the running configuration, and `subscription` is the name of a subscription to topics. `shares_ports`: other workers
     of this bus listen on the same ports. `reply` is that of a source: "202 after stored", "from:erp" and so on.
+    `is_traced`: the bus sends spans, so that a trace context is worth reading.
     """
 
     name: str
@@ -453,6 +454,7 @@ class Context(Struct, frozen=True, kw_only=True):
     taken: Callable[[], AcceptedFormat] = AcceptedFormat
     subscription: str = ""
     shares_ports: bool = False
+    is_traced: bool = False
 
     def expression(self, text: str) -> Program:
         """Compiles a CEL expression. Raises OptionError with the offset of the fault."""

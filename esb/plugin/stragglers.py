@@ -124,4 +124,6 @@ async def _cancel_and_wait(task: asyncio.Task[Any], seconds: float) -> None:
 
 def _log_failure(owner: str, what: str, task: asyncio.Task[Any]) -> None:
     if not task.cancelled() and (error := task.result()[1]) is not None:
-        log.warning("%s: %s failed after its cancellation: %s", owner, what, describe(error))
+        log.warning(
+            "%s: %s failed after its cancellation: %s", owner, what, describe(error), extra={"component": owner}
+        )

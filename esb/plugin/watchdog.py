@@ -241,6 +241,6 @@ class Watchdog:
         frame = sys._current_frames().get(thread)
         where = "".join(traceback.format_stack(frame)[-3:]) if frame is not None else ""
         text = "%s is blocked for %.0f s by code of %s that cannot be stopped; the process ends\n%s"
-        log.critical(text, place, held_s, owner, where)
+        log.critical(text, place, held_s, owner, where, extra={"component": owner})
         self._on_kill(owner, held_s)
         os._exit(70)

@@ -229,6 +229,7 @@ class BusServices:
             reply=spec.reply.text if isinstance(spec, SourceSpec) else None,
             subscription=(spec.name or "") if isinstance(spec, SourceSpec) else "",
             shares_ports={item.shared for item in self.config.listeners.values()} == {True},
+            is_traced=self.config.bus.tracing is not None,
         )
 
     async def open(self, spec: ComponentSpec, name: str, stack: AsyncExitStack) -> Any:
@@ -316,9 +317,11 @@ class BusServices:
         if before is None or (before.state, before.reason) != (state, reason):
             self.healths[component] = Health(state, reason, self.clock.now())
             if state != "up":
-                log.warning("%s is %s: %s", component, state, reason)
+                log.warning(
+                    "%s is %s: %s", component, state, reason, extra={"component": component, "event": f"health.{state}"}
+                )
             elif before is not None:
-                log.info("%s is up again", component)
+                log.info("%s is up again", component, extra={"component": component, "event": "health.up"})
 
     def count_connections(self, component: str, change: int, /) -> None:
         self.open_connections[component] += change

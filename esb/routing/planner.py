@@ -152,7 +152,7 @@ class Planner:
         except Invalid as refusal:
             return Plan(self._record_rejection(message, body, made, refusal, context), key)
         except PLUGIN_ERRORS as error:
-            return Plan(self._record_end(message, body, made, self._steps.plugin_fault(error), context), key)
+            return Plan(self._record_end(message, body, made, self._steps.plugin_fault(message, error), context), key)
         return Plan(self._plan_deliveries(message, body, made, keys, stage, context), key)
 
     def _plan_deliveries(
@@ -174,7 +174,7 @@ class Planner:
         except Invalid as refusal:
             return self._record_rejection(message, body, made, refusal, context)
         except PLUGIN_ERRORS as error:
-            return self._record_end(message, body, made, self._steps.plugin_fault(error), context, keys=keys)
+            return self._record_end(message, body, made, self._steps.plugin_fault(message, error), context, keys=keys)
         return self._record(message, body, made, state, reason, context, keys=keys)
 
     def plan_part(
@@ -225,7 +225,7 @@ class Planner:
             refused = PlanEnded("quarantined", str(refusal), refusal.errors)
             return self._record_end(message, body, made, refused, context, **place)
         except PLUGIN_ERRORS as error:
-            return self._record_end(message, body, made, self._steps.plugin_fault(error), context, **place)
+            return self._record_end(message, body, made, self._steps.plugin_fault(message, error), context, **place)
         return self._record(message, body, made, state, reason, context, **place)
 
     def plan_bad_part(

@@ -80,7 +80,7 @@ class RecipientList:
         except PlanEnded as error:
             end = error
         except PLUGIN_ERRORS as error:
-            end = self._steps.plugin_fault(error)
+            end = self._steps.plugin_fault(message, error)
         for made, count in zip((context.deliveries, context.handed_over, context.copies), before, strict=True):
             del made[count:]  # type: ignore[attr-defined]
         context.failed_recipients.update(

@@ -22,6 +22,7 @@ from esb.plugin.remote_steps import Answer, RemoteStep
 from esb.routing.compiled_route import CompiledChoice, CompiledRoute, CompiledStep
 from esb.routing.content_router import RoutingDecision
 from esb.routing.decimal_marks import NO_MARKS
+from esb.routing.log_extras import about_message
 from esb.store.records import MessageState, NewBody, NewDelivery, NewMessage
 
 T = TypeVar("T")
@@ -256,7 +257,7 @@ class StepRunner:
             return self._handle_bad_data(step, message, remaining, context)
         except PLUGIN_ERRORS as error:
             self._notify_error(context, step, message, error)
-            raise self._step_fault(step, error) from error
+            raise self._step_fault(step, message, error) from error
         if type(result) in (list, tuple) and len(result) > 1:
             result = _separate_copies(result, context)
         if context.listener is not None:
@@ -278,7 +279,9 @@ class StepRunner:
     def _check_body_unchanged(self, step: CompiledStep, message: Message, given: Message) -> None:
         """Raises an error when a plugin changed the body in place: the message would be sent with its old bytes."""
         if given.body != message.body:
-            raise self._step_fault(step, TypeError("it changed the body in place; give message.with_body(...)"))
+            raise self._step_fault(
+                step, message, TypeError("it changed the body in place; give message.with_body(...)")
+            )
 
     def _is_condition_true(self, step: CompiledStep, message: Message) -> bool:
         assert step.condition is not None
@@ -299,7 +302,13 @@ class StepRunner:
             more = [f"{step.name}: {found.place}: {found.message}" for found in error.errors[1:]]
             context.decisions.notes = (*context.decisions.notes, f"{step.name}: {error}", *more)
             if context.listener is None and any(found.severity == "warn" for found in error.errors):
-                log.warning("route %s, message %s: %s", message.route, message.uid, "; ".join((str(error), *more)))
+                log.warning(
+                    "route %s, message %s: %s",
+                    message.route,
+                    message.uid,
+                    "; ".join((str(error), *more)),
+                    extra=about_message(message, "contract.warning", error.code),
+                )
             return (getattr(error, "after", None) or message,)
         raise self.bad_data_error(error, outcome) from error
 
@@ -320,28 +329,39 @@ class StepRunner:
         state = OUTCOME_STATES.get(outcome.kind, "quarantined")
         return PlanEnded(state, f"{outcome.reason}: {error}" if outcome.reason else str(error), error.errors)
 
-    def _step_fault(self, step: CompiledStep, error: BaseException) -> PlanEnded:
+    def _step_fault(self, step: CompiledStep, message: Message, error: BaseException) -> PlanEnded:
         """The end of a message after a fault in a plugin's step. The traceback is logged once for each step and class
         of error."""
         known = (step.name, type(error))
-        log.error("step %s: error in its code", step.name, exc_info=None if known in self._logged_faults else error)
+        log.error(
+            "step %s: error in its code",
+            step.name,
+            exc_info=None if known in self._logged_faults else error,
+            extra=about_message(message, "plugin.fault", "M290"),
+        )
         self._logged_faults.add(known)
         text = f"step {step.name}: error in its code: {type(error).__name__}: {describe(error)}"
         return PlanEnded("quarantined", text, (Problem("M290", text, "fix the plugin, then release", place=step.name),))
 
-    def plugin_fault(self, error: BaseException) -> PlanEnded:
+    def plugin_fault(self, message: Message, error: BaseException) -> PlanEnded:
         """The end of a message after a fault in a plugin outside a step, in a codec or a function of an expression."""
         if isinstance(error, StepTimeout):
             return PlanEnded("quarantined", str(error), error.errors)
         text = f"planning failed with an error in the code of a plugin: {type(error).__name__}: {describe(error)}"
-        log.error("planning failed with an error in the code of a plugin", exc_info=error)
+        log.error(
+            "planning failed with an error in the code of a plugin",
+            exc_info=error,
+            extra=about_message(message, "plugin.fault", "M290"),
+        )
         return PlanEnded("quarantined", text, (Problem("M290", text, "fix the plugin, then release"),))
 
     def _check_result(self, step: CompiledStep, before: Message, result: Any) -> Sequence[Message]:
         """Checks that a step returned a sequence of Messages. When a step encoded the body, the tree before it is kept
         for cases and templates."""
         if type(result) not in (list, tuple) or not _ONLY_MESSAGES(map(type, result)):
-            raise self._step_fault(step, TypeError(f"it returned {type(result).__name__}, not a sequence of Messages"))
+            raise self._step_fault(
+                step, before, TypeError(f"it returned {type(result).__name__}, not a sequence of Messages")
+            )
         if not result:
             raise PlanEnded("dropped", f"step {step.name} returned no message")
         if type(before.body) is bytes or before.tree is not None or not any(map(_is_untyped_bytes, result)):

@@ -38,6 +38,7 @@ from esb.routing.plan_registry import PlanRegistry
 from esb.routing.probe_mark import ProbeResult
 from esb.routing.reply_correlation import PendingReplies, Senders, decode_reply
 from esb.routing.shadow_comparison import ShadowComparer, answer_reader, compared_targets
+from esb.routing.spans import Tracer
 from esb.routing.stateful.stage_context import StageContext
 from esb.runtime.canary_slot import CanarySlot
 from esb.runtime.disk_sampler import DiskSampler
@@ -75,6 +76,7 @@ class Bus:
         counters: Counters,
         workers: WorkerGroup | None,
         adapt_config: Callable[[Config], Config],
+        tracer: Tracer | None = None,
     ) -> None:
         config, services = running.config, running.services
         self.running = running
@@ -124,6 +126,7 @@ class Bus:
             planning_wakeup=staged,
             aggregation_wakeup=asyncio.Event(),
             request_wakeup=asyncio.Event(),
+            tracer=tracer,
             watchdog=self.watchdog,
         )
         self.staged = StagedWork(stage, self.pending_replies, self.replies, self.canary, self.cluster)
@@ -144,6 +147,7 @@ class Bus:
             watchdog=self.watchdog,
             limits=self.cluster.limits,
             zone=services.zone,
+            tracer=tracer,
         )
         self.outbound = Outbound(
             store, relay, delivery,
@@ -159,6 +163,7 @@ class Bus:
             has_shared_keys=self.cluster.has_shared_keys,
             forwarding=self.cluster.forwarding,
             choose_planner=self.canary.choose_planner,
+            tracer=tracer,
         )
         self.inbound = Inbound(
             ingress, running,
@@ -272,7 +277,7 @@ class Bus:
 
     def _on_stall(self, name: str, seconds: float) -> None:
         self.counters.stalled(name, seconds)
-        log.warning("%s blocked the event loop for %.0f ms", name, seconds * 1000)
+        log.warning("%s blocked the event loop for %.0f ms", name, seconds * 1000, extra={"component": name})
 
     async def drain(self) -> bool:
         """Closes the sources, then waits for running deliveries, for `[bus] drain` at most. True when all have
@@ -295,6 +300,7 @@ async def open_bus(
     before_start: Callable[[Bus], None] | None = None,
     workers: WorkerGroup | None = None,
     adapt_config: Callable[[Config], Config] = lambda config: config,
+    tracer: Tracer | None = None,
 ) -> AsyncIterator[Bus]:
     """Runs a bus while the block runs, then drains it. `workers` are the processes that share the work on this machine.
     `adapt_config` changes each configuration that is loaded later in the way in which this one was changed.
@@ -317,7 +323,7 @@ async def open_bus(
         services.open_auths()
         bus = Bus(
             RunningConfig(config, registry, services), store, clock, tasks,
-            counters=counters or NullCounters(), workers=workers,
+            counters=counters or NullCounters(), workers=workers, tracer=tracer,
             adapt_config=lambda config: add_owner_targets(adapt_config(config), store.has_waiting),
         )  # fmt: skip
         await bus.build(stack)

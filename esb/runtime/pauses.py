@@ -80,7 +80,7 @@ class Pauses:
         owner, _, seconds = place.read_text().partition("\n")
         scope, _, name = owner.partition(" ")
         reason = f"its code ran for {seconds} s and could not be stopped, so the process was ended"
-        log.error("%s is paused: %s", owner, reason)
+        log.error("%s is paused: %s", owner, reason, extra={"component": owner})
         await self._store.set_pause(scope, name, reason=reason, by="bus")
         place.unlink()
 

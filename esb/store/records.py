@@ -208,6 +208,7 @@ class StoredDelivery(Struct, kw_only=True):
     is_released: bool = False  # released by a person, and not tried since
     maybe_received: bool = False  # the target may have it: no response came, or the node that sent it was lost
     exchange: Exchange | None = None  # what the adapter has told about the attempt that is under way
+    trace_headers: Mapping[str, str] | None = None  # the trace context of that attempt
 
     @property
     def is_request(self) -> bool:

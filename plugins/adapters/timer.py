@@ -95,7 +95,13 @@ class Timer:
                 await accept(message)
                 return
             except MessageError as error:
-                log.warning("timer %s: its route refused the tick of %s: %s", name, scheduled.isoformat(), error.code)
+                log.warning(
+                    "timer %s: its route refused the tick of %s: %s",
+                    name,
+                    scheduled.isoformat(),
+                    error.code,
+                    extra={"component": self._context.name},
+                )
                 return
             except (Busy, StoreError):
                 await self._context.clock.sleep(RETRY_DELAY_S)

@@ -103,7 +103,14 @@ class CheckVersions(Check):
         if version.sunset is not None and (name, message.caller) not in self._warned:
             self._warned.add((name, message.caller))
             sender = message.caller or "somebody"
-            log.warning("route %s: %s still sends %s, taken until %s", message.route, sender, name, version.sunset)
+            log.warning(
+                "route %s: %s still sends %s, taken until %s",
+                message.route,
+                sender,
+                name,
+                version.sunset,
+                extra={"message_id": message.uid},
+            )
 
 
 def _open(options: CheckOptions, context: Context) -> AbstractAsyncContextManager[Check]:

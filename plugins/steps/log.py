@@ -35,7 +35,9 @@ class Log:
 
     def apply(self, message: Message) -> Sequence[Message]:
         if log.isEnabledFor(self._level):
-            log.log(self._level, one_line(str(self._text.fill(message, "log")), MAX_LINE_CHARACTERS))
+            trace = message.headers.get("traceparent", "")
+            about = {"route": message.route, "message_id": message.uid, "traceparent": trace, "event": "step.log"}
+            log.log(self._level, one_line(str(self._text.fill(message, "log")), MAX_LINE_CHARACTERS), extra=about)
         return (message,)
 
 

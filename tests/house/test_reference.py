@@ -56,6 +56,8 @@ BESIDE = {
     "bus admin": '[bus]\nadmin_key = "secret:admin"\n{line}',
     "bus approve": '[bus]\napprovers = "partners"\n{line}',
     "bus approvers": '[auth.approvers]\napi-key = "file:approvers"\n[bus]\n{line}',
+    "bus.tracing": '[bus.tracing]\notlp = "http://127.0.0.1:4318"\n{line}',
+    "bus.tracing otlp": "[bus.tracing]\n{line}",
     "bus.outbox": "[bus.outbox]\n{line}",
     "defaults": "[defaults]\n{line}",
     "target": '[target.x]\nmemory = "x"\n{line}',

@@ -77,13 +77,15 @@ class Leases:
             if self._broker.connected:
                 away, refused = 0.0, refused + CHECK_INTERVAL_S
             elif can_wait and refused > CHECK_INTERVAL_S:
-                log.info("%s stays with another node while the broker is not available", source)
+                log.info(
+                    "%s stays with another node while the broker is not available", source, extra={"component": source}
+                )
                 await locks.release(name)
                 await self._broker.wait_until_ready()
                 await asyncio.sleep(BROKER_TIMEOUT_S)  # the holder connects again meanwhile, and keeps the lease
                 locks.request(name)
             elif (away := away + CHECK_INTERVAL_S) > BROKER_TIMEOUT_S:
-                log.warning("%s runs without a lease: the broker is not available", source)
+                log.warning("%s runs without a lease: the broker is not available", source, extra={"component": source})
                 return
             await asyncio.sleep(CHECK_INTERVAL_S)
 

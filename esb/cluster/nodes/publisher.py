@@ -30,6 +30,7 @@ from esb.delivery.batch_collector import BatchCollector
 from esb.delivery.flow_control import FlowControl, Pause
 from esb.delivery.outbox_relay import PrefetchWindow
 from esb.errors import StoreError, describe
+from esb.routing.log_extras import about_delivery
 from esb.store import Store
 from esb.store.cluster import broker_sent
 from esb.store.outbox import delivery_batches
@@ -264,7 +265,13 @@ class Publisher:
                 frame.queue, encode_deliveries(self._store.node, self._target, frame.deliveries), DELIVERIES
             )
         except (Rejected, Unconfirmed, Disconnected) as error:
-            log.info("a frame of %d deliveries for %s is sent again: %s", len(frame.rows), self._target, error)
+            log.info(
+                "a frame of %d deliveries for %s is sent again: %s",
+                len(frame.rows),
+                self._target,
+                error,
+                extra={"target": self._target},
+            )
             await self._restore(frame, unsure=isinstance(error, Unconfirmed))
             self._clear_inflight(slots)
             return False
@@ -292,7 +299,13 @@ class Publisher:
 
     async def _park(self, row: StoredDelivery) -> None:
         """Parks a delivery for an operator. An outcome that arrives later still counts."""
-        log.warning("%s of route %s is parked: %s", row.id, row.route, UNKNOWN_OUTCOME)
+        log.warning(
+            "%s of route %s is parked: %s",
+            row.id,
+            row.route,
+            UNKNOWN_OUTCOME,
+            extra=about_delivery(row, "delivery.parked"),
+        )
         receipt = DeliveryReceipt(
             row=row.row, uid=row.uid, attempts=row.attempts, since=row.since, state="parked", reason=UNKNOWN_OUTCOME,
             counts=False, maybe_sent=True,

@@ -17,6 +17,7 @@ from esb.config.policies.canary_limits import parse_limit
 from esb.config.policies.retry import RetryPolicy
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.logins import check_reference
+from esb.config.sections.tracing import check_tracing
 from esb.config.sections.users import check_users
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
@@ -90,6 +91,7 @@ class SettingsChecker:
         self._check_approvals(bus)
         self._check_unmasking(bus)
         self._check_digests()
+        check_tracing(self._config, self._diagnostics)
         self._check_minimum(bus, ("approve",), 0, ("bus",))
         try:
             ZoneInfo(bus.time_zone)

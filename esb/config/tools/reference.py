@@ -52,6 +52,7 @@ SECTIONS: Final[tuple[tuple[str, str, type[Struct] | None, str], ...]] = (
     ("bus", "`[bus]`", model.BusSettings, "Settings of the whole bus. Main file only."),
     ("bus.outbox", "`[bus.outbox]`", model.OutboxLimits,
      "How much may wait in the store. When the limit is reached, sources reject new messages."),
+    ("bus.tracing", "`[bus.tracing]`", model.Tracing, "Sends spans to OpenTelemetry: [tracing.md](tracing.md)."),
     ("bus.canary", "`[bus] canary = { ... }`", model.Canary,
      "Another configuration, tried beside the running one: [canary.md](canary.md)."),
     ("defaults", "`[defaults]`", model.Defaults,

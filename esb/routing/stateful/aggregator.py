@@ -11,6 +11,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from esb.errors import MessageError, StoreError
+from esb.routing.log_extras import about_message
 from esb.routing.planner import Planner
 from esb.routing.stateful.aggregation_state import (
     LAST_PLACE,
@@ -123,7 +124,12 @@ class Aggregator:
         if isinstance(error, (StoreError, OSError)):
             self._loop.retry_message(row, error)
             return
-        log.error("adding message %s to its group failed", row.uid, exc_info=error)
+        log.error(
+            "adding message %s to its group failed",
+            row.uid,
+            exc_info=error,
+            extra=about_message(row, "planning.failed"),
+        )
         await self._quarantine(row, failure_reason(error))
 
     async def _quarantine(self, row: OpenMessage, reason: str) -> None:
@@ -326,7 +332,12 @@ class Aggregator:
                     owner, 0, batch.close_group, group, planner, stop
                 )
             except Exception as error:
-                log.error("step %s: error in its code: its group is finished", group.name.step, exc_info=error)
+                log.error(
+                    "step %s: error in its code: its group is finished",
+                    group.name.step,
+                    exc_info=error,
+                    extra={"route": group.name.route},
+                )
                 is_removed = True
             else:
                 if released_to is None:

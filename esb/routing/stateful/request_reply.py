@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from esb.config.model import ReplySpec
 from esb.errors import MessageError, StoreError
+from esb.routing.log_extras import about_message
 from esb.routing.planner import Planner
 from esb.routing.reply_correlation import PendingReplies, immediate_reply, limit_deliveries, limit_made_messages
 from esb.routing.stateful.parallel_requests import ParallelRequests
@@ -151,7 +152,7 @@ class RequestReply:
             self._failed_rows.add(row.row)
             self._loop.retry_message(row, error)
             return
-        log.error("planning %s failed", row.uid, exc_info=error)
+        log.error("planning %s failed", row.uid, exc_info=error, extra=about_message(row, "planning.failed"))
         await self._quarantine(row, failure_reason(error))
 
     async def _quarantine(self, row: OpenMessage, reason: str) -> None:

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from esb.errors import MessageError, StoreError, describe
 from esb.plugin.interfaces import Outcome
+from esb.routing.log_extras import about_message
 from esb.routing.planner import Planner
 from esb.routing.stateful.corrected_files import Correction, find_correction
 from esb.routing.stateful.part_reader import PartReader
@@ -107,7 +108,7 @@ class Splitter:
             # An error of the disk or a limit of the machine is temporary, so the message waits.
             return StoreError(f"{row.uid}: {describe(error)}")
         except Exception as error:
-            log.error("planning %s failed", row.uid, exc_info=error)
+            log.error("planning %s failed", row.uid, exc_info=error, extra=about_message(row, "planning.failed"))
             return await self._quarantine(row, failure_reason(error))
         return None
 
@@ -213,7 +214,12 @@ class Splitter:
             made = correction.hold_repeats(made, planner.spec.duplicate)
             chunk = Progress(message=row, made=made, next_index=done, has_part_keys=planner.route.part_once is not None)
             if finished and not done:
-                log.warning("route %s, message %s: the split found no parts", row.route, row.uid)
+                log.warning(
+                    "route %s, message %s: the split found no parts",
+                    row.route,
+                    row.uid,
+                    extra=about_message(row, "split.empty"),
+                )
             if finished or error is not None:
                 file = _describe_file(planner, row, reader, correction, done)
                 if file is not None and (error is not None or await self._has_bad_parts(chunk)):
@@ -280,7 +286,7 @@ def _next_chunk(reader: PartReader, row: OpenMessage, done: int) -> tuple[list[N
     except Exception as error:
         if not done or isinstance(error, (OSError, StoreError)):
             raise
-        log.error("planning %s failed", row.uid, exc_info=error)
+        log.error("planning %s failed", row.uid, exc_info=error, extra=about_message(row, "planning.failed"))
         return [], MessageError(failure_reason(error)), False
 
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
 from typing import Protocol
 
 from msgspec import Struct
@@ -13,10 +14,14 @@ from esb.errors import describe
 from esb.plugin.interfaces import Codec
 from esb.plugin.watchdog import Watchdog
 from esb.routing.planner import Planner
+from esb.routing.spans import Tracer, ending
+from esb.routing.stateful.resume import OWNED_FOLD
 from esb.store import Store
 from esb.store.outbox import engine_queries
 from esb.store.records import OpenMessage, Progress, StoredDelivery
 from esb.store.sqlite.inflight_journal import MAX_CRASHES, InflightBlock
+
+_SPAN_NAMES = {"split": "split", "fold": "aggregate", OWNED_FOLD: "aggregate", "remote": "request"}
 
 
 class PlannerFinder(Protocol):
@@ -45,6 +50,7 @@ class StageContext(Struct, frozen=True, kw_only=True):
     aggregation_wakeup: asyncio.Event
     request_wakeup: asyncio.Event
     watchdog: Watchdog
+    tracer: Tracer | None = None
 
     async def find_planners(
         self, rows: Sequence[OpenMessage]
@@ -73,10 +79,11 @@ class StageContext(Struct, frozen=True, kw_only=True):
             after = rows[-1].row
             await process(rows)
 
-    def track(self, row: OpenMessage, parts_done: int = 0) -> InflightBlock:
+    def track(self, row: OpenMessage, parts_done: int = 0) -> AbstractContextManager[None]:
         """Records in the journal that this message is being planned, and how far it has come. After a crash the next
         start knows the suspect; a message that advanced between two crashes is not to blame."""
-        return self.store.inflight.track("claim", claim_id(row, parts_done))
+        block = self.store.inflight.track("claim", claim_id(row, parts_done))
+        return block if self.tracer is None else _in_span(block, self.tracer, row)
 
     def count_crashes(self, row: OpenMessage, parts_done: int = 0) -> int:
         """How often the process crashed while this message was being planned."""
@@ -86,6 +93,14 @@ class StageContext(Struct, frozen=True, kw_only=True):
         """Clears the crashes of a message that is quarantined because of them. Returns the reason."""
         await self.store.forget_crashes(claim_id(row, parts_done))
         return f"poison: the process died {crashes} times while this message was planned"
+
+
+@contextmanager
+def _in_span(block: InflightBlock, tracer: Tracer, row: OpenMessage) -> Iterator[None]:
+    name = _SPAN_NAMES.get(row.stage.partition(":")[0], "plan")
+    attributes = {"esb.route": row.route, "messaging.message.id": row.uid}
+    with ending(tracer.start(f"{name} {row.route}", "internal", row.headers, attributes)), block:
+        yield
 
 
 def is_poison(crashes: int) -> bool:

@@ -10,6 +10,7 @@ from typing import TypeVar
 
 from esb.clock import Clock, sleep_or_event
 from esb.errors import StoreError, describe
+from esb.routing.log_extras import about_message
 from esb.store.records import OpenMessage
 
 log = logging.getLogger("esb.routing")
@@ -73,7 +74,9 @@ class StageLoop:
 
     def retry_message(self, row: OpenMessage, error: Exception) -> None:
         """Runs the loop again after a delay, because the store or a disk could not take this message."""
-        log.warning("message %s waits for the store: %s", row.uid, describe(error))
+        log.warning(
+            "message %s waits for the store: %s", row.uid, describe(error), extra=about_message(row, "message.waiting")
+        )
         self.is_retrying = True
 
 

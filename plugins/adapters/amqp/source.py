@@ -171,7 +171,12 @@ class AmqpConsumer:
             while pending and not client.ended.done():
                 pending, wait = await run_to_completion(self._store(client, pending, accept))
                 if pending:
-                    log.info("%d messages of queue %s wait for room", len(pending), self._options.queue)
+                    log.info(
+                        "%d messages of queue %s wait for room",
+                        len(pending),
+                        self._options.queue,
+                        extra={"component": self._context.name},
+                    )
                     await self._context.clock.sleep(wait)
         if pending:
             await self._store_at_risk(self._skip_stored(client, [*pending, *buffer.unread]), accept)
@@ -236,7 +241,7 @@ class AmqpConsumer:
     def _refuse(self, client: Client, message: ReceivedMessage, reason: str) -> None:
         queue = f"queue {self._options.queue}"
         if self._options.refused == "reject":
-            log.warning("a message of %s is rejected: %s", queue, reason)
+            log.warning("a message of %s is rejected: %s", queue, reason, extra={"component": self._context.name})
             client.reject(message.tag)
             return
         self._refused_tags.append(message.tag)

@@ -130,6 +130,8 @@ class AmqpPublisher:
     def _properties(self, delivery: Delivery) -> Properties:
         options, values = self._options, delivery.values
         headers = {name: values.get(f"headers.{name}", text) for name, text in options.headers.items()}
+        for name, value in delivery.trace_headers.items():
+            headers.setdefault(name, value)
         headers["esb-hops"] = str(delivery.hops + 1)
         if delivery.replayed:
             headers["esb-replay"] = "1"

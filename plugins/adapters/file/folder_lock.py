@@ -58,7 +58,12 @@ class FolderLock:
             return False
         except OSError as error:
             if not self._has_warned:
-                log.warning("%s cannot be locked, so that two nodes may read one file: %s", self._path, error.strerror)
+                log.warning(
+                    "%s cannot be locked, so that two nodes may read one file: %s",
+                    self._path,
+                    error.strerror,
+                    extra={"component": self._context.name},
+                )
             self._has_warned = True
         return True
 

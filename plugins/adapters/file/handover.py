@@ -17,6 +17,7 @@ from esb_plugins.adapters.file import archives, claimed_files, durable_files, re
 from esb_plugins.adapters.file.archives import Member, Unpack
 from esb_plugins.adapters.file.early_files import AcceptedFile, EarlyFiles, describe_grown, find_grown
 from esb_plugins.adapters.file.outcome_folders import OutcomeFolder
+from esb_plugins.adapters.file.trace_context import read_context
 from msgspec import Struct
 
 from esb import Accept, Accepted, Busy, Closing, Context, Incoming, MessageError, StoreError
@@ -75,18 +76,25 @@ class Handover:
     async def _describe_items(self, paths: Sequence[Path], folder: Path) -> list[FileItem]:
         """Reads files and returns their items. A file that cannot be read now stays in `work` and is retried."""
         items = []
+        contexts = await self._read_contexts(paths)
         for path, description in zip(paths, await self._context.thread(_describe_files, paths, folder), strict=True):
             if isinstance(description, OSError):
                 self._report_stuck(path, description)
                 continue
             about, data = description
             claim_id, name = claimed_files.split_claimed(path)
-            headers = {"x-file-name": display_name(name), "x-file-sha256": about["sha256"]}
+            headers = {"x-file-name": display_name(name), "x-file-sha256": about["sha256"], **contexts.get(path, {})}
             body = path if data is None else data
             items.append(
                 FileItem(path, name, folder, Incoming(body=body, about=about, headers=headers, claim=claim_id))
             )
         return items
+
+    async def _read_contexts(self, paths: Sequence[Path]) -> dict[Path, dict[str, str]]:
+        """The trace context of each file; none is read without tracing."""
+        if not self._context.is_traced:
+            return {}
+        return dict(await self._context.thread(lambda: {path: read_context(path) for path in paths}))
 
     async def _submit_archive(self, path: Path, folder: Path, accept: Accept) -> None:
         """Submits the members of an archive after all of them were checked. Moves the archive after the last one is
@@ -105,7 +113,10 @@ class Handover:
             self._report_stuck(path, error)
             return
         settled = True
-        items = [_member_item(member, number, claim_id, about, folder) for number, member in enumerate(members, 1)]
+        trace = (await self._read_contexts([path])).get(path, {})
+        items = [
+            _member_item(member, number, claim_id, about, folder, trace) for number, member in enumerate(members, 1)
+        ]
         for batch in split_batches(items):
             settled = await self._submit(batch, accept) and settled
         await self._context.thread(_remove_scratch, scratch)
@@ -132,7 +143,7 @@ class Handover:
             except MessageError as error:
                 return await self._on_refused(item, f"{error.code} {error}")
             except (Busy, StoreError) as error:
-                log.info("%s waits: %s", display_name(item.name), error)
+                log.info("%s waits: %s", display_name(item.name), error, extra={"component": self._context.name})
                 await self._context.clock.sleep(getattr(error, "retry_after", RETRY_DELAY_S))
             except Closing:
                 await asyncio.Event().wait()
@@ -211,7 +222,7 @@ class Handover:
         await self._context.thread(self.early_files.refresh, self._bad.path_at(folder, now))
         for file, size in await self._context.thread(find_grown, self.early_files.take_due(now)):
             reason = describe_grown(file, size)
-            log.warning("%s: %s", display_name(file.name), reason)
+            log.warning("%s: %s", display_name(file.name), reason, extra={"component": self._context.name})
             place = await self._move_to_bad(file.path, file.name, file.folder, reason)
             if place is not None:
                 self.early_files.in_bad[place] = reason
@@ -220,7 +231,7 @@ class Handover:
         """Records why a file stays in `work`. The other files are not affected."""
         reason = error.strerror if isinstance(error, OSError) and error.strerror else f"{type(error).__name__}: {error}"
         self.stuck_files[display_name(name or claimed_files.split_claimed(path)[1])] = reason
-        log.warning("%s waits in work: %s", display_name(path.name), reason)
+        log.warning("%s waits in work: %s", display_name(path.name), reason, extra={"component": self._context.name})
 
 
 class FileMover:
@@ -257,7 +268,9 @@ def split_batches(items: Sequence[Any]) -> Iterator[Sequence[Any]]:
         yield items[start : start + MAX_BATCH_FILES]
 
 
-def _member_item(member: Member, number: int, claim_id: str, archive: dict[str, Any], folder: Path) -> FileItem:
+def _member_item(
+    member: Member, number: int, claim_id: str, archive: dict[str, Any], folder: Path, trace: dict[str, str]
+) -> FileItem:
     """Returns the item of an archive member. Its source message id is made of the archive's claim id and digest and the
     member's name, so it is the same after a crash."""
     name = display_name(member.name)
@@ -276,6 +289,7 @@ def _member_item(member: Member, number: int, claim_id: str, archive: dict[str, 
         "x-archive-name": archive["name"],
         "x-archive-sha256": archive["sha256"],
         "x-archive-member": name,
+        **trace,
     }
     incoming = Incoming(body=member.path, about=about, headers=headers, claim=f"{claim_id}/{archive['sha256']}/{name}")
     return FileItem(member.path, f"{archive['name']}-{number}-{about['name']}", folder, incoming, member=True)

@@ -17,6 +17,7 @@ from esb_plugins.adapters.file import durable_files
 from esb_plugins.adapters.file.byte_order_marks import line_end, mark_length
 from esb_plugins.adapters.file.journal import HeadMismatch, Journal, journal_name
 from esb_plugins.adapters.file.rolling import Roll, RolledNames, check_roll
+from esb_plugins.adapters.file.trace_context import write_context
 from msgspec import Struct
 
 from esb import (
@@ -124,6 +125,7 @@ class FileTarget:
 
     def _rename_part(self, part: Path, name: str, delivery: Delivery) -> Receipt:
         """Renames a written temporary file to its final name."""
+        write_context(part, delivery.trace_headers)
         number = self._options.exists == "number"
         # A crash between the rename and the commit repeats the delivery; then its own file exists already.
         if self._options.exists == "error" or delivery.maybe_sent:

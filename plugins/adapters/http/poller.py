@@ -112,7 +112,12 @@ class HttpPoller:
             page = self._read_page(url, response, scope)
             next_url = page.next_url
             if next_url in seen:
-                log.warning("%s: a page leads back to one of this round: %s", self._context.name, next_url[:200])
+                log.warning(
+                    "%s: a page leads back to one of this round: %s",
+                    self._context.name,
+                    next_url[:200],
+                    extra={"component": self._context.name},
+                )
                 next_url = ""
             # The ETag of a first page does not cover the following pages.
             tagged, tag = ("", "") if next_url or len(seen) > 1 else (url, response.headers.get("etag", ""))
@@ -134,7 +139,12 @@ class HttpPoller:
                 return
             seen.add(next_url)
             url = next_url
-        log.warning("%s: more than %d pages; the next round goes on", self._context.name, self._options.pages)
+        log.warning(
+            "%s: more than %d pages; the next round goes on",
+            self._context.name,
+            self._options.pages,
+            extra={"component": self._context.name},
+        )
 
     def _begin_poll(self) -> int:
         """Sets the position at which a poll begins. Returns how many pages it may request."""
@@ -150,7 +160,12 @@ class HttpPoller:
     def _warn_of_going_back(self, progress: Progress) -> None:
         if not self._has_gone_back and (names := went_back(progress.state, progress.begun)):
             self._has_gone_back = True
-            log.warning("%s: state.%s went back: the API gave only older items", self._context.name, names[0])
+            log.warning(
+                "%s: state.%s went back: the API gave only older items",
+                self._context.name,
+                names[0],
+                extra={"component": self._context.name},
+            )
 
     async def _fetch_page(self, url: str, scope: Mapping[str, Any]) -> Response | None:
         """Requests a page. Returns None if it has not changed, or if it is behind the last page. If another
@@ -186,7 +201,13 @@ class HttpPoller:
         if response.status == 304:
             return None
         if self._progress.url and response.status in self._end:
-            log.info("%s: answered %d behind the last page: %s", self._context.name, response.status, url[:200])
+            log.info(
+                "%s: answered %d behind the last page: %s",
+                self._context.name,
+                response.status,
+                url[:200],
+                extra={"component": self._context.name},
+            )
             return None
         if self._progress.url and response.status in END_STATUSES:
             advice = f"if the API answers so behind its last page, write end = [{response.status}]"
@@ -257,7 +278,9 @@ class HttpPoller:
         """Logs once that a page has no list, if no page had one before: `items` may be misspelt."""
         if not self._progress.count and not self._has_warned:
             self._has_warned = True
-            log.warning("%s: the answer has no items: %s", self._context.name, error)
+            log.warning(
+                "%s: the answer has no items: %s", self._context.name, error, extra={"component": self._context.name}
+            )
 
     def _next_url(self, url: str, scope: Mapping[str, Any]) -> str:
         if self._next is None or scope["body"] is None:
@@ -309,7 +332,13 @@ class HttpPoller:
     def _is_retryable(self, error: Exception) -> bool:
         """Whether an item is to be submitted again. Raises an error that is neither a temporary nor a final refusal."""
         if isinstance(error, MessageError):
-            log.warning("%s: its route refused an item: %s %s", self._context.name, error.code, error)
+            log.warning(
+                "%s: its route refused an item: %s %s",
+                self._context.name,
+                error.code,
+                error,
+                extra={"component": self._context.name},
+            )
             return False
         if isinstance(error, (Busy, StoreError)):
             return True

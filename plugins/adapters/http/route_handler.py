@@ -101,7 +101,7 @@ class RouteHandler:
         except Exception as error:
             response = error_response(error, has_key="Idempotency-Key" in request.headers)
             if response.status == 500:
-                log.exception("accepting a request failed")
+                log.exception("accepting a request failed", extra={"component": self._context.name})
         if self._accept is None or not request.content.is_eof():
             response.force_close()
         return response
@@ -135,7 +135,11 @@ class RouteHandler:
         if reply is not None:
             if is_writable(reply):
                 return build_response(reply.status, reply.body, reply.media_type, reply.headers)
-            log.error("the reply of %s cannot be written over HTTP", accepted.id)
+            log.error(
+                "the reply of %s cannot be written over HTTP",
+                accepted.id,
+                extra={"component": self._context.name, "message_id": accepted.id},
+            )
         fields = {"id": accepted.id, "duplicate": accepted.duplicate}
         headers = {"Location": MESSAGES_PATH + accepted.id} if self._success_status == 202 else None
         return build_response(self._success_status, _json(fields), "application/json", headers)

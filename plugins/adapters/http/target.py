@@ -131,6 +131,8 @@ class HttpCaller:
             headers["Content-Type"] = delivery.media_type
         for name in self._configured_names.values():
             headers[name] = delivery.values.get(f"headers.{name}", self._options.headers[name])
+        for name, value in delivery.trace_headers.items():
+            headers.setdefault(self._configured_names.get(name, name), value)
         if self._context.id_header:
             headers[self._context.id_header] = delivery.id
         headers["esb-hops"] = str(delivery.hops + 1)

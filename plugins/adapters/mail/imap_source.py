@@ -200,7 +200,13 @@ class FolderReader:
         else:
             self._last_bad = f"; the last one: {error.code} {error}"
             log.warning(
-                '%s: mail %d is moved to "%s": %s %s', self._context.name, uid, self._options.bad, error.code, error
+                '%s: mail %d is moved to "%s": %s %s',
+                self._context.name,
+                uid,
+                self._options.bad,
+                error.code,
+                error,
+                extra={"component": self._context.name},
             )
 
 

@@ -157,7 +157,9 @@ class MailPort:
             code = error.code if isinstance(error, EsbError) else "E900"
             self.report(f"a mail of {_host(session)} was not accepted: {code} {describe(error)}")
             if not isinstance(error, EsbError):
-                log.error("%s: error in its code", self._context.name, exc_info=error)
+                log.error(
+                    "%s: error in its code", self._context.name, exc_info=error, extra={"component": self._context.name}
+                )
             return (
                 f"550 5.6.0 {code} {error}" if isinstance(error, MessageError) else f"451 4.3.0 {code} Try again later"
             )

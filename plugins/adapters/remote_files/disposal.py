@@ -45,6 +45,7 @@ class Disposal:
 
     def __init__(self, options: SourceOptions, context: Context) -> None:
         self._options = options
+        self._name = context.name
         self._clock = context.clock
         self._zone = ZoneInfo(context.time_zone)
         self._moved: deque[Moved] = deque()
@@ -123,7 +124,7 @@ class Disposal:
             f"the upload was not finished: {message} has only {file.size} of {size} bytes;"
             " raise settled, or use trigger"
         )
-        log.warning("%s: %s", display_name(path), reason)
+        log.warning("%s: %s", display_name(path), reason, extra={"component": self._name})
         self.grown[path] = reason
         new_path = await self.refuse(session, file, reason, path)
         self.grown[new_path] = self.grown.pop(path)

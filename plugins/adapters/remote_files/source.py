@@ -84,7 +84,7 @@ class RemoteSource:
             async with self._sessions.session() as session:
                 is_settling = await self._poll(session, accept)
         except (Refusal, StoreError) as error:
-            log.info("the files in %s wait: %s", self._address, error)
+            log.info("the files in %s wait: %s", self._address, error, extra={"component": self._context.name})
             return min(interval, getattr(error, "retry_after", interval))
         except DeliveryError as error:
             self._context.health("down", f"{error.code} {error}")

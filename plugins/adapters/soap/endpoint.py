@@ -162,7 +162,7 @@ def _answer(route: SoapRoute, operation: Operation, accepted: Accepted, related:
     try:
         return status, *route.wire.pack(version, content, blocks)
     except EsbError as error:
-        log.error("the response to %s cannot be written: %s", accepted.id, error)
+        log.error("the response to %s cannot be written: %s", accepted.id, error, extra={"message_id": accepted.id})
         raise stored_fault(NO_RESPONSE, accepted.id, "the response cannot be written") from error
 
 

@@ -93,7 +93,12 @@ class SoapRoute:
         self._check_understood(envelope, operation.request)
         caller, trusted = self._authenticate(envelope)
         if not (operation.response is None or self._waits_for_target or operation.response.tag in self._fixed):
-            log.error("%s: %s; %s", self.context.name, *self._lack_of_response(operation.name))
+            log.error(
+                "%s: %s; %s",
+                self.context.name,
+                *self._lack_of_response(operation.name),
+                extra={"component": self.context.name},
+            )
             raise Fault("Receiver", self._lack_of_response(operation.name)[0])
         payload = detach(envelope.content)
         message_id = envelope.addressing("MessageID")
@@ -139,7 +144,7 @@ class SoapRoute:
                 now = self.context.clock.now()
                 caller = self._tokens.check(read_security(envelope, now, float(self.options.tolerance)), now)
         except EsbError as error:
-            log.error("%s cannot check a login: %s", self.context.name, error)
+            log.error("%s cannot check a login: %s", self.context.name, error, extra={"component": self.context.name})
             raise Busy("logins cannot be checked now") from error
         return caller, trusted
 
@@ -173,7 +178,13 @@ class SoapRoute:
         try:
             self.service.schemas.check(payload, shape)
         except Invalid as error:
-            log.error("the reply of %s is not the response of %s: %s", accepted.id, operation.name, error)
+            log.error(
+                "the reply of %s is not the response of %s: %s",
+                accepted.id,
+                operation.name,
+                error,
+                extra={"component": self.context.name, "message_id": accepted.id},
+            )
             raise stored_fault(NO_RESPONSE, accepted.id, f"in the reply {error}") from error
         return payload
 

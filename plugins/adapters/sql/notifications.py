@@ -39,7 +39,11 @@ class Notifications:
     def disconnected(self) -> None:
         if self._is_listening:
             self._is_listening = False
-            log.warning("%s: the connection has ended; notifications are lost until there is a new one", self._source)
+            log.warning(
+                "%s: the connection has ended; notifications are lost until there is a new one",
+                self._source,
+                extra={"component": self._source},
+            )
 
     async def read(self, database: Database, accept: Accept, *, is_poll: bool) -> str:
         """Hands over the notifications that wait. Without any it tries the connection."""

@@ -53,7 +53,9 @@ async def store_patiently(
                 await asyncio.sleep(RETRY_DELAY_S)
     except asyncio.CancelledError:
         text = "%s ends: %d messages and %d further bytes of %s may not be stored"
-        log.error(text, context.name, len(messages), connection.unread, connection.peer)
+        log.error(
+            text, context.name, len(messages), connection.unread, connection.peer, extra={"component": context.name}
+        )
         raise
     if has_waited:
         context.health("up")
@@ -83,7 +85,14 @@ class Intake:
             try:
                 accepted = await accept(Incoming(body=message, about={"peer": connection.peer}))
             except (MessageError, Refusal, StoreError) as error:
-                log.warning("%s: %s gets nak: %s %s", self._context.name, connection.peer, error.code, describe(error))
+                log.warning(
+                    "%s: %s gets nak: %s %s",
+                    self._context.name,
+                    connection.peer,
+                    error.code,
+                    describe(error),
+                    extra={"component": self._context.name},
+                )
                 await connection.send_raw(self._dialect.nak)
             else:
                 await self._answer(accepted, connection)

@@ -1,0 +1,17 @@
+"""The `extra` of log lines about one message or delivery. The JSON log has it as fields."""
+
+from __future__ import annotations
+
+from esb.message.message import Message
+from esb.store.records import OpenMessage, StoredDelivery
+
+
+def about_message(message: Message | OpenMessage | StoredDelivery, event: str, code: str = "") -> dict[str, str]:
+    """`event` is the event code of the line, `code` that of its error."""
+    trace = message.headers.get("traceparent", "")
+    return {"route": message.route, "message_id": message.uid, "traceparent": trace, "event": event, "code": code}
+
+
+def about_delivery(row: StoredDelivery, event: str, code: str = "") -> dict[str, str]:
+    """The same for a delivery."""
+    return {**about_message(row, event, code), "target": row.target, "delivery_id": row.id}

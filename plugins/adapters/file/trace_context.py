@@ -1,0 +1,29 @@
+"""The W3C trace context of a file, in its extended attributes `user.traceparent` and `user.tracestate`. A file system
+without them carries no context; that never fails a message."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+_NAMES: Final = ("traceparent", "tracestate") if hasattr(os, "getxattr") else ()
+
+
+def read_context(path: Path) -> dict[str, str]:
+    """Returns the context of a file as headers."""
+    headers = {}
+    with suppress(OSError, UnicodeDecodeError):
+        for name in _NAMES:
+            headers[name] = os.getxattr(path, f"user.{name}", follow_symlinks=False).decode("ascii").strip()
+    return headers
+
+
+def write_context(path: Path, headers: Mapping[str, str]) -> None:
+    """Sets the context of a file."""
+    for name, value in headers.items():
+        if name in _NAMES:
+            with suppress(OSError):
+                os.setxattr(path, f"user.{name}", value.encode())
