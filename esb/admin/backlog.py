@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from time import time
 from typing import Any
 
-from esb.admin.redactor import Redactor
+from esb.admin.redactor import Redactor, masking_redactor
 from esb.admin.request_parsing import parse_limit
 from esb.admin.serializers import delivery_json, format_time, message_json
 from esb.admin.store_access import StoreAccess
@@ -36,7 +36,7 @@ class Backlog:
     async def list_waiting(self, request: Mapping[str, Any]) -> Any:
         """The backlog by target, then each item, the oldest first."""
         target, route, limit = request.get("target"), request.get("route"), parse_limit(request, 100)
-        halts, redactor = await self.read_halts(), Redactor(self._config)
+        halts, redactor = await self.read_halts(), masking_redactor(self._config, request)
         rows = await self._query(waiting_queries.open_deliveries, target=target, route=route, limit=limit)
         unplanned = [] if target else await self._query(waiting_queries.unplanned_messages, route=route, limit=limit)
         figures = [item for item in await self._query(message_queries.targets) if target in (None, item.target)]

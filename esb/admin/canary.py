@@ -6,8 +6,10 @@ from collections.abc import Mapping
 from typing import Any
 
 from msgspec import to_builtins
+from msgspec.structs import replace
 
 from esb.admin.control_bus import ControlBus
+from esb.admin.quoted_values import hide_quoted
 from esb.admin.request_parsing import parse_action
 from esb.admin.serializers import format_time
 from esb.runtime import canary_control, config_versions
@@ -26,6 +28,9 @@ async def canary_status(control: ControlBus, request: Mapping[str, Any]) -> Any:
         return {"state": "none", "next": "esb plan"}
     sent = await control.query(canary.count_sent, trial.row, trial.config.hash)
     impact = trial.evidence.impact
+    if request.get("withhold"):
+        groups = [replace(item, what=hide_quoted(item.what), details=()) for item in impact.groups]
+        impact = replace(impact, groups=groups)
     compared = impact.same + sum(impact.counts.values())
     return {
         "state": trial.state,

@@ -19,7 +19,7 @@ from esb.admin.dead_letter_details import PREVIEW_BYTES, DeadLetterDetails
 from esb.admin.failing_step import replay_to_failure
 from esb.admin.next_steps import journey_next_step
 from esb.admin.past_configs import PastConfigs
-from esb.admin.redactor import Redactor, open_redactor
+from esb.admin.redactor import Redactor, masking_redactor, open_redactor
 from esb.admin.request_parsing import (
     BadRequest,
     BusNotRunning,
@@ -356,9 +356,9 @@ class ControlBus:
             **message_json(journey.message, redactor),
             "caller": journey.caller,
             "headers": redactor.redact_fields(journey.headers),
-            "source": redactor.redact_tree(journey.source),
+            "source": redactor.redact_source(journey.source),
             "table": journey.table_hash,
-            "trace": redactor.redact_tree(decode_decision(journey.trace)),
+            "trace": redactor.redact_decisions(decode_decision(journey.trace)),
             "cases": to_plain(await self.past_configs.recall_cases(journey)),
             "parent": journey.parent,
             "parts": dict(journey.parts),
@@ -495,10 +495,13 @@ class ControlBus:
         about = {"name": str(request.get("name", "")), "path": {}, "query": {}}
         accepted = await bus.inbound.inject(route, Incoming(body=body, headers=headers, about=about))
         reply = accepted.reply
+        answer = None if reply is None else body_json(reply.body)
+        if reply is not None and request.get("withhold"):
+            answer = await masking_redactor(self.config, request).redact_body(reply.body)
         return {
             "id": accepted.id,
             "duplicate": accepted.duplicate,
-            "reply": None if reply is None else {"status": reply.status, "body": body_json(reply.body)},
+            "reply": None if reply is None else {"status": reply.status, "body": answer},
             "next": f"esb messages show {accepted.id}",
         }
 

@@ -70,7 +70,7 @@ class DeadLetterCommands:
         """Dead, parked or quarantined items: groups by reason with their counts, then one row for each item.
         `answers` adds the responses of the targets."""
         kind, selection = parse_kind(request), parse_selection(request)
-        groups, redactor = await self._read_groups(kind, selection), await self._redactor({}, "")
+        groups, redactor = await self._read_groups(kind, selection), await self._redactor(request, "")
         rows = await self._access.query(
             dead_letter_queries.read_dead_letters, kind, selection, limit=parse_limit(request, 100)
         )
@@ -173,7 +173,7 @@ class DeadLetterCommands:
     async def list_states(self, request: Mapping[str, Any]) -> Any:
         """The states of deliveries, by their ids."""
         rows = await self._access.query(replay.read_deliveries, request.get("ids") or ())
-        redactor = await self._redactor({}, "")
+        redactor = await self._redactor(request, "")
         return {"deliveries": [delivery_json(item, redactor) for item in rows], "next": "esb status"}
 
     async def waive(self, request: Mapping[str, Any]) -> Any:

@@ -64,7 +64,7 @@ class DeadLetterDetails:
             return ""
         for body in (record.original, record.edited):  # a response may quote hidden values
             redactor = redactor.with_body(await self._read_body(body))
-        text = " ".join(redactor.redact_text(to_text(answer)).split())
+        text = " ".join(redactor.redact_answer(to_text(answer)).split())
         return text if len(text) <= MAX_ANSWER_CHARS else f"{text[:MAX_ANSWER_CHARS]}..."
 
     async def read_bodies(self, name: str) -> Sequence[bytes | None]:
@@ -112,13 +112,14 @@ class DeadLetterDetails:
             "code": record.code,
             "place": record.place,
             "errors": [
-                {**redactor.redact_tree(error), "rule": rule} for error, rule in zip(record.errors, rules, strict=True)
+                {**redactor.redact_decisions(error), "rule": rule}
+                for error, rule in zip(record.errors, rules, strict=True)
             ],
             "table": journey.table_hash,
             "headers": redactor.redact_fields(journey.headers),
-            "source": redactor.redact_tree(journey.source),
+            "source": redactor.redact_source(journey.source),
             "keys": redactor.redact_keys(letter.route, journey.message.keys),
-            "decision": redactor.redact_tree(decode_decision(journey.trace)),
+            "decision": redactor.redact_decisions(decode_decision(journey.trace)),
             "values": redactor.redact_fields(record.values),
             "history": [attempt_json(item, redactor) for item in record.attempts],
             "next": dead_letter_next_step(record, edited=edited),

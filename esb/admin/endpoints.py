@@ -50,7 +50,8 @@ class Parameter(Struct, frozen=True):
 class Endpoint(Struct, frozen=True, kw_only=True):
     """One endpoint. A local one (`is_local`) is answered by the node that gets the request, never by the whole group.
     `rejection` says when the response may have another status of 400 or more. `payloads` says whether the content of
-    messages comes out: "partly" is withheld from a user without the right, "always" refuses that user."""
+    messages comes out: "partly" is withheld from a user without the right, "always" refuses that user. A
+    response in which only `payload_field` can have content is recorded as a view only when it does."""
 
     method: str
     path: str
@@ -61,6 +62,7 @@ class Endpoint(Struct, frozen=True, kw_only=True):
     rejection: str = ""
     role: Role | None = None
     payloads: Literal["never", "partly", "always"] = "never"
+    payload_field: str = ""
 
     def __post_init__(self) -> None:
         if self.payloads == "partly":
@@ -224,6 +226,7 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
         method="GET",
         path="/search",
         payloads="partly",
+        payload_field="match",
         about="Finds messages by id, business key, file name, text of a reason, route, target, state and time",
         handler=search_messages,
         parameters=(
@@ -258,6 +261,7 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
     Endpoint(
         method="GET",
         path="/explain/{id}",
+        payloads="partly",
         about="Explains the route of a message, with the configuration that accepted it, the one on "
         "disk, or that of a time",
         handler=explain_message,
@@ -271,6 +275,7 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
     Endpoint(
         method="GET",
         path="/trace/{id}",
+        payloads="partly",
         about="The way of one message over all workers and nodes",
         handler=trace_message,
         parameters=(_ID,),
@@ -278,6 +283,8 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
     Endpoint(
         method="GET",
         path="/waiting",
+        payloads="partly",
+        payload_field="evidence",
         about="Waiting deliveries, with the reasons",
         handler=ControlBus.list_waiting,
         parameters=(Parameter("target", "query", _TEXT), Parameter("route", "query", _TEXT), _LIMIT),
@@ -309,6 +316,7 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
         method="GET",
         path="/held/{kind}",
         payloads="partly",
+        payload_field="answer",
         about="Dead, parked or quarantined items by reason",
         handler=_with_contacts(_dead_letter_handler(DeadLetterCommands.list)),
         parameters=(_KIND, _LIMIT, *_SELECTION_PARAMETERS, Parameter("answers", "query", _WITH_BODY.schema)),
@@ -431,6 +439,7 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
     Endpoint(
         method="GET",
         path="/deliveries",
+        payloads="partly",
         about="The state of deliveries, by their IDs",
         handler=_dead_letter_handler(DeadLetterCommands.list_states),
         parameters=(Parameter("ids", "query", {"type": "array", "items": _TEXT}, True),),
@@ -485,6 +494,8 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
     Endpoint(
         method="POST",
         path="/inject",
+        payloads="partly",
+        payload_field="reply",
         about="Sends a message (base64) to a route",
         handler=ControlBus.inject,
         is_local=True,
@@ -499,6 +510,7 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
     Endpoint(
         method="POST",
         path="/try",
+        payloads="always",
         about="Runs a test in the running bus: its message (base64) is sent to other targets, or to none",
         handler=run_test,
         is_local=True,
@@ -575,6 +587,8 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
     Endpoint(
         method="GET",
         path="/compared",
+        payloads="partly",
+        payload_field="example",
         about="The differences between the responses of new and old targets",
         handler=list_comparisons,
         parameters=(Parameter("target", "query", _TEXT),),
@@ -589,6 +603,8 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
     Endpoint(
         method="GET",
         path="/canary",
+        payloads="partly",
+        payload_field="details",
         about="The configuration that is being tested, and the results",
         handler=canary_status,
     ),

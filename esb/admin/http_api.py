@@ -30,6 +30,7 @@ from esb.admin.page.site import add_pages
 from esb.admin.page.visit import Site
 from esb.admin.payload_audit import VIEW_ACTION, PayloadAudit
 from esb.admin.problem_responses import error_response, problem
+from esb.admin.quoted_values import hide_in_reasons
 from esb.admin.request_parsing import KINDS, BadRequest
 from esb.admin.serializers import to_plain
 from esb.admin.sign_in import FORM_PATHS, SignIn
@@ -161,7 +162,7 @@ class AdminApi:
         status, response = await self._query(endpoint, allowed, scope)
         if status == 200:
             await self._audit.record(caller, endpoint, allowed, response)
-        return status, response
+        return status, response if caller.sees_payloads else hide_in_reasons(to_plain(response))
 
     async def _query(self, endpoint: Endpoint, fields: Mapping[str, Any], scope: str) -> tuple[int, Any]:
         return await self._cluster.query(endpoint, fields, scope)

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from typing import Any
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.redactor import Redactor
-from esb.admin.request_parsing import NotFound, parse_time
+from esb.admin.redactor import Redactor, WithholdingRedactor
+from esb.admin.request_parsing import Forbidden, NotFound, parse_time
 from esb.admin.serializers import format_time, to_plain
 from esb.admin.step_view import explain_steps
 from esb.cluster.nodes.key_routing import forwarded_ids
@@ -31,15 +31,21 @@ MAX_KEYED = 10
 MAX_MESSAGES = 50
 """Messages in one response."""
 
+ShowMessage = Callable[[str], Awaitable[Any]]
+
 
 async def trace_message(control: ControlBus, request: Mapping[str, Any]) -> Any:
     """The path of a message as this node knows it: its origins, the message itself, and the messages made from it. The
     message is named by its id, the id of a delivery or a business key. Raises NotFound."""
     found: dict[str, Any] = {}
+
+    async def show(uid: str) -> Any:
+        return await control.show_message({"id": uid, "withhold": request.get("withhold")})
+
     for uid in await _resolve_ids(control, str(request["id"])):
-        message = await control.show_message({"id": uid})
-        origins = await _collect_origins(control, message)
-        descendants = await _collect_descendants(control, message, MAX_MESSAGES - len(found))
+        message = await show(uid)
+        origins = await _collect_origins(control, show, message)
+        descendants = await _collect_descendants(control, show, message, MAX_MESSAGES - len(found))
         for item in (*origins, message, *descendants):
             found.setdefault(item["id"], item)
     journeys = list(found.values())
@@ -62,11 +68,13 @@ async def _resolve_ids(control: ControlBus, name: str) -> list[str]:
     return [item.uid for item in keyed]
 
 
-async def _collect_origins(control: ControlBus, message: Mapping[str, Any]) -> list[Mapping[str, Any]]:
+async def _collect_origins(
+    control: ControlBus, show: ShowMessage, message: Mapping[str, Any]
+) -> list[Mapping[str, Any]]:
     """The messages that it was made from, the first one first."""
     origins: list[Mapping[str, Any]] = []
     while parent := message["parent"] or await _source_event(control, message):
-        message = await control.show_message({"id": parent})
+        message = await show(parent)
         origins.insert(0, message)
     return origins
 
@@ -88,15 +96,17 @@ async def _subscriber_messages(control: ControlBus, event: str) -> list[str]:
     return uids
 
 
-async def _collect_descendants(control: ControlBus, message: Mapping[str, Any], room: int) -> list[Mapping[str, Any]]:
+async def _collect_descendants(
+    control: ControlBus, show: ShowMessage, message: Mapping[str, Any], room: int
+) -> list[Mapping[str, Any]]:
     """The messages that were made from it, directly or not, `room` at most."""
     parts = await control.access.query(message_queries.parts, message["id"], MAX_PARTS) if message["parts"] else ()
     descendants: list[Mapping[str, Any]] = []
     subscribers = await _subscriber_messages(control, message["id"]) if message["made"] == "event" else ()
     for uid in [*(item.uid for item in parts), *(item["id"] for item in message["handed"]), *subscribers]:
         if len(descendants) < room:
-            child = await control.show_message({"id": uid})
-            descendants += [child, *await _collect_descendants(control, child, room - len(descendants) - 1)]
+            child = await show(uid)
+            descendants += [child, *await _collect_descendants(control, show, child, room - len(descendants) - 1)]
     return descendants
 
 
@@ -126,8 +136,10 @@ ChosenConfig = tuple[Config, Registry | None, str]
 
 async def explain_message(control: ControlBus, request: Mapping[str, Any]) -> Any:
     """Plans the message again, which changes nothing: by the configuration that accepted it, the one on `disk`, or the
-    one that ran `at` a time. Without a stored body it shows the stored decisions. Raises NotFound,
-    ConfigUnavailable."""
+    one that ran `at` a time. Without a stored body, or the right to see it, it shows the stored decisions. Raises
+    NotFound, ConfigUnavailable."""
+    if request.get("withhold") and (request.get("disk") or request.get("at")):
+        raise Forbidden("explaining by another configuration needs the right to see payloads")
     journey = await control.past_configs.read_journey(request)
     async with _open_config(control, request, journey) as (config, registry, which):
         redactor = await control.redactor(request, f"message {journey.message.uid}")
@@ -162,7 +174,7 @@ async def _explain(
     [row] = await control.access.query(
         engine_queries.messages_with_answers, [journey.message.row], control.access.bodies.path
     )
-    if row.body is None and row.body_file is None:
+    if (row.body is None and row.body_file is None) or isinstance(redactor, WithholdingRedactor):
         return _explain_without_body(journey, await control.past_configs.recall_cases(journey))
     async with control.past_configs.open_rerun(config, row.route, registry) as rerun:
         if not steps:

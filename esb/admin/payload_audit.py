@@ -31,7 +31,9 @@ class PayloadAudit:
     async def record(self, caller: Principal, endpoint: Endpoint, parameters: Mapping[str, Any], response: Any) -> None:
         """Records a response with payloads. Raises Busy when it must not be shown for lack of a record. The admin key
         is then only logged: somebody must be able to look into a bus with a full disk."""
-        if endpoint.payloads == "never" or "withhold" in parameters or not caller.is_remote or _is_empty(response):
+        if endpoint.payloads == "never" or "withhold" in parameters or not caller.is_remote:
+            return
+        if _is_empty(response) or (endpoint.payload_field and not _has_field(response, endpoint.payload_field)):
             return
         view, now = (caller.actor, describe_view(endpoint, parameters, response)), self._clock.now()
         self._recorded = {known: at for known, at in self._recorded.items() if now - at < REPEAT_S}
@@ -60,3 +62,10 @@ def _is_empty(response: Mapping[str, Any]) -> bool:
     """Whether the response has lists, and all of them are empty."""
     lists = [value for value in response.values() if isinstance(value, list)]
     return bool(lists) and not any(value for value in response.values() if isinstance(value, (list, str, Mapping)))
+
+
+def _has_field(value: Any, name: str) -> bool:
+    """Whether a field of this name, at any depth, is not empty."""
+    if isinstance(value, Mapping):
+        return bool(value.get(name)) or any(_has_field(item, name) for item in value.values())
+    return isinstance(value, (list, tuple)) and any(_has_field(item, name) for item in value)

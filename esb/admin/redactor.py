@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import unquote
 
+from esb.admin.quoted_values import hide_quoted
 from esb.admin.request_parsing import BadRequest
 from esb.admin.serializers import body_json, to_plain
 from esb.admin.store_access import StoreAccess
@@ -26,6 +27,9 @@ from esb.store.operator import dead_letters
 MAX_HEADER_CHARS: Final = 200
 """Characters of a header that are shown."""
 WITHHELD: Final = "(may repeat hidden values; esb messages show ID --unmask REASON shows it)"
+NO_RIGHT: Final = "(not shown: this needs the right to see payloads)"
+_SOURCE_FACTS: Final = frozenset({"name", "topic", "event", "size", "sha256"})
+"""Fields of a source that say which message it is, and nothing of its content."""
 _BATCH_NOTE: Final = re.compile(r"\d+ in batch [^\s:]+")
 _READABLE_FORMATS: Final = ("json", "xml", "csv", "html", "x-www-form-urlencoded")
 """Media types of bodies in which a field can be found by its name."""
@@ -109,7 +113,23 @@ class Redactor:
 
     def redact_tree(self, value: Any) -> Any:
         """Plain values, redacted by the names of their fields."""
+        return self.redact_decisions(value)
+
+    def redact_answer(self, text: str) -> str:
+        """What a target answered to a failed attempt."""
+        return self.redact_text(text)
+
+    def redact_example(self, text: str) -> str:
+        """Values of a message in a text that was masked when it was made."""
+        return text
+
+    def redact_decisions(self, value: Any) -> Any:
+        """Plain values that esb has recorded about a message: its cases and its errors."""
         return value if self.unmasked else self._mask.tree(to_plain(value))
+
+    def redact_source(self, source: Mapping[str, Any]) -> Any:
+        """What the source knew about a message."""
+        return self.redact_decisions(source)
 
     def redact_fields(self, values: Mapping[str, str]) -> dict[str, str]:
         """Headers, or the values of a target's placeholders."""
@@ -152,6 +172,57 @@ class Redactor:
         return {**plain, "text": redacted[:cut], **short, **masked}
 
 
+class WithholdingRedactor(Redactor):
+    """Shows nothing of the content of messages, for a user without the right to see payloads."""
+
+    def with_message(self, body: bytes | None, media: str) -> Redactor:
+        redactor = copy(self.with_body(body))
+        redactor.knows_hidden_values = True
+        return redactor
+
+    def with_placeholders(self, values: Mapping[str, str]) -> Redactor:
+        redactor = copy(self)
+        redactor._placeholders = {text: HIDDEN for value in values.values() if value for text in spellings_of(value)}
+        return redactor
+
+    def redact_text(self, text: str) -> str:
+        return hide_quoted(super().redact_text(text))
+
+    def redact_note(self, text: str) -> str:
+        if batch := _BATCH_NOTE.match(text):
+            return batch[0]
+        return text if len(text) == 3 and text.isdigit() else self.redact_answer(text)
+
+    def redact_answer(self, text: str) -> str:
+        return text and NO_RIGHT
+
+    def redact_example(self, text: str) -> str:
+        return text and NO_RIGHT
+
+    def redact_tree(self, value: Any) -> Any:
+        return NO_RIGHT
+
+    def redact_source(self, source: Mapping[str, Any]) -> Any:
+        return {
+            name: value if name in _SOURCE_FACTS or not value else HIDDEN
+            for name, value in super().redact_source(source).items()
+        }
+
+    def redact_fields(self, values: Mapping[str, str]) -> dict[str, str]:
+        return dict.fromkeys(values, HIDDEN)
+
+    async def redact_body(self, body: bytes | None, media: str = "", cut: int | None = None) -> dict[str, Any] | None:
+        if body is None:
+            return None
+        about = {"size": len(body), **({"media": media} if media else {})}
+        return {"text": NO_RIGHT, "masked": True, "withheld": True, **about}
+
+
+def masking_redactor(config: Config, request: Mapping[str, Any]) -> Redactor:
+    """The redactor for a response that cannot be unmasked."""
+    return WithholdingRedactor(config) if request.get("withhold") else Redactor(config)
+
+
 def _is_readable(body: bytes, media: str) -> bool:
     return any(form in media for form in _READABLE_FORMATS) or body.lstrip()[:1] in (b"{", b"[", b"<", b"")
 
@@ -159,8 +230,8 @@ def _is_readable(body: bytes, media: str) -> bool:
 async def open_redactor(config: Config, access: StoreAccess, request: Mapping[str, Any], object: str) -> Redactor:
     """The redactor for a request. To `unmask`, the person needs the right to, and the reason is on disk before anything
     is shown. Raises Unauthorized, and BusNotRunning where nothing can be written."""
-    if request.get("unmask") is None:
-        return Redactor(config)
+    if request.get("unmask") is None or request.get("withhold"):
+        return masking_redactor(config, request)
     reason = str(request["unmask"]).strip()
     if not reason:
         raise BadRequest("showing hidden values needs a reason")

@@ -20,6 +20,8 @@ class TextRedactor(Protocol):
 
     def redact_note(self, text: str, /) -> str: ...
 
+    def redact_answer(self, text: str, /) -> str: ...
+
     def redact_keys(self, route: str, keys: Mapping[str, str], /) -> Mapping[str, str]: ...
 
 
@@ -77,7 +79,10 @@ def attempt_json(item: message_queries.AttemptRow, redactor: TextRedactor) -> di
     return {
         "n": item.n, "at": format_time(item.at), "class": item.kind, "code": item.code, "place": item.place,
         "ms": round(item.ms, 1), "node": item.node,
-        "said": {key: redactor.redact_text(to_text(value)) for key, value in item.params.items()},
+        "said": {
+            key: (redactor.redact_answer if key == "evidence" else redactor.redact_text)(to_text(value))
+            for key, value in item.params.items()
+        },
     }  # fmt: skip
 
 

@@ -9,6 +9,7 @@ from itertools import groupby
 from typing import Any
 
 from esb.admin.control_bus import ControlBus
+from esb.admin.redactor import Redactor, masking_redactor
 from esb.admin.request_parsing import check_name, parse_action
 from esb.admin.serializers import format_time
 from esb.routing.shadow_comparison import compared_targets
@@ -27,7 +28,8 @@ async def list_comparisons(control: ControlBus, request: Mapping[str, Any]) -> A
         name: list(items)
         for name, items in groupby(await control.query(shadow_answers.read_differences), lambda item: item.target)
     }
-    targets = [_target_json(name, differences.get(name, ())) for name in selected]
+    redactor = masking_redactor(control.config, request)
+    targets = [_target_json(name, differences.get(name, ()), redactor) for name in selected]
     differing = next((item["name"] for item in targets if item["differ"]), None)
     return {
         "targets": targets,
@@ -35,7 +37,7 @@ async def list_comparisons(control: ControlBus, request: Mapping[str, Any]) -> A
     }
 
 
-def _target_json(name: str, differences: Iterable[Difference]) -> dict[str, Any]:
+def _target_json(name: str, differences: Iterable[Difference], redactor: Redactor) -> dict[str, Any]:
     others = [item for item in differences if item.what not in (EQUAL, NOT_COMPARED)]
     counts = {item.what: item.n for item in differences}
     return {
@@ -47,7 +49,7 @@ def _target_json(name: str, differences: Iterable[Difference]) -> dict[str, Any]
         "differences": [
             {
                 "name": item.what, "n": item.n, "first": format_time(item.first), "last": format_time(item.last),
-                "example": item.example, "message": item.message,
+                "example": redactor.redact_example(item.example), "message": item.message,
             }
             for item in others
         ],
