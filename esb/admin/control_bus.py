@@ -385,7 +385,15 @@ class ControlBus:
 
     async def list_actions(self, request: Mapping[str, Any]) -> Any:
         """The actions of operators, the newest first."""
-        rows = await self.query(message_queries.actions, parse_limit(request, 100))
+        rows = await self.query(
+            message_queries.actions,
+            parse_limit(request, 100),
+            actor=request.get("who") or None,
+            what=request.get("what") or None,
+            text=request.get("q") or None,
+            since=parse_time(request.get("since")),
+            until=parse_time(request.get("until")),
+        )
         return {
             "actions": [
                 {"at": format_time(row.at), "actor": row.actor, "what": row.what, "object": row.object, "why": row.why}

@@ -20,17 +20,22 @@ from esb.admin.config_versions import (
     replan_deliveries,
     roll_back_config,
 )
+from esb.admin.config_view import compare_earlier, show_config, show_config_text, show_route, show_target
 from esb.admin.control_bus import ControlBus
 from esb.admin.data_quality import accept_drift, score_routes
 from esb.admin.dead_letter_commands import DeadLetterCommands
 from esb.admin.message_trace import explain_message, trace_message
+from esb.admin.part_activity import show_activity
+from esb.admin.plan_process import show_plan
 from esb.admin.playground import explain_pasted
+from esb.admin.recent_log import LEVELS, list_log_lines
 from esb.admin.replays import list_replays, preview_replay, show_replay, start_replay, stop_replay
 from esb.admin.request_parsing import KINDS, BadRequest, NotFound, check_unicode
 from esb.admin.run_test import run_test
 from esb.admin.search import search_messages
 from esb.admin.shadow_comparison import list_comparisons, reset_comparison
 from esb.admin.sources import list_sources, reset_source
+from esb.admin.system_view import show_system
 from esb.admin.topics import list_topics, replay_subscription
 from esb.config.model import Role
 
@@ -126,6 +131,7 @@ _LIMIT: Final = Parameter("limit", "query", _COUNT)
 _WITH_BODY: Final = Parameter("body", "query", {"type": "string", "enum": ["1"]})
 _UNMASK: Final = tuple(Parameter(name, "query", _TEXT) for name in ("unmask", "actor", "key"))
 """Parameters that show hidden values: the reason, the person, and a key of `[bus] unmask`."""
+_NAME: Final = Parameter("name", "query", _TEXT, True)
 _ID: Final = Parameter("id", "path", _TEXT, True)
 
 
@@ -310,7 +316,78 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
         path="/actions",
         about="The journal of operator actions",
         handler=ControlBus.list_actions,
-        parameters=(_LIMIT,),
+        parameters=(_LIMIT, *(Parameter(name, "query", _TEXT) for name in ("who", "what", "q", "since", "until"))),
+    ),
+    Endpoint(
+        method="GET",
+        path="/activity/{scope}",
+        about="One route or target: its figures by hour and its pause; of a target also failed attempts and circuit",
+        handler=show_activity,
+        parameters=(Parameter("scope", "path", _PAUSE_FIELDS["scope"][0], True), _NAME),
+    ),
+    Endpoint(
+        method="GET",
+        path="/system",
+        about="Each store with its size and the forecast for its disk, and the plugins",
+        handler=show_system,
+    ),
+    Endpoint(
+        method="GET",
+        path="/log",
+        role="admin",
+        payloads="always",
+        about="The newest lines of the log, masked",
+        handler=list_log_lines,
+        parameters=(_LIMIT, Parameter("level", "query", {"type": "string", "enum": list(LEVELS)})),
+    ),
+    Endpoint(
+        method="GET",
+        path="/config",
+        about="The running configuration: its hash, its files, and the rules for changing it",
+        handler=show_config,
+        is_local=True,
+    ),
+    Endpoint(
+        method="GET",
+        path="/config/text",
+        role="admin",
+        about="The running configuration with all defaults and the origin of each value, masked",
+        handler=show_config_text,
+        is_local=True,
+    ),
+    Endpoint(
+        method="GET",
+        path="/config/route",
+        about="Sources, steps, cases and settings of a running route",
+        handler=show_route,
+        parameters=(_NAME,),
+        is_local=True,
+    ),
+    Endpoint(
+        method="GET",
+        path="/config/target",
+        about="Address, steps, routes and settings of a running target",
+        handler=show_target,
+        parameters=(_NAME,),
+        is_local=True,
+    ),
+    Endpoint(
+        method="GET",
+        path="/config/earlier",
+        role="admin",
+        about="What a rollback to the configuration with this hash would change",
+        handler=compare_earlier,
+        parameters=(Parameter("table", "query", _TEXT, True),),
+        is_local=True,
+    ),
+    Endpoint(
+        method="GET",
+        path="/plan",
+        role="admin",
+        about="What the configuration on disk would change; move is OLD=NEW, several with commas between them",
+        handler=show_plan,
+        parameters=(Parameter("last", "query", _COUNT), Parameter("move", "query", _TEXT)),
+        is_local=True,
     ),
     Endpoint(
         method="GET",

@@ -14,7 +14,7 @@ _IDENTITY: Final = (
     ("target",), ("component", "reason"),
 )  # fmt: skip
 """Fields that identify an entry of a list without an id: the first group of names that both entries have."""
-_LIMITED_LISTS: Final = ("messages", "deliveries", "actions")
+_LIMITED_LISTS: Final = ("messages", "deliveries", "actions", "log")
 """The lists that a `limit` cuts."""
 
 
@@ -133,6 +133,8 @@ def _merge_field(name: str, values: Sequence[Any]) -> Any:
             return ",".join(item for item in values if item) or None
         case "messages" | "actions" | "deliveries" | "letters" if all(isinstance(item, list) for item in values):
             return _sort_rows(name, [row for item in values for row in item])
+        case "log" | "failed_attempts" if all(isinstance(item, list) for item in values):
+            return _sort_rows("actions", [row for item in values for row in item])
         case _:
             return merge_values(values)
 

@@ -33,6 +33,7 @@ from esb.admin.http_api import (
 from esb.admin.merge_responses import AbsentMember, MemberResponse, merge_responses
 from esb.admin.metrics import SILENT_WORKER, count_failed_logins
 from esb.admin.page.visit import Site
+from esb.admin.plan_process import PLAN_TIMEOUT_S
 from esb.admin.problem_responses import problem
 from esb.clock import SystemClock
 from esb.config.locations import copy_worker_snapshot
@@ -45,9 +46,11 @@ from esb.runtime.config_versions import CANNOT_PROMOTE, NoCanary
 
 REQUEST_TIMEOUTS: Final = {"GET": aiohttp.ClientTimeout(total=10), "POST": aiohttp.ClientTimeout(total=40)}
 """The time that a worker has to respond. A read gives up sooner than a change."""
-_ONE_WORKER_PATHS: Final = frozenset(
-    {"/inject", "/playground", "/try", "/nodes", "/nodes/forget", "/history", "/canary/undo"}
-)
+_PLAN_TIMEOUT: Final = aiohttp.ClientTimeout(total=PLAN_TIMEOUT_S + 10)
+_ONE_WORKER_PATHS: Final = frozenset({
+    "/inject", "/playground", "/try", "/nodes", "/nodes/forget", "/history", "/canary/undo",
+    "/plan", "/config", "/config/text", "/config/route", "/config/target", "/config/earlier",
+})  # fmt: skip
 """Requests that any single worker can answer: it accepts a message, has the same knowledge as the others, or informs
 them."""
 _ALL_OR_NONE_PATHS: Final = frozenset({"/apply", "/reload", "/rollback", "/canary/start", "/canary/promote"})
@@ -225,11 +228,12 @@ class WorkersClient:
         self, name: str, method: str, path: str, body: bytes = b"", scope: str = "here"
     ) -> tuple[int, Any]:
         """Status and response of one worker; (0, None) when it does not respond."""
+        timeout = _PLAN_TIMEOUT if path.partition("?")[0] == "/plan" else REQUEST_TIMEOUTS[method]
         try:
             connector = aiohttp.UnixConnector(path=str(self.sockets[name]))
             headers = {SCOPE_HEADER: scope, **({"Content-Type": "application/json"} if method == "POST" else {})}
             async with (
-                aiohttp.ClientSession(connector=connector, timeout=REQUEST_TIMEOUTS[method]) as session,
+                aiohttp.ClientSession(connector=connector, timeout=timeout) as session,
                 session.request(
                     method, URL(f"http://esb{path}", encoded=True), data=body or None, headers=headers
                 ) as response,

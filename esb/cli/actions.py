@@ -14,11 +14,20 @@ from esb.cli.output import print_response, print_table
 
 @click.command(epilog="Example: esb actions --limit 10")
 @click.option("--limit", type=click.IntRange(1, 10_000), default=50, help="The maximum number; the newest come first.")
+@click.option("--who", help="Only actions of this person.")
+@click.option("--what", help="Only actions of this kind, such as pause.")
+@click.option("--text", help="Only actions with this text in their object or reason.")
+@click.option("--since", help="Only actions from this time on, such as 2026-03-01T02:10:00+01:00.")
+@click.option("--until", help="Only actions before this time.")
 @config_option
 @table_options
-def actions(limit: int, file: Path | None, as_json: bool) -> None:
+def actions(
+    limit: int, who: str | None, what: str | None, text: str | None, since: str | None, until: str | None,
+    file: Path | None, as_json: bool,
+) -> None:  # fmt: skip
     """List the journal of actions: who paused, released, discarded, edited or applied what, when and why."""
-    print_response(call_api(file, "GET", "/actions", {"limit": limit}), as_json, _print_actions)
+    request = {"limit": limit, "who": who, "what": what, "q": text, "since": since, "until": until}
+    print_response(call_api(file, "GET", "/actions", request), as_json, _print_actions)
 
 
 def _print_actions(response: Any) -> None:

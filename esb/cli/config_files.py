@@ -7,17 +7,12 @@ from pathlib import Path
 
 from esb.cli.output import CommandError
 from esb.config.loader import load
-from esb.config.locations import find_config, plugins_folder, read_last_good
+from esb.config.locations import find_config
 from esb.config.model import Config
+from esb.config.with_plugins import load_config_plugins as load_config_plugins
+from esb.config.with_plugins import load_last_good as load_last_good
 from esb.errors import ConfigError
-from esb.plugin.registry import Registry, load_plugins
-
-
-def load_config_plugins(file: Path, text: str | None = None) -> Registry:
-    """The plugins for a configuration that is not loaded yet, including those of `[bus] plugins`. `text` replaces the
-    content of the file."""
-    folder = plugins_folder(file, text)
-    return load_plugins(folder if folder is not None and folder.is_dir() else None)
+from esb.plugin.registry import Registry
 
 
 def load_config(file: Path | None, *, tested: bool = False) -> tuple[Config, Registry]:
@@ -29,16 +24,3 @@ def load_config(file: Path | None, *, tested: bool = False) -> tuple[Config, Reg
         return load(path, registry, include_tests=tested), registry
     except ConfigError as error:
         raise CommandError(str(error), 2) from error
-
-
-def load_last_good(file: Path | None) -> tuple[Config, Registry] | None:
-    """The last configuration that ran from the same file, in the same folder and store; None when there is none."""
-    try:
-        path = find_config(file, os.environ)
-        snapshot = read_last_good(path)
-        if snapshot is None:
-            return None
-        registry = load_config_plugins(path, snapshot.texts[path.name])
-        return load(path, registry, text_overrides=snapshot.texts, snapshot_folder=snapshot.folder), registry
-    except ConfigError:
-        return None

@@ -15,10 +15,9 @@ from esb.cli.output import CommandError, print_paths, print_response, print_tabl
 from esb.cli.plugin_templates import PLUGIN_KINDS, render_plugin
 from esb.cli.terminal import print_line
 from esb.config.locations import find_config
-from esb.config.tools.plugin_usage import PluginUsage, find_plugin_usage
+from esb.config.tools.plugin_usage import PluginUsage, describe_plugin, find_plugin_usage
 from esb.errors import ConfigError
 from esb.plugin.interfaces import Kind
-from esb.plugin.registry import PluginFile
 
 
 @click.group(epilog="Example: esb plugin list")
@@ -38,17 +37,8 @@ def list_plugins(file: Path | None, as_json: bool) -> None:
         used = find_plugin_usage(config, registry)
     except CommandError:
         registry = load_config_plugins(find_config(file, os.environ))
-    rows = [_plugin_row(item, used.get(item.name, PluginUsage())) for item in registry.plugins]
+    rows = [describe_plugin(item, used.get(item.name, PluginUsage())) for item in registry.plugins]
     print_response({"plugins": rows}, as_json, _print_plugins)
-
-
-def _plugin_row(item: PluginFile, used: PluginUsage) -> dict[str, Any]:
-    return {
-        "name": item.name, "file": item.file, "distribution": item.distribution, "hash": item.hash[:12],
-        "version": item.version, "api": item.api, "state": "refused" if item.refused else "active",
-        "refused": item.refused, "components": list(item.components), "routes": list(used.routes),
-        "targets": list(used.targets), "replaces": list(item.replaces),
-    }  # fmt: skip
 
 
 def _print_plugins(response: Any) -> None:

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from esb.admin.http_api import serve_api
 from esb.admin.metrics import Metrics
+from esb.admin.recent_log import RecentLog
 from esb.cli.check import open_components
 from esb.cli.config_files import load_config, load_last_good
 from esb.cli.logging_setup import configure_logging
@@ -251,6 +252,7 @@ async def _run_bus(
         loop.add_signal_handler(number, _request_stop, stopping)
     if group is not None:
         threading.Thread(target=_watch_supervisor, args=(loop, stopping), name="supervisor", daemon=True).start()
+    logging.getLogger().addHandler(RecentLog())
     for plugin in registry.plugins:
         if plugin.refused:
             log.warning("the plugin %s was not loaded: %s", plugin.name, plugin.refused)

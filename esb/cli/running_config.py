@@ -8,60 +8,26 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from msgspec import Struct
-from msgspec.structs import replace
-
+from esb.admin.plan_basis import NothingToCompare, PlanBasis, load_stored_config, open_plan_basis
 from esb.cli.client import NoResponse, call_http
-from esb.cli.config_files import load_config_plugins, load_last_good
 from esb.cli.output import CommandError
-from esb.config.locations import plugins_folder, restore_config
 from esb.config.model import Config
-from esb.errors import ConfigError, EsbError, StoreError
+from esb.errors import EsbError
 from esb.plugin.registry import Registry
-from esb.routing.dry_run.replan import load_definition
 from esb.store import open_reader
 from esb.store.operator.config_history import find_applied, requested_plan
-from esb.store.outbox.engine_queries import definition
 from esb.store.sqlite.locations import find_stores
-
-
-class PlanBasis(Struct, frozen=True):
-    """The configuration with its plugins. `running` says whether the bus runs, `exact` whether its plugins are those on
-    disk, because their code is not stored. `file` is the file from which the bus reads its configuration."""
-
-    config: Config
-    registry: Registry
-    running: bool
-    exact: bool
-    file: Path
 
 
 @contextmanager
 def open_running_config(file: Path | None, wanted: Config, registry: Registry) -> Iterator[PlanBasis]:
     """Gives the running configuration for the duration of the block. Ends with 1 when no configuration ever ran
     here."""
-    running_hash, running_file = _query_running(wanted)
-    if running_hash == wanted.hash:
-        yield PlanBasis(wanted, registry, True, True, running_file)
-        return
-    with tempfile.TemporaryDirectory(prefix="esb-plan-") as folder:
-        loaded = (
-            None
-            if running_hash is None
-            else load_stored_config(running_hash, wanted, registry, Path(folder), running_file)
-        )
-        loaded = loaded or load_last_good(file)
-        if loaded is None:
-            text = (
-                f"no configuration has run with the store in {wanted.data_folder} yet, so there is "
-                "nothing to compare with; esb run"
-            )
-            raise CommandError(text, 1)
-        config, plugins = loaded
-        exact = running_hash in (None, config.hash)
-        if not exact:
-            config = replace(config, hash=running_hash, stable_hash=running_hash)
-        yield PlanBasis(config, plugins, running_hash is not None, exact, running_file)
+    try:
+        with open_plan_basis(file, wanted, registry, *_query_running(wanted)) as basis:
+            yield basis
+    except NothingToCompare as error:
+        raise CommandError(str(error), 1) from error
 
 
 def _query_running(config: Config) -> tuple[str | None, Path]:
@@ -75,26 +41,6 @@ def _query_running(config: Config) -> tuple[str | None, Path]:
         return None, config.file
     except EsbError as error:
         raise CommandError(f"{error.code} {error}", 2) from error
-
-
-def load_stored_config(
-    name: str, wanted: Config, registry: Registry, folder: Path, file: Path | None = None
-) -> tuple[Config, Registry] | None:
-    """A configuration by its hash, from any store that has it. None when no store has it or it can no longer be built.
-    `file` is the file that it was read from, where that is not the wanted configuration's."""
-    file = file or wanted.file
-    for store in find_stores(wanted.data_folder).values():
-        try:
-            with open_reader(store) as reader:
-                stored = reader.query(definition, name)
-            if stored is not None:
-                text = restore_config(stored, folder).texts[file.name]
-                same_plugins = plugins_folder(file, text) == plugins_folder(wanted.file)
-                plugins = registry if same_plugins else load_config_plugins(file, text)
-                return load_definition(file, plugins, stored, folder), plugins
-        except (StoreError, ConfigError):
-            continue
-    return None
 
 
 @contextmanager

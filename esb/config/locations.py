@@ -118,6 +118,20 @@ def _included_files(file: Path) -> list[Path]:
     return [path for pattern in named for path in files_matching(file.parent, pattern)]
 
 
+def differs_from_disk(config: Config, stored: bytes) -> bool:
+    """Whether the texts or companion files on disk are others than those of a stored configuration. Nothing is loaded,
+    and plugins are not compared."""
+    folder, definition = config.folder, msgspec.msgpack.decode(stored, type=StoredConfig)
+    known = {(folder / name).resolve() for name in definition.texts}
+    try:
+        texts = {name: syntax.decode((folder / name).read_bytes(), name) for name in definition.texts}
+        beside = {str(path.relative_to(folder)): path.read_bytes() for path in companion_files(folder)}
+    except (OSError, ConfigError):
+        return True
+    has_new = any(path.resolve() not in known for path in _included_files(config.file))
+    return has_new or (texts, beside) != (definition.texts, definition.beside)
+
+
 class FilesNotice(Struct, frozen=True):
     """A text for the operator that is true while the files on disk have this hash."""
 

@@ -40,6 +40,7 @@ from esb.routing.reply_correlation import PendingReplies, Senders, decode_reply
 from esb.routing.shadow_comparison import ShadowComparer, answer_reader, compared_targets
 from esb.routing.spans import Tracer
 from esb.routing.stateful.stage_context import StageContext
+from esb.runtime.backlog_trend import BacklogTrend
 from esb.runtime.canary_slot import CanarySlot
 from esb.runtime.disk_sampler import DiskSampler
 from esb.runtime.drift_detector import DriftDetector
@@ -179,6 +180,7 @@ class Bus:
             lambda: build_mask(self.config, secrets=services.secrets),
             lambda: compared_targets(self.config),
         )
+        self.backlog_trend = BacklogTrend(store, clock)
         self.maintenance = self._make_maintenance()
 
         store.on_stored, store.on_delayed = relay.on_stored, relay.schedule
@@ -212,6 +214,7 @@ class Bus:
             "the comparison of targets": self.shadow_comparer.compare,
             "canary results": self.canary.update,
             "the size of the store": DiskSampler(store, clock, self.config.data_folder).sample,
+            "the trend of the backlog": self.backlog_trend.sample,
             "free memory": release_free_memory,
             "the clock": partial(check_clock, clock),
         }

@@ -182,16 +182,22 @@ async def apply_lookup_rows(bus: Bus, files: Collection[str], why: str) -> bool:
     return True
 
 
-async def roll_back(bus: Bus, name: str, act: OperatorAction, *, dry: bool = False) -> Plan:
-    """Returns to the configuration before the running one, or to the one whose hash begins with `name`. The files on
-    disk stay as they are; the next start ignores them unless they have changed. Raises UnknownConfig and
-    ConfigError."""
+async def find_earlier(bus: Bus, name: str) -> tuple[str, bytes]:
+    """The hash and the stored form of the configuration that a rollback to `name` goes to. Raises UnknownConfig."""
     made = await bus.store.query(config_history.history, 10_000)
     wanted = config_history.find_config(made, name) if name else _previous_config(made, bus.config.hash)
     definition = None if wanted is None else await bus.store.definition(wanted)
     if wanted is None or definition is None:
         which = f"no configuration {name} has run here" if name else "no previous configuration is known"
         raise UnknownConfig(f"{which}; esb rollback HASH applies any configuration from esb history")
+    return wanted, definition
+
+
+async def roll_back(bus: Bus, name: str, act: OperatorAction, *, dry: bool = False) -> Plan:
+    """Returns to the configuration before the running one, or to the one whose hash begins with `name`. The files on
+    disk stay as they are; the next start ignores them unless they have changed. Raises UnknownConfig and
+    ConfigError."""
+    wanted, definition = await find_earlier(bus, name)
     # Its messages may be planned from files of their own at the same time.
     folder = bus.config.data_folder / "tables" / f"{wanted}-again"
     config, registry = await load_config(bus, await asyncio.to_thread(restore_config, definition, folder))
@@ -206,11 +212,16 @@ async def roll_back(bus: Bus, name: str, act: OperatorAction, *, dry: bool = Fal
     return plan
 
 
+def with_open_admin(running: Config, earlier: Config) -> Config:
+    """The earlier configuration with the admin address that is open now."""
+    address = {name: getattr(running.bus, name) for name in ("admin", "admin_key", "admin_tls", "admin_hosts")}
+    return replace(earlier, bus=replace(earlier.bus, **address))
+
+
 def _for_rollback(running: Config, earlier: Config) -> Config:
     """The earlier configuration with the admin address that is open now. Raises ConfigError when other settings need a
     restart."""
-    address = {name: getattr(running.bus, name) for name in ("admin", "admin_key", "admin_tls", "admin_hosts")}
-    config = replace(earlier, bus=replace(earlier.bus, **address))
+    config = with_open_admin(running, earlier)
     if problems := find_restart_problems(running, config, {}):
         hint = f"put its earlier value back into the file, restart the bus, then esb rollback {earlier.hash[:12]}"
         raise ConfigError([replace(problem, hint=hint) for problem in problems])

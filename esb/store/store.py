@@ -283,6 +283,10 @@ class Store:
         """Whether any delivery waits for this target, those that wait for a person included."""
         return self._backlog.rows.get(target, 0) > 0
 
+    def count_waiting(self) -> dict[str, int]:
+        """The rows of each target that has a backlog, from memory."""
+        return {name: rows for name, rows in self._backlog.rows.items() if rows}
+
     async def read_backlog(self) -> Mapping[str, tuple[int, int, float | None]]:
         """Rows and bytes that wait, and the time of the oldest, for each target that has any."""
         rows = {name: (n, self._backlog.size[name]) for name, n in self._backlog.rows.items() if n}

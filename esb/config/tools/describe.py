@@ -24,7 +24,7 @@ from esb.config.model import (
     UserSpec,
 )
 from esb.plugin.option_types import Secret
-from esb.redaction import is_secret, mask, mask_login
+from esb.redaction import HIDDEN, is_login_header, is_secret, mask, mask_login
 
 Fact = str | tuple[str, ...] | Mapping[str, Any]
 """A text, a list of texts, or nested facts by name."""
@@ -54,18 +54,21 @@ def describe_value(value: Any, name: str = "") -> str:
             return f"from {value.target}" if value.kind == "from" else f"{value.status} after {value.kind}"
         case Struct():
             return (
-                ", ".join(f"{key} {describe_value(item, key)}" for key, item in _non_default_fields(value).items())
+                ", ".join(f"{key} {describe_value(item, key)}" for key, item in non_default_fields(value).items())
                 or "the default"
             )
         case Mapping():
-            return ", ".join(f"{key} = {describe_value(item, str(key))}" for key, item in value.items())
+            return ", ".join(
+                f"{key} = {HIDDEN if is_login_header(str(key)) else describe_value(item, str(key))}"
+                for key, item in value.items()
+            )
         case list() | tuple():
             return ", ".join(describe_value(item, name) for item in value)
         case _:
             return str(value)
 
 
-def _non_default_fields(value: Struct) -> dict[str, Any]:
+def non_default_fields(value: Struct) -> dict[str, Any]:
     """The fields whose values differ from their defaults."""
     changed = {}
     for field in _fields(type(value)):
@@ -107,7 +110,7 @@ def describe_user(user: UserSpec) -> dict[str, Fact]:
 def describe_step(step: StepSpec) -> str:
     """A step with its options: `map order_to_erp`, `read xml (arrays Order.Lines)`."""
     main = getattr(step.options, step.component.main)
-    extras = {key: value for key, value in _non_default_fields(step.options).items() if key != step.component.main}
+    extras = {key: value for key, value in non_default_fields(step.options).items() if key != step.component.main}
     extras |= {} if step.condition is None else {"if": step.condition}
     extras |= {} if step.bad is None else {"bad": step.bad}
     extras |= {"note": step.note} if step.note else {}

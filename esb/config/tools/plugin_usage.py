@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any
 
 from msgspec import Struct
 
@@ -22,6 +23,16 @@ def find_plugin_usage(config: Config, registry: Registry) -> Mapping[str, Plugin
     """The usage of each plugin by its name. A route also uses the plugins of its targets. A plugin that was refused is
     used by the routes and targets that are disabled because it is missing."""
     return {plugin.name: _find_usage(config, plugin) for plugin in registry.plugins}
+
+
+def describe_plugin(item: PluginFile, used: PluginUsage) -> dict[str, Any]:
+    """A plugin and its usage as plain values."""
+    return {
+        "name": item.name, "file": item.file, "distribution": item.distribution, "hash": item.hash[:12],
+        "version": item.version, "api": item.api, "state": "refused" if item.refused else "active",
+        "refused": item.refused, "components": list(item.components), "routes": list(used.routes),
+        "targets": list(used.targets), "replaces": list(item.replaces),
+    }  # fmt: skip
 
 
 def _find_usage(config: Config, plugin: PluginFile) -> PluginUsage:

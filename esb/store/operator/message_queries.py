@@ -155,6 +155,9 @@ LEFT JOIN message r ON r.id = m.root WHERE m.id = ?"""
 _DELIVERY = """SELECT d.id, m.uid, d.target, d.nr, d.round, m.route, d.state, d.error, d.note, d.attempts, d.crashes,
 d.due, d.order_key, m.accepted_at, d.ended_at, d.size, d.edited, d.fingerprint, d.holder FROM delivery d
 JOIN message m ON m.id = d.message"""
+_ACTIONS = """SELECT at, actor, what, object, why FROM action WHERE (?1 IS NULL OR actor = ?1)
+AND (?2 IS NULL OR what = ?2) AND (?3 IS NULL OR instr(lower(object || char(10) || why), lower(?3)))
+AND (?4 IS NULL OR at >= ?4) AND (?5 IS NULL OR at < ?5) ORDER BY rowid DESC LIMIT ?6"""
 _ATTEMPTS = "SELECT n, at, node, class, code, place, params, ms FROM attempt WHERE delivery = ? ORDER BY n"
 
 
@@ -367,9 +370,18 @@ def _route_figures(name: str, entries: Mapping[str, int]) -> RouteFigures:
     return RouteFigures(route=name, came=received, open=received - sum(closed.values()), closed=closed)
 
 
-def actions(db: sqlite3.Connection, limit: int = 100) -> list[ActionRow]:
-    """What people did, the newest first."""
-    rows = db.execute("SELECT at, actor, what, object, why FROM action ORDER BY rowid DESC LIMIT ?", (limit,))
+def actions(
+    db: sqlite3.Connection,
+    limit: int = 100,
+    *,
+    actor: str | None = None,
+    what: str | None = None,
+    text: str | None = None,
+    since: float | None = None,
+    until: float | None = None,
+) -> list[ActionRow]:
+    """What people did, the newest first. `text` is a part of the object or of the reason."""
+    rows = db.execute(_ACTIONS, (actor, what, text, since, until, limit))
     return [ActionRow(*row) for row in rows]
 
 

@@ -1,0 +1,180 @@
+"""Endpoints that describe the running configuration. Secrets stay references; a login written as a value is masked."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import tempfile
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Final
+
+from msgspec import to_builtins
+from msgspec.structs import replace
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.request_parsing import check_name
+from esb.config.locations import decode_companion_files, differs_from_disk, plugins_folder, restore_config
+from esb.config.model import ComponentSpec, RecipientSpec, StepSpec
+from esb.config.tools import describe
+from esb.config.tools.diff import compare_configs, compare_files
+from esb.config.tools.effective_toml import format_config
+from esb.config.tools.effective_values import Node, Value, effective_config
+from esb.plugin.registry import is_unchanged
+from esb.redaction import HIDDEN, Mask, is_login_header
+from esb.runtime import config_versions
+from esb.runtime.bus import Bus
+
+_REFERENCE: Final = re.compile(r"(secret|env|file|credential):\S+")
+_NAMING_KEYS: Final = ("auth",)
+"""Keys that look like a login, but hold the name of one."""
+_ROUTE_SETTINGS: Final = ("match", "bad", "unmatched", "once", "once_for", "duplicate", "expires", "retry", "retain")
+_TARGET_SETTINGS: Final = (
+    "auth", "retry", "timeout", "concurrency", "limit", "burst", "order_by", "when_stuck", "open_after", "probe_every",
+    "batch", "window", "expires", "backlog", "accepts",
+)  # fmt: skip
+
+
+def _mask_of(bus: Bus) -> Mask:
+    return Mask(bus.config.hidden_fields, bus.services.secrets)
+
+
+async def show_config(control: ControlBus, request: Mapping[str, Any]) -> Any:
+    """`changed` says whether the files on disk differ from those that run; `notice` is what the bus says about them."""
+    bus = control.require_bus()
+    config, stored = bus.config, await bus.store.definition(bus.config.hash)
+
+    def is_changed() -> bool:
+        folder = plugins_folder(config.file)
+        return stored is None or differs_from_disk(config, stored) or not is_unchanged(bus.registry, folder)
+
+    return {
+        "hash": config.hash, "file": str(config.file), "files": list(config.file_texts),
+        "environment": config.environment, "reload": config.bus.reload, "approve": config.bus.approve,
+        "approvers": config.bus.approvers, "routes": len(config.routes), "targets": len(config.targets),
+        "changed": await asyncio.to_thread(is_changed), "alarm": bus.alarm,
+        "notice": _mask_of(bus).text(await asyncio.to_thread(bus.files_notice.text_for, config.file)),
+    }  # fmt: skip
+
+
+async def show_config_text(control: ControlBus, request: Mapping[str, Any]) -> Any:
+    """The lines of `esb render` for the running configuration."""
+    bus = control.require_bus()
+    config, registry, mask = bus.config, bus.registry, _mask_of(bus)
+
+    def write() -> list[str]:
+        nodes = effective_config(config, registry)
+        return list(format_config({key: _mask_node(key, node, mask) for key, node in nodes.items()}))
+
+    return {"hash": config.hash, "lines": await asyncio.to_thread(write)}
+
+
+async def compare_earlier(control: ControlBus, request: Mapping[str, Any]) -> Any:
+    """What a rollback to the configuration with this hash would change. Raises UnknownConfig and ConfigError."""
+    bus = control.require_bus()
+    wanted, definition = await config_versions.find_earlier(bus, str(request["table"]))
+    running = await bus.store.definition(bus.config.hash)
+    with tempfile.TemporaryDirectory(prefix="esb-earlier-") as folder:
+        snapshot = await asyncio.to_thread(restore_config, definition, Path(folder))
+        earlier, _ = await config_versions.load_config(bus, snapshot)
+    earlier = config_versions.with_open_admin(bus.config, earlier)
+    files = compare_files(decode_companion_files(running or definition), decode_companion_files(definition))
+    changes = await asyncio.to_thread(compare_configs, bus.config, earlier)
+    return {"table": wanted, "running": bus.config.hash, "changes": to_builtins([*changes, *files])}
+
+
+def _mask_node(key: str, node: Node, mask: Mask) -> Node:
+    match node:
+        case Value():
+            return replace(node, value=_mask_value(key, node.value, mask))
+        case dict():
+            return {name: _mask_node(name, inner, mask) for name, inner in node.items()}
+        case _:
+            return [_mask_node(key, inner, mask) for inner in node]
+
+
+def _mask_value(key: str, value: Any, mask: Mask) -> Any:
+    if isinstance(value, Mapping):
+        return {name: _mask_value(str(name), inner, mask) for name, inner in value.items()}
+    if isinstance(value, (list, tuple)):
+        return [_mask_value(key, inner, mask) for inner in value]
+    if isinstance(value, bool) or value == "" or (isinstance(value, str) and _REFERENCE.fullmatch(value)):
+        return value
+    if key not in _NAMING_KEYS and (is_login_header(key) or mask.hides(key)):
+        return HIDDEN
+    return mask.text(value) if isinstance(value, str) else value
+
+
+async def show_route(control: ControlBus, request: Mapping[str, Any]) -> Any:
+    """The way of a message through a route, and its settings."""
+    bus = control.require_bus()
+    route, mask = bus.config.routes[check_name("route", request["name"], bus.config.routes)], _mask_of(bus)
+    return {
+        "why": route.why,
+        "sources": [_describe_component(source, mask) for source in route.sources],
+        "from_routes": [name for name, other in bus.config.routes.items() if route.name in other.next_routes],
+        "steps": [_describe_step(step, mask) for step in route.do],
+        "cases": [
+            {
+                "name": case.name, "when": mask.text(str(case.when or "")), "note": case.note,
+                "steps": [_describe_step(step, mask) for step in case.do],
+                "to": [_describe_recipient(item, mask) for item in case.to],
+                "ends": "" if case.outcome is None else describe.describe_value(case.outcome),
+            }
+            for case in route.cases
+        ],
+        "to": [_describe_recipient(item, mask) for item in route.to],
+        "settings": {
+            **{f"key {name}": str(text) for name, text in route.keys.items()},
+            **_describe_settings(route, _ROUTE_SETTINGS, mask),
+        },
+    }  # fmt: skip
+
+
+async def show_target(control: ControlBus, request: Mapping[str, Any]) -> Any:
+    """Where a target sends, who sends to it, and its settings."""
+    bus = control.require_bus()
+    target, mask = bus.config.targets[check_name("target", request["name"], bus.config.targets)], _mask_of(bus)
+    groups = [name for name, other in bus.config.targets.items() if target.name in other.members]
+    names = {target.name, *groups}
+    return {
+        **_describe_component(target, mask),
+        "has_probe": target.component.probe is not None,
+        "members": list(target.members),
+        "groups": groups,
+        "routes": [
+            name
+            for name, route in bus.config.routes.items()
+            if names & {*(item.target for item in route.recipients), *(to for step in route.do for to in step.callees)}
+        ],
+        "steps": [_describe_step(step, mask) for step in target.do],
+        "settings": _describe_settings(target, _TARGET_SETTINGS, mask),
+    }
+
+
+def _describe_component(spec: ComponentSpec, mask: Mask) -> dict[str, Any]:
+    """The kind, the value of the main option, and the other options that are set."""
+    main = spec.component.main
+    options = {
+        name: mask.text(describe.describe_value(value, name))
+        for name, value in describe.non_default_fields(spec.options).items()
+    }
+    return {"kind": spec.component.name, "main": options.pop(main, ""), "options": options}
+
+
+def _describe_step(step: StepSpec, mask: Mask) -> dict[str, str]:
+    kind, _, rest = describe.describe_step(step).partition(" ")
+    return {"kind": kind, "text": mask.text(rest)}
+
+
+def _describe_recipient(item: RecipientSpec, mask: Mask) -> dict[str, Any]:
+    return {
+        "name": item.name, "target": item.target, "route": item.route,
+        "chosen_by": "" if item.choice is None else str(item.choice.selector),
+        "steps": [_describe_step(step, mask) for step in item.do],
+    }  # fmt: skip
+
+
+def _describe_settings(spec: object, names: tuple[str, ...], mask: Mask) -> dict[str, str]:
+    values = {name: value for name in names if (value := getattr(spec, name)) is not None}
+    return {name: mask.text(describe.describe_value(value, name)) for name, value in values.items()}

@@ -1,0 +1,87 @@
+"""The configuration that a plan begins with: the running one, or the last one that ran."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.config.locations import plugins_folder, restore_config
+from esb.config.model import Config
+from esb.config.with_plugins import load_config_plugins, load_last_good
+from esb.errors import ConfigError, EsbError, StoreError
+from esb.plugin.registry import Registry
+from esb.routing.dry_run.replan import load_definition
+from esb.store import open_reader
+from esb.store.outbox.engine_queries import definition
+from esb.store.sqlite.locations import find_stores
+
+
+class NothingToCompare(EsbError):
+    """No configuration has run with this store."""
+
+    code = "C404"
+
+
+class PlanBasis(Struct, frozen=True):
+    """The configuration with its plugins. `running` says whether the bus runs, `exact` whether its plugins are those on
+    disk, because their code is not stored. `file` is the file from which the bus reads its configuration."""
+
+    config: Config
+    registry: Registry
+    running: bool
+    exact: bool
+    file: Path
+
+
+@contextmanager
+def open_plan_basis(
+    file: Path | None, wanted: Config, registry: Registry, running_hash: str | None, running_file: Path
+) -> Iterator[PlanBasis]:
+    """Gives the configuration with this hash for the duration of the block; without a hash, the last one that ran.
+    Raises NothingToCompare."""
+    if running_hash == wanted.hash:
+        yield PlanBasis(wanted, registry, True, True, running_file)
+        return
+    with tempfile.TemporaryDirectory(prefix="esb-plan-") as folder:
+        loaded = (
+            None
+            if running_hash is None
+            else load_stored_config(running_hash, wanted, registry, Path(folder), running_file)
+        )
+        loaded = loaded or load_last_good(file)
+        if loaded is None:
+            text = (
+                f"no configuration has run with the store in {wanted.data_folder} yet, so there is "
+                "nothing to compare with; esb run"
+            )
+            raise NothingToCompare(text)
+        config, plugins = loaded
+        exact = running_hash in (None, config.hash)
+        if not exact:
+            config = replace(config, hash=running_hash, stable_hash=running_hash)
+        yield PlanBasis(config, plugins, running_hash is not None, exact, running_file)
+
+
+def load_stored_config(
+    name: str, wanted: Config, registry: Registry, folder: Path, file: Path | None = None
+) -> tuple[Config, Registry] | None:
+    """A configuration by its hash, from any store that has it. None when no store has it or it can no longer be built.
+    `file` is the file that it was read from, where that is not the wanted configuration's."""
+    file = file or wanted.file
+    for store in find_stores(wanted.data_folder).values():
+        try:
+            with open_reader(store) as reader:
+                stored = reader.query(definition, name)
+            if stored is not None:
+                text = restore_config(stored, folder).texts[file.name]
+                same_plugins = plugins_folder(file, text) == plugins_folder(wanted.file)
+                plugins = registry if same_plugins else load_config_plugins(file, text)
+                return load_definition(file, plugins, stored, folder), plugins
+        except (StoreError, ConfigError):
+            continue
+    return None

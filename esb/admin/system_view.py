@@ -1,0 +1,47 @@
+"""The endpoint for the processes of a bus: their stores, disks and plugins."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from importlib.metadata import version
+from typing import Any, Final
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.serializers import format_time
+from esb.config.locations import bus_data_folder
+from esb.config.tools.plugin_usage import describe_plugin, find_plugin_usage
+from esb.runtime.bus import Bus
+from esb.store.operator import disk_usage
+from esb.store.retention import default_space_bytes
+
+_VERSION: Final = version("esb")
+
+
+def process_name(control: ControlBus) -> str:
+    """The name of this process for people: its node in a group, its number among workers, else the name of the bus."""
+    folder, bus = control.config.data_folder, control.bus
+    node = [control.node_name("")] if bus is not None and bus.cluster.node.is_clustered else []
+    worker = [f"worker {folder.name}"] if bus_data_folder(folder) != folder else []
+    return ", ".join([*node, *worker]) or control.config.bus.name
+
+
+async def show_system(control: ControlBus, request: Mapping[str, Any]) -> Any:
+    """Sizes are bytes, `growth` and `shrinkage` bytes a day. Above `space` the oldest closed bodies are pruned."""
+    bus = control.require_bus()
+    folder = bus.config.data_folder
+    found = await control.query(disk_usage.read_forecast, folder, control.current_time)
+    now = found.samples[-1]
+    store = {
+        "id": control.access.node, "name": process_name(control), "folder": str(folder), "version": _VERSION,
+        "started": format_time(bus.started), "used": now.used, "free": now.free, "total": now.total,
+        "space": int(bus.config.defaults.retain.space or default_space_bytes(folder)), "growth": found.growth,
+        "shrinkage": found.shrinkage, "full_in_days": found.full_in_days,
+        "sizes": [item.used for item in found.samples],
+    }  # fmt: skip
+    return {"stores": [store], "plugins": _list_plugins(bus)}
+
+
+def _list_plugins(bus: Bus) -> list[dict[str, Any]]:
+    """The version of the API is a text here, because numbers are added when responses are merged."""
+    usage = find_plugin_usage(bus.config, bus.registry)
+    return [{**describe_plugin(item, usage[item.name]), "api": str(item.api or "")} for item in bus.registry.plugins]

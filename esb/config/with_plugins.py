@@ -1,0 +1,32 @@
+"""Loads the plugins of a configuration, and the last configuration that ran with its plugins."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from esb.config.loader import load
+from esb.config.locations import find_config, plugins_folder, read_last_good
+from esb.config.model import Config
+from esb.errors import ConfigError
+from esb.plugin.registry import Registry, load_plugins
+
+
+def load_config_plugins(file: Path, text: str | None = None) -> Registry:
+    """The plugins for a configuration that is not loaded yet, including those of `[bus] plugins`. `text` replaces the
+    content of the file."""
+    folder = plugins_folder(file, text)
+    return load_plugins(folder if folder is not None and folder.is_dir() else None)
+
+
+def load_last_good(file: Path | None) -> tuple[Config, Registry] | None:
+    """The last configuration that ran from the same file, in the same folder and store; None when there is none."""
+    try:
+        path = find_config(file, os.environ)
+        snapshot = read_last_good(path)
+        if snapshot is None:
+            return None
+        registry = load_config_plugins(path, snapshot.texts[path.name])
+        return load(path, registry, text_overrides=snapshot.texts, snapshot_folder=snapshot.folder), registry
+    except ConfigError:
+        return None
