@@ -49,14 +49,15 @@ class NullCounters:
 class QualityCounters(NullCounters):
     """Forwards every event, and counts duplicates and rejected messages for the store, which has no rows for them.
 
-    A killed process loses the counts since the last `save`, but no message."""
+    A killed process loses the counts since the last `save`, but no message. `failed_attempts` are those of each
+    target since the start."""
 
     def __init__(self, counters: Counters) -> None:
         self._counters = counters
         self._pending: Counter[tuple[str, str]] = Counter()
+        self.failed_attempts: Counter[str] = Counter()
         self.accepted = counters.accepted  # type: ignore[method-assign]  # the hot path has no second call
         self.delivered = counters.delivered  # type: ignore[method-assign]
-        self.failed = counters.failed  # type: ignore[method-assign]
         self.ended = counters.ended  # type: ignore[method-assign]
         self.stalled = counters.stalled  # type: ignore[method-assign]
 
@@ -68,6 +69,10 @@ class QualityCounters(NullCounters):
         if is_message_error(code):
             self.count(route, daily_figures.REFUSED)
         self._counters.refused(route, code)
+
+    def failed(self, route: str, target: str, kind: str, /) -> None:
+        self.failed_attempts[target] += 1
+        self._counters.failed(route, target, kind)
 
     def for_source(self, name: str) -> SourceCounters:
         """Counters for one of several sources of a route; its messages are also counted under the source's name."""

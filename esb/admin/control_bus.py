@@ -11,6 +11,7 @@ from collections.abc import Iterable, Mapping
 from time import time
 from typing import Any, get_args
 
+from esb.admin.alerts.records import channel_problems, incident_json, read_incidents
 from esb.admin.backlog import Backlog
 from esb.admin.backup import describe_backup, parse_folder
 from esb.admin.cluster_status import count_lost_queues, dead_node_problems, list_node_states, polling_nodes
@@ -158,6 +159,7 @@ class ControlBus:
         halts, repaired = await self.backlog.read_halts(), await self.query(repairs.read_counts)
         overdue = await overdue_problems(self.config, self.query, self.current_time)
         activity = await read_activity(self.config, self.query, self.bus, self.current_time)
+        incidents = await read_incidents(self.query)
         running = self.bus is not None
         problems = [*self._problems(), *dead_node_problems(self.bus)] if running else []
         return {
@@ -173,7 +175,9 @@ class ControlBus:
                 *overdue,
                 *await self._disk_config_problems(),
                 *await self._drift_problems(),
+                *channel_problems(incidents),
             ],
+            "alerts": [incident_json(item) for item in incidents if item.resolved is None],
             "totals_balance": await self.query(accounting.totals_balance),
             "nodes": list_node_states(self.bus),
             "queues_gone": count_lost_queues(self.bus),

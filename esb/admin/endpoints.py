@@ -10,6 +10,8 @@ from typing import Any, Final, Literal
 from msgspec import Struct
 from msgspec.structs import force_setattr
 
+from esb.admin.alerts.api import list_alerts, send_test
+from esb.admin.alerts.figures import read_figures
 from esb.admin.canary import canary_status, promote_canary, start_canary, undo_canary
 from esb.admin.cluster_members import forget_node, list_nodes
 from esb.admin.config_versions import (
@@ -302,6 +304,22 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
         about="Lets a source begin at its start, or at other values; an id makes it one reset for all workers",
         handler=reset_source,
         parameters=_body_parameters(name=(_TEXT, True), values=(_TEXT_MAP, False), id=(_TEXT, False), **_ACTOR_FIELDS),
+    ),
+    Endpoint(
+        method="GET",
+        path="/alerts",
+        about="The open incidents of the alerts; with all the resolved ones too",
+        handler=list_alerts,
+        parameters=(Parameter("all", "query", _WITH_BODY.schema),),
+    ),
+    Endpoint(method="GET", path="/alerts/figures", about="The figures that alerts check", handler=read_figures),
+    Endpoint(
+        method="POST",
+        path="/alerts/test",
+        about="Sends a test notification to a channel",
+        handler=send_test,
+        parameters=_body_parameters(channel=(_TEXT, True), **_ACTOR_FIELDS),
+        is_local=True,
     ),
     Endpoint(method="GET", path="/topics", about="Topics and their subscriptions", handler=list_topics),
     Endpoint(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, Final, Literal
 
 from msgspec import Struct
@@ -17,6 +17,8 @@ _HELD_WORDS: Final = {
     "quarantine": ("quarantined messages", "quarantined messages"),
 }
 """For each kind: the words on the page, and in the terminal."""
+_CONDITIONS_IN_STATUS: Final = frozenset({"down", "dead", "parked", "quarantined", "problem", "notice"})
+"""Conditions of alerts that the status shows without any alert."""
 _UNTIL_RESUMED: Final = "; paused until esb resume bus"
 
 Status = Mapping[str, Any]
@@ -43,7 +45,13 @@ class Incident(Struct, frozen=True):
 
 def find_incidents(status: Status) -> list[Incident]:
     """All incidents of a status. One cause may have several."""
-    return [*_of_bus(status), *_of_group(status), *_of_problems(status), *_of_targets_and_routes(status)]
+    return [
+        *_of_bus(status),
+        *_of_group(status),
+        *_of_problems(status),
+        *_of_targets_and_routes(status),
+        *_of_alerts(status),
+    ]
 
 
 def list_incidents(status: Status) -> list[Incident]:
@@ -53,6 +61,7 @@ def list_incidents(status: Status) -> list[Incident]:
     found = [item for item in found if item.severity != "failing" or item is first[item.component]]
     reported = [item for item in _of_problems(status) if not _is_repeated(item, found)]
     everything = [*_of_bus(status), *_of_group(status), *reported, *found]
+    everything += _of_alerts(status, shown={item.component for item in everything if item.severity != "paused"})
     return sorted(everything, key=lambda item: _ORDER.index(item.severity))
 
 
@@ -92,6 +101,19 @@ def _of_problems(status: Status) -> Iterator[Incident]:
         title = f"{name[:1].upper()}{name[1:].replace('.', ' ', 1)} {what}"
         line = "" if component in paused or reason in restored else f"{name} {what}: {reason}"
         yield Incident("failing" if state == "down" else "attention", component, title, reason, line=line)
+
+
+def _of_alerts(status: Status, shown: Collection[str] = ()) -> Iterator[Incident]:
+    """The open incidents of `[alert.*]`, except those that only repeat an incident of a component that is `shown`."""
+    for item in status.get("alerts", ()):
+        is_shown = item["subject"] in shown or item["subject"].replace("source.", "route.", 1) in shown
+        if not is_shown or item["condition"] not in _CONDITIONS_IN_STATUS:
+            notified = f"; notified: {', '.join(item['notified'])}" if item["notified"] else ""
+            reason = "; ".join([f"Alert {', '.join(item['alerts'])}{notified}", *item["also"]])
+            line = f"incident {item['name']} since {item['since']}: {item['summary']}{notified}"
+            yield Incident(
+                item["severity"], item["subject"], item["summary"], reason, item["command"], item["since"], line
+            )
 
 
 def _of_bus(status: Status) -> Iterator[Incident]:

@@ -48,7 +48,7 @@ REQUEST_TIMEOUTS: Final = {"GET": aiohttp.ClientTimeout(total=10), "POST": aioht
 """The time that a worker has to respond. A read gives up sooner than a change."""
 _PLAN_TIMEOUT: Final = aiohttp.ClientTimeout(total=PLAN_TIMEOUT_S + 10)
 _ONE_WORKER_PATHS: Final = frozenset({
-    "/inject", "/playground", "/try", "/nodes", "/nodes/forget", "/history", "/canary/undo",
+    "/inject", "/playground", "/try", "/alerts/test", "/nodes", "/nodes/forget", "/history", "/canary/undo",
     "/plan", "/config", "/config/text", "/config/route", "/config/target", "/config/earlier",
 })  # fmt: skip
 """Requests that any single worker can answer: it accepts a message, has the same knowledge as the others, or informs

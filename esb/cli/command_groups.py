@@ -18,6 +18,7 @@ GROUPS: Final = {
         "They send a request to the admin address of the running bus, or read the store of a stopped one.",
         (
             "status",
+            "alerts",
             "account",
             "quality",
             "messages",

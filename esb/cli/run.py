@@ -17,6 +17,7 @@ from pathlib import Path
 import click
 from msgspec.structs import replace
 
+from esb.admin.alerts.watcher import run_alerts
 from esb.admin.http_api import serve_api
 from esb.admin.metrics import Metrics
 from esb.admin.recent_log import RecentLog
@@ -272,6 +273,7 @@ async def _run_bus(
         if group is None:
             bus.tasks.start(promote_automatically(bus), name="canary promotion")
         address = await stack.enter_async_context(serve_api(bus, metrics))
+        bus.tasks.start(run_alerts(bus), name="alerts")
         async with bus.change_lock:  # the configuration may have changed already
             await asyncio.to_thread(save_last_good, bus.config)
         gc_tuning.tune_gc()

@@ -53,7 +53,9 @@ def next_command(response: Any) -> str:
     held = [
         f"esb {kind} list" for kind in STATE_OF_KIND if any(item.get(kind) for item in [*targets, *response["held"]])
     ]
-    return next(iter([*halted, *failing, *unbalanced, *held]), "esb messages") if response["running"] else "esb run"
+    alerts = [item["command"] for item in response.get("alerts", ())]
+    commands = [*halted, *failing, *unbalanced, *held, *alerts, "esb messages"]
+    return commands[0] if response["running"] else "esb run"
 
 
 def _halt_command(target: Any) -> str:

@@ -16,6 +16,7 @@ from esb.config.model import BusSettings, Config, Defaults, Listener, MapSpec, O
 from esb.config.policies.retry import RetryPolicy
 from esb.config.sections import settings
 from esb.config.sections import short_forms as forms
+from esb.config.sections.alerts import check_alerts, read_alerts, read_channels
 from esb.config.sections.component_options import ComponentReader
 from esb.config.sections.config_files import FORMAT_VERSION, ConfigFiles
 from esb.config.sections.decisions import read_decision
@@ -166,6 +167,8 @@ class ConfigBuilder:
             decisions=self._read_csv_sections("decision", read_decision),
             topics=read_topics(self._subsections("topic"), context),
             routes=routes,
+            alerts=read_alerts(self._subsections("alert"), context),
+            channels=read_channels(self._subsections("notify"), secrets, self._diagnostics),
             tests=read_tests(self._merged.get("test", []), routes, targets, context),
             probes=read_probes(self._merged.get("probe", []), routes, targets, context),
             waivers=self._read_list("waive", lambda item, place: read_waiver(item, place, self._diagnostics)),
@@ -175,6 +178,7 @@ class ConfigBuilder:
             environment=self._files.environment,
             source_map=self._diagnostics.source_map,
         )
+        check_alerts(config, self._diagnostics)
         check_lookup_secrets(self._section("lookup"), secrets, self._diagnostics)
         settings.SettingsChecker(config, self._diagnostics).check(name for name, _ in self._subsections("listener"))
         config = self._with_unavailable(config, targets)

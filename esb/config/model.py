@@ -10,6 +10,7 @@ from typing import Annotated, Any, Literal
 
 from msgspec import Meta, Struct, field
 
+from esb.config.policies.alerts import Alert, Channel
 from esb.config.policies.circuit_breaker import OpenAfter
 from esb.config.policies.opening_hours import OpeningHours
 from esb.config.policies.retry import RetryPolicy
@@ -338,6 +339,7 @@ class BusSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     admin_key: str | None = None
     admin_tls: TlsOptions | None = None
     admin_hosts: tuple[str, ...] = ()
+    page_url: str = ""
     plugins: str | None = None
     library: tuple[str, ...] = ()
     time_zone: str = "UTC"
@@ -500,6 +502,8 @@ class Config(Struct, frozen=True, kw_only=True):
     decisions: Mapping[str, Decision] = {}
     topics: Mapping[str, TopicSpec] = {}
     routes: Mapping[str, RouteSpec] = {}
+    alerts: Mapping[str, Alert] = {}
+    channels: Mapping[str, Channel] = {}
     tests: tuple[TestSpec, ...] = ()
     probes: tuple[ProbeSpec, ...] = ()
     waivers: tuple[Waiver, ...] = ()

@@ -51,6 +51,7 @@ params = {{ folder = {{ default = "in" }} }}
 route = {{ from = {{ file = "${{folder}}" }} }}
 """
 ROUTE = {"owner": '"a"', "from": '{ memory = "in" }', "to": '["erp"]', "do": '[{ read = "json" }, { write = "json" }]'}
+CHANNELS = '[notify.ops]\nwebhook = "https://x"\n[notify.pager]\npagerduty = "secret:erp"\n'
 BESIDE = {
     "bus": "[bus]\n{line}",
     "bus admin": '[bus]\nadmin_key = "secret:admin"\n{line}',
@@ -106,6 +107,21 @@ BESIDE = {
     "decision csv": "[decision.x]\nwhen = {{ country = 'body.country' }}\n{line}",
     "decision when": '[decision.x]\ncsv = "terms.csv"\n{line}',
     "decision delimiter": "[decision.x]\ncsv = \"apart.csv\"\nwhen = {{ sku = 'body.sku' }}\n{line}",
+    "alert": CHANNELS + '[alert.x]\nnotify = ["ops"]\nerrors = "1%"\nsilent = "1h"\n{line}',
+    "alert notify": CHANNELS + "[alert.x]\ndown = true\n{line}",
+    **{f"alert {key}": "[alert.x]\nnotify = []\n{line}" for key in ("errors", "silent")},
+    "alert targets": "[alert.x]\nnotify = []\ndown = true\n{line}",
+    "alert.escalate after": CHANNELS + '[alert.x]\nnotify = []\ndead = 1\nescalate = {{ notify = ["ops"], {line} }}',
+    "alert.escalate notify": CHANNELS + '[alert.x]\nnotify = []\ndead = 1\nescalate = {{ after = "1h", {line} }}',
+    "notify": '[notify.x]\nsmtp = "smtp://mail"\nfrom = "a@b"\n{line}',
+    **{f"notify {key}": "[notify.x]\n{line}" for key in ("webhook", "slack", "pagerduty")},
+    **{f"notify {key}": '[notify.x]\nwebhook = "https://x"\n{line}' for key in ("headers", "proxy")},
+    "notify smtp": '[notify.x]\nfrom = "a@b"\n{line}',
+    "notify from": '[notify.x]\nsmtp = "smtp://mail"\n{line}',
+    "notify user": '[notify.x]\nsmtp = "smtp://mail"\nfrom = "a@b"\npassword = "secret:erp"\n{line}',
+    "notify password": '[notify.x]\nsmtp = "smtp://mail"\nfrom = "a@b"\nuser = "u"\n{line}',
+    "notify url": '[notify.x]\npagerduty = "secret:erp"\n{line}',
+    "notify owners": '[defaults]\nowner = "ops@example.org"\n[notify.x]\nwebhook = "https://x"\n{line}',
     "policy": "[policy.x]\n{line}",
     "topic": "[topic.x]\n{line}",
     "template": "[template.x]\nroute = {{}}\n{line}",
@@ -206,7 +222,7 @@ def test_every_option_of_every_component_has_its_word() -> None:
 def shown(section: str, key: str, example: str) -> str:
     """A table that has the example at its place."""
     line = f"{key} = {example}" if key != "except" else f'window = "Mon-Fri", except = {example}'
-    line = line.replace('", ', '"\n') if section == "target" else line
+    line = line.replace('", ', '"\n') if section in ("target", "alert") and key != "escalate" else line
     kind, _, name = section.partition(".")
     beside, route, after = "", dict(ROUTE), ""
     if section == "route":

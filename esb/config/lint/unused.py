@@ -26,7 +26,7 @@ def check_unused(config: Config, diagnostics: Diagnostics) -> None:
         return
     for place in _find_unused(config):
         if diagnostics.source_map.has(place):
-            what = {"retry": "retry policy"}.get(str(place[0]), str(place[0]))
+            what = {"retry": "retry policy", "notify": "channel"}.get(str(place[0]), str(place[0]))
             diagnostics.warn(place, "W322", f'nothing uses {what} "{place[1]}"', _HINT, key=True)
     for file in _find_unused_contracts(config):
         message = f'nothing uses contract "{file.stem}"'
@@ -52,6 +52,8 @@ def _find_unused(config: Config) -> Iterator[Place]:
     yield from _find_unused_tables(config, steps)
     topics = {topic for _, _, topic in publications(config)}
     yield from (("topic", name) for name in config.topics if name not in topics)
+    channels = {name for alert in config.alerts.values() for name in alert.spec.channels}
+    yield from (("notify", name) for name in config.channels if name not in channels)
     policies = {config.defaults.retry, *(target.retry for target in targets.values())}
     policies |= {route.retry for route in routes if route.retry is not None}
     yield from (("retry", name) for name in config.retry if name not in policies)

@@ -17,7 +17,7 @@ from esb.redaction import mask_login
 _PREFIXED_TABLES: Final = frozenset(
     {
         "route", "target", "map", "steps", "retry", "auth", "listener", "template", "policy", "topic", "lookup",
-        "decision", "user",
+        "decision", "user", "alert", "notify",
     }
 )  # fmt: skip
 """Tables whose name stands at the beginning of a message."""

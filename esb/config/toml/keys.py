@@ -14,7 +14,7 @@ from esb.plugin.interfaces import RESERVED_KEYS
 
 NAMED_TABLES: Final = (
     "auth", "listener", "retry", "steps", "target", "map", "lookup", "decision", "template", "policy", "topic", "route",
-    "user",
+    "user", "alert", "notify",
 )  # fmt: skip
 """Tables that contain named tables: `[route.orders]`."""
 SINGLE_TABLES: Final = ("secrets", "namespaces", "var")

@@ -197,6 +197,8 @@ _KINDS: Final[Mapping[str, tuple[Callable[[Config], Mapping[str, Any]], Callable
     "decision": (lambda config: config.decisions, _describe_decision),
     "topic": (lambda config: config.topics, facts.describe_struct),
     "probe": (lambda config: {item.name: replace(item, place=()) for item in config.probes}, facts.describe_probe),
+    "alert": (lambda config: {name: item.spec for name, item in config.alerts.items()}, facts.describe_struct),
+    "notify": (lambda config: config.channels, facts.describe_struct),
     "retry": (lambda config: config.retry, facts.describe_struct),
     "auth": (lambda config: config.auth, facts.describe_auth),
     "user": (lambda config: config.users, facts.describe_user),
@@ -216,6 +218,8 @@ def _effect(kind: str, name: str, path: tuple[str, ...], before: Config, after: 
     match kind:
         case "bus":
             return "in place" if path[0] in NO_RESTART else "refuse"
+        case "alert" | "notify":
+            return "in place"
         case "listener":
             return "refuse"
         case "route":

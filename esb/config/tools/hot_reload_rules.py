@@ -10,7 +10,7 @@ from msgspec.structs import fields, replace
 from esb.config.model import ComponentSpec, Config, SourceSpec, TargetSpec
 from esb.errors import Problem
 
-NO_RESTART: Final = ("start", "canary")
+NO_RESTART: Final = ("start", "canary", "page_url")
 """Keys of `[bus]` that can change without a restart: they are used at the next start, or by the next canary trial."""
 
 

@@ -14,6 +14,7 @@ from msgspec import Struct
 from msgspec.structs import fields
 
 from esb.config import model
+from esb.config.policies.alerts import AlertSpec, Channel
 from esb.config.policies.circuit_breaker import OpenAfter
 from esb.config.policies.opening_hours import OpeningHours
 from esb.config.policies.retry import RetryPolicy
@@ -88,6 +89,8 @@ def build_schema(registry: Registry) -> Schema:
         "retry": {**named, "additionalProperties": type_schema(RetryPolicy)},
         "target": {**named, "additionalProperties": {"$ref": "#/definitions/target"}},
         "policy": {**named, "additionalProperties": type_schema(model.PolicySpec)},
+        "alert": {**named, "additionalProperties": type_schema(AlertSpec)},
+        "notify": {**named, "additionalProperties": type_schema(Channel)},
         "topic": {
             "type": "object",
             "propertyNames": {"pattern": f"^{TOPIC_NAME.pattern}$"},

@@ -17,7 +17,7 @@ from msgspec import NODEFAULT, Struct
 from msgspec.structs import fields
 
 from esb.config import model
-from esb.config.policies import retry
+from esb.config.policies import alerts, retry
 from esb.config.sections.decisions import DecisionOptions
 from esb.config.sections.lookups import LookupOptions
 from esb.network.tls import Tls
@@ -88,6 +88,10 @@ SECTIONS: Final[tuple[tuple[str, str, type[Struct] | None, str], ...]] = (
     ("test", "`[[test]]`", None, "Run by `esb test`, without a network and with a simulated clock."),
     ("probe", "`[[probe]]`", None,
      "A test message that the running bus sends regularly, to check that a route works."),
+    ("alert", "`[alert.NAME]`", alerts.AlertSpec, "What is watched, and who is notified: [alerts.md](alerts.md)."),
+    ("alert.escalate", "`escalate = { ... }`", alerts.Escalation, "More channels for a condition that lasts."),
+    ("notify", "`[notify.NAME]`", alerts.Channel,
+     "A channel for alerts. It has exactly one of the keys `webhook slack pagerduty smtp`."),
     ("lookup", "`[lookup.NAME]`", LookupOptions, "Rows of a CSV file or a database, found by a key."),
     ("decision", "`[decision.NAME]`", DecisionOptions, "A decision table: rules as rows of a CSV file."),
     ("policy", "`[policy.NAME]`", model.PolicySpec, "Settings for errors, for the routes and targets that name it."),

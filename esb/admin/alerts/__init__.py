@@ -1,0 +1,5 @@
+"""`[alert.*]`: one process of the bus watches its figures, keeps one incident for each cause, and notifies people.
+
+    figures -> trends -> conditions: findings -> lifecycle: incidents -> notification -> channels
+
+Begin with `watcher.py`."""

@@ -1,0 +1,84 @@
+"""The figures that alerts need beside the status. Each worker and node gives its own, and they are merged."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from datetime import datetime, timedelta, tzinfo
+from typing import Any, Final
+
+import msgspec
+
+from esb.admin.alerts.records import read_incidents
+from esb.admin.control_bus import ControlBus
+from esb.admin.serializers import format_time
+from esb.config.model import Config, TlsOptions
+from esb.config.sections.expressions import bus_time_zone
+from esb.network.server_tls import not_after
+from esb.network.tls import Tls
+from esb.store.operator import disk_usage
+from esb.store.operator.hourly_volume import read_volumes
+from esb.store.retention import HOUR_S
+
+WEEKS: Final = 4
+"""The earlier weeks with which the volume of an hour is compared."""
+_DAY_S: Final = 86400
+
+
+def compared_hours(now: float, zone: tzinfo) -> list[int]:
+    """The last full hour, then the same hour on the local clock in earlier weeks, as hours since the epoch."""
+    last = datetime.fromtimestamp((now // HOUR_S - 1) * HOUR_S, zone)
+    return [int((last - timedelta(weeks=count)).timestamp() // HOUR_S) for count in range(WEEKS + 1)]
+
+
+async def read_figures(control: ControlBus, request: Mapping[str, Any]) -> Any:
+    """Failed attempts since the start, volumes by hour, certificates, the disk, and this member's incidents."""
+    bus, config, now = control.require_bus(), control.config, control.current_time
+    specs = [alert.spec for alert in config.alerts.values()]
+    routes = [name for name in config.routes if any(item.volume and item.covers_route(name) for item in specs)]
+    volumes = await control.query(read_volumes, routes, compared_hours(now, bus_time_zone(config)))
+    has_certificates = any(item.certificate for item in specs)
+    incidents = msgspec.json.encode(await read_incidents(control.query)).decode()
+    return {
+        "failed": [{"name": name, "count": count} for name, count in bus.counters.failed_attempts.items()],
+        "volumes": [
+            {"name": name, "hours": {str(at): n for at, n in hours.items()}} for name, hours in volumes.items()
+        ],
+        "certificates": await asyncio.to_thread(list_certificates, config) if has_certificates else [],
+        "disk_full": await _read_disk_full(control, now) if any(item.disk for item in specs) else [],
+        "copies": [{"name": bus.store.node, "incidents": incidents}],
+    }
+
+
+async def _read_disk_full(control: ControlBus, now: float) -> list[str]:
+    """When the disk will be full; nothing when it does not fill within ten years."""
+    days = (await control.query(disk_usage.read_forecast, control.config.data_folder, now)).full_in_days
+    return [] if days is None or days > 3650 else [format_time(now + days * _DAY_S)]
+
+
+def list_certificates(config: Config) -> list[dict[str, str]]:
+    """The end of each certificate in the configuration. A bundle of authorities is left out: it may keep ended ones. A
+    file that cannot be read is the problem of the component that uses it."""
+    found = []
+    for name, is_own in dict(_certificate_files(config)).items():
+        with suppress(OSError):
+            text = (config.folder / name).read_text("latin-1")
+            if is_own or text.count("-----BEGIN CERTIFICATE-----") == 1:
+                found.append({"file": name, "ends": format_time(not_after(text))})
+    return found
+
+
+def _certificate_files(config: Config) -> Iterator[tuple[str, bool]]:
+    """Each file, and whether it is our own certificate."""
+    named = [(config.bus.broker_cert, True), (config.bus.broker_ca, False)]
+    named += [(channel.ca, False) for channel in config.channels.values()]
+    yield from ((name, is_own) for name, is_own in named if name)
+    components = [*config.targets.values(), *(source for route in config.routes.values() for source in route.sources)]
+    settings = [(item.tls, config.folder) for item in config.listeners.values()]
+    settings += [(getattr(item.options, "tls", None), item.folder or config.folder) for item in components]
+    for tls, folder in settings:
+        for key in ("cert", "ca", "client_ca") if isinstance(tls, (Tls, TlsOptions)) else ():
+            if name := getattr(tls, key, None):
+                yield os.path.relpath(folder / name, config.folder), key == "cert"

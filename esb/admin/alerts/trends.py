@@ -1,0 +1,75 @@
+"""What one check cannot see: the attempts of the last minutes, and the exact time of a route's last message."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Any
+
+from msgspec import Struct
+
+from esb.admin.incidents import Status
+from esb.store.retention import HOUR_S
+
+
+class Attempts(Struct, frozen=True):
+    """The attempts to deliver to one target."""
+
+    failed: int = 0
+    delivered: int = 0
+
+
+class Trends:
+    """Lives in the memory of the process that watches. After a start it fills again."""
+
+    def __init__(self) -> None:
+        self._started: float | None = None
+        self._totals: dict[str, Attempts] = {}
+        self._absent: list[str] = []
+        self._steps: dict[str, deque[tuple[float, Attempts]]] = {}
+        self._last: dict[str, tuple[int, float]] = {}
+
+    def add(self, status: Status, figures: Mapping[str, Any], now: float, keep_s: float) -> None:
+        """Records one check. Totals jump when a member leaves or returns; such a step is not counted."""
+        self._started = now if self._started is None else self._started
+        failed = {item["name"]: item["count"] for item in figures["failed"]}
+        totals = {item["name"]: Attempts(failed.get(item["name"], 0), item["delivered"]) for item in status["targets"]}
+        absent = sorted(item["name"] for answer in (status, figures) for item in answer.get("absent") or ())
+        self._steps = {name: self._steps.get(name, deque()) for name in totals}
+        for name, steps in self._steps.items():
+            total, before = totals[name], self._totals.get(name)
+            if before is not None and before != total and absent == self._absent:
+                step = Attempts(max(total.failed - before.failed, 0), max(total.delivered - before.delivered, 0))
+                steps.append((now, step))
+            while steps and steps[0][0] <= now - keep_s:
+                steps.popleft()
+        self._totals, self._absent = totals, absent
+        self._last = {route["name"]: self._find_last(route, now) for route in status["routes"]}
+
+    def _find_last(self, route: Status, now: float) -> tuple[int, float]:
+        """The store may know only the hour. The time then counts from the end of it, or from the check that saw the
+        count change. A route without any message counts from the first check."""
+        accepted, last = self._last.get(route["name"], (-1, 0.0))
+        if accepted == route["accepted"]:
+            return accepted, last
+        times = [_seconds(route["last"])] if route.get("last") else []
+        times += [min(_seconds(route["last_hour"]) + HOUR_S, now)] if route.get("last_hour") else []
+        return route["accepted"], max([last, *times]) or now
+
+    def attempts(self, target: str, seconds: float, now: float) -> Attempts:
+        """The attempts of the last seconds."""
+        steps = [step for at, step in self._steps.get(target, ()) if at > now - seconds]
+        return Attempts(sum(step.failed for step in steps), sum(step.delivered for step in steps))
+
+    def covers(self, seconds: float, now: float) -> bool:
+        """Whether it has watched for so long."""
+        return self._started is not None and now - self._started >= seconds
+
+    def last_message(self, route: str) -> float:
+        """The time since which the route has had no message."""
+        return self._last[route][1]
+
+
+def _seconds(text: str) -> float:
+    return datetime.fromisoformat(text).timestamp()

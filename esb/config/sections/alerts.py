@@ -1,0 +1,189 @@
+"""Reads and checks `[alert.NAME]` and `[notify.NAME]`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, Final
+from urllib.parse import urlsplit
+
+from esb.config.model import Config, Place
+from esb.config.policies.alerts import CHANNEL_KINDS, CONDITIONS, Alert, AlertSpec, Channel, mail_addresses
+from esb.config.sections.logins import check_reference
+from esb.config.sections.parse_context import ParseContext
+from esb.config.sections.section_reader import SectionReader
+from esb.config.sections.windows import read_window
+from esb.config.toml import structs as values
+from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
+
+MIN_EVERY_S: Final = 0.1
+_NEEDS: Final = {"over": ("errors",), "minimum": ("errors", "volume"), "window": ("silent", "volume")}
+"""Keys of an alert that have an effect only beside one of some conditions."""
+_ROUTE_CONDITIONS: Final = ("quarantined", "silent", "volume", "review")
+_KINDS_OF_KEY: Final[Mapping[str, tuple[str, ...]]] = {
+    "url": ("pagerduty",),
+    "headers": ("webhook",),
+    "proxy": ("webhook", "slack", "pagerduty"),
+    **dict.fromkeys(("from", "to", "user", "password", "starttls"), ("smtp",)),
+}
+_HEADER_NAME: Final = re.compile(r"[A-Za-z0-9-]+")
+_SECRET_IN_URL: Final = re.compile(r"://[^/]*@|[?&](?:token|password|secret|api_?key|key|sig)=", re.IGNORECASE)
+
+Sections = Iterable[tuple[str, Mapping[str, Any]]]
+Mistake = tuple[Place, str, str]
+"""The keys below the section, the message and the hint."""
+
+
+def read_alerts(found: Sections, context: ParseContext) -> dict[str, Alert]:
+    """The alerts whose values have the right types."""
+    alerts = {}
+    for name, value in found:
+        place: Place = ("alert", name)
+        values.check_name(name, place, context.diagnostics)
+        if (spec := values.convert(value, AlertSpec, place, context.diagnostics)) is not None:
+            hours = read_window(context, SectionReader(value, place, context.diagnostics), place)
+            alerts[name] = Alert(name, spec, hours)
+            _report(place, _alert_mistakes(spec, value), context.diagnostics)
+    return alerts
+
+
+def read_channels(found: Sections, secrets: Mapping[str, str], diagnostics: Diagnostics) -> dict[str, Channel]:
+    """The channels whose values have the right types."""
+    channels = {}
+    for name, value in found:
+        place: Place = ("notify", name)
+        values.check_name(name, place, diagnostics)
+        if (channel := values.convert(value, Channel, place, diagnostics)) is not None:
+            channels[name] = channel
+            _report(place, _channel_mistakes(channel, value), diagnostics)
+            for path, reference in _secret_references(channel):
+                check_reference(reference, secrets, (*place, *path), diagnostics)
+    return channels
+
+
+def check_alerts(config: Config, diagnostics: Diagnostics) -> None:
+    """Reports what does not fit the rest of the configuration: names, owners, files and the address of the page."""
+    for alert in config.alerts.values():
+        mistakes = [*_unknown_names(alert.spec, config), *_owners_without_address(alert.spec, config)]
+        _report(("alert", alert.name), mistakes, diagnostics)
+    owners = {config.defaults.owner, *(item.owner for item in (*config.routes.values(), *config.targets.values()))}
+    for name, channel in config.channels.items():
+        _report(("notify", name), _unknown(channel.owners, owners, ("owners",), "owner"), diagnostics)
+        if channel.ca is not None and not (config.folder / channel.ca).is_file():
+            message = f'notify "{name}": file not found: "{channel.ca}"'
+            diagnostics.warn(("notify", name, "ca"), "W720", message, "create it, or leave ca out")
+    if config.bus.page_url:
+        _report(("bus",), _url_mistakes("page_url", config.bus.page_url, ("https", "http")), diagnostics)
+
+
+def _report(place: Place, mistakes: Iterable[Mistake], diagnostics: Diagnostics) -> None:
+    for path, message, hint in mistakes:
+        diagnostics.add((*place, *path), "E720", f"{message_prefix(place)}{message}", hint, key=not path)
+
+
+def _alert_mistakes(spec: AlertSpec, given: Mapping[str, Any]) -> Iterator[Mistake]:
+    watched = [key for key in CONDITIONS if given.get(key, False) is not False]
+    if not watched:
+        yield (), "it watches nothing", f"add one of {' '.join(CONDITIONS)}"
+    for key, conditions in _NEEDS.items():
+        if key in given and not set(conditions) & set(watched):
+            yield (key,), f'"{key}" has no effect', f"add {' or '.join(conditions)}, or leave it out"
+    for key in watched:
+        if key in _ROUTE_CONDITIONS and spec.targets and not spec.routes:
+            yield (key,), f'"{key}" watches routes, and only targets are named', "add routes = [...]"
+        if key in ("errors", "volume") and not 0 < getattr(spec, key) < 1:
+            yield (key,), f'"{key}" must be above 0% and below 100%', f'write for example {key} = "50%"'
+        elif not getattr(spec, key):
+            yield (key,), f'"{key}" must be more than 0', "to switch it off, leave it out"
+    if spec.every < MIN_EVERY_S:
+        yield ("every",), '"every" is too short', 'write every = "100ms" or more'
+    if spec.errors is not None and spec.over < spec.every:
+        yield ("over" if "over" in given else "every",), '"over" is shorter than "every"', "make over longer"
+    if spec.escalate is not None and not set(spec.escalate.notify) - set(spec.notify):
+        yield ("escalate",), "the escalation notifies nobody else", "name a channel that notify does not have"
+
+
+def _channel_mistakes(channel: Channel, given: Mapping[str, Any]) -> Iterator[Mistake]:
+    if len(channel.kinds) != 1:
+        yield (), f"it needs exactly one of {' '.join(CHANNEL_KINDS)}", "write one [notify.NAME] for each way"
+        return
+    kind = channel.kinds[0]
+    for key, kinds in _KINDS_OF_KEY.items():
+        if key in given and kind not in kinds:
+            yield (key,), f'"{key}" has no effect with {kind}', f"it is for {' and '.join(kinds)}"
+    for key in ("webhook", "url", "proxy"):
+        if key in given and not given[key].startswith("secret:"):
+            yield from _url_mistakes(key, given[key], ("https", "http"))
+    for name in channel.headers:
+        if not _HEADER_NAME.fullmatch(name):
+            yield ("headers", name), f'"{name}" is not the name of a header', "write letters, digits and -"
+    if channel.smtp is not None:
+        yield from _url_mistakes("smtp", channel.smtp, ("smtp", "smtps"))
+        yield from _mail_mistakes(channel)
+
+
+def _mail_mistakes(channel: Channel) -> Iterator[Mistake]:
+    if len(mail_addresses([channel.from_ or ""])) != 1:
+        yield ("from",) if channel.from_ else (), "a mail needs one sender", 'write from = "esb@example.org"'
+    for number, text in enumerate(channel.to):
+        if not mail_addresses([text]):
+            yield ("to", number), f'"{text}" is not a mail address', 'write for example "ops@example.org"'
+    if (channel.user is None) != (channel.password is None):
+        yield (), "user and password go together", 'write user = "NAME" and password = "secret:NAME"'
+
+
+def _url_mistakes(key: str, url: str, schemes: tuple[str, str]) -> Iterator[Mistake]:
+    try:
+        parts = urlsplit(url)
+        is_valid = parts.scheme in schemes and bool(parts.hostname) and parts.port != 0 and " " not in url
+    except ValueError:
+        is_valid = False
+    if not is_valid:
+        yield (key,), f'"{key}" is not a URL', f'write "{schemes[0]}://HOST" or "{schemes[1]}://HOST:PORT"'
+    elif _SECRET_IN_URL.search(url):
+        hints = {"smtp": 'write user = "NAME" and password = "secret:NAME"', "page_url": "leave it out"}
+        yield (key,), f'the URL of "{key}" contains a secret', hints.get(key, f'write {key} = "secret:NAME"')
+
+
+def _secret_references(channel: Channel) -> Iterator[tuple[Place, str]]:
+    for key in ("webhook", "slack", "pagerduty", "url", "proxy", "password"):
+        if (getattr(channel, key) or "").startswith("secret:"):
+            yield (key,), getattr(channel, key)
+    yield from ((("headers", name), reference) for name, reference in channel.headers.items())
+
+
+def _unknown_names(spec: AlertSpec, config: Config) -> Iterator[Mistake]:
+    """Compares with the sections as written: one with an error of its own is still there."""
+
+    def defined(key: str) -> set[str]:
+        section = config.raw_values.get(key)
+        return set(section) if isinstance(section, dict) else set()
+
+    yield from _unknown(spec.routes, defined("route"), ("routes",), "route")
+    yield from _unknown(spec.targets, defined("target"), ("targets",), "target")
+    yield from _unknown(spec.notify, defined("notify"), ("notify",), "[notify.NAME]")
+    if spec.escalate is not None:
+        yield from _unknown(spec.escalate.notify, defined("notify"), ("escalate", "notify"), "[notify.NAME]")
+
+
+def _unknown(names: Iterable[str], known: set[str], path: Place, what: str) -> Iterator[Mistake]:
+    for number, name in enumerate(names):
+        if name not in known:
+            yield (*path, number), f'no {what} named "{name}"', suggest_name(name, sorted(filter(None, known)))
+
+
+def _owners_without_address(spec: AlertSpec, config: Config) -> Iterator[Mistake]:
+    """A mail without `to` goes to the owners, so that each of them needs an address."""
+    routes = [
+        route
+        for route in config.routes.values()
+        if spec.covers_route(route.name) or any(to.name in spec.targets for to in route.recipients)
+    ]
+    for name in spec.channels:
+        channel = config.channels.get(name)
+        if channel is None or channel.smtp is None or channel.to:
+            continue
+        reached = (route for route in routes if not channel.owners or route.owner in channel.owners)
+        if (route := next((item for item in reached if not mail_addresses([item.owner])), None)) is not None:
+            message = f'the mail of "{name}" goes to the owner, and the owner of route "{route.name}" has no address'
+            yield ("notify",), message, f'write owner = "NAME <ADDRESS>" in the route, or to = [...] in [notify.{name}]'
