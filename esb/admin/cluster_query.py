@@ -40,10 +40,6 @@ class ClusterQuery:
         if self._has_nodes:
             self._peers.handle_request = self._answer_node
 
-    async def query_path(self, path: str, request: Mapping[str, Any]) -> Any:
-        """The response to a GET request that cannot be refused."""
-        return (await self.query(_find_endpoint("GET", path), request))[1]
-
     async def query(self, endpoint: Endpoint, request: Mapping[str, Any], scope: str = "") -> tuple[int, Any]:
         """Status and response. Raises EsbError when only this node is asked and it refuses."""
         peers = self._peers

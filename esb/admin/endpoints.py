@@ -39,6 +39,7 @@ from esb.admin.shadow_comparison import list_comparisons, reset_comparison
 from esb.admin.sources import list_sources, reset_source
 from esb.admin.system_view import show_system
 from esb.admin.topics import list_topics, replay_subscription
+from esb.admin.traffic import read_graph, read_traffic
 from esb.config.model import Role
 
 Handler = Callable[[ControlBus, Mapping[str, Any]], Awaitable[Any]]
@@ -200,6 +201,13 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
         about="Routes, targets, waiting deliveries and problems",
         handler=ControlBus.status,
     ),
+    Endpoint(
+        method="GET",
+        path="/traffic",
+        about="Messages of today and of each of the last 30 minutes, failed attempts, and the oldest open messages",
+        handler=read_traffic,
+    ),
+    Endpoint(method="GET", path="/graph", about="Which systems the routes connect", handler=read_graph, is_local=True),
     Endpoint(method="GET", path="/account", about="Checks the accounting", handler=ControlBus.check_accounting),
     Endpoint(
         method="GET",

@@ -8,7 +8,7 @@ import logging
 import os
 import re
 import ssl
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from importlib.metadata import version
 from pathlib import Path
@@ -31,15 +31,14 @@ from esb.admin.page.visit import Site
 from esb.admin.payload_audit import VIEW_ACTION, PayloadAudit
 from esb.admin.problem_responses import error_response, problem
 from esb.admin.quoted_values import hide_in_reasons
-from esb.admin.request_parsing import KINDS, BadRequest
+from esb.admin.request_parsing import BadRequest
 from esb.admin.serializers import to_plain
 from esb.admin.sign_in import FORM_PATHS, SignIn
-from esb.admin.status_page import RETRY_S, render_status_page, render_unavailable
 from esb.admin.store_access import writable_access
 from esb.clock import SystemClock
 from esb.config.model import Config
 from esb.config.sections.expressions import bus_time_zone
-from esb.errors import Busy, ConfigError, EsbError, Problem, describe
+from esb.errors import ConfigError, EsbError, Problem, describe
 from esb.network.server_tls import ServerTls
 from esb.runtime.bus import Bus
 from esb.store import OperatorAction
@@ -94,8 +93,6 @@ class AdminApi:
             app.router.add_route(endpoint.method, endpoint.path, self._handler(endpoint))
         app.router.add_get("/metrics", self._serve_metrics)
         app.router.add_get("/openapi.json", self._serve_openapi)
-        app.router.add_get("/style.css", self._serve_style)
-        app.router.add_get("/", self._serve_page)
         add_pages(app, self._site())
         app.on_response_prepare.append(_add_security_headers)
         return app
@@ -184,40 +181,10 @@ class AdminApi:
     async def _serve_openapi(self, request: web.Request) -> web.Response:
         return web.json_response(openapi_document(self._name, version("esb")))
 
-    async def _serve_style(self, request: web.Request) -> web.Response:
-        text = Path(__file__).with_name("templates").joinpath("style.css").read_text()
-        return web.Response(text=text, content_type="text/css")
-
-    async def _serve_page(self, request: web.Request) -> web.Response:
-        return await page_response(request, self._cluster.query_path)
-
 
 async def _add_security_headers(request: web.Request, response: web.StreamResponse) -> None:
     response.headers.update(_SECURITY_HEADERS)
     response.headers.setdefault("Cache-Control", "no-store")
-
-
-GetResponse = Callable[[str, Mapping[str, Any]], Awaitable[Any]]
-
-
-async def page_response(request: web.Request, get: GetResponse) -> web.Response:
-    """The status page, or 503 with a page that says why there is no status."""
-    try:
-        page = await render_page(get, csrf_token=principal_of(request).csrf_token)
-    except EsbError as error:
-        page = render_unavailable(describe(error))
-        return web.Response(status=503, text=page, content_type="text/html", headers={"Retry-After": str(RETRY_S)})
-    return web.Response(text=page, content_type="text/html")
-
-
-async def render_page(get: GetResponse, *, csrf_token: str = "") -> str:
-    """The status page. `get` gives the response to a path. Raises Busy when that is a refusal."""
-    dead_letters: dict[str, Any] = {kind: await get("/held/{kind}", {"kind": kind, "limit": 50}) for kind in KINDS}
-    status = await get("/status", {})
-    for response in (status, *dead_letters.values()):
-        if "title" in response:
-            raise Busy(response["title"])
-    return render_status_page(status, None, dead_letters, csrf_token=csrf_token)
 
 
 def create_control_bus(bus: Bus) -> ControlBus:

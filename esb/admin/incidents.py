@@ -27,7 +27,8 @@ Status = Mapping[str, Any]
 class Incident(Struct, frozen=True):
     """One thing that is wrong with a component such as `target.erp`, and the command that helps first.
 
-    `line` says it in the terminal. It is empty where another line of `esb status` names the cause."""
+    `line` says it in the terminal. It is empty where another line of `esb status` names the cause. `held` is the kind
+    of the items, where the incident is that some are held."""
 
     severity: Severity
     component: str
@@ -36,6 +37,7 @@ class Incident(Struct, frozen=True):
     command: str = ""
     since: str | None = None
     line: str = ""
+    held: str = ""
 
     def concerns(self, route: Status) -> bool:
         """Whether it is about this route, one of its sources, or a target that it sends to."""
@@ -170,7 +172,9 @@ def _of_target(target: Status, problems: Sequence[Status]) -> Iterator[Incident]
     for kind, words in (("dead", "dead letters"), ("parked", "parked deliveries")):
         if target[kind]:
             what, command = f"has {words}: {target[kind]}", f"esb {kind} list --target {name}"
-            yield Incident("attention", component, f"Target {name} {what}", command=command, line=f"{component} {what}")
+            yield Incident(
+                "attention", component, f"Target {name} {what}", command=command, line=f"{component} {what}", held=kind
+            )
 
 
 def _halt_line(target: Status, problems: Sequence[Status]) -> str:
@@ -193,7 +197,7 @@ def _of_routes(status: Status) -> Iterator[Incident]:
             if held.get(kind):
                 yield Incident(
                     "attention", f"route.{name}", f"Route {name} has {on_page}: {held[kind]}",
-                    command=f"esb {kind} list", line=f"route.{name} has {in_terminal}: {held[kind]}",
+                    command=f"esb {kind} list", line=f"route.{name} has {in_terminal}: {held[kind]}", held=kind,
                 )  # fmt: skip
     reported = {item["component"] for item in status["problems"]}
     for route in status["routes"]:

@@ -121,7 +121,7 @@ def _merge_field(name: str, values: Sequence[Any]) -> Any:
     match name:
         case "disk_free":
             return min(values)
-        case "oldest" | "first" | "started" | "next_run":
+        case "oldest" | "oldest_hour" | "first" | "started" | "next_run":
             return min((item for item in values if item), default=None)
         case "last" | "last_hour":
             return max((item for item in values if item), default=None)

@@ -27,7 +27,6 @@ from esb.admin.http_api import (
     VIEWS_PATH,
     AdminApi,
     json_response,
-    page_response,
     serve_application,
 )
 from esb.admin.merge_responses import AbsentMember, MemberResponse, merge_responses
@@ -49,7 +48,7 @@ REQUEST_TIMEOUTS: Final = {"GET": aiohttp.ClientTimeout(total=10), "POST": aioht
 _PLAN_TIMEOUT: Final = aiohttp.ClientTimeout(total=PLAN_TIMEOUT_S + 10)
 _ONE_WORKER_PATHS: Final = frozenset({
     "/inject", "/playground", "/try", "/alerts/test", "/nodes", "/nodes/forget", "/history", "/canary/undo",
-    "/plan", "/config", "/config/text", "/config/route", "/config/target", "/config/earlier",
+    "/plan", "/config", "/config/text", "/config/route", "/config/target", "/config/earlier", "/graph",
 })  # fmt: skip
 """Requests that any single worker can answer: it accepts a message, has the same knowledge as the others, or informs
 them."""
@@ -276,13 +275,6 @@ class WorkersApi(AdminApi):
             | {"supervisor": generate_latest(self._client.registry).decode()}
         )
         return web.Response(text=body, headers={"Content-Type": "text/plain; version=0.0.4; charset=utf-8"})
-
-    async def _serve_page(self, request: web.Request) -> web.Response:
-        async def get(path: str, fields: Mapping[str, Any]) -> Any:
-            query = urlencode({name: value for name, value in fields.items() if f"{{{name}}}" not in path})
-            return (await self._client.request("GET", f"{path.format_map(fields)}?{query}"))[1]
-
-        return await page_response(request, get)
 
 
 def serve_workers_api(config: Config, client: WorkersClient) -> AbstractAsyncContextManager[str]:

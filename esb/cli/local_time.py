@@ -38,8 +38,14 @@ def use_zone(zone: tzinfo, request: Mapping[str, Any]) -> None:
 
 def with_local_times(response: Any) -> Any:
     """The response with its times in the zone of the current command."""
+    return _convert(response, "", current_zone())
+
+
+def current_zone() -> tzinfo:
+    """The zone in which the current command prints times."""
     context = click.get_current_context(silent=True)
-    return _convert(response, "", UTC if context is None else context.meta.get("esb.zone", UTC))
+    zone: tzinfo = UTC if context is None else context.meta.get("esb.zone", UTC)
+    return zone
 
 
 def _convert(value: Any, field: str, zone: tzinfo) -> Any:

@@ -11,7 +11,7 @@ import click
 
 from esb.admin.incidents import restore_reasons
 from esb.cli.client import call_api
-from esb.cli.local_time import format_age
+from esb.cli.local_time import current_zone, format_age
 from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, is_for_person, print_next, print_response, print_table
 from esb.cli.status_problems import format_contacts, list_problems, list_troubled_routes, needs_attention, next_command
@@ -30,18 +30,21 @@ def status(file: Path | None, as_json: bool, html: bool, running: bool, fail_if_
     """Show routes, targets, waiting deliveries and problems."""
     response = call_api(file, "GET", "/status", local=not running)
     if html:
-        from esb.admin.status_page import render_status_page
-
-        dead_letters = {
-            kind: call_api(file, "GET", "/held/{kind}", {"kind": kind}) for kind in ("dead", "parked", "quarantine")
-        }
-        print_text(render_status_page(response, call_api(file, "GET", "/account"), dead_letters, inline=True))
+        print_text(_render_html(file, response))
     else:
         print_response(response, as_json, _print_status)
         if not response["running"]:
             print_line("the bus is stopped; these figures are from its store", err=True)
     if fail_if_any and needs_attention(response):
         raise CommandError("the bus needs attention", 1)
+
+
+def _render_html(file: Path | None, response: Any) -> str:
+    from esb.admin.page.status_file import render_status_file
+
+    held = {kind: call_api(file, "GET", "/held/{kind}", {"kind": kind}) for kind in ("dead", "parked", "quarantine")}
+    recounted = {**response, "totals_balance": call_api(file, "GET", "/account")["balanced"]}
+    return render_status_file(recounted, call_api(file, "GET", "/traffic"), held, current_zone())
 
 
 def _print_status(response: Any) -> None:

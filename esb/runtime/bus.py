@@ -54,6 +54,7 @@ from esb.runtime.running_config import RunningConfig
 from esb.runtime.sender_digests import SenderDigests
 from esb.runtime.staged_work import StagedWork
 from esb.runtime.tasks import Tasks, watched_tasks
+from esb.runtime.traffic_meter import TrafficMeter
 from esb.store import Store, open_store
 from esb.store.operator import config_history
 
@@ -90,7 +91,9 @@ class Bus:
         self.change_lock = asyncio.Lock()
         self.files_notice, self.alarm = FilesNotice(), ""
         self.probes: dict[str, ProbeResult] = {}
-        self.counters = QualityCounters(counters)
+        self.traffic = TrafficMeter(counters, clock)
+        self.counters = QualityCounters(self.traffic)
+        store.on_counted = self.traffic.count_made
 
         lanes: dict[str, Lane] = {}
         sources: list[SourceState] = []

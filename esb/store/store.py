@@ -23,7 +23,7 @@ from esb.store.operator import dead_letters, retarget
 from esb.store.operator.dead_letters import OperatorAction
 from esb.store.operator.message_queries import Journey, MessageRow
 from esb.store.outbox import aggregates, engine_queries, idempotency, ordering, step_requests
-from esb.store.outbox.accounting import AccountingCheck
+from esb.store.outbox.accounting import AccountingCheck, Entry
 from esb.store.outbox.aggregates import AggregationCommit
 from esb.store.outbox.continuation import commit_progress
 from esb.store.outbox.engine_queries import RowSet
@@ -93,6 +93,7 @@ class Store:
     `on_stored` is called for each acceptance that is on disk, in the order of the commits: before its sender gets the
     result, and also when the sender no longer waits. `on_delayed` gets the target of new deliveries that are not due
     yet, `on_answer` the row of a message whose request a route has answered, `on_reply` each reply for a sender,
+    `on_counted` the accounting entries of each commit,
     `on_published` is called for new events. `clock_jump` is the number of seconds that the wall clock jumped while the
     store was closed. `clean_start` tells whether the last run ended cleanly. The bus sets `is_draining` when it stops:
     then no new message is admitted. `inflight` records what is in progress, so
@@ -124,6 +125,7 @@ class Store:
         self.on_answer: Callable[[int], None] = lambda message: None
         self.on_reply: Callable[[str, bytes], None] = lambda uid, answer: None
         self.on_published: Callable[[], None] = lambda: None
+        self.on_counted: Callable[[Mapping[Entry, int]], None] = lambda entries: None
         self._writer.on_commit = self._apply_commit
         self._writer.on_stored = self._notify_stored
         self._writer.on_reopen = self._backlog.reset
@@ -132,6 +134,7 @@ class Store:
         """Updates the counts in memory and calls the listeners after a transaction is on disk."""
         for target, (rows, size) in transaction.entries.waiting.items():
             self._backlog.add(target, rows, size)
+        self.on_counted(transaction.entries.sums)
         for target in transaction.delayed_targets:
             self.on_delayed(target)
         for message in transaction.answered_messages:

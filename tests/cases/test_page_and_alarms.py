@@ -38,6 +38,7 @@ runbook = "javascript:alert(1)"
 from = { memory = "returns" }
 to = ["erp"]
 """
+RUNBOOK = "https://wiki.example.org/orders"
 KEY = "a+key&of=sufficient-length"
 BEARER = {"Authorization": f"Bearer {KEY}"}
 
@@ -76,14 +77,15 @@ async def test_a_browser_signs_in_and_sees_the_worst_problem_first(plant: Harnes
         await page.goto(str(client.make_url("/")))
         await page.get_by_label("Password or key").fill(KEY)
         await page.keyboard.press("Enter")
-        assert await page.inner_text(".good") == "Nothing needs attention."
+        assert await page.inner_text(".calm") == "Nothing needs attention."
         await cause_problems(plant)
         await page.reload()
         first, *others = await page.locator("article").all_inner_texts()
-        for words in ("Target erp fails", "500", "esb waiting", "Sales IT", "phone 4711", "wiki.example.org/orders"):
+        for words in ("Target erp fails", "500", "esb waiting", "Sales IT", "phone 4711"):
             assert words in first
+        assert await page.get_by_role("link", name="Runbook").first.get_attribute("href") == RUNBOOK
         assert len(others) == 3
-        assert await page.locator(".good, .ok, a[href^=javascript]").count() == 0
+        assert await page.locator(".calm, .ok, a[href^=javascript]").count() == 0
         await browser.close()
 
 

@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from page_client import read_page
 
-from esb.admin.endpoints import ENDPOINTS
-from esb.admin.http_api import create_control_bus, render_page
+from esb.admin.http_api import create_control_bus
 from esb.config.loader import load
 from esb.plugin.registry import load_plugins
 from esb.store import reader
@@ -68,10 +68,9 @@ async def test_costs_do_not_grow_with_dead_parked_and_quarantined_messages(
 ) -> None:
     async with open_bus(tmp_path) as bus:
         control = create_control_bus(bus.bus)
-        handlers = {item.path: item.handler for item in ENDPOINTS if item.method == "GET"}
         show = control.dead_letters.show
         works: dict[str, Callable[[], Awaitable[object]]] = {
-            "page": lambda: render_page(lambda path, request: handlers[path](control, request)),
+            "page": lambda: read_page(bus.bus, "/"),
             "dead show": lambda: show({"kind": "dead", "limit": 3}),
             "parked show": lambda: show({"kind": "parked", "limit": 3}),
             "quarantine show": lambda: show({"kind": "quarantine", "limit": 3}),

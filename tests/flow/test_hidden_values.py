@@ -14,11 +14,11 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner, Result
+from page_client import read_page
 
 from esb import Reply
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import ENDPOINTS
-from esb.admin.http_api import render_page
 from esb.admin.store_access import open_read_access, writable_access
 from esb.auth import new_key
 from esb.cli import esb
@@ -127,8 +127,7 @@ async def test_no_answer_page_or_log_line_has_a_hidden_value(
     for door in (door for door in ENDPOINTS if door.method == "GET"):
         for asked in asked_for(door.path, ids):
             answers[f"{door.path} {asked}"] = json.dumps(await door.handler(control, asked), default=str)
-    by_path = {door.path: door for door in ENDPOINTS if door.method == "GET"}
-    answers["page"] = await render_page(lambda path, asked: by_path[path].handler(control, asked))
+    answers["page"] = await read_page(bus.bus, "/") + await read_page(bus.bus, "/ui/map")
     answers["log"] = caplog.text
     assert {name: found for name, text in answers.items() if (found := seen_in(text))} == {}
     assert "pii:" in answers[f"/messages/{{id}} {{'id': '{ids['done']}', 'body': '1'}}"]

@@ -27,7 +27,7 @@ to = ["erp"]
 async def test_the_overview_lists_the_routes(browser: Browser, tmp_path: Path) -> None:
     async with open_page_bus(tmp_path, CONFIG) as bus, open_tab(browser, bus.url) as tab:
         await bus.harness.send("orders", "{}")
-        await tab.goto("/ui/overview")
+        await tab.goto("/")
         await expect(tab.get_by_role("row", name="orders")).to_contain_text("1")
         await check_accessibility(tab)
         await take_screenshots(tab, "overview")

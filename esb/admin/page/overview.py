@@ -2,13 +2,68 @@
 
 from __future__ import annotations
 
-from aiohttp import web
+import math
+import re
+from collections.abc import Mapping
+from typing import Any, Final
 
+from aiohttp import web
+from msgspec import Struct
+
+from esb.admin.page.figures import Overview, build_overview, filter_rows
 from esb.admin.page.visit import Page, Visit
+from esb.admin.request_parsing import KINDS
+
+ROWS_OF_PAGE: Final = 50
+
+
+class Paging(Struct, frozen=True):
+    """One of several pages of a list; `number` begins with 1."""
+
+    number: int
+    pages: int
+    size: int
+
+    @property
+    def start(self) -> int:
+        return (self.number - 1) * self.size
+
+    @property
+    def end(self) -> int:
+        return self.number * self.size
+
+
+def parse_paging(text: str, count: int, size: int) -> Paging:
+    """The page with this number, or the nearest one that exists."""
+    pages = max(1, math.ceil(count / size))
+    wanted = int(text) if re.fullmatch(r"[0-9]{1,9}", text) else 1
+    return Paging(max(1, min(wanted, pages)), pages, size)
+
+
+async def read_overview(visit: Visit) -> Overview:
+    """The problems and figures of the whole bus. Raises Refused."""
+    status, traffic = await visit.get("/status"), await visit.get("/traffic")
+    held = {
+        kind: (await visit.get("/held/{kind}", kind=kind, limit=1, withhold="1"))["groups"]
+        for kind in KINDS
+        if _has_held(status, kind)
+    }
+    return build_overview(status, traffic, held, visit.site.now())
+
+
+def _has_held(status: Mapping[str, Any], kind: str) -> bool:
+    return any(item.get(kind) for item in (*status["held"], *status["targets"]))
 
 
 async def show_overview(visit: Visit) -> web.Response:
-    return visit.render("overview.html", status=await visit.get("/status"))
+    overview, query = await read_overview(visit), visit.request.query
+    text = query.get("filter", "")
+    routes, targets = filter_rows(overview.routes, text), filter_rows(overview.targets, text)
+    return visit.render(
+        "overview.html", overview=overview, text=text, routes=routes, targets=targets,
+        route_page=parse_paging(query.get("routes", ""), len(routes), ROWS_OF_PAGE),
+        target_page=parse_paging(query.get("targets", ""), len(targets), ROWS_OF_PAGE),
+    )  # fmt: skip
 
 
-PAGES = (Page("GET", "/ui/overview", show_overview, is_live=True),)
+PAGES = (Page("GET", "/", show_overview, is_live=True),)

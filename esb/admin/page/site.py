@@ -9,6 +9,7 @@ from typing import Final
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
+from esb.admin.page.live import LivePages
 from esb.admin.page.rendering import STATIC_PATH, read_static_files
 from esb.admin.page.visit import Page, Refused, Site, Visit
 from esb.admin.problem_responses import error_response
@@ -16,6 +17,7 @@ from esb.errors import EsbError
 
 PAGE_MODULES: Final = (
     "overview",
+    "bus_map",
 )  # fmt: skip
 """The modules of this package that have `PAGES`."""
 RETRY_S: Final = 2
@@ -24,16 +26,20 @@ _HEADINGS: Final = {403: "Not allowed", 404: "Not found", 503: "The bus is not r
 
 def add_pages(app: web.Application, site: Site) -> None:
     """Adds all pages and their static files to an application."""
+    live = LivePages(site)
+    app.on_shutdown.append(live.close)
     for name in PAGE_MODULES:
         for page in importlib.import_module(f"esb.admin.page.{name}").PAGES:
-            app.router.add_route(page.method, page.path, _handler(site, page))
+            app.router.add_route(page.method, page.path, _handler(site, page, live))
     app.router.add_get(STATIC_PATH + "{name}", _serve_static)
 
 
-def _handler(site: Site, page: Page) -> Handler:
+def _handler(site: Site, page: Page, live: LivePages) -> Handler:
     async def handle(request: web.Request) -> web.StreamResponse:
         if page.method == "POST" and request.headers.get("Sec-Fetch-Site", "none") not in ("same-origin", "none"):
             raise web.HTTPForbidden
+        if page.is_live and request.headers.get("Accept") == "text/event-stream":
+            return await live.stream(page, request)
         return await _respond(page, Visit(site, request, is_live=page.is_live))
 
     return handle

@@ -1,1 +1,229 @@
+// Adds to pages that work without it: live updates, keys, the colour scheme, and commands that follow their form.
 "use strict";
+
+const root = document.documentElement;
+const STALE_AFTER_MS = 30000; // the server sends an event at least every 10 seconds
+const RECONNECT_MS = 3000;
+
+// Colour scheme
+
+function storedTheme(theme) {
+  try {
+    if (theme) localStorage.setItem("esb-theme", theme);
+    return localStorage.getItem("esb-theme");
+  } catch {
+    return theme; // the browser allows no storage
+  }
+}
+
+function switchTheme() {
+  const isDark = (root.dataset.theme || (matchMedia("(prefers-color-scheme: dark)").matches && "dark")) === "dark";
+  root.dataset.theme = storedTheme(isDark ? "light" : "dark");
+}
+
+// Commands
+
+function quoteWord(word) {
+  return /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", `'"'"'`)}'`;
+}
+
+// Puts the values of the fields with `data-flag` into the command of their form.
+function fillCommand(form) {
+  const code = form.querySelector(".command code");
+  if (!code) return;
+  code.dataset.plain ??= code.textContent;
+  const words = code.dataset.plain.match(/(?:'[^']*'|"[^"]*"|[^\s'"])+/g) ?? [];
+  for (const field of form.querySelectorAll("[data-flag]")) {
+    const at = words.indexOf(field.dataset.flag);
+    if (field.type === "checkbox") {
+      if (field.checked && at < 0) words.push(field.dataset.flag);
+      if (!field.checked && at >= 0) words.splice(at, 1);
+    } else if (field.value) {
+      words.splice(at < 0 ? words.length : at, 2, field.dataset.flag, quoteWord(field.value));
+    }
+  }
+  code.textContent = words.join(" ");
+}
+
+function fillCommands() {
+  for (const form of document.querySelectorAll("form:has([data-flag])")) fillCommand(form);
+}
+
+async function copyCommand(button) {
+  const code = button.parentElement.querySelector("code");
+  getSelection().selectAllChildren(code); // without TLS the browser may refuse the clipboard
+  await navigator.clipboard?.writeText(code.textContent).then(() => button.classList.add("ok"), () => {});
+  setTimeout(() => button.classList.remove("ok"), 1500);
+}
+
+// Patching: elements stay in place, and with them focus, selection, scrolling and typed text.
+
+function patchAttributes(old, fresh) {
+  const isOwn = (name) => name === "open" && old.localName === "details";
+  for (const name of old.getAttributeNames()) {
+    if (!fresh.hasAttribute(name) && !isOwn(name)) old.removeAttribute(name);
+  }
+  for (const { name, value } of fresh.attributes) {
+    if (old.getAttribute(name) !== value && !isOwn(name)) old.setAttribute(name, value);
+  }
+}
+
+function idOf(node) {
+  return node.getAttribute?.("id") ?? ""; // `node.id` of a form is its field of that name
+}
+
+// Nodes without an id are paired in their order with those of the same kind.
+function kindOf(node) {
+  if (node.nodeType !== Node.ELEMENT_NODE) return "text";
+  return idOf(node) ? `#${idOf(node)}` : `${node.tagName} ${node.getAttribute("action")} ${node.getAttribute("name")}`;
+}
+
+function patch(old, fresh) {
+  if (old.isEqualNode(fresh)) return;
+  if (old.nodeType !== Node.ELEMENT_NODE) {
+    old.nodeValue = fresh.nodeValue;
+    return;
+  }
+  patchAttributes(old, fresh);
+  const unused = Map.groupBy(old.childNodes, kindOf);
+  const children = [...fresh.childNodes].map((child) => {
+    const match = unused.get(kindOf(child))?.shift();
+    if (match) patch(match, child);
+    return match ?? child;
+  });
+  for (const node of [...unused.values()].flat()) node.remove();
+  const held = children.find((child) => child.contains(document.activeElement));
+  let next = old.firstChild;
+  for (const child of children) {
+    if (child === next || child === held) next = child.nextSibling; // the others move around the focus
+    else old.insertBefore(child, next);
+  }
+}
+
+function patchPage(html) {
+  const fresh = new DOMParser().parseFromString(html, "text/html");
+  document.title = fresh.title;
+  for (const region of document.querySelectorAll("[data-live]")) {
+    const update = fresh.getElementById(idOf(region));
+    if (update) patch(region, update);
+  }
+  fillCommands();
+}
+
+// The stream of a live page
+
+class Stream {
+  constructor(button, banner) {
+    Object.assign(this, { button, banner, updated: new Date(), isPaused: false });
+    button.addEventListener("click", () => {
+      this.isPaused = !this.isPaused;
+      this.restart();
+    });
+    // A browser has six connections to a server for all its tabs.
+    document.addEventListener("visibilitychange", () => this.restart());
+    addEventListener("pagehide", () => this.stop());
+    addEventListener("pageshow", () => this.restart());
+    addEventListener("offline", () => this.lose("The network is down."));
+  }
+
+  stop() {
+    this.source?.close();
+    clearTimeout(this.timer);
+  }
+
+  restart() {
+    this.stop();
+    if (this.isPaused) return this.show("paused", "Updates are paused.");
+    if (document.hidden) return;
+    if (this.button.dataset.state !== "stale") this.show("connecting");
+    this.source = new EventSource(location.pathname + location.search);
+    const on = (name, handle) => this.source.addEventListener(name, (event) => {
+      this.watch();
+      handle(JSON.parse(event.data));
+    });
+    on("page", (html) => {
+      patchPage(html);
+      this.confirm();
+    });
+    on("same", () => this.confirm());
+    on("stale", (reason) => this.show("stale", `The bus gives no figures: ${reason}.`));
+    on("ended", (reason) => {
+      this.stop();
+      this.show("stale", reason);
+    });
+    this.source.onopen = () => Date.now() - this.updated < RECONNECT_MS && this.show("live");
+    this.source.onerror = () => {
+      const isRefused = this.source.readyState === EventSource.CLOSED;
+      this.lose(isRefused ? "The bus refuses updates; you may have to sign in again." : "The bus does not answer.");
+    };
+    this.watch();
+  }
+
+  watch() {
+    clearTimeout(this.timer);
+    this.timer = setTimeout(() => this.lose("The bus does not answer."), STALE_AFTER_MS);
+  }
+
+  lose(reason) {
+    if (this.isPaused) return;
+    this.stop();
+    this.show("stale", reason);
+    this.timer = setTimeout(() => this.restart(), RECONNECT_MS);
+  }
+
+  confirm() {
+    this.updated = new Date();
+    this.show("live");
+  }
+
+  show(state, reason = "") {
+    const word = { connecting: "Connecting", live: "Live", paused: "Paused", stale: "Out of date" }[state];
+    const text = reason && `${reason} This page shows the state of ${this.updated.toLocaleString()}.`;
+    const note = this.banner.querySelector("span");
+    this.button.dataset.state = root.dataset.freshness = state;
+    this.button.querySelector("span").textContent = word;
+    this.button.title = this.isPaused ? "Resume the updates" : "Pause the updates";
+    this.banner.hidden = !text;
+    if (note.textContent !== text) note.textContent = text;
+  }
+}
+
+// Keys
+
+function moveInTable(event) {
+  const row = event.target.matches("tbody a") && event.target.closest("tr");
+  const link = row && (event.key === "ArrowDown" ? row.nextElementSibling : row.previousElementSibling)?.querySelector("a");
+  if (!link) return;
+  event.preventDefault();
+  link.focus();
+}
+
+document.addEventListener("keydown", (event) => {
+  const search = document.getElementById("search");
+  if (search && event.key === "k" && (event.ctrlKey || event.metaKey)) {
+    event.preventDefault();
+    search.focus();
+    search.select();
+  } else if (event.key === "ArrowDown" || event.key === "ArrowUp") {
+    moveInTable(event);
+  }
+});
+
+document.addEventListener("click", (event) => {
+  const copy = event.target.closest("[data-copy]");
+  if (copy) copyCommand(copy);
+  if (event.target.closest("[data-theme-switch]")) switchTheme();
+});
+
+document.addEventListener("input", (event) => {
+  if (event.target.matches("[data-flag]")) fillCommand(event.target.form);
+});
+
+document.addEventListener("DOMContentLoaded", () => {
+  fillCommands();
+  const button = document.getElementById("freshness");
+  if (button) new Stream(button, document.getElementById("stale"));
+});
+
+root.dataset.script = "";
+if (storedTheme()) root.dataset.theme = storedTheme();

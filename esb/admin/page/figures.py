@@ -1,0 +1,146 @@
+"""The figures of routes and targets as the overview and the map show them. Pure functions."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from msgspec import Struct
+
+from esb.admin.page.problems import SEVERITIES, Problem, list_problems
+from esb.runtime.traffic_meter import KEPT_MINUTES
+
+Values = Mapping[str, Any]
+
+_OF_TARGET: Final = {"failing": "target fails", "paused": "target paused", "attention": "attention"}
+
+
+class State(Struct, frozen=True):
+    """The tone of a state, which gives its icon and colour, and its word."""
+
+    tone: str
+    word: str
+
+    @property
+    def rank(self) -> int:
+        """The worst state has the lowest rank."""
+        return SEVERITIES.index(self.tone) if self.tone in SEVERITIES else len(SEVERITIES)
+
+
+class Rates(Struct, frozen=True):
+    """`series` has the count of each minute and ends with that of the last 60 seconds. `error_rate` is the share of
+    failed attempts; None without any attempt."""
+
+    series: Sequence[int]
+    attempts: int = 0
+    failures: int = 0
+
+    @property
+    def per_minute(self) -> int:
+        return self.series[-1]
+
+    @property
+    def error_rate(self) -> float | None:
+        return self.failures / self.attempts if self.attempts else None
+
+
+class Row(Struct, frozen=True):
+    """A route or a target: its entries in the status and in the traffic, and its held items by kind."""
+
+    name: str
+    state: State
+    status: Values
+    traffic: Values
+    held: Mapping[str, int]
+    now: float
+
+    @property
+    def rates(self) -> Rates:
+        return sum_rates([self.traffic], self.now)
+
+
+class Overview(Struct, frozen=True):
+    """The whole bus. Routes and targets with the worst state come first. `links` has the traffic of "ROUTE TARGET"."""
+
+    status: Values
+    problems: Sequence[Problem]
+    routes: Sequence[Row]
+    targets: Sequence[Row]
+    links: Mapping[str, Values]
+    held: Mapping[str, int]
+    now: float
+
+    @property
+    def rates(self) -> Rates:
+        return sum_rates([row.traffic for row in self.routes], self.now)
+
+    @property
+    def today(self) -> int:
+        return sum(row.traffic.get("today", 0) for row in self.routes)
+
+
+def build_overview(status: Values, traffic: Values, held: Mapping[str, Sequence[Values]], now: float) -> Overview:
+    """From the responses of `/status` and `/traffic`, and the groups of `/held/{kind}` by kind."""
+    problems = list_problems(status, traffic, held)
+    states, counts = _find_states(problems), _count_held(held)
+    well = State("ok", "ok") if status["running"] else State("idle", "stopped")
+
+    def list_rows(kind: str) -> list[Row]:
+        figures = {item["name"]: item for item in traffic[f"{kind}s"]}
+        rows = [
+            Row(name, states.get(key, well), item, figures.get(name, {}), counts.get(key, Counter()), now)
+            for item in status[f"{kind}s"]
+            for name, key in [(item["name"], f"{kind}.{item['name']}")]
+        ]
+        return sorted(rows, key=lambda row: row.state.rank)
+
+    links = {item["name"]: item for item in traffic["links"]}
+    return Overview(status, problems, list_rows("route"), list_rows("target"), links, counts.get("", Counter()), now)
+
+
+def sum_rates(entries: Sequence[Values], now: float) -> Rates:
+    """The rates of entries of `/traffic` together."""
+    series, first = [0] * KEPT_MINUTES, int(now // 60) - KEPT_MINUTES
+    attempts = failures = last_minute = 0
+    for entry in filter(None, entries):
+        for minute, count in entry["minutes"].items():
+            if 0 <= (index := int(minute) - first) < KEPT_MINUTES:
+                series[index] += count
+        last_minute += entry["last_minute"]
+        attempts += entry["attempts"]
+        failures += entry["failures"]
+    return Rates([*series, last_minute], attempts, failures)
+
+
+def _find_states(problems: Sequence[Problem]) -> dict[str, State]:
+    """The state of each component that a problem concerns: that of the worst one."""
+    states: dict[str, State] = {}
+    for problem in problems:
+        states.setdefault(problem.component, State(problem.severity, problem.severity))
+        word = _OF_TARGET[problem.severity] if problem.component.startswith("target.") else problem.severity
+        for route in problem.routes:
+            states.setdefault(f"route.{route['name']}", State(problem.severity, word))
+    return states
+
+
+def _count_held(held: Mapping[str, Sequence[Values]]) -> dict[str, Counter[str]]:
+    """The held items of each component by kind; "" has those of the whole bus."""
+    counts: dict[str, Counter[str]] = {}
+    for kind, groups in held.items():
+        for group in groups:
+            for component in ("", f"route.{group['route']}", f"target.{group['target']}"):
+                counts.setdefault(component, Counter())[kind] += group["count"]
+    return counts
+
+
+def filter_rows(rows: Sequence[Row], text: str) -> Sequence[Row]:
+    """The rows whose name, owner, description, state or targets contain each word of the text."""
+    words = text.casefold().split()
+
+    def matches(row: Row) -> bool:
+        parts = [row.name, row.state.word, row.status.get("owner", ""), row.status["about"], *row.status.get("to", ())]
+        searched = " ".join(parts).casefold()
+        return all(word in searched for word in words)
+
+    return [row for row in rows if matches(row)] if words else rows

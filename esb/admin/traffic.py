@@ -1,0 +1,89 @@
+"""The traffic of routes and targets, and their connections. All figures are counts, so that those of several workers
+and nodes can be added."""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Any, Final
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.serializers import format_time
+from esb.config.sections.expressions import bus_time_zone
+from esb.config.tools.graph import build_graph
+from esb.runtime.bus import Bus
+from esb.runtime.traffic_meter import TrafficMeter
+from esb.store.operator import route_figures
+from esb.store.retention import HOUR_S
+
+ERROR_MINUTES: Final = 5
+"""`attempts` and `failures` are those of so many minutes, and of the present one."""
+
+Figures = defaultdict[Any, dict[str, Any]]
+
+
+async def read_traffic(control: ControlBus, request: Mapping[str, Any]) -> Any:
+    """Routes, targets and the links between them, each only if it has a figure."""
+    now, bus = control.current_time, control.bus
+    midnight = datetime.fromtimestamp(now, bus_time_zone(control.config)).replace(
+        hour=0, minute=0, second=0, microsecond=0
+    )
+    routes, targets, links = _no_figures(), _no_figures(), _no_figures()
+    today = await control.query(route_figures.count_accepted, math.ceil(midnight.timestamp() / HOUR_S))
+    for name, count in today.items():
+        routes[name]["today"] = count
+    for name, item in (await control.query(route_figures.read_oldest_open)).items():
+        routes[name]["oldest" if item.is_exact else "oldest_hour"] = format_time(item.at)
+    if bus is not None:
+        _add_rates(bus.traffic, int(now // 60), routes, targets, links)
+    return {
+        "routes": [{"name": name, **figures} for name, figures in routes.items()],
+        "targets": [{"name": name, **figures} for name, figures in targets.items()],
+        "links": [{"name": f"{route} {target}", **figures} for (route, target), figures in links.items()],
+        "failing": [] if bus is None else _list_failing(bus),
+    }
+
+
+def _no_figures() -> Figures:
+    return defaultdict(lambda: {"last_minute": 0, "attempts": 0, "failures": 0, "minutes": {}})
+
+
+def _add_rates(meter: TrafficMeter, present: int, routes: Figures, targets: Figures, links: Figures) -> None:
+    for (event, route, target), count in meter.last_minute().items():
+        if event == "accepted":
+            routes[route]["last_minute"] += count
+        elif event == "delivered":
+            targets[target]["last_minute"] += count
+            links[route, target]["last_minute"] += count
+    for minute, counts in meter.by_minute().items():
+        name, is_recent = str(minute), minute >= present - ERROR_MINUTES
+        for (event, route, target), count in counts.items():
+            if event != "failed":
+                minutes = (targets[target] if target else routes[route])["minutes"]
+                minutes[name] = minutes.get(name, 0) + count
+            if event != "accepted" and is_recent:
+                for figures in (routes[route], targets[target], links[route, target]):
+                    figures["attempts"] += count
+                    figures["failures"] += count if event == "failed" else 0
+
+
+def _list_failing(bus: Bus) -> list[dict[str, str]]:
+    """Since when each component is not well."""
+    since = {name: item.since for name, item in bus.services.healths.items() if item.state != "up"}
+    for target, at in bus.traffic.failing_since.items():
+        since[f"target.{target}"] = min(at, since.get(f"target.{target}", at))
+    return [{"name": name, "first": format_time(at)} for name, at in since.items()]
+
+
+async def read_graph(control: ControlBus, request: Mapping[str, Any]) -> Any:
+    """The systems and routes of the running configuration. `endings` are the cases that lead to no recipient."""
+    graph = build_graph(control.config)
+    endings = [
+        {"route": route.name, "case": case.name, "outcome": case.outcome.kind}
+        for route in control.config.routes.values()
+        for case in route.cases
+        if case.outcome is not None
+    ]
+    return {"systems": graph.systems, "routes": graph.routes, "endings": endings}

@@ -1,0 +1,64 @@
+"""The messages of each route since an hour, and its oldest open one. The cost does not grow with the backlog."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterator
+
+from msgspec import Struct
+
+from esb.store.outbox.accounting import CLOSED_STATES, IS_PROBE, ORIGIN_ENTRIES, PROBED_MESSAGES
+from esb.store.retention import HOUR_S
+
+MAX_SEARCHED_ROWS = 500
+"""The rows that are searched at the head of each queue. An index by route would slow down every commit."""
+
+_ORIGINS = tuple(ORIGIN_ENTRIES.values())
+_ACCEPTED = f"""SELECT name, sum(n) FROM (
+SELECT name, n FROM account WHERE book = 'messages' AND hour >= :hour AND entry IN {_ORIGINS}
+UNION ALL SELECT route, -count(*) FROM message WHERE {IS_PROBE} AND accepted_at >= :hour * {HOUR_S} GROUP BY 1
+UNION ALL SELECT name, -n FROM account WHERE book = '{PROBED_MESSAGES}' AND hour >= :hour) GROUP BY 1"""
+_OPEN_HOURS = f"""SELECT name, min(hour) FROM (
+SELECT name, hour FROM account WHERE book = 'messages' AND entry IN {(*_ORIGINS, *CLOSED_STATES)}
+GROUP BY name, hour HAVING sum(iif(entry IN {_ORIGINS}, n, -n)) > 0) GROUP BY name"""
+_OF_QUEUE = """SELECT m.route, min(m.accepted_at) FROM (SELECT message FROM delivery WHERE target = ? AND {} LIMIT ?) d
+CROSS JOIN message m ON m.id = d.message GROUP BY 1"""
+_QUEUES = (
+    "state = 'due' AND due IS NOT NULL ORDER BY due, id",
+    "state = 'due' AND attempts > 0 ORDER BY id",
+    "state = 'forwarded' ORDER BY id",
+)
+_UNPLANNED = """SELECT route, min(accepted_at) FROM (
+SELECT route, accepted_at FROM message WHERE stage <> '' ORDER BY id LIMIT ?) GROUP BY 1"""
+_PARKED = """SELECT route, (SELECT min(accepted_at) FROM held WHERE (state, route, target, fingerprint) =
+(g.state, g.route, g.target, g.fingerprint)) FROM held_group g WHERE state = 'parked'"""
+
+
+class OldestOpen(Struct, frozen=True):
+    """When a message was accepted. Without `is_exact` it is the beginning of its hour or day in the accounting."""
+
+    at: float
+    is_exact: bool
+
+
+def count_accepted(db: sqlite3.Connection, hour: int) -> dict[str, int]:
+    """The messages of each route in this hour and later. Probe messages are left out."""
+    return dict(db.execute(_ACCEPTED, {"hour": hour}))
+
+
+def read_oldest_open(db: sqlite3.Connection, max_rows: int = MAX_SEARCHED_ROWS) -> dict[str, OldestOpen]:
+    """The oldest open message of each route that has one."""
+    hours: dict[str, int] = dict(db.execute(_OPEN_HOURS))
+    found = {route: OldestOpen(hour * HOUR_S, False) for route, hour in hours.items()}
+    for route, at in sorted(_search_queues(db, max_rows) if hours else (), reverse=True):
+        if hours.get(route) == at // HOUR_S:
+            found[route] = OldestOpen(at, True)
+    return found
+
+
+def _search_queues(db: sqlite3.Connection, max_rows: int) -> Iterator[tuple[str, float]]:
+    yield from db.execute(_UNPLANNED, (max_rows,)).fetchall()
+    yield from db.execute(_PARKED).fetchall()
+    for (target,) in db.execute("SELECT target FROM waiting WHERE rows > 0").fetchall():
+        for queue in _QUEUES:
+            yield from db.execute(_OF_QUEUE.format(queue), (target, max_rows)).fetchall()

@@ -1,0 +1,15 @@
+"""Reads one page of a running bus, without a browser."""
+
+from __future__ import annotations
+
+from aiohttp.test_utils import TestClient, TestServer
+
+from esb.admin.http_api import AdminApi
+from esb.admin.metrics import Metrics
+from esb.runtime.bus import Bus
+
+
+async def read_page(bus: Bus, path: str) -> str:
+    async with TestClient(TestServer(AdminApi(bus, Metrics()).build_application())) as client:
+        response = await client.get(path, raise_for_status=True)
+        return await response.text()
