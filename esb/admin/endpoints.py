@@ -763,7 +763,11 @@ def openapi_document(name: str, version: str) -> dict[str, Any]:
         "openapi": "3.1.0",
         "info": {"title": f"esb {name}: the control bus", "version": version},
         "paths": paths,
-        "components": {"schemas": {"Problem": _PROBLEM}},
+        "security": [{"key": []}],
+        "components": {
+            "schemas": {"Problem": _PROBLEM},
+            "securitySchemes": {"key": {"type": "http", "scheme": "bearer"}},
+        },
     }
 
 
@@ -797,6 +801,8 @@ def _operation(endpoint: Endpoint) -> dict[str, Any]:
         responses["4XX"] = {"description": endpoint.rejection, **problem}
     operation: dict[str, Any] = {
         "summary": endpoint.about,
+        "x-role": endpoint.needed_role,
+        "x-payloads": endpoint.payloads,
         "operationId": "_".join([endpoint.method.lower(), *re.findall(r"\w+", endpoint.path)]),
         "parameters": [
             {"name": item.name, "in": item.place, "required": item.required, "schema": dict(item.schema)}

@@ -6,8 +6,10 @@ from __future__ import annotations
 
 import http.client
 import json
+import math
 import os
 import re
+import secrets
 import shutil
 import signal
 import socket
@@ -21,6 +23,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+from esb.config.credentials import hash_password
+
 ROOT = Path(__file__).resolve().parents[2]
 HERE = Path(__file__).resolve().parent
 RABBIT = "--rabbit" in sys.argv
@@ -28,6 +32,9 @@ ROOM = ROOT / ".build" / ("demo-rabbit" if RABBIT else "demo")
 ESB = str(Path(sys.executable).parent / "esb")
 ORDERS = 60
 ROWS = 40
+TRICKLE, LEDGER_DOWN_FOR = 3000, 250
+"""Orders that come while the bus is kept running, and how many of them find the ledger down."""
+CUSTOMERS = ("ACME", "Huber GmbH", "Nordwind AS", "ACME", "Rossi S.p.A.", "Okafor Ltd", "ACME")
 CANARY = """canary = { table = "routes.next.toml", share = "20%", sticky_by = '{body.Order["@id"]}',
   undo_if = ["output differs > 1%"] }"""
 TRIED = (71, 72, 73)
@@ -68,6 +75,10 @@ def call(url: str, body: bytes | None = None) -> tuple[int, Any]:
         return 0, None
 
 
+class NotAcknowledged(SystemExit):
+    """The bus has not taken an order."""
+
+
 class CutShort(SystemExit):
     """Somebody has enough: everything that was started is ended."""
 
@@ -86,6 +97,7 @@ class Demo:
         self.broker = broker
         self.http, self.shop, self.ledger, self.admin = free_ports(4)
         self.processes: list[subprocess.Popen[bytes]] = []
+        self.password = secrets.token_hex(6)
         self.acknowledged: set[str] = set()
 
     def prepare(self) -> None:
@@ -94,10 +106,19 @@ class Demo:
         table = (ROOT / "routes.toml").read_text()
         for old, new in ((8080, self.http), (9001, self.shop), (9002, self.ledger)):
             table = table.replace(f"127.0.0.1:{old}", f"127.0.0.1:{new}")
-        (ROOM / "routes.toml").write_text(table)
+        table = table.replace("[bus]\n", f'[bus]\nadmin = "127.0.0.1:{self.admin}"\n', 1)
+        (ROOM / "routes.toml").write_text(table + self.users())
         say("1. The table is checked before anything runs: esb check")
         esb("check")
         say("   clean; and its own tests pass: " + esb("test").strip().splitlines()[-1])
+
+    def users(self) -> str:
+        """One user for each role, named after it. The viewer sees no payloads."""
+        hashed = hash_password(self.password)
+        return "".join(
+            f'\n[user.{role}]\nrole = "{role}"\npayloads = {json.dumps(role != "viewer")}\npassword_hash = "{hashed}"\n'
+            for role in ("viewer", "operator", "admin")
+        )
 
     def start(self, *command: str) -> subprocess.Popen[bytes]:
         with (ROOM / "run.log").open("ab") as log:
@@ -150,9 +171,9 @@ class Demo:
             f"2. A branch office drops a CSV with {ROWS} rows; line 13 lacks a field, line 25 has a quantity of 'many'."
         )
 
-    def post(self, number: int) -> None:
+    def post(self, number: int, customer: str = "ACME") -> None:
         """Posts one XML order until its fate is known: its own number is its key, so a resend changes nothing."""
-        customer = "unknown" if number == 5 else "ACME"
+        customer = "unknown" if number == 5 else customer
         total = "25000.00" if number % 10 == 0 else f"{number}.90"
         order = (
             f'<Order id="X{number}"><Customer>{customer}</Customer><Total>{total}</Total>'
@@ -164,7 +185,7 @@ class Demo:
                 self.acknowledged.add(f"X{number}")
                 return
             time.sleep(0.1)
-        raise SystemExit(f"order X{number} was not acknowledged")
+        raise NotAcknowledged(f"order X{number} was not acknowledged")
 
     def taken(self, port: int) -> dict[str, Any]:
         _, answer = call(f"http://127.0.0.1:{port}/taken")
@@ -173,7 +194,7 @@ class Demo:
     def story(self, keep: bool) -> None:
         self.prepare()
         shop = self.targets(True, False)
-        self.targets(False, True)
+        ledger = self.targets(False, True)
         bus = self.bus()
         self.drop_rows()
         say(f"3. A partner posts {ORDERS} XML orders; the shop goes down, then the bus is killed (SIGKILL).")
@@ -201,7 +222,7 @@ class Demo:
         self.dead_letter()
         self.page()
         if keep:
-            self.stay()
+            self.stay(ledger)
         bus.send_signal(signal.SIGTERM)
         bus.wait(40)
         say(f"9. SIGTERM: the bus drained and ended with exit code {bus.returncode}.")
@@ -289,11 +310,27 @@ class Demo:
         page.write_text(esb("status", "--html"))
         say(f"8. A page to look at: {page.relative_to(ROOT)}")
 
-    def stay(self) -> None:
-        """Until Ctrl-C or SIGTERM, after which the story goes on to its end."""
-        say(f"   The bus goes on running: http://127.0.0.1:{self.http}/orders takes orders (Ctrl-C ends it).")
+    def stay(self, ledger: subprocess.Popen[bytes]) -> None:
+        """Until Ctrl-C or SIGTERM, after which the story goes on to its end. The page gets something to show."""
         with suppress(CutShort):
+            ledger.kill()
+            call(f"http://127.0.0.1:{self.shop}/forget", b"")
+            for number, customer in enumerate(("unknown", "closed", "unknown", "ACME", "unknown", "ACME"), 97):
+                self.post(number, customer)
+            say(f"   Open http://127.0.0.1:{self.admin}/ and sign in as admin, operator or viewer.")
+            say(f"   The password is {self.password}. The ledger is down now, and the shop refuses three orders.")
+            say(f"   The bus goes on running: http://127.0.0.1:{self.http}/orders takes orders (Ctrl-C ends it).")
+            self.trickle()
             signal.pause()
+
+    def trickle(self) -> None:
+        """Orders in waves, for about an hour. The ledger comes back after some minutes."""
+        for count in range(TRICKLE):
+            time.sleep(1.2 + math.sin(count / 25))
+            with suppress(NotAcknowledged):  # somebody may have paused the route
+                self.post(1000 + count, CUSTOMERS[count % len(CUSTOMERS)])
+            if count == LEDGER_DOWN_FOR:
+                self.targets(False, True)
 
     def end(self) -> None:
         for process in self.processes:

@@ -1,7 +1,7 @@
 """Two small HTTP targets for the demo: a shop that takes orders and remembers them by delivery id, and a ledger.
 
 usage: targets.py SHOP_PORT LEDGER_PORT [HOST]   (a port 0: not that one; GET /taken answers what was taken; the shop
-says 422 to customer "unknown" until POST /learn)"""
+says 422 to customer "unknown" until POST /learn, and again after POST /forget)"""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ class Shop:
     async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
         if request.path == "/taken":
             return web.json_response({"taken": list(self.taken.values()), "repeats": self.repeats})
-        if request.path == "/learn":
-            self.picky = False
+        if request.path in ("/learn", "/forget"):
+            self.picky = request.path == "/forget"
             return web.Response(text="learnt")
         order = json.loads(await request.read())
         if self.picky and order.get("customer") == "unknown":

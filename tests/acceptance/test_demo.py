@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 import subprocess
 import sys
 import time
+import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -67,6 +69,10 @@ def test_the_demo_on_rabbitmq_loses_nothing_and_ends_by_ctrl_c_with_all_its_proc
         said = read_until(process, "The bus goes on running")
         assert "60 orders were acknowledged, 60 arrived in the archive, 0 are lost." in said
         assert "balanced = true" in said
+        address, password = re.findall(r"Open (\S+) and .*\n.*password is (\w+)", said)[0]
+        browser = urllib.request.build_opener(urllib.request.HTTPCookieProcessor())
+        with browser.open(f"{address}login", f"user=viewer&key={password}".encode(), timeout=60) as page:
+            assert b"order-files" in page.read()
         assert any("rabbitmq" in name for name in left_over("demo-rabbit", "demo-broker"))
         os.killpg(process.pid, signal.SIGINT)
         assert process.stdout is not None

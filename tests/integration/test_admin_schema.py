@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import subprocess
 import sys
 import time
 import urllib.request
 from pathlib import Path
+from typing import Any
 
 from house_process import House
 from ports import free_port
+from users import USERS, key_of
 
 TABLE = """
 esb = 1
@@ -42,25 +45,42 @@ def wait(port: int, house: House) -> None:
     raise AssertionError(house.tail())
 
 
-def test_no_question_the_document_allows_is_answered_with_a_fault(tmp_path: Path) -> None:
+def fetch(port: int, path: str) -> Any:
+    request = urllib.request.Request(f"http://127.0.0.1:{port}{path}", headers={"Authorization": f"Bearer {KEY}"})
+    with urllib.request.urlopen(request, timeout=60) as response:
+        return json.load(response)
+
+
+def run_schemathesis(folder: Path, port: int, examples: int, *options: str) -> None:
+    done = subprocess.run(
+        [
+            str(Path(sys.executable).parent / "schemathesis"), "run", "openapi.json", "--url",
+            f"http://127.0.0.1:{port}", "--checks", "not_a_server_error,status_code_conformance,"
+            "content_type_conformance,response_schema_conformance", "--max-examples", str(examples), "--phases",
+            "fuzzing", "--seed", "1", "--no-color", "--generation-with-security-parameters", "false", *options,
+        ],
+        cwd=folder, capture_output=True, text=True, timeout=400, check=False,
+    )  # fmt: skip
+    assert done.returncode == 0, done.stdout[-4000:] + done.stderr
+
+
+def test_no_question_the_document_allows_is_answered_with_a_fault_with_or_without_rights(tmp_path: Path) -> None:
     port = free_port()
-    (tmp_path / "routes.toml").write_text(TABLE.format(port=port))
+    (tmp_path / "routes.toml").write_text(TABLE.format(port=port) + USERS)
     house = House(tmp_path, env={"ADMIN_KEY": KEY})
     house.start()
     try:
         wait(port, house)
-        done = subprocess.run(
-            [
-                str(Path(sys.executable).parent / "schemathesis"), "run", f"http://127.0.0.1:{port}/openapi.json",
-                "-H", f"Authorization: Bearer {KEY}", "--checks", "not_a_server_error,status_code_conformance,"
-                "content_type_conformance,response_schema_conformance", "--max-examples", "15", "--phases", "fuzzing",
-                "--exclude-path", "/drain", "--exclude-path", "/backup", "--seed", "1", "--no-color",
-            ],
-            cwd=tmp_path, capture_output=True, text=True, timeout=200, check=False,
-        )  # fmt: skip
+        (tmp_path / "openapi.json").write_text(json.dumps(fetch(port, "/openapi.json")))
+        journal = fetch(port, "/actions")
+        run_schemathesis(tmp_path, port, 1)
+        run_schemathesis(tmp_path, port, 3, "-H", f"Authorization: Bearer {key_of('vera')}")
+        assert fetch(port, "/actions") == journal
+        assert fetch(port, "/status")["accepting"]
+        harmless = ("--exclude-path", "/drain", "--exclude-path", "/backup")
+        run_schemathesis(tmp_path, port, 8, "-H", f"Authorization: Bearer {key_of('ada')}", *harmless)
     finally:
         code = house.stop()
-    assert done.returncode == 0, done.stdout[-4000:]
     assert code == 0
 
 
