@@ -116,7 +116,7 @@ class AdminApi:
         """Checks the host. Every error becomes problem+json without internal details."""
         try:
             if self._hosts and re.sub(r":\d*$", "", request.host).lower() not in self._hosts:
-                raise web.HTTPMisdirectedRequest
+                raise web.HTTPMisdirectedRequest(reason="this host name is not in [bus] admin_hosts")
             response: web.StreamResponse = await handler(request)
         except web.HTTPException as error:
             response = json_response(error.status, problem(error.status, f"C{error.status}", error.reason))
