@@ -70,6 +70,8 @@ SEARCHES: dict[str, dict[str, str]] = {
     "dead at a common target": {"target": "erp", "state": "dead"},
     "expired at a common target": {"target": "erp", "state": "expired"},
     "an old hour": {"since": str(START), "until": str(START + 3600)},
+    "a rare text in a route": {"q": "orders-4711.csv", "route": "r1"},
+    "a text in a rare route": {"q": ".csv", "route": "rare"},
     "text, route and target": {"q": "422", "route": "r3", "target": "erp"},
 }
 

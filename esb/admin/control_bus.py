@@ -26,6 +26,7 @@ from esb.admin.request_parsing import (
     BusNotRunning,
     check_name,
     parse_action,
+    parse_cut,
     parse_integer,
     parse_limit,
     parse_time,
@@ -355,7 +356,7 @@ class ControlBus:
         body = await self.access.read_body(journey.body, journey.body_file)
         redactor = (await self.redactor(request, f"message {journey.message.uid}")).with_message(body, journey.media)
         sent = await self.query(sent_records.read_records, journey.message.row)
-        cut = None if request.get("body") else PREVIEW_BYTES
+        cut = parse_cut(request) if request.get("body") else PREVIEW_BYTES
         response = {
             **message_json(journey.message, redactor),
             "caller": journey.caller,
@@ -378,7 +379,7 @@ class ControlBus:
             "next": journey_next_step(journey),
         }
         if request.get("body"):
-            response["body"] = await redactor.redact_body(body, journey.media)
+            response["body"] = await redactor.redact_body(body, journey.media, cut)
         return response
 
     async def list_waiting(self, request: Mapping[str, Any]) -> Any:

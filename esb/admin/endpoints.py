@@ -272,7 +272,7 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
         payloads="partly",
         about="One message with its decisions, deliveries and attempts",
         handler=ControlBus.show_message,
-        parameters=(_ID, _WITH_BODY, *_UNMASK),
+        parameters=(_ID, _WITH_BODY, Parameter("cut", "query", {"type": "integer", "minimum": 1}), *_UNMASK),
     ),
     Endpoint(
         method="GET",

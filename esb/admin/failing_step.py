@@ -17,7 +17,7 @@ from esb.store import DeadLetterRecord
 from esb.store.outbox.engine_queries import message_with_answers
 from esb.store.records import NewBody, OpenMessage
 
-_UNSAFE_CLASSES = ("fault", "timeout", "poison")
+UNSAFE_CLASSES = ("fault", "timeout", "poison")
 """Error classes of messages that may harm the process and are not planned again only to be shown."""
 
 
@@ -39,7 +39,7 @@ async def replay_to_failure(bus: Bus, record: DeadLetterRecord, data: bytes) -> 
     """The body of the message where its planning failed. None when it may harm the process, or when its configuration
     can no longer be built."""
     journey = record.journey
-    if error_class_of(record) in _UNSAFE_CLASSES:
+    if error_class_of(record) in UNSAFE_CLASSES:
         return None
     planner = await bus.planners.planner(journey.message.route, journey.table_hash)
     if planner is None:

@@ -27,7 +27,12 @@ def error_class_of(record: DeadLetterRecord) -> str:
         return record.kind
     if letter.state == "unmatched":
         return "unroutable"
-    return _CLASS_OF_CODE.get(record.code) or _CLASS_OF_CODE.get(record.code[:3]) or ("invalid" if record.code else "")
+    return class_of_code(record.code)
+
+
+def class_of_code(code: str) -> str:
+    """The error class of an error in planning, by its code."""
+    return _CLASS_OF_CODE.get(code) or _CLASS_OF_CODE.get(code[:3]) or ("invalid" if code else "")
 
 
 def dead_letter_next_step(record: DeadLetterRecord, *, edited: bool = False) -> str:

@@ -121,6 +121,14 @@ def parse_limit(request: Mapping[str, Any], default: int) -> int:
     return limit
 
 
+def parse_cut(request: Mapping[str, Any]) -> int | None:
+    """The number of characters after which bodies are cut; None for whole bodies. Raises BadRequest."""
+    cut = parse_integer(request.get("cut"))
+    if cut is not None and cut < 1:
+        raise BadRequest("cut must be at least 1")
+    return cut
+
+
 def check_unicode(request: Mapping[str, Any]) -> None:
     """Raises BadRequest for a text that could be neither stored nor shown, as from a terminal in Latin-1."""
     for name, value in request.items():

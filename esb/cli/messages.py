@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 import click
 
+from esb.admin.message_words import MADE_WORDS, format_case, format_decision, format_failure
 from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option, table_options, unmask_option
 from esb.cli.output import CommandError, print_next, print_response, print_table
@@ -17,12 +18,6 @@ from esb.cli.replay import replay_messages
 from esb.cli.sent import print_sent
 from esb.cli.terminal import print_line, print_text
 from esb.redaction import printable
-
-MADE_WORDS = {
-    "part": "part of", "gathered": "gathered from", "replay": "replay of", "route": "passed on from",
-    "call": "request of", "tap": "copy of", "event": "event of",
-}  # fmt: skip
-"""How a message was made from another one."""
 
 MAX_CASES = 12
 """Cases of one message that are printed."""
@@ -139,7 +134,7 @@ def print_message(response: Any) -> None:
     if response["parts"]:
         print_line(f"parts: {' '.join(f'{state}={n}' for state, n in response['parts'].items())}")
     if response["trace"]:
-        print_line(f"decision: {_format_decision(response['trace'])}")
+        print_line(f"decision: {format_decision(response['trace'])}")
     print_cases(response["cases"])
     for item in response["deliveries"]:
         print_line(f"-> {item['id']}  {item['state']}  attempts {item['attempts']}  {item['reason']}")
@@ -165,12 +160,6 @@ def format_wait(waits: Any) -> str:
     return f"waits: {printable(waits['why'])}; since {waits['since']}; until: {until}; to do: {printable(waits['do'])}"
 
 
-def format_failure(attempt: Any, target: str) -> str:
-    """`transient D410`, with the member that was tried for a target with members."""
-    member = attempt["place"].removeprefix("target.")
-    return f"{attempt['class']} {attempt['code']}{f' at {member}' if member not in ('', target) else ''}"
-
-
 def print_cases(cases: Sequence[Any]) -> None:
     """Prints every evaluated case with its result and the reason; of many cases the first ones and the last."""
     for case in cases if len(cases) <= MAX_CASES else cases[: MAX_CASES - 1]:
@@ -181,37 +170,7 @@ def print_cases(cases: Sequence[Any]) -> None:
 
 
 def _print_case(case: Any) -> None:
-    leaves = [f"{leaf['text']} is {'true' if leaf['true'] else 'false'}" for leaf in case["leaves"]]
-    why = f"{case['missing']} is missing" if case["missing"] else ", ".join(leaves) or "otherwise"
-    print_line(f"  {case['case']}: {'yes' if case['true'] else 'no'}, {why}")
-
-
-def _format_decision(trace: Mapping[str, Any]) -> str:
-    """The decisions in words: `row 3 (line 5): qty is not a number (M259)`. Empty values are left out."""
-    index, _, _, line = trace.get("part") or (None, None, None, None)
-    position = [] if index is None else [f"part {index}{'' if line is None else f' (line {line})'}"]
-    others = [
-        f"{'' if name == 'errors' else f'{name} '}{printable(_format_value(value))}"
-        for name, value in _non_empty(trace)
-        if name not in _DECISION_DETAILS
-    ]
-    return "; ".join([*position, *others])
-
-
-def _format_value(value: Any) -> str:
-    if isinstance(value, dict):
-        if "message" in value and "code" in value:  # a finding
-            return " ".join(filter(None, (value.get("place"), value["message"], f"({value['code']})")))
-        return ", ".join(f"{name}: {_format_value(item)}" for name, item in _non_empty(value))
-    return ", ".join(_format_value(item) for item in value) if isinstance(value, list) else str(value)
-
-
-def _non_empty(mapping: Mapping[str, Any]) -> list[tuple[str, Any]]:
-    return [(name, value) for name, value in mapping.items() if value not in (None, "", [], {})]
-
-
-_DECISION_DETAILS = ("part", "carry", "raw_json", "leaves")
-"""Decisions that are not printed, or are printed in another form."""
+    print_line(f"  {case['case']}: {'yes' if case['true'] else 'no'}, {format_case(case)}")
 
 
 @click.command(epilog="Example: esb tail --route orders --count 1")

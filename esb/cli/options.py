@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, TypeVar
 
 import click
 
 from esb.config.sections.environments import ENVIRONMENT_VARIABLE
+from esb.message.header_lines import parse_header_lines
 
 F = TypeVar("F", bound=Callable[..., Any])
-_HEADER: Final = re.compile(r"\s*([^\s=:]+)\s*[=:]\s*(.*?)\s*")
 
 
 def config_option(command: F) -> F:
@@ -108,10 +107,7 @@ def headers_option(command: Any) -> Any:
 def parse_headers(given: tuple[str, ...]) -> dict[str, str]:
     """Headers from `NAME=VALUE` or `NAME: VALUE`. Spaces around both are ignored, as in HTTP. Ends with 2 for
     others."""
-    headers: dict[str, str] = {}
-    for text in given:
-        found = _HEADER.fullmatch(text)
-        if found is None:
-            raise click.UsageError(f'"{text}" is not a header: it needs the form NAME=VALUE')
-        headers[found[1].lower()] = found[2]
-    return headers
+    try:
+        return parse_header_lines(given)
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None

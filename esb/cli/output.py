@@ -10,6 +10,7 @@ from typing import Any
 
 import click
 
+from esb.admin.message_words import format_outcome
 from esb.cli.local_time import with_local_times
 from esb.cli.terminal import print_json, print_line, print_text
 from esb.redaction import printable
@@ -144,15 +145,7 @@ def print_explanation(response: Any) -> None:
         print_line(f"    when {target} is down: {policy}")
     if response["key"] is not None:
         print_line(f"    once: {response['key']}{_DUPLICATE_NOTES[response['duplicate']]}")
-    print_line(f"=> {_format_outcome(response)}")
-
-
-def _format_outcome(response: Any) -> str:
-    """Where the message goes, or its final state with the reason."""
-    to = [line["name"] for line in response["lines"] if line["kind"] == "delivery" and line["taken"]]
-    if response["state"] == "open" and to:
-        return f"goes to {', '.join(to)}"
-    return " ".join(filter(None, (response["state"], response["code"], printable(response["reason"]))))
+    print_line(f"=> {format_outcome(response)}")
 
 
 def _print_line(line: Any) -> None:

@@ -18,6 +18,9 @@ from esb.errors import EsbError
 PAGE_MODULES: Final = (
     "overview",
     "bus_map",
+    "search",
+    "message",
+    "playground",
 )  # fmt: skip
 """The modules of this package that have `PAGES`."""
 RETRY_S: Final = 2

@@ -1,7 +1,7 @@
 """Finds messages by key, text, route, target, state and time. Never writes.
 
-A criterion that few messages meet is turned into a list of rows, by one pass over a narrow index. One that many
-messages meet is tested row by row, the newest first: then a page is full soon."""
+The newest messages are tested first. If they do not fill the page, a criterion that few messages meet is turned into a
+list of rows, by one pass over a narrow index. One that many messages meet is tested row by row."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from esb.store.outbox.file_names import fold_text
 from esb.store.outbox.rows import unpack_values
 from esb.store.sqlite.open_checks import primary_code
 
-MAX_LISTED_ROWS = 10_000
-"""Rows up to which a criterion becomes a list."""
+MAX_LISTED_ROWS = 5000
+"""The newest rows that are tested first, and the rows up to which a criterion becomes a list."""
 _STEPS_PER_CHECK = 1_000_000
 """SQLite's steps between two checks of the time. Each check waits for the interpreter lock of a busy bus."""
 
@@ -29,6 +29,7 @@ _DELIVERY_STATES: Final[Mapping[str, str]] = {
     "expired": "'expired'", "dropped": "'dropped'", "superseded": "'superseded'",
 }  # fmt: skip
 """The states of a delivery that a state means beside a target."""
+_ORDER = "ORDER BY m.accepted_at DESC, m.id DESC"
 _HELD = "SELECT message FROM delivery WHERE state IN ('dead', 'parked') AND state = :state"
 _FILE_NAME = "instr(f.name, :folded)"
 _MESSAGE_REASON = "r.reason <> '' AND r.reason LIKE :pattern ESCAPE '\\'"
@@ -111,8 +112,7 @@ def find_messages(db: sqlite3.Connection, search: Search, limit: int, seconds: f
     numbers: list[int] = []
     db.set_progress_handler(lambda: int(time.monotonic() >= deadline), _STEPS_PER_CHECK)
     try:
-        for (number,) in _select(db, search, limit):
-            numbers.append(number)  # the rows before an interruption count
+        numbers.extend(_select(db, search, limit))  # the rows before an interruption stay
     except sqlite3.Error as error:
         if primary_code(error) != sqlite3.SQLITE_INTERRUPT:
             raise
@@ -120,32 +120,52 @@ def find_messages(db: sqlite3.Connection, search: Search, limit: int, seconds: f
     finally:
         db.set_progress_handler(None, 0)
     listed = json.dumps(numbers)
-    query = f"{MESSAGE} WHERE m.id IN (SELECT value FROM json_each(?)) ORDER BY m.accepted_at DESC, m.id DESC"
+    query = f"{MESSAGE} WHERE m.id IN (SELECT value FROM json_each(?)) {_ORDER}"
     targets: dict[int, dict[str, str]] = {}
     for message, target, state in json.loads(db.execute(_TARGETS, (listed,)).fetchone()[0]):
         targets.setdefault(message, {})[target] = state
     return Found([message_row(row) for row in db.execute(query, (listed,))], targets, timed_out)
 
 
-def _select(db: sqlite3.Connection, search: Search, limit: int) -> sqlite3.Cursor:
+def _select(db: sqlite3.Connection, search: Search, limit: int) -> Iterator[int]:
     values = {**_parameters(search), "limit": limit, "most": MAX_LISTED_ROWS + 1}
     is_migrated = db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'message_time'").fetchone() is not None
     by_time = "INDEXED BY message_time" if is_migrated else ""
     terms = list(_filter_terms(search))
     groups = [group for group in (_content_criteria(search), _target_criteria(search)) if group]
-    count = f"SELECT count(*) FROM (SELECT 1 FROM message m {by_time} WHERE {' AND '.join(terms)} LIMIT :most)"
-    is_scanned = bool(search.text or search.target) and not (search.uid or search.keys)
-    is_narrow = is_scanned and db.execute(count, values).fetchone()[0] <= MAX_LISTED_ROWS
+    if groups and not (search.uid or search.keys):
+        newest = _read_list(db, _query(by_time, terms, ":most"), values)
+        tests = [_listed(newest, values), *map(_any_test, groups)]
+        found = _read_list(db, _query("NOT INDEXED", tests, ":limit"), values)
+        if len(found) == limit or len(newest) <= MAX_LISTED_ROWS:
+            yield from found
+            return
     is_listed = False
     for group in groups:
-        if is_narrow or is_listed:
-            terms.append(f"({' OR '.join(item.test for item in group)})")
-        else:
-            term, is_listed = _as_term(db, group, values)
-            terms.append(term)
-    source = f"message m {'NOT INDEXED' if is_listed else by_time}"
-    order = "ORDER BY m.accepted_at DESC, m.id DESC LIMIT :limit"
-    return db.execute(f"SELECT m.id FROM {source} WHERE {' AND '.join(terms)} {order}", values)
+        term, is_listed = (_any_test(group), True) if is_listed else _as_term(db, group, values)
+        terms.append(term)
+    yield from (row for (row,) in db.execute(_query("NOT INDEXED" if is_listed else by_time, terms, ":limit"), values))
+
+
+def _query(index: str, terms: Sequence[str], limit: str) -> str:
+    return f"SELECT m.id FROM message m {index} WHERE {' AND '.join(terms)} {_ORDER} LIMIT {limit}"
+
+
+def _read_list(db: sqlite3.Connection, query: str, values: Mapping[str, Any]) -> list[int]:
+    """All rows of a query in one step: each step has to win the interpreter lock from a busy event loop."""
+    packed = db.execute(f"WITH found (id) AS ({query}) SELECT json_group_array(id) FROM found", values).fetchone()[0]
+    return list(json.loads(packed))
+
+
+def _listed(numbers: Sequence[int], values: dict[str, Any]) -> str:
+    """The term for these rows. Adds its value."""
+    name = f"rows{len(values)}"
+    values[name] = json.dumps(numbers)
+    return f"m.id IN (SELECT value FROM json_each(:{name}))"
+
+
+def _any_test(group: Sequence[Criterion]) -> str:
+    return f"({' OR '.join(item.test for item in group)})"
 
 
 def _as_term(db: sqlite3.Connection, group: Sequence[Criterion], values: dict[str, Any]) -> tuple[str, bool]:
@@ -153,15 +173,12 @@ def _as_term(db: sqlite3.Connection, group: Sequence[Criterion], values: dict[st
     numbers: list[int] = []
     tests: list[str] = []
     for item in group:
-        query = f"WITH found (id) AS ({item.rows} LIMIT :most) SELECT json_group_array(id) FROM found"
-        found = json.loads(db.execute(query, values).fetchone()[0])
+        found = _read_list(db, f"{item.rows} LIMIT :most", values)
         if len(found) > MAX_LISTED_ROWS:
             tests.append(f"(+m.id <= {max(found)} AND {item.test})" if "DESC" in item.rows else item.test)
         else:
             numbers += found
-    name = f"rows{len(values)}"
-    values[name] = json.dumps(numbers)
-    listed = f"m.id IN (SELECT value FROM json_each(:{name}))"
+    listed = _listed(numbers, values)
     return (f"({' OR '.join([f'+{listed}', *tests])})", False) if tests else (listed, True)
 
 

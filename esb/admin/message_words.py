@@ -1,0 +1,61 @@
+"""Words for what happened to a message, from the responses of the API. Commands and pages share them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from esb.redaction import printable
+
+MADE_WORDS = {
+    "part": "part of", "gathered": "gathered from", "replay": "replay of", "route": "passed on from",
+    "call": "request of", "tap": "copy of", "event": "event of",
+}  # fmt: skip
+"""How a message was made from another one."""
+
+_DECISION_DETAILS = ("part", "carry", "raw_json", "leaves")
+"""Decisions that are not printed, or are printed in another form."""
+
+
+def format_failure(attempt: Any, target: str) -> str:
+    """`transient D410`, with the member that was tried for a target with members."""
+    member = attempt["place"].removeprefix("target.")
+    return f"{attempt['class']} {attempt['code']}{f' at {member}' if member not in ('', target) else ''}"
+
+
+def format_outcome(response: Any) -> str:
+    """Where the message goes, or its final state with the reason."""
+    to = [line["name"] for line in response["lines"] if line["kind"] == "delivery" and line["taken"]]
+    if response["state"] == "open" and to:
+        return f"goes to {', '.join(to)}"
+    return " ".join(filter(None, (response["state"], response["code"], printable(response["reason"]))))
+
+
+def format_case(case: Any) -> str:
+    """Why a case was true or not, by the stored decision."""
+    leaves = [f"{leaf['text']} is {'true' if leaf['true'] else 'false'}" for leaf in case["leaves"]]
+    return f"{case['missing']} is missing" if case["missing"] else ", ".join(leaves) or "otherwise"
+
+
+def format_decision(trace: Mapping[str, Any]) -> str:
+    """The decisions in words: `row 3 (line 5): qty is not a number (M259)`. Empty values are left out."""
+    index, _, _, line = trace.get("part") or (None, None, None, None)
+    position = [] if index is None else [f"part {index}{'' if line is None else f' (line {line})'}"]
+    others = [
+        f"{'' if name == 'errors' else f'{name} '}{printable(_format_value(value))}"
+        for name, value in _non_empty(trace)
+        if name not in _DECISION_DETAILS
+    ]
+    return "; ".join([*position, *others])
+
+
+def _format_value(value: Any) -> str:
+    if isinstance(value, dict):
+        if "message" in value and "code" in value:  # a finding
+            return " ".join(filter(None, (value.get("place"), value["message"], f"({value['code']})")))
+        return ", ".join(f"{name}: {_format_value(item)}" for name, item in _non_empty(value))
+    return ", ".join(_format_value(item) for item in value) if isinstance(value, list) else str(value)
+
+
+def _non_empty(mapping: Mapping[str, Any]) -> list[tuple[str, Any]]:
+    return [(name, value) for name, value in mapping.items() if value not in (None, "", [], {})]

@@ -1,0 +1,78 @@
+"""The page that finds messages."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from datetime import datetime, tzinfo
+from typing import Final
+
+from aiohttp import web
+
+from esb.admin.page.rendering import command, url
+from esb.admin.page.visit import Notice, Page, Refused, Visit
+from esb.admin.request_parsing import BadRequest, parse_time
+from esb.admin.search import SEARCH_STATES, single_hit
+
+_CRITERIA: Final = ("q", "route", "target", "state", "since", "until")
+
+
+async def show_search(visit: Visit) -> web.Response:
+    """The messages that meet the criteria in the address. One exact hit leads to its message."""
+    query, zone = visit.request.query, visit.site.zone()
+    typed = {name: query.get(name, "").strip() for name in _CRITERIA}
+    criteria = typed | {name: _with_offset(typed[name], zone) for name in ("since", "until")}
+    before, result, problem, status = query.get("before", ""), None, {}, 200
+    try:
+        result = await visit.get("/search", **criteria, before=before)
+    except Refused as error:
+        if error.status not in (400, 404):
+            raise
+        problem, status = {"notice": Notice("failing", str(error))}, error.status
+    if result is not None and not before and (uid := single_hit(result)) is not None:
+        return visit.redirect(url("/ui/messages", uid))
+    known = await visit.get("/status")
+    return visit.render(
+        "search.html",
+        http_status=status,
+        result=result,
+        typed=typed | {name: _as_local(criteria[name], zone) for name in ("since", "until")},
+        criteria=criteria,
+        is_first_page=not before,
+        routes=_choices([item["name"] for item in known["routes"]], typed["route"]),
+        targets=_choices([item["name"] for item in known["targets"]], typed["target"]),
+        states=_choices(list(SEARCH_STATES), typed["state"]),
+        same_command=_search_command(criteria),
+        **problem,
+    )
+
+
+def _with_offset(text: str, zone: tzinfo) -> str:
+    """A time without an offset is one of the zone in which the page shows times."""
+    with suppress(ValueError):
+        moment = datetime.fromisoformat(text)
+        if "-" in text and moment.tzinfo is None:
+            return moment.replace(tzinfo=zone).isoformat()
+    return text
+
+
+def _as_local(text: str, zone: tzinfo) -> str:
+    """A time as the value of a field; "" for anything else."""
+    with suppress(BadRequest, ValueError, OverflowError):
+        if (seconds := parse_time(text)) is not None:
+            return datetime.fromtimestamp(seconds, zone).replace(tzinfo=None).isoformat(timespec="seconds")
+    return ""
+
+
+def _choices(names: list[str], chosen: str) -> list[str | tuple[str, str]]:
+    """The options of a list. The chosen name stays, though only old messages may have it."""
+    return [("", "Any"), *sorted({*names, chosen} - {""})]
+
+
+def _search_command(criteria: Mapping[str, str]) -> str:
+    options = [word for name in _CRITERIA[1:] if criteria[name] for word in (f"--{name}", criteria[name])]
+    text = criteria["q"]
+    return command("messages", "search", *([*options, "--", text] if text.startswith("-") else [text, *options]))
+
+
+PAGES = (Page("GET", "/ui/messages", show_search),)
