@@ -28,6 +28,7 @@ from esb.admin.data_quality import accept_drift, score_routes
 from esb.admin.dead_letter_commands import DeadLetterCommands
 from esb.admin.message_trace import explain_message, trace_message
 from esb.admin.part_activity import show_activity
+from esb.admin.period_report import report_period
 from esb.admin.plan_process import show_plan
 from esb.admin.playground import explain_pasted
 from esb.admin.recent_log import LEVELS, list_log_lines
@@ -215,6 +216,13 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
         about="The data quality of each route, by rule and by day",
         handler=score_routes,
         parameters=(Parameter("days", "query", _COUNT),),
+    ),
+    Endpoint(
+        method="GET",
+        path="/report",
+        about="Volume, failures, causes, delays and cases since a time or a duration",
+        handler=report_period,
+        parameters=(Parameter("since", "query", _TEXT),),
     ),
     Endpoint(
         method="POST",

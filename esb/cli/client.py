@@ -56,7 +56,7 @@ USAGE_CODES = ("C400", "C420")
 
 
 def call_api(
-    file: Path | None,
+    file: Path | Config | None,
     method: str,
     path: str,
     fields: Mapping[str, Any] | None = None,
@@ -65,10 +65,10 @@ def call_api(
     start_timeout: float = 0.0,
 ) -> Any:
     """Sends one request to the bus. With `local` a stopped bus answers from its store. A bus that is starting is waited
-    for up to `start_timeout` seconds.
+    for up to `start_timeout` seconds. A command that asks often passes the loaded configuration as `file`.
 
     Ends with 3 when the bus cannot be reached, 1 when it refuses, 2 when the request is invalid."""
-    config, printed = _load_reachable_config(file)
+    config, printed = (file, []) if isinstance(file, Config) else load_reachable_config(file)
     use_zone(bus_time_zone(config), fields or {})
     request = {**dict(fields or {})}
     if method == "POST" or request.get("unmask"):
@@ -115,7 +115,7 @@ def _describe_member(item: Mapping[str, Any]) -> str:
             return f"no reply from {item['name']}{since}: its data is missing here"
 
 
-def _load_reachable_config(file: Path | None) -> tuple[Config, list[str]]:
+def load_reachable_config(file: Path | None) -> tuple[Config, list[str]]:
     """The configuration on disk; when it is invalid, the last one that ran, so that a running bus can still be reached.
     The second value has the lines that were printed about the errors."""
     try:

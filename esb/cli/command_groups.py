@@ -11,6 +11,7 @@ GROUPS: Final = {
         "They need no running bus.",
         (
             *("init", "new", "check", "fmt", "render", "graph", "test", "mock", "explain", "eval", "convert"),
+            "catalog",
             *("record", "plugin", "library", "contracts", "schemas", "lookups", "key", "user", "secrets", "doctor"),
         ),
     ),
@@ -19,6 +20,8 @@ GROUPS: Final = {
         (
             "status",
             "alerts",
+            "top",
+            "report",
             "account",
             "quality",
             "messages",

@@ -164,13 +164,14 @@ async def test_another_node_continues_the_trace(tmp_path: Path, receiver: Receiv
     async with peer() as erp:
         text = table(receiver, to_http(erp.url()), bus=group)
         monkeypatch.setenv("ESB_NODE", "a")
-        async with traced(
-            tmp_path / "a", table(receiver, to_http(erp.url(), 'off = "not here"'), bus=group)
-        ) as accepting:
+        async with traced(tmp_path / "a", text) as accepting:
+            await send(accepting, headers={"traceparent": f"00-{'1' * 32}-{SENDER}-00"})
+            await until(lambda: erp.seen)
+            await accepting.outbound.manager.drain(60)  # its own lane has worked, and takes nothing from now on
             monkeypatch.setenv("ESB_NODE", "b")
             async with traced(tmp_path / "b", text):
                 await send(accepting)
-                await until(lambda: erp.seen)
+                await until(lambda: any(TRACE in seen.headers["traceparent"] for seen in erp.seen))
     [accept], [deliver] = receiver.spans("accept"), receiver.spans("deliver")
     assert (accept.attributes["host.name"], deliver.attributes["host.name"]) == ("a", "b")
     assert (deliver.trace, deliver.parent) == (TRACE, accept.id)

@@ -46,12 +46,13 @@ async def read_overview(visit: Visit) -> Overview:
     held = {
         kind: (await visit.get("/held/{kind}", kind=kind, limit=1, withhold="1"))["groups"]
         for kind in KINDS
-        if _has_held(status, kind)
+        if has_held(status, kind)
     }
     return build_overview(status, traffic, held, visit.site.now())
 
 
-def _has_held(status: Mapping[str, Any], kind: str) -> bool:
+def has_held(status: Mapping[str, Any], kind: str) -> bool:
+    """Whether a status has dead, parked or quarantined items."""
     return any(item.get(kind) for item in (*status["held"], *status["targets"]))
 
 

@@ -1,0 +1,1 @@
+"""The static site of `esb catalog`. Begin with `site.py`."""
