@@ -70,7 +70,7 @@ class ClusterQuery:
     async def _answer_node(self, method: str, path: str, request: bytes) -> tuple[int, bytes]:
         """The response to a request of another node, which is checked like a request over HTTP."""
         try:
-            endpoint = _find_endpoint(method, path)
+            endpoint = find_endpoint(method, path)
             fields = json.loads(request)
             status, response = await self._query_local(
                 endpoint, endpoint.parse({"path": fields, "query": fields, "body": fields})
@@ -87,7 +87,7 @@ class ClusterQuery:
         return status, body
 
 
-def _find_endpoint(method: str, path: str) -> Endpoint:
+def find_endpoint(method: str, path: str) -> Endpoint:
     """An endpoint that other nodes may call. Raises NotFound."""
     for endpoint in ENDPOINTS:
         if (endpoint.method, endpoint.path) == (method, path) and not endpoint.is_local:
