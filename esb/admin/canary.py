@@ -6,10 +6,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from msgspec import to_builtins
-from msgspec.structs import replace
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.quoted_values import hide_quoted
+from esb.admin.quoted_values import hide_in_impact
 from esb.admin.request_parsing import parse_action
 from esb.admin.serializers import format_time
 from esb.runtime import canary_control, config_versions
@@ -28,9 +27,7 @@ async def canary_status(control: ControlBus, request: Mapping[str, Any]) -> Any:
         return {"state": "none", "next": "esb plan"}
     sent = await control.query(canary.count_sent, trial.row, trial.config.hash)
     impact = trial.evidence.impact
-    if request.get("withhold"):
-        groups = [replace(item, what=hide_quoted(item.what), details=()) for item in impact.groups]
-        impact = replace(impact, groups=groups)
+    shown = hide_in_impact(to_builtins(impact)) if request.get("withhold") else to_builtins(impact)
     compared = impact.same + sum(impact.counts.values())
     return {
         "state": trial.state,
@@ -45,7 +42,7 @@ async def canary_status(control: ControlBus, request: Mapping[str, Any]) -> Any:
         "until": format_time(trial.until),
         "proven": trial.is_proven,
         "missed": trial.evidence.missed,
-        "impact": {**to_builtins(impact), "looked": compared, "counts": dict(impact.counts)},
+        "impact": {**shown, "looked": compared, "counts": dict(impact.counts)},
         "sent": [_sent_row(item, trial) for item in sent],
         "next": _next_command(bus, trial, sent),
     }

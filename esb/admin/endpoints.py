@@ -418,6 +418,8 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
         method="GET",
         path="/plan",
         role="admin",
+        payloads="partly",
+        payload_field="details",
         about="What the configuration on disk would change; move is OLD=NEW, several with commas between them",
         handler=show_plan,
         parameters=(Parameter("last", "query", _COUNT), Parameter("move", "query", _TEXT)),

@@ -14,6 +14,7 @@ import msgspec
 from esb.admin.config_plan import DEFAULT_LAST
 from esb.admin.control_bus import ControlBus
 from esb.admin.plan_main import PlanRequest
+from esb.admin.quoted_values import hide_in_impact
 from esb.admin.request_parsing import BadRequest
 from esb.errors import Busy
 from esb.redaction import Mask
@@ -35,6 +36,8 @@ async def show_plan(control: ControlBus, request: Mapping[str, Any]) -> Any:
     if "errors" in response:
         mask = Mask(bus.config.hidden_fields, bus.services.secrets)
         return {"errors": [mask.text(text) for text in response["errors"]]}
+    if request.get("withhold"):
+        response["impact"] = hide_in_impact(response["impact"])
     return {**response, "signed": await _read_signers(bus, response)}
 
 

@@ -28,3 +28,9 @@ def hide_in_reasons(response: Any, name: str = "") -> Any:
     if isinstance(response, Mapping) and "actor" not in response:
         return {key: hide_in_reasons(item, key) for key, item in response.items()}
     return response
+
+
+def hide_in_impact(impact: Mapping[str, Any]) -> dict[str, Any]:
+    """The impact of a change without the values of its examples."""
+    groups = [{**group, "what": hide_quoted(group["what"]), "details": []} for group in impact["groups"]]
+    return {**impact, "groups": groups}

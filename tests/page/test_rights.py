@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import importlib
 import json
 import re
 from collections.abc import AsyncIterator, Iterator
+from datetime import UTC
 from itertools import product
 from typing import Any
 
@@ -16,9 +18,11 @@ from page_bus import PageBus, open_page_bus
 from users import USERS, bearer, sign_in, user_section
 
 from esb import Reply
-from esb.admin.access import ROLES
-from esb.admin.endpoints import ENDPOINTS
+from esb.admin.access import ROLES, Principal
+from esb.admin.endpoints import ENDPOINTS, Endpoint
+from esb.admin.page.live import LivePages
 from esb.admin.page.site import PAGE_MODULES
+from esb.admin.page.visit import Site
 from esb.admin.quoted_values import hide_quoted
 from esb.errors import Rejected, StoreError, Unavailable
 
@@ -126,7 +130,7 @@ async def test_no_endpoint_and_no_page_gives_payloads_without_the_right_or_witho
         takes = {parameter.name for parameter in getattr(item, "parameters", ())}
         query = [(name, "1") for name in ("body", "answers", "steps") if name in takes]
         query += [("ids", name) for name in deliveries if item.path == "/deliveries"]
-        for path in fill(item.path, ids) if item.method == "GET" else ():
+        for path in fill(item.path, ids) if item.method == "GET" and not item.path.endswith("/plan") else ():
             response = await bus.client.get(path, params=query, headers=bearer("adam"))
             text = await response.text()
             assert response.status != 500, path
@@ -167,6 +171,30 @@ async def test_a_view_is_recorded_once_and_is_refused_when_it_cannot_be(
     for address in (path, f"{path}?body=1", "/held/dead", "/status"):
         await read(bus, "paula", address)
     assert await list_views(bus, "paula") == [path]
+
+
+async def test_a_plan_shows_how_messages_would_change_only_with_the_right(bus: PageBus) -> None:
+    file = bus.harness.bus.config.file
+    running = file.read_text()
+    file.write_text(running.replace('"body.copy" = "body.text"', '"body.copy" = "body.id"'))
+    try:
+        shown, withheld = await asyncio.gather(read(bus, "ada", "/plan"), read(bus, "adam", "/plan"))
+    finally:
+        file.write_text(running)
+    assert MARK in json.dumps(shown["impact"])
+    assert MARK not in json.dumps(withheld)
+    assert withheld["impact"]["counts"] == shown["impact"]["counts"]
+    assert "/plan" in await list_views(bus, "ada")
+
+
+async def test_live_pages_do_not_share_reasons_between_users_with_different_rights() -> None:
+    async def call(caller: Principal, endpoint: Endpoint, fields: Any) -> tuple[int, Any]:
+        return 200, caller.sees_payloads
+
+    live = LivePages(Site(name="plant", call=call, now=float, zone=lambda: UTC))
+    status = next(item for item in ENDPOINTS if item.path == "/status")
+    for right in (True, False):
+        assert await live._call_once(Principal(role="viewer", sees_payloads=right), status, {}) == (200, right)
 
 
 @pytest.mark.parametrize(

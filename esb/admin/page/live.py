@@ -121,7 +121,7 @@ class LivePages:
         """All pages of a round get the same values. They must not change them."""
         allowed, responses = authorize(caller, endpoint, fields), self._round.responses
         is_audited = endpoint.payloads != "never" and "withhold" not in allowed
-        key = repr((endpoint.path, sorted(allowed.items()), caller if is_audited else None))
+        key = repr((endpoint.path, sorted(allowed.items()), caller if is_audited else caller.sees_payloads))
         if key not in responses:
             responses[key] = await self._call(caller, endpoint, fields)
         return responses[key]
