@@ -68,6 +68,8 @@ SEARCHES: dict[str, dict[str, str]] = {
     "a rare target": {"target": "rare"},
     "a rare state": {"state": "expired"},
     "dead at a common target": {"target": "erp", "state": "dead"},
+    "open at a common target": {"target": "erp", "state": "open"},
+    "parked": {"state": "parked"},
     "expired at a common target": {"target": "erp", "state": "expired"},
     "an old hour": {"since": str(START), "until": str(START + 3600)},
     "a rare text in a route": {"q": "orders-4711.csv", "route": "r1"},

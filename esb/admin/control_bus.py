@@ -33,7 +33,7 @@ from esb.admin.request_parsing import (
 )
 from esb.admin.route_activity import read_activity
 from esb.admin.sent_view import describe_sent
-from esb.admin.serializers import body_json, decode_decision, format_time, message_json, to_plain
+from esb.admin.serializers import body_json, decode_decision, format_time, message_json, to_plain, with_whole_size
 from esb.admin.store_access import StoreAccess
 from esb.admin.subscription_lag import list_lag, overdue_problems
 from esb.admin.waiting_reasons import halt_json, last_error_text
@@ -48,6 +48,7 @@ from esb.runtime.bus import Bus
 from esb.runtime.target_probe import diagnose_target
 from esb.store import DeadLetterRecord, OperatorAction
 from esb.store.operator import dead_letter_queries, dead_letters, message_queries, waiting_queries
+from esb.store.operator.message_queries import MessageRow
 from esb.store.outbox import accounting, engine_queries, repairs, sent_records, shadow_answers
 from esb.store.quality import field_profile
 from esb.store.records import MessageState
@@ -331,7 +332,16 @@ class ControlBus:
             after=parse_integer(request.get("after")),
         )
         redactor = await self.redactor({}, "")
+        rows = self.findable_by(rows, str(request.get("key") or ""), request)
         return {"messages": [message_json(row, redactor) for row in rows]}
+
+    def findable_by(self, rows: list[MessageRow], key: str, request: Mapping[str, Any]) -> list[MessageRow]:
+        """Of the messages with a key, those that the caller may find by it: a user who has signed in must not try out
+        hidden values."""
+        if not key or not request.get("actor"):
+            return rows
+        redactor = Redactor(self.config)
+        return [row for row in rows if row.uid == key or redactor.shows_key(row.route, row.keys, key)]
 
     async def check_known(self, kind: str, name: Any) -> None:
         """Raises UnknownName for a route or target that is neither in the configuration nor in the store."""
@@ -353,10 +363,10 @@ class ControlBus:
         """One message with all its deliveries, by its id or the id of a delivery."""
         journey = await self.past_configs.read_journey(request)
         halts = await self.backlog.read_halts()
-        body = await self.access.read_body(journey.body, journey.body_file)
+        cut = parse_cut(request) if request.get("body") else PREVIEW_BYTES
+        body = await self.access.read_shown(journey.body, journey.body_file, cut)
         redactor = (await self.redactor(request, f"message {journey.message.uid}")).with_message(body, journey.media)
         sent = await self.query(sent_records.read_records, journey.message.row)
-        cut = parse_cut(request) if request.get("body") else PREVIEW_BYTES
         response = {
             **message_json(journey.message, redactor),
             "caller": journey.caller,
@@ -379,7 +389,9 @@ class ControlBus:
             "next": journey_next_step(journey),
         }
         if request.get("body"):
-            response["body"] = await redactor.redact_body(body, journey.media, cut)
+            response["body"] = with_whole_size(
+                await redactor.redact_body(body, journey.media, cut), journey.message.size
+            )
         return response
 
     async def list_waiting(self, request: Mapping[str, Any]) -> Any:

@@ -241,6 +241,7 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
             Parameter("state", "query", _TEXT),
             Parameter("since", "query", _TIME),
             Parameter("key", "query", _TEXT),
+            Parameter("actor", "query", _TEXT),
             Parameter("table", "query", _TEXT),
             Parameter("after", "query", {"type": "integer"}),
             _LIMIT,
@@ -302,7 +303,7 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
         payloads="partly",
         about="The way of one message over all workers and nodes",
         handler=trace_message,
-        parameters=(_ID,),
+        parameters=(_ID, Parameter("actor", "query", _TEXT)),
     ),
     Endpoint(
         method="GET",

@@ -42,7 +42,7 @@ async def trace_message(control: ControlBus, request: Mapping[str, Any]) -> Any:
     async def show(uid: str) -> Any:
         return await control.show_message({"id": uid, "withhold": request.get("withhold")})
 
-    for uid in await _resolve_ids(control, str(request["id"])):
+    for uid in await _resolve_ids(control, request):
         message = await show(uid)
         origins = await _collect_origins(control, show, message)
         descendants = await _collect_descendants(control, show, message, MAX_MESSAGES - len(found))
@@ -52,8 +52,9 @@ async def trace_message(control: ControlBus, request: Mapping[str, Any]) -> Any:
     return {"journeys": [_add_node_names(control, item) for item in journeys], "next": _next_command(journeys)}
 
 
-async def _resolve_ids(control: ControlBus, name: str) -> list[str]:
+async def _resolve_ids(control: ControlBus, request: Mapping[str, Any]) -> list[str]:
     """The ids of the requested messages. A message can have continued on this node though another one accepted it."""
+    name = str(request["id"])
     uids = dict.fromkeys([name, *forwarded_ids(name[:36], control.config.targets)])
     uids_here = [
         item.message.uid
@@ -63,6 +64,7 @@ async def _resolve_ids(control: ControlBus, name: str) -> list[str]:
     if uids_here:
         return uids_here
     keyed = await control.access.query(message_queries.messages, key=name, limit=MAX_KEYED)
+    keyed = control.findable_by(keyed, name, request)
     if not keyed:
         raise NotFound(f"there is no message with the id or the key {name!r:.60}")
     return [item.uid for item in keyed]
@@ -178,8 +180,8 @@ async def _explain(
         return _explain_without_body(journey, await control.past_configs.recall_cases(journey))
     async with control.past_configs.open_rerun(config, row.route, registry) as rerun:
         if not steps:
-            return await explain(rerun, row, clear=redactor.unmasked)
-        body = await control.access.read_body(journey.body, journey.body_file)
+            return await explain(rerun, row, clear=redactor.unmasked, hide=redactor.hidden_fields)
+        body = await control.access.read_shown(journey.body, journey.body_file)
         return await explain_steps(rerun, row, redactor.with_message(body, journey.media))
 
 

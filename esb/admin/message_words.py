@@ -25,7 +25,8 @@ def format_failure(attempt: Any, target: str) -> str:
 
 def format_outcome(response: Any) -> str:
     """Where the message goes, or its final state with the reason."""
-    to = [line["name"] for line in response["lines"] if line["kind"] == "delivery" and line["taken"]]
+    words = {"delivery": "", "route": "route ", "topic": "topic "}
+    to = [words[line["kind"]] + line["name"] for line in response["lines"] if line["kind"] in words and line["taken"]]
     if response["state"] == "open" and to:
         return f"goes to {', '.join(to)}"
     return " ".join(filter(None, (response["state"], response["code"], printable(response["reason"]))))

@@ -6,10 +6,13 @@ import base64
 from collections.abc import Mapping
 from typing import Any, Final
 
+import msgspec
+
 from esb.admin.control_bus import ControlBus
 from esb.admin.redactor import Redactor
 from esb.admin.request_parsing import BadRequest, check_name
 from esb.admin.step_view import explain_steps
+from esb.config.pseudonyms import blank_pseudonyms
 from esb.routing.dry_run.explain import example_message
 
 MAX_PASTED_BYTES: Final = 1_000_000
@@ -25,4 +28,6 @@ async def explain_pasted(control: ControlBus, request: Mapping[str, Any]) -> Any
     headers = {name.lower(): value for name, value in dict(request.get("headers") or {}).items()}
     row = example_message(route, body, headers, control.current_time, str(request.get("name") or ""))
     async with control.past_configs.open_rerun(config, route) as replanner:
-        return {"route": route, **await explain_steps(replanner, row, Redactor(config).with_pasted(body))}
+        response = {"route": route, **await explain_steps(replanner, row, Redactor(config).with_pasted(body))}
+    # With the pseudonym of a guessed value a person could recognise that value in stored messages.
+    return msgspec.json.decode(blank_pseudonyms(msgspec.json.encode(response)))

@@ -43,6 +43,7 @@ class Redactor:
 
     def __init__(self, config: Config, *, unmasked: bool = False) -> None:
         self.unmasked = unmasked
+        self.hidden_fields = config.hidden_fields
         self._config = config
         self._mask = Mask() if unmasked else build_mask(config)
         self.knows_hidden_values = unmasked or not config.field_classes
@@ -147,6 +148,13 @@ class Redactor:
             for name, value in keys.items()
         }
 
+    def shows_key(self, route: str, keys: Mapping[str, str], key: str) -> bool:
+        """Whether a key that is not hidden has this value, given as `NAME=VALUE` or alone."""
+        return any(
+            {key, key.removeprefix(f"{name}=")} & {value, *value.split(", ")}
+            for name, value in self.redact_keys(route, keys).items()
+        )
+
     def _redact_key(self, name: str, template: str, value: str) -> str:
         field = self._mask.hidden_field_in(f"{name} {template}")
         return self._mask.values(value) if field is None or self.unmasked else self._mask.alias(field, value)
@@ -162,7 +170,7 @@ class Redactor:
             self._config.field_classes
             and not ("text" in plain and (_is_readable(body, media) or self._mask.csv_delimiter(plain["text"])))
         ):
-            notice = f"({len(body)} bytes in which no field can be found; --unmask shows them)"
+            notice = "(bytes in which no field can be found; --unmask shows them)"
             return {"text": notice, "masked": True, "size": len(body), **({"media": media} if media else {})}
         if "text" not in plain:
             return body_json(body, media, cut)

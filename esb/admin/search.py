@@ -137,7 +137,7 @@ async def _describe(
     """A message with the place that has the searched text. None when no text that may be shown has it."""
     name = received_name(texts.source)
     if control.config.hidden_fields and (name or row.reason or texts.reasons or search.text):
-        redactor = redactor.with_message(await control.access.read_body(texts.body, texts.body_file), texts.media)
+        redactor = redactor.with_message(await control.access.read_shown(texts.body, texts.body_file), texts.media)
     hit = {**message_json(row, redactor), "file": redactor.redact_text(name)}
     hit["reason"] = hit["reason"] or "; ".join(f"{to}: {redactor.redact_text(why)}" for to, why in texts.reasons)
     hit |= {"position": f"{row.accepted_at!r}-{row.row}", "exact": bool(search.uid or search.keys), "match": None}
@@ -159,7 +159,7 @@ def _shown_texts(hit: Mapping[str, Any], texts: MessageTexts, redactor: Redactor
     for target, code, text, answer in texts.attempts:
         yield "attempt", f"{target}: {code} {redactor.redact_text(text)}"
         if redactor.knows_hidden_values:
-            yield "answer", f"{target}: {redactor.redact_note(answer)}"
+            yield "answer", f"{target}: {redactor.redact_answer(answer)}"
 
 
 def _excerpt(text: str, at: int, length: int) -> str:

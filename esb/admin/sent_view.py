@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from esb.admin.redactor import WITHHELD, Redactor
-from esb.admin.serializers import format_time
+from esb.admin.serializers import format_time, with_whole_size
 from esb.admin.store_access import StoreAccess
 from esb.delivery.sent_record import MAX_ANSWER_BYTES
 from esb.store.operator.message_queries import DeliveryRow
@@ -23,14 +23,14 @@ async def describe_sent(
         return {"sent": None}
     record = sent.record
     place = None if record.size is None else await access.query(engine_queries.locate_body, sent.body_id)
-    body = None if place is None else await access.read_body(*place)
+    body = None if place is None else await access.read_shown(*place, cut)
     redactor = redactor.with_body(body).with_placeholders(record.values)
     view = {
         "at": format_time(record.at),
         "address": redactor.redact_text(record.address),
         "headers": redactor.redact_fields(record.headers),
         "size": record.size,
-        "body": await _redact_body(body, record.media, redactor, cut),
+        "body": with_whole_size(await _redact_body(body, record.media, redactor, cut), record.size or 0),
         "batch": record.batch,
         "status": record.status,
         "answer": _redact_answer(record, redactor, cut),

@@ -110,6 +110,11 @@ def body_json(body: bytes | None, media: str = "", cut: int | None = None) -> di
     return {"text": head.decode("utf-8", "ignore"), **about}
 
 
+def with_whole_size(view: dict[str, Any] | None, size: int) -> dict[str, Any] | None:
+    """A body in JSON that was made of the beginning of a body of this size."""
+    return view if view is None or view["size"] >= size else {**view, "size": size, "cut": True}
+
+
 def to_plain(value: Any) -> Any:
     """The value as plain JSON types."""
     return msgspec.json.decode(msgspec.json.encode(value, enc_hook=str))

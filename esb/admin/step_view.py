@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from esb.admin.redactor import WITHHELD, Redactor
-from esb.admin.serializers import to_plain
+from esb.admin.serializers import to_plain, with_whole_size
 from esb.message.diff import mark_lines
 from esb.routing.dry_run.explain import explain
 from esb.routing.dry_run.replan import Replanner
@@ -22,8 +22,8 @@ async def explain_steps(replanner: Replanner, row: OpenMessage, redactor: Redact
     """The explanation of a message with `steps` and `outputs`, the bodies for its targets. `redactor` knows the hidden
     values of the message as it came in. Nothing is stored or sent. Raises what `explain` raises."""
     collector = OutputCollector()
-    explanation = await explain(replanner, row, clear=redactor.unmasked, outputs=collector)
-    if replanner.config.hidden_fields:
+    explanation = await explain(replanner, row, clear=redactor.unmasked, hide=redactor.hidden_fields, outputs=collector)
+    if redactor.hidden_fields:
         redactor = await asyncio.to_thread(_with_values_of_steps, redactor, collector)
     outputs = [{"target": target, "body": await _show(body, redactor)} for target, body in collector.deliveries]
     steps = [await _describe_step(step, redactor) for step in collector.steps]
@@ -40,8 +40,9 @@ def _with_values_of_steps(redactor: Redactor, collector: OutputCollector) -> Red
 async def _show(snapshot: Snapshot, redactor: Redactor) -> dict[str, Any]:
     if not redactor.knows_hidden_values:
         return {"text": WITHHELD, "masked": True, "size": snapshot.size}
-    body = await redactor.redact_body(snapshot.data, snapshot.media, MAX_BODY_CHARS) or {}
-    return {**body, "size": snapshot.size, **({"cut": True} if snapshot.size > len(snapshot.data) else {})}
+    return (
+        with_whole_size(await redactor.redact_body(snapshot.data, snapshot.media, MAX_BODY_CHARS), snapshot.size) or {}
+    )
 
 
 async def _describe_step(step: StepOutput, redactor: Redactor) -> dict[str, Any]:

@@ -11,6 +11,8 @@ from typing import Any, Protocol, TypeVar
 from msgspec import Struct
 
 from esb.admin.request_parsing import BusNotRunning
+from esb.message.encoding import cut_bytes
+from esb.redaction import MAX_SEARCHED_BYTES
 from esb.store import Store, open_reader
 from esb.store.outbox.transaction import Transaction
 from esb.store.sqlite.body_files import BodyFiles
@@ -51,6 +53,14 @@ class StoreAccess(Struct, frozen=True, kw_only=True):
     async def read_body(self, data: bytes | None, file: str | None) -> bytes | None:
         """The bytes of a body from its row or its file; None when it was pruned."""
         return data if data is not None or file is None else await asyncio.to_thread(self.bodies.read, file)
+
+    async def read_shown(self, data: bytes | None, file: str | None, cut: int | None = 0) -> bytes | None:
+        """As much of a body as is needed to mask it and to show `cut` characters; all of it for None. A body in a file
+        may be larger than the memory."""
+        if cut is None or data is not None or file is None:
+            return await self.read_body(data, file)
+        most = MAX_SEARCHED_BYTES + 4 * cut + 4
+        return cut_bytes(await asyncio.to_thread(self.bodies.read_beginning, file, most + 1), most)
 
 
 def writable_access(store: Store) -> StoreAccess:

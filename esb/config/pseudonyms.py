@@ -29,6 +29,11 @@ def contains_pseudonym(body: bytes) -> bool:
     return _PSEUDONYM.search(body) is not None
 
 
+def blank_pseudonyms(text: bytes) -> bytes:
+    """The text with `pii:***` for each pseudonym, also for one that is cut off or follows an escape."""
+    return re.sub(rb"(pii|phi|pci|secret|hidden):[0-9a-f]{1,8}\b", rb"\1:***", text)
+
+
 class Pseudonyms:
     """Makes a pseudonym from the value and the class of its field. Values without a class, such as passwords, become
     `***`: nobody needs to tell them apart."""

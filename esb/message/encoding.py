@@ -210,3 +210,11 @@ def _is_single_byte(encoding: str) -> bool:
 def _wrong_encoding(actual: str, encoding: str, line: int, reason: str) -> DecodeError:
     text = f'line {line} is {actual}, and {encoding} is declared: {reason}; write encoding = "{actual}"'
     return DecodeError(text, code="M213", line=line)
+
+
+def cut_bytes(data: bytes, most: int) -> bytes:
+    """The first bytes, without a part of a UTF-8 character at the end."""
+    end = most
+    while end < len(data) and end > most - 3 and data[end] & 0xC0 == 0x80:
+        end -= 1
+    return data[:end]

@@ -44,10 +44,11 @@ async def find(bus: Harness, **request: Any) -> list[str]:
     return [item["id"] for item in (await ask(bus, **request))["found"]]
 
 
-@pytest.mark.parametrize("listed", [0, 1, 10_000])
+@pytest.mark.parametrize(("newest", "listed"), [(0, 0), (1, 1), (0, 100), (100, 100)])
 async def test_each_criterion_finds_its_messages_however_common_it_is(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, listed: int
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, newest: int, listed: int
 ) -> None:
+    monkeypatch.setattr(message_search, "NEWEST_ROWS", newest)
     monkeypatch.setattr(message_search, "MAX_LISTED_ROWS", listed)
     async with peer(answer(201), answer(422, "field 'customer_no' is required"), answer(201)) as erp:
         target = f'http = "POST {erp.url()}"'

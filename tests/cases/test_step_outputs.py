@@ -15,6 +15,7 @@ from esb.admin.http_api import create_control_bus
 from esb.admin.message_trace import explain_message
 from esb.admin.playground import explain_pasted
 from esb.admin.request_parsing import BadRequest
+from esb.store.sqlite.body_files import BodyFiles
 from esb.testing.harness import Harness
 
 
@@ -65,3 +66,25 @@ async def test_a_hidden_value_is_in_no_output_under_any_name(tmp_path: Path, pad
     assert "Huber" not in json.dumps(masked)
     assert ("may repeat hidden values" if padding else '"who":"pii:') in masked["outputs"][0]["body"]["text"]
     assert clear["outputs"][0]["body"]["text"] == SENT
+
+
+async def test_a_field_that_is_hidden_today_is_hidden_in_an_older_configuration(tmp_path: Path) -> None:
+    cases = """cases = [{ name = "x", when = 'body.customer != ""', to = ["erp"] }, { name = "y", otherwise = true, drop = "no" }]\n"""
+    async with open_bus(tmp_path, steps="", route=cases) as bus:
+        uid = await send(bus)
+    async with open_bus(tmp_path, steps="", route=f'{cases}[bus]\nhide = ["customer"]') as bus:
+        for steps in ("", "1"):
+            text = json.dumps(await explain_message(create_control_bus(bus.bus), {"id": uid, "steps": steps}))
+            assert ("body.customer" in text, "Huber" in text) == (True, False)
+
+
+async def test_only_the_beginning_of_a_large_body_is_read_to_show_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    body = json.dumps({"id": "1", "customer": "ü" * 600_000}, ensure_ascii=False)
+    async with open_bus(tmp_path, steps="") as bus:
+        uid = await send(bus, body)
+        monkeypatch.delattr(BodyFiles, "read")
+        shown = await create_control_bus(bus.bus).show_message({"id": uid, "body": "1", "cut": 100})
+    for view in (shown["body"], shown["deliveries"][0]["sent"]["body"]):
+        assert (view["text"], view["size"], view["cut"]) == (body[:100], len(body.encode()), True)

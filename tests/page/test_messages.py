@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -34,7 +35,7 @@ customer = "body.customer"
 total = "body.total"
 account = "body.iban"
 [target.erp]
-http = "POST URL/orders"
+http = "POST URL"
 [target.archive]
 memory = "archive"
 [route.orders]
@@ -92,9 +93,10 @@ async def test_an_order_number_leads_to_what_was_sent_in_one_step(browser: Brows
             await expect(tab.locator("#timeline")).to_contain_text(text)
         await expect(tab.locator("#came-in")).to_contain_text('"customer": "Huber <b>& Söhne</b>"')
         await expect(tab.locator("#steps .difference ins").first).to_contain_text('"number": "4711"')
-        await expect(tab.locator(".sent")).to_contain_text('{"number":"4711"')
-        await expect(tab.locator(".answered")).to_contain_text('{"id": "A-17"}')
+        await expect(tab.locator(".sent")).to_contain_text('"number": "4711"')
+        await expect(tab.locator(".answered")).to_contain_text('"id": "A-17"')
         await expect(tab.locator("#explain")).to_contain_text("body.total = 1490")
+        await expect(tab.locator("#explain")).to_contain_text("Result: goes to erp, route filing")
         assert IBAN not in await tab.content()
         await check_accessibility(tab)
         await take_screenshots(tab, "message")
@@ -130,7 +132,7 @@ async def test_the_playground_tells_the_case_and_why_not_the_others(browser: Bro
         await tab.get_by_role("button", name="Try it").click()
         await expect(tab.locator("#result")).to_contain_text("Result: goes to erp")
         await expect(tab.locator("#explain li", has_text="body.total >= 1000")).to_contain_text("this is why not")
-        await expect(tab.locator(".output")).to_contain_text('{"number":"5000"')
+        await expect(tab.locator(".output")).to_contain_text('"number": "5000"')
         await check_accessibility(tab)
         await take_screenshots(tab, "playground")
         await tab.get_by_text("Headers and file").click()
@@ -177,3 +179,29 @@ async def test_each_message_has_one_address_and_each_limit_is_told(
         monkeypatch.setattr(search, "TIME_LIMIT_S", 0.0)
         monkeypatch.setattr(message_search, "_STEPS_PER_CHECK", 1)
         assert "The search ran out of time" in await bus.text("/ui/messages?q=shop")
+
+
+async def test_a_user_cannot_guess_a_hidden_value_by_key_or_in_the_playground(tmp_path: Path) -> None:
+    config = CONFIG.replace("URL", "http://127.0.0.1:9").replace('order = "{body.id}"', 'account = "{body.iban}"')
+    async with open_page_bus(tmp_path, config + USERS) as bus:
+        uid = await send(bus, order(1), "o.json")
+        for path in (f"/messages?key={IBAN}", f"/trace/account={IBAN}", f"/search?q={IBAN}"):
+            assert uid not in await (await bus.client.get(path, headers=bearer("paula"))).text()
+        assert uid in await (await bus.client.get(f"/messages?key={uid}", headers=bearer("paula"))).text()
+        form = {"route": "orders", "body": order(1)}
+        page = await (await bus.client.post("/ui/playground", data=form, headers=bearer("otto"))).text()
+    assert ("hidden:***" in page, re.search("hidden:[0-9a-f]", page)) == (True, None)
+
+
+async def test_a_row_of_a_file_is_found_and_leads_to_its_file(tmp_path: Path) -> None:
+    config = CONFIG[: CONFIG.index("[target.erp]")] + (
+        '[target.erp]\nmemory = "erp"\n[route.orders]\nfrom = { memory = "orders" }\nto = ["erp"]\n'
+        'do = [{ read = "csv" }, { split = "body.rows", keys = { order = "{body.id}" } }, { map = "erp" },'
+        ' { write = "json" }]\n'
+    )
+    rows = "id,customer,total,iban\n" + "".join(f"{n},Huber,5,{IBAN}\n" for n in range(100, 112))
+    async with open_page_bus(tmp_path, config) as bus:
+        uid = await send(bus, rows, "eil.csv")
+        row, file = await bus.text("/ui/messages?q=111"), await bus.text("/ui/messages?q=eil.csv")
+    assert [text in row for text in ("<h1>order 111", f"/ui/messages/{uid}", "<ins>+ ", IBAN)] == [1, 1, 1, 0]
+    assert [text in file for text in ("<h1>eil.csv", "10 of 12 parts", "other bytes", IBAN)] == [1, 1, 0, 0]

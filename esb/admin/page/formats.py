@@ -6,6 +6,8 @@ from datetime import UTC, datetime, tzinfo
 from itertools import pairwise
 from typing import Final
 
+import msgspec
+
 Moment = str | float
 """A time of the API (ISO 8601 with its offset), or seconds since 1970."""
 
@@ -67,3 +69,13 @@ def format_moment(moment: Moment, zone: tzinfo = UTC) -> str:
 def format_count(count: int, singular: str, plural: str = "") -> str:
     """ "1 route", "2 routes"."""
     return f"{count:,} {singular if count == 1 else plural or singular + 's'}"
+
+
+def indent_json(text: str) -> str:
+    """JSON on one line with a line for each field, and its values as they are written; any other text as it is."""
+    if "\n" in text.strip() or text.lstrip()[:1] not in ("{", "["):
+        return text
+    try:
+        return msgspec.json.format(text, indent=2)
+    except (ValueError, RecursionError, msgspec.DecodeError):
+        return text

@@ -69,6 +69,7 @@ def _environment() -> jinja2.Environment:
         lstrip_blocks=True,
         auto_reload=False,
     )
+    environment.filters["indent_json"] = formats.indent_json
     environment.globals.update(url=url, command=command, static_url=static_url)
     environment.filters.update(
         number=formats.format_number, percent=formats.format_percent, size=formats.format_size,

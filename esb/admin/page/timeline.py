@@ -31,7 +31,7 @@ def list_events(journeys: Sequence[Mapping[str, Any]]) -> list[Event]:
     """The events of these messages by time; those of one moment stay in the order of their causes."""
     ordered = sorted(journeys, key=lambda item: item["made"] != "source")
     events = [event for item in ordered for event in _message_events(item)]
-    return sorted(events, key=lambda event: float("inf") if event.at is None else event.at)
+    return sorted(events, key=lambda event: (float("inf") if event.at is None else event.at, bool(event.target)))
 
 
 def _message_events(item: Mapping[str, Any]) -> Iterator[Event]:
@@ -52,6 +52,8 @@ def _message_events(item: Mapping[str, Any]) -> Iterator[Event]:
 def _origin(item: Mapping[str, Any]) -> str:
     if item["made"] == "part":
         return f"Part {item['part']}"
+    if item["made"] == "route":
+        return "Passed on to the route"
     if item["made"] != "source":
         return f"{MADE_WORDS[item['made']].capitalize()} another message"
     return f"Received {received_name(item['source'])}".strip()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextvars import ContextVar
 from typing import Any
 
@@ -60,10 +60,15 @@ def example_message(route: str, body: bytes, headers: dict[str, str], now: float
 
 
 async def explain(
-    replanner: Replanner, row: OpenMessage, *, clear: bool = False, outputs: PlanListener | None = None
+    replanner: Replanner,
+    row: OpenMessage,
+    *,
+    clear: bool = False,
+    hide: Iterable[str] = (),
+    outputs: PlanListener | None = None,
 ) -> Explanation:
-    """Plans a message and explains each decision; `clear` shows hidden values too. `outputs` also gets the steps and
-    deliveries that are explained. Nothing is stored, sent or logged.
+    """Plans a message and explains each decision; `clear` shows hidden values too, and `hide` names more hidden
+    fields. `outputs` also gets the steps and deliveries that are explained. Nothing is stored, sent or logged.
 
     Raises KeyError for an unknown route, and Closing for a route that this machine cannot run, and for a copy or an
     event, which were not routed themselves."""
@@ -73,13 +78,15 @@ async def explain(
         raise Closing("it is an event of another message: explain that message (esb trace shows its ID)")
     if row.route in replanner.config.stopped_routes:
         raise Closing(f"route {row.route} is stopped: {replanner.config.stopped_routes[row.route]}")
-    return await asyncio.to_thread(_explain, replanner, row, clear, outputs or PlanListener())
+    return await asyncio.to_thread(_explain, replanner, row, clear, hide, outputs or PlanListener())
 
 
-def _explain(replanner: Replanner, row: OpenMessage, clear: bool, outputs: PlanListener) -> Explanation:
+def _explain(
+    replanner: Replanner, row: OpenMessage, clear: bool, hide: Iterable[str], outputs: PlanListener
+) -> Explanation:
     _is_explaining.set(True)  # the thread has a copy of the context
     config, route = replanner.config, replanner.planners[row.route].route
-    mask = Mask() if clear else build_mask(config, hidden_fields(route))
+    mask = Mask() if clear else build_mask(config, [*hide, *hidden_fields(route)])
     mask = mask if clear else mask.with_values_of((row.body or b"")[:MAX_SEARCHED_BYTES].decode("utf-8", "replace"))
     writer = ExplainWriter(config, mask)
     outcomes = PartOutcomes()

@@ -8,6 +8,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
+from esb.message.encoding import cut_bytes
 from esb.message.message import Message
 from esb.routing.compiled_route import CompiledStep
 from esb.routing.step_runner import PlanListener
@@ -64,19 +65,13 @@ class OutputCollector(PlanListener):
             return
         data = message.raw if delivery.body is None else delivery.body.data or b""
         media = delivery.media or message.media_type
-        self.deliveries.append((delivery.target, Snapshot(_beginning(data), len(data), media, False, {})))
+        self.deliveries.append(
+            (delivery.target, Snapshot(cut_bytes(data, MAX_OUTPUT_BYTES), len(data), media, False, {}))
+        )
 
 
 def _snapshot(message: Message) -> Snapshot:
     is_tree = not isinstance(message.body, bytes)
     data = msgspec.json.format(_encode(message.body), indent=2) if is_tree else message.body
     media = "application/json" if is_tree else message.media_type
-    return Snapshot(_beginning(data), len(data), media, is_tree, dict(message.headers))
-
-
-def _beginning(data: bytes) -> bytes:
-    """The first bytes, without a part of a UTF-8 character at the end."""
-    end = MAX_OUTPUT_BYTES
-    while end < len(data) and end > MAX_OUTPUT_BYTES - 3 and data[end] & 0xC0 == 0x80:
-        end -= 1
-    return data[:end]
+    return Snapshot(cut_bytes(data, MAX_OUTPUT_BYTES), len(data), media, is_tree, dict(message.headers))

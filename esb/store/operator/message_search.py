@@ -19,8 +19,10 @@ from esb.store.outbox.file_names import fold_text
 from esb.store.outbox.rows import unpack_values
 from esb.store.sqlite.open_checks import primary_code
 
+NEWEST_ROWS = 2000
+"""Rows that are tested first."""
 MAX_LISTED_ROWS = 5000
-"""The newest rows that are tested first, and the rows up to which a criterion becomes a list."""
+"""Rows up to which a criterion becomes a list."""
 _STEPS_PER_CHECK = 1_000_000
 """SQLite's steps between two checks of the time. Each check waits for the interpreter lock of a busy bus."""
 
@@ -91,7 +93,8 @@ class MessageTexts(Struct, frozen=True):
 
 
 class Criterion(Struct, frozen=True):
-    """One criterion in SQL: as a query for the rows that meet it, the highest first, and as a test of the row `m`."""
+    """One criterion in SQL: as a query for the rows that meet it, and as a test of the row `m`. A query with `DESC`
+    gives the highest rows first."""
 
     rows: str
     test: str
@@ -134,10 +137,10 @@ def _select(db: sqlite3.Connection, search: Search, limit: int) -> Iterator[int]
     terms = list(_filter_terms(search))
     groups = [group for group in (_content_criteria(search), _target_criteria(search)) if group]
     if groups and not (search.uid or search.keys):
-        newest = _read_list(db, _query(by_time, terms, ":most"), values)
+        newest = _read_list(db, _query(by_time, terms, str(NEWEST_ROWS + 1)), values)
         tests = [_listed(newest, values), *map(_any_test, groups)]
         found = _read_list(db, _query("NOT INDEXED", tests, ":limit"), values)
-        if len(found) == limit or len(newest) <= MAX_LISTED_ROWS:
+        if len(found) == limit or len(newest) <= NEWEST_ROWS:
             yield from found
             return
     is_listed = False
@@ -218,17 +221,14 @@ def _filter_terms(search: Search) -> Iterator[str]:
 def _target_criteria(search: Search) -> list[Criterion]:
     if not search.target:
         return []
-    term, order = "d.target = :target", "ORDER BY d.message DESC"
-    if search.state in ("dead", "parked"):
-        term, order = f"{term} AND d.state IN ('dead', 'parked') AND d.state = :state", ""
-    elif search.state in _DELIVERY_STATES:
-        term, order = f"{term} AND d.state IN ({_DELIVERY_STATES[search.state]})", ""
-    return [
-        Criterion(
-            f"SELECT d.message FROM delivery d WHERE {term} {order}",
-            f"EXISTS (SELECT 1 FROM delivery d WHERE d.message = m.id AND {term})",
-        )
-    ]
+    states = _DELIVERY_STATES.get(search.state)
+    term = "d.target = :target" if states is None else f"d.target = :target AND +d.state IN ({states})"
+    rows = f"SELECT d.message FROM delivery d WHERE {term}"
+    if states is None:
+        rows += " ORDER BY d.message DESC"
+    elif search.state in ("dead", "parked"):
+        rows += " AND d.state IN ('dead', 'parked') AND d.state = :state"  # the terms of their index
+    return [Criterion(rows, f"EXISTS (SELECT 1 FROM delivery d WHERE d.message = m.id AND {term})")]
 
 
 def _content_criteria(search: Search) -> list[Criterion]:

@@ -132,6 +132,14 @@ class BodyFiles:
         except OSError as error:
             raise StoreError(f"body {name} cannot be read: {error.strerror}") from error
 
+    def read_beginning(self, name: str, most: int) -> bytes:
+        """The first bytes of a body. Raises StoreError when it is gone."""
+        try:
+            with self.path(name).open("rb") as file:
+                return file.read(most)
+        except OSError as error:
+            raise StoreError(f"body {name} cannot be read: {error.strerror}") from error
+
     async def stream(self, name: str) -> AsyncIterator[bytes]:
         """The body in pieces. Raises StoreError when it is gone."""
         try:
