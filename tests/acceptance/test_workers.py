@@ -205,6 +205,12 @@ async def test_two_workers_share_a_port_and_their_books_are_one_r19(tmp_path: Pa
         assert 'worker="2"' in figures
         shown = await crew.house.ask(f"/messages/{answers[7][1]['id']}")
         assert shown[0] == 200
+        _, first = await crew.house.ask("/search?route=orders&limit=150")
+        _, rest = await crew.house.ask(f"/search?route=orders&limit=150&before={first['before']}")
+        assert sorted(item["id"] for item in first["found"] + rest["found"]) == sorted(
+            item["id"] for _, item in answers
+        )
+        assert "Computed again" in (await crew.house.ask(f"/ui/messages?q={answers[7][1]['id']}"))[1]
     done = subprocess.run([*ESB, "account", "--json"], cwd=tmp_path, capture_output=True, text=True, check=True)
     assert json.loads(done.stdout)["balanced"] is True, "also of stopped workers"
 

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from contextlib import AsyncExitStack
 from pathlib import Path
 from uuid import uuid4
 
-from nodes import BEGIN, node, until
+import aiohttp
+from nodes import BEGIN, group, node, until
 from rabbit import Rabbit
 
 from esb import Reply
@@ -33,3 +35,20 @@ async def test_the_accepting_node_shows_what_any_node_has_sent(broker: Rabbit, t
 
         await until(both_have_sent)
     assert seen == {('{"n": 1}', 201, "from a"), ('{"n": 1}', 202, "from b")}
+
+
+async def test_any_node_finds_and_shows_a_message_of_another_one(broker: Rabbit, tmp_path: Path) -> None:
+    async with AsyncExitStack() as stack:
+        one, two = await group(stack, tmp_path, broker.url, "a", "b", text=CONFIG)
+        await one.send('{"n": 1}')
+
+        async def is_found() -> bool:
+            return bool((await two.ask("/search?target=erp&state=done"))["found"])
+
+        await until(is_found)
+        [hit] = (await two.ask("/search"))["found"]
+        connector = aiohttp.UnixConnector(path=str(two.bus.config.data_folder / "admin.sock"))
+        async with aiohttp.ClientSession(connector=connector) as session:
+            page = await (await session.get(f"http://esb/ui/messages?q={hit['id']}")).text()
+    for text in ('<span class="tag">a</span>', "Delivered", "Computed again", "&#34;n&#34;: 1"):
+        assert text in page
