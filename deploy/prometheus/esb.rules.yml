@@ -1,5 +1,6 @@
 # Alerts for esb: `page` needs action at once, `warn` during working hours. There is no metric for the reconciliation of
-# messages: run `esb account` every night.
+# messages: run `esb account` every night. Each worker and node has its own series; `sum by` and `max by` make one alert
+# of them. Tests: promtool test rules esb.rules.test.yml
 groups:
   - name: esb
     rules:
@@ -11,41 +12,52 @@ groups:
           summary: esb does not respond
           do: read the log of esb; esb doctor
       - alert: EsbStoreRefuses
-        expr: esb_problem{component="store"} == 1
+        expr: max by (instance) (esb_problem{component="store"}) == 1
         labels: {severity: page}
         annotations:
           summary: The store cannot save messages; senders get status 503
           do: esb status shows the reason and its error code; free disk space; esb doctor
       - alert: EsbDiskFills
-        expr: esb_disk_free_bytes < 2e9 or predict_linear(esb_disk_free_bytes[6h], 86400) < 0
+        expr: min by (instance) (esb_disk_free_bytes < 2e9 or predict_linear(esb_disk_free_bytes[6h], 86400) < 0)
         for: 10m
         labels: {severity: page}
         annotations:
           summary: The disk of the store is almost full, or will be full within a day
           do: free disk space; esb status shows how many messages wait
       - alert: EsbOldestWaitsTooLong
-        expr: esb_outbox_oldest_seconds > 900
+        expr: max by (target) (esb_outbox_oldest_seconds) > 900
         for: 5m
         labels: {severity: page}
         annotations:
           summary: "A delivery to {{ $labels.target }} has waited for more than 15 minutes"
           do: esb waiting
+      - alert: EsbTargetDown
+        expr: max by (target) (esb_target_down) == 1
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "Target {{ $labels.target }} fails, or esb has paused it"
+          do: esb status; esb probe TARGET; esb waiting
       - alert: EsbTargetFails
-        expr: sum by (target) (rate(esb_failed_total[10m])) > sum by (target) (rate(esb_delivered_total[10m]))
+        expr: >-
+          sum by (target) (rate(esb_failed_total[10m])) > (sum by (target) (rate(esb_delivered_total[10m])) > 0)
+          unless max by (target) (esb_target_down) == 1
         for: 10m
         labels: {severity: warn}
         annotations:
           summary: "More deliveries to {{ $labels.target }} fail than succeed"
           do: esb probe TARGET; esb waiting
       - alert: EsbTargetFailsAlways
-        expr: sum by (target) (rate(esb_failed_total[10m])) > 0 unless sum by (target) (rate(esb_delivered_total[10m])) > 0
+        expr: >-
+          sum by (target) (rate(esb_failed_total[10m])) > 0 unless sum by (target) (rate(esb_delivered_total[10m])) > 0
+          unless max by (target) (esb_target_down) == 1
         for: 10m
         labels: {severity: page}
         annotations:
           summary: "All deliveries to {{ $labels.target }} have failed for 10 minutes"
           do: esb probe TARGET; esb waiting
       - alert: EsbSomethingIsWrong
-        expr: esb_problem == 1
+        expr: max by (component) (esb_problem) == 1
         for: 15m
         labels: {severity: warn}
         annotations:
@@ -60,19 +72,19 @@ groups:
           summary: "Node {{ $labels.node }} does not respond, and was not shut down"
           do: check its machine; its messages wait in its store until it is back; esb nodes
       - alert: EsbQueueGone
-        expr: delta(esb_queues_gone[15m]) > 0
+        expr: max(delta(esb_queues_gone[15m])) > 0
         labels: {severity: warn}
         annotations:
           summary: A queue of esb was deleted on the broker; esb has created it again and sends its deliveries again
           do: the log names the queue; find out who deleted it; esb waiting
       - alert: EsbDeadLettersGrow
-        expr: delta(esb_dead_letters[15m]) > 0
+        expr: max by (target) (delta(esb_dead_letters[15m])) > 0
         labels: {severity: warn}
         annotations:
           summary: "{{ $labels.target }} has new dead letters"
           do: esb dead list
       - alert: EsbParkedGrow
-        expr: delta(esb_parked[15m]) > 0
+        expr: max by (target) (delta(esb_parked[15m])) > 0
         labels: {severity: warn}
         annotations:
           summary: "{{ $labels.target }} has new parked deliveries"
@@ -96,8 +108,37 @@ groups:
           summary: "Route {{ $labels.route }} has dead messages"
           do: esb dead list
       - alert: EsbLogLinesLost
-        expr: esb_log_lines_lost > 0
+        expr: max by (instance) (esb_log_lines_lost) > 0
         labels: {severity: warn}
         annotations:
           summary: esb could not write all log lines
           do: check the program that reads the log, and its disk
+      - alert: EsbFeedSilent
+        # The same hours of the last two weeks say when messages are expected, so that nights and weekends are quiet.
+        expr: >-
+          time() - max by (route) (esb_last_message_timestamp_seconds) > 7200
+          and sum by (route) (increase(esb_accepted_total[2h] offset 1w)) >= 10
+          and sum by (route) (increase(esb_accepted_total[2h] offset 2w)) >= 10
+        for: 10m
+        labels: {severity: warn}
+        annotations:
+          summary: "Route {{ $labels.route }} has had no message for 2 hours; in other weeks it had some at this time"
+          do: ask the sender; esb status; esb sources
+      - alert: EsbCertificateEnds
+        expr: min by (file) (esb_certificate_end_timestamp_seconds) - time() < 14 * 86400
+        labels: {severity: warn}
+        annotations:
+          summary: "The certificate {{ $labels.file }} ends within 14 days"
+          do: replace the file; it is read again without a restart
+      - alert: EsbLoginsFail
+        expr: sum(increase(esb_failed_logins_total[10m])) > 20
+        labels: {severity: warn}
+        annotations:
+          summary: Many logins at the admin address were refused
+          do: the log names the addresses that they came from
+      - alert: EsbReviewOverdue
+        expr: max by (route) (esb_review_overdue) == 1
+        labels: {severity: warn}
+        annotations:
+          summary: "The review of route {{ $labels.route }} is overdue"
+          do: review the route, then set a new review_by; esb check

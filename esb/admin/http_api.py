@@ -21,6 +21,7 @@ from prometheus_client import Counter
 
 from esb.admin.access import FIND_PRINCIPAL, SOCKET_OWNER, Principal, authorize, principal_of, require_role
 from esb.admin.addresses import Address, admin_addresses, format_address, short_socket_path
+from esb.admin.alerts.gauges import read_details
 from esb.admin.cluster_query import SCOPE_HEADER, ClusterQuery
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import ENDPOINTS, Endpoint, openapi_document
@@ -175,7 +176,7 @@ class AdminApi:
         return json_response(200, self._control.config.users)
 
     async def _serve_metrics(self, request: web.Request) -> web.Response:
-        body = self._metrics.render(await self._control.status({}))
+        body = self._metrics.render(await self._control.status({}), await read_details(self._control))
         return web.Response(body=body, headers={"Content-Type": "text/plain; version=0.0.4; charset=utf-8"})
 
     async def _serve_openapi(self, request: web.Request) -> web.Response:

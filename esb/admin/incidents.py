@@ -70,13 +70,18 @@ def list_incidents(status: Status) -> list[Incident]:
 def restore_reasons(status: Status) -> set[str]:
     """The reasons with which a restore has paused routes and targets. Each worker has its own."""
     reasons = {item["reason"] for item in status["problems"] if item["component"] == "restore"}
-    reasons |= {item["paused"] for item in status["targets"] if _halt_kind(item) == "restore"}
+    reasons |= {item["paused"] for item in status["targets"] if halt_kind(item) == "restore"}
     return {reason.removesuffix(_UNTIL_RESUMED) for reason in reasons}
+
+
+def is_paused_on_purpose(target: Status) -> bool:
+    """Whether a person, the configuration or a window has paused the target."""
+    return halt_kind(target) in _INTENDED_HALTS
 
 
 def _is_paused_by_bus(target: Status) -> bool:
     """Whether the bus itself has paused the target."""
-    return _halt_kind(target) in ("bus", "probed")
+    return halt_kind(target) in ("bus", "probed")
 
 
 def component_name(component: str) -> str:
@@ -84,7 +89,8 @@ def component_name(component: str) -> str:
     return "configuration" if component == "table" else component
 
 
-def _halt_kind(target: Status) -> str:
+def halt_kind(target: Status) -> str:
+    """Who or what has stopped a target; "" while it gets deliveries."""
     return str(target["halt"]["kind"]) if target.get("halt") else ""
 
 

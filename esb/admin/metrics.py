@@ -9,6 +9,7 @@ from typing import Any
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, Summary, generate_latest
 
+from esb.admin.alerts.gauges import Details, Scrape
 from esb.admin.incidents import find_incidents
 from esb.redaction import printable
 
@@ -129,7 +130,7 @@ class Metrics:
     def stalled(self, name: str, seconds: float, /) -> None:
         self._stalls.labels(printable(name)).observe(seconds)
 
-    def render(self, status: Mapping[str, Any]) -> bytes:
+    def render(self, status: Mapping[str, Any], details: Details = Details()) -> bytes:
         """The metrics in the text format, after the gauges have been set from the status."""
         for gauge in (self._depth, self._dead, self._parked, self._oldest, self._open):
             gauge.clear()  # a removed route or target must not keep its last value
@@ -172,7 +173,7 @@ class Metrics:
             self._open.labels(route["name"]).set(route["open"])
             for field, count in route.get("repaired", {}).items():
                 self._repaired.labels(route["name"], printable(field)).set(count)
-        return generate_latest(self._registry)
+        return generate_latest(self._registry) + generate_latest(Scrape(status, details))
 
     def _set_problems(self, status: Mapping[str, Any]) -> None:
         """Each route has its gauges from the start, so that an alert sees the first message as an increase."""

@@ -25,6 +25,7 @@ from house_process import ESB, House, Peer
 from ports import free_port
 from rabbit import rabbit
 
+from esb.admin.alerts.gauges import Details
 from esb.admin.metrics import Metrics
 from esb.cli import esb
 from esb.config.loader import load
@@ -416,11 +417,12 @@ def exported() -> dict[str, set[str]]:
     text = metrics.render(
         {
             **WELL,
-            "routes": [{"name": "r", "open": 0}],
+            "routes": [{"name": "r", "open": 0, "last": "2020-01-01T00:00:00+00:00"}],
             "targets": [target],
             "problems": [problem],
             "nodes": [{"name": "b", "silent": True}],
-        }
+        },
+        Details(certificates=[{"file": "f", "ends": "2020-01-01T00:00:00+00:00"}]),
     )
     found = re.findall(r"^(esb_\w+)(?:\{(.*)\})? ", text.decode(), re.MULTILINE)
     return {name: set(re.findall(r'(\w+)="', labels)) for name, labels in found}
@@ -434,7 +436,7 @@ def test_alerts_use_figures_and_labels_that_exist() -> None:
         used = re.findall(r"\besb_\w+", rule["expr"])
         assert used or "up{" in rule["expr"], rule["alert"]
         assert set(used) <= known.keys(), rule["alert"]
-        labels = set().union(*(known[name] for name in used)) | {"job"}
+        labels = set().union(*(known[name] for name in used)) | {"job", "instance"}
         for said in re.findall(r"\{(\w+)=", rule["expr"]) + re.findall(r"by \((\w+)\)", rule["expr"]):
             assert said in labels, rule["alert"]
         assert set(re.findall(r"\$labels\.(\w+)", rule["annotations"]["summary"])) <= labels

@@ -13,7 +13,7 @@ from msgspec import Struct
 from esb.admin.alerts.figures import compared_hours
 from esb.admin.alerts.records import Finding, FindingKey, Kind
 from esb.admin.alerts.trends import Trends
-from esb.admin.incidents import Status, list_incidents
+from esb.admin.incidents import Status, halt_kind, is_paused_on_purpose, list_incidents
 from esb.admin.waiting_reasons import code_title
 from esb.config.model import Config
 from esb.config.policies.alerts import Alert, AlertSpec
@@ -26,7 +26,6 @@ MIN_WEEKS: Final = 2
 """Earlier weeks that are needed to know the usual volume of an hour."""
 _ERROR_CODE: Final = re.compile(r"\bD\d{3}\b")
 _CLOSED_HALTS: Final = frozenset({"off", "window"})
-_PAUSED_HALTS: Final = frozenset({*_CLOSED_HALTS, "table", "person"})
 _HELD: Final[tuple[tuple[Kind, str], ...]] = (("dead", "dead"), ("parked", "parked"), ("quarantined", "quarantine"))
 """Each condition, with its name in the status and in commands."""
 
@@ -131,19 +130,15 @@ def _check_alert(alert: Alert, seen: Observation, senders: Mapping[str, Sequence
             yield item
 
 
-def _halt_kind(target: Status) -> str:
-    return str((target.get("halt") or {}).get("kind", ""))
-
-
 def _check_down(spec: AlertSpec, target: Status, seen: Observation) -> Iterator[Result]:
     """A pause hides whether the target works, so that it resolves nothing."""
     name, halt = target["name"], target.get("halt")
     subject, page = f"target.{name}", f"/ui/targets/{name}"
-    if not spec.down or _halt_kind(target) == "off":
+    if not spec.down or halt_kind(target) == "off":
         return
-    if _halt_kind(target) in _PAUSED_HALTS:
+    if is_paused_on_purpose(target):
         yield Undecided(subject, "down")
-    elif _halt_kind(target) == "broker":
+    elif halt_kind(target) == "broker":
         yield Undecided(subject, "down")
         yield Symptom("broker", "down", "The broker is not available", "esb nodes", "/ui/system")
     elif halt is not None:
@@ -178,7 +173,7 @@ def _check_age(spec: AlertSpec, target: Status, seen: Observation) -> Iterator[R
     if spec.age is None:
         return
     is_old = oldest is not None and seen.now - datetime.fromisoformat(oldest).timestamp() > spec.age
-    if is_old and _halt_kind(target) not in _CLOSED_HALTS:
+    if is_old and halt_kind(target) not in _CLOSED_HALTS:
         title = f"A delivery to {name} has waited for more than {spec.age}"
         yield Symptom(f"target.{name}", "age", title, f"esb waiting --target {name}", f"/ui/targets/{name}")
     elif is_old or seen.is_partial:

@@ -53,9 +53,7 @@ class Trends:
         accepted, last = self._last.get(route["name"], (-1, 0.0))
         if accepted == route["accepted"]:
             return accepted, last
-        times = [_seconds(route["last"])] if route.get("last") else []
-        times += [min(_seconds(route["last_hour"]) + HOUR_S, now)] if route.get("last_hour") else []
-        return route["accepted"], max([last, *times]) or now
+        return route["accepted"], max(last, latest_message_time(route, now) or 0.0) or now
 
     def attempts(self, target: str, seconds: float, now: float) -> Attempts:
         """The attempts of the last seconds."""
@@ -71,5 +69,7 @@ class Trends:
         return self._last[route][1]
 
 
-def _seconds(text: str) -> float:
-    return datetime.fromisoformat(text).timestamp()
+def latest_message_time(route: Status, now: float) -> float | None:
+    """The latest time at which a route of the status can have had its last message; None when it never had one."""
+    spans = ((route.get("last"), 0), (route.get("last_hour"), HOUR_S))
+    return max((min(datetime.fromisoformat(at).timestamp() + span, now) for at, span in spans if at), default=None)

@@ -392,3 +392,10 @@ def _body(db: sqlite3.Connection, number: int | None, media: str | None = None) 
         return None
     row = db.execute("SELECT id, data, file, size, media FROM body WHERE id = ?", (number,)).fetchone()
     return None if row is None else DeadLetterBody(row[0], row[1], row[2], row[3], media or row[4])
+
+
+def count_held_deliveries(db: sqlite3.Connection) -> list[tuple[str, str, str, int]]:
+    """Route, target, state and number of the dead and parked deliveries."""
+    return db.execute(
+        "SELECT route, target, state, sum(n) FROM held_group WHERE target <> '' GROUP BY 1, 2, 3"
+    ).fetchall()
