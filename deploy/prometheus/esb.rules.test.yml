@@ -232,19 +232,3 @@ tests:
             exp_annotations:
               summary: The certificate tls/esb.pem ends within 14 days
               do: replace the file; it is read again without a restart
-  - name: A feed is silent only at a time at which other weeks had messages
-    interval: 5m
-    input_series:
-      - {series: 'esb_accepted_total{route="orders"}', values: 0+5x2100}
-      - {series: 'esb_accepted_total{route="office"}', values: 9x2100}
-      - {series: 'esb_last_message_timestamp_seconds{route="orders"}', values: _x4032 1209600x40}
-      - {series: 'esb_last_message_timestamp_seconds{route="office"}', values: _x4032 1209600x40}
-    alert_rule_test:
-      - {alertname: EsbFeedSilent, eval_time: 14d2h, exp_alerts: []}
-      - alertname: EsbFeedSilent
-        eval_time: 14d2h20m
-        exp_alerts:
-          - exp_labels: {severity: warn, route: orders}
-            exp_annotations:
-              summary: Route orders has had no message for 2 hours; in other weeks it had some at this time
-              do: ask the sender; esb status; esb sources

@@ -1,6 +1,6 @@
 # Alerts for esb: `page` needs action at once, `warn` during working hours. There is no metric for the reconciliation of
 # messages: run `esb account` every night. Each worker and node has its own series; `sum by` and `max by` make one alert
-# of them. Tests: promtool test rules esb.rules.test.yml
+# of them. Tests: promtool test rules *.test.yml
 groups:
   - name: esb
     rules:

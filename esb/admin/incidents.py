@@ -17,8 +17,6 @@ _HELD_WORDS: Final = {
     "quarantine": ("quarantined messages", "quarantined messages"),
 }
 """For each kind: the words on the page, and in the terminal."""
-_CONDITIONS_IN_STATUS: Final = frozenset({"down", "dead", "parked", "quarantined", "problem", "notice"})
-"""Conditions of alerts that the status shows without any alert."""
 _UNTIL_RESUMED: Final = "; paused until esb resume bus"
 
 Status = Mapping[str, Any]
@@ -63,7 +61,7 @@ def list_incidents(status: Status) -> list[Incident]:
     found = [item for item in found if item.severity != "failing" or item is first[item.component]]
     reported = [item for item in _of_problems(status) if not _is_repeated(item, found)]
     everything = [*_of_bus(status), *_of_group(status), *reported, *found]
-    everything += _of_alerts(status, shown={item.component for item in everything if item.severity != "paused"})
+    everything += _of_alerts(status, shown={(item.component, item.severity) for item in everything})
     return sorted(everything, key=lambda item: _ORDER.index(item.severity))
 
 
@@ -111,11 +109,13 @@ def _of_problems(status: Status) -> Iterator[Incident]:
         yield Incident("failing" if state == "down" else "attention", component, title, reason, line=line)
 
 
-def _of_alerts(status: Status, shown: Collection[str] = ()) -> Iterator[Incident]:
-    """The open incidents of `[alert.*]`, except those that only repeat an incident of a component that is `shown`."""
+def _of_alerts(status: Status, shown: Collection[tuple[str, str]] = ()) -> Iterator[Incident]:
+    """The open incidents of `[alert.*]`, except those whose cause is `shown` as a component with a severity."""
     for item in status.get("alerts", ()):
-        is_shown = item["subject"] in shown or item["subject"].replace("source.", "route.", 1) in shown
-        if not is_shown or item["condition"] not in _CONDITIONS_IN_STATUS:
+        component = (
+            item["subject"].replace("source.", "route.", 1) if item["severity"] == "failing" else item["subject"]
+        )
+        if (component, item["severity"]) not in shown:
             notified = f"; notified: {', '.join(item['notified'])}" if item["notified"] else ""
             reason = "; ".join([f"Alert {', '.join(item['alerts'])}{notified}", *item["also"]])
             line = f"incident {item['name']} since {item['since']}: {item['summary']}{notified}"

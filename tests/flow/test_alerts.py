@@ -231,6 +231,22 @@ async def test_a_notification_that_is_not_accepted_is_a_problem_and_is_sent_agai
         assert not needs_attention(await bus.control.status({}))
 
 
+async def test_a_notification_that_is_always_refused_holds_up_no_other() -> None:
+    async with watched("dead = 1" + AT_ONCE) as bus:
+        bus.hook.script += [answer(400), answer(), answer(400)]
+        await bus.send(422)
+        await bus.check()
+        await bus.send(422, route="prices")
+        assert [item["subject"] for item in await bus.check(HOUR)] == ["target.shop", "target.erp"]
+
+
+async def test_the_page_shows_a_target_that_fails_and_has_old_deliveries_once() -> None:
+    async with watched('age = "1m"' + AT_ONCE) as bus:
+        await bus.send("down for 1h")
+        assert await bus.events(2 * MINUTE) == ["ops opened target.erp"]
+        assert [item.title for item in list_incidents(await bus.control.status({}))] == ["Target erp fails"]
+
+
 async def test_an_alert_notifies_once_while_the_store_cannot_be_written(monkeypatch: pytest.MonkeyPatch) -> None:
     async def refuse(change: Any) -> None:
         raise StoreError("the disk is full")

@@ -90,8 +90,9 @@ async def scrape(folder: Path) -> Samples:
 
 
 def test_every_rule_fires_and_stays_quiet_in_its_tests() -> None:
-    promtool("test", "rules", "esb.rules.test.yml")
-    tests = yaml.safe_load((PROMETHEUS / "esb.rules.test.yml").read_text())["tests"]
+    files = sorted(PROMETHEUS.glob("*.test.yml"))
+    promtool("test", "rules", *(file.name for file in files))
+    tests = [test for file in files for test in yaml.safe_load(file.read_text())["tests"]]
     tried = {(item["alertname"], bool(item["exp_alerts"])) for test in tests for item in test["alert_rule_test"]}
     assert tried == {(rule["alert"], fires) for rule in RULES for fires in (True, False)}
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from time import time
 
@@ -16,19 +16,23 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.incidents import Status, is_paused_on_purpose
 from esb.redaction import printable
 from esb.store.operator.dead_letter_queries import count_held_deliveries
+from esb.store.operator.route_figures import read_oldest_open
 
 
 class Details(Struct, frozen=True):
-    """What the status does not have: route, target, state and count of held deliveries, and the certificates."""
+    """What the status does not have: route, target, state and count of held deliveries, the certificates, and the
+    time of each route's oldest open message."""
 
     held: Sequence[tuple[str, str, str, int]] = ()
     certificates: Sequence[dict[str, str]] = ()
+    oldest: Mapping[str, float] = {}
 
 
 async def read_details(control: ControlBus) -> Details:
     """The details of this process."""
     held = await control.query(count_held_deliveries)
-    return Details(held, await asyncio.to_thread(list_certificates, control.config))
+    oldest = {name: item.at for name, item in (await control.query(read_oldest_open)).items()}
+    return Details(held, await asyncio.to_thread(list_certificates, control.config), oldest)
 
 
 class Scrape(Struct, frozen=True):
@@ -39,8 +43,10 @@ class Scrape(Struct, frozen=True):
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
         yield from _of_targets(self.status, self.details)
-        yield from _of_routes(self.status["routes"])
-        ends = (((item["file"],), _seconds(item["ends"])) for item in self.details.certificates)
+        yield from _of_routes(self.status["routes"], self.details.oldest)
+        ends = (
+            ((item["file"],), datetime.fromisoformat(item["ends"]).timestamp()) for item in self.details.certificates
+        )
         yield _gauge("esb_certificate_end_timestamp_seconds", "When a certificate ends", ["file"], ends)
         incidents = (((item["subject"], item["condition"]), 1) for item in self.status.get("alerts", ()))
         yield _gauge("esb_incident", "1 for each open incident of the alerts", ["subject", "condition"], incidents)
@@ -62,10 +68,10 @@ def _of_targets(status: Status, details: Details) -> Iterator[GaugeMetricFamily]
     yield _gauge("esb_held_deliveries", "Dead and parked deliveries", ["route", "target", "state"], held)
 
 
-def _of_routes(routes: Sequence[Status]) -> Iterator[GaugeMetricFamily]:
+def _of_routes(routes: Sequence[Status], oldest: Mapping[str, float]) -> Iterator[GaugeMetricFamily]:
     now = time()
-    ages = (((item["name"],), max(now - _seconds(item["oldest"]), 0) if item.get("oldest") else 0) for item in routes)
-    yield _gauge("esb_route_oldest_seconds", "Age of the oldest waiting delivery of a route", ["route"], ages)
+    ages = (((item["name"],), max(now - oldest.get(item["name"], now), 0)) for item in routes)
+    yield _gauge("esb_route_oldest_seconds", "Age of the oldest open message of a route", ["route"], ages)
     last = (((item["name"],), at) for item in routes if (at := latest_message_time(item, now)) is not None)
     yield _gauge("esb_last_message_timestamp_seconds", "When a route had its last message", ["route"], last)
     overdue = (((item["name"],), bool(item.get("review_overdue"))) for item in routes)
@@ -83,7 +89,3 @@ def _gauge(
     for values, number in dict(samples).items():
         family.add_metric([printable(value) for value in values], float(number))
     return family
-
-
-def _seconds(text: str) -> float:
-    return datetime.fromisoformat(text).timestamp()

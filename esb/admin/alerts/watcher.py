@@ -19,7 +19,7 @@ from esb.admin.alerts.channels import NotSent, send_notification
 from esb.admin.alerts.conditions import Observation, check_conditions
 from esb.admin.alerts.lifecycle import after_attempt, date_findings, update_incidents
 from esb.admin.alerts.notification import describe_incident
-from esb.admin.alerts.records import AlertIncident, Finding, FindingKey, list_forgotten, read_incidents
+from esb.admin.alerts.records import AlertIncident, Finding, FindingKey, Notice, list_forgotten, read_incidents
 from esb.admin.alerts.trends import Trends
 from esb.admin.cluster_query import ClusterQuery, find_endpoint
 from esb.admin.http_api import create_control_bus
@@ -160,27 +160,28 @@ class AlertWatcher:
                 await self._bus.cluster.membership.broadcast(_MESSAGE_KIND, body)
 
     async def _send_due(self, channel: str, config: Config) -> None:
-        """Sends the oldest first. After a failure the others wait, so that a dead channel costs one timeout."""
-        bus = self._bus
-        waiting = [(notice, item.id) for item in self._incidents.values() for notice in item.unsent]
-        held_back: set[str] = set()
-        for notice, name in sorted(waiting, key=lambda pair: (pair[0].at, pair[1])):
-            if notice.channel != channel or name in held_back:
-                continue
-            if notice.due > bus.clock.now():
-                held_back.add(name)
-                continue
-            notification, error = describe_incident(self._incidents[name], notice, config), ""
-            try:
-                await send_notification(
-                    notification, config.channels[channel], bus.services.secrets, config.folder, bus.clock.now()
-                )
-            except NotSent as refusal:
-                error = describe(refusal)
-            await self._save([after_attempt(self._incidents[name], notice, error, bus.clock.now())])
-            if error:
-                log.warning("%s notify.%s: incident %s was not sent: %s", NotSent.code, channel, name, error)
-                return
+        """Sends the notifications of each incident in their order. A failure ends the round, so that a dead channel
+        costs one timeout. Incidents with failed attempts come last, so that they hold up no others."""
+        queues = {
+            name: notices
+            for name, item in self._incidents.items()
+            if (notices := [notice for notice in item.unsent if notice.channel == channel])
+        }
+        for name in sorted(queues, key=lambda name: (queues[name][0].attempts, queues[name][0].at)):
+            for notice in queues[name] if queues[name][0].due <= self._bus.clock.now() else ():
+                error = ""
+                try:
+                    await self._send(self._incidents[name], notice, config)
+                except NotSent as refusal:
+                    error = describe(refusal)
+                    log.warning("%s notify.%s: incident %s was not sent: %s", NotSent.code, channel, name, error)
+                await self._save([after_attempt(self._incidents[name], notice, error, self._bus.clock.now())])
+                if error:
+                    return
+
+    async def _send(self, incident: AlertIncident, notice: Notice, config: Config) -> None:
+        notification, channel = describe_incident(incident, notice, config), config.channels[notice.channel]
+        await send_notification(notification, channel, self._bus.services.secrets, config.folder, self._bus.clock.now())
 
 
 def _is_active(incident: AlertIncident) -> bool:
