@@ -9,13 +9,14 @@ from __future__ import annotations
 import codecs
 import hashlib
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from difflib import SequenceMatcher
-from typing import Final
+from typing import Any, Final
 
 from msgspec import Struct
 
 from esb.admin.request_parsing import BadRequest
+from esb.admin.serializers import body_bytes
 from esb.message.content_type import ContentType
 
 MAX_EDITED_BYTES: Final = 200_000
@@ -49,6 +50,10 @@ def decode_body(body: bytes, media: str = "") -> EditableText:
     """The text from which exactly these bytes can be made again. Raises BadRequest when there is none."""
     if len(body) > MAX_EDITED_BYTES:
         raise BadRequest(f"a body of more than {MAX_EDITED_BYTES} bytes is edited as a file")
+    return _decode(body, media)
+
+
+def _decode(body: bytes, media: str) -> EditableText:
     mark = next((mark for mark in _MARKS if body.startswith(mark)), b"")
     content = body[len(mark) :]
     for encoding in [_MARKS[mark]] if mark else _likely_encodings(content, media):
@@ -59,6 +64,16 @@ def decode_body(body: bytes, media: str = "") -> EditableText:
         except (UnicodeError, LookupError):
             continue
     raise BadRequest("this body is not text, so it is edited as a file")
+
+
+def readable_text(body: Mapping[str, Any]) -> str:
+    """A body of a response as text, in its likely encoding; base64 when it is not text."""
+    if "text" in body:
+        return str(body["text"])
+    try:
+        return _decode(body_bytes(body), body.get("media", "")).text
+    except BadRequest:
+        return str(body["base64"])
 
 
 def _likely_encodings(body: bytes, media: str) -> Iterator[str]:

@@ -126,6 +126,12 @@ class DeadLetterDetails:
         }
 
 
+def release_body(item: Mapping[str, Any]) -> Any:
+    """Of the details of an item, the body that a release sends: the edited one, else the one that was sent to the
+    target or received."""
+    return item["edited"] or (item["failing"] if item["kind"] == "delivery" else item["original"])
+
+
 def _last_failure_time(record: DeadLetterRecord) -> float:
     """The time of the last failure."""
     if record.attempts:

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import unquote
 
+from esb.admin.body_editing import readable_text
 from esb.admin.quoted_values import hide_quoted
 from esb.admin.request_parsing import BadRequest
 from esb.admin.serializers import body_json, to_plain
@@ -172,10 +173,14 @@ class Redactor:
         ):
             notice = "(bytes in which no field can be found; --unmask shows them)"
             return {"text": notice, "masked": True, "size": len(body), **({"media": media} if media else {})}
-        if "text" not in plain:
+        if "text" not in plain and not self._config.bus.hide:
             return body_json(body, media, cut)
-        redacted = await asyncio.to_thread(self._mask.body, plain["text"])
-        masked = {"masked": True} if redacted != plain["text"] else {}
+        text = readable_text(plain)
+        redacted = await asyncio.to_thread(self._mask.body, text)
+        if "text" not in plain and redacted == text:
+            return body_json(body, media, cut)
+        plain.pop("base64", None)
+        masked = {"masked": True} if redacted != text else {}
         short = {"cut": True} if cut is not None and len(redacted) > cut else {}
         return {**plain, "text": redacted[:cut], **short, **masked}
 

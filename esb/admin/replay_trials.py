@@ -39,10 +39,11 @@ SELECTION_OPTIONS: Final = ("route", "target", "group", "since", "until", "table
 
 
 class Selected(Struct, frozen=True):
-    """The row of a delivery, or of a message that ended in planning."""
+    """The row of a delivery, or of a message that ended in planning. Held items have their time."""
 
     row: int
     is_message: bool = False
+    accepted_at: float = 0.0
 
 
 class Planning(Struct, frozen=True):
@@ -63,7 +64,7 @@ def select_items(db: sqlite3.Connection, request: Mapping[str, Any], limit: int)
         return [Selected(row) for row in read_delivered(db, selection, limit, first_time=first_time, table=table)]
     letters = dead_letter_queries.read_dead_letters(db, parse_kind(request), selection, limit=limit)
     unique = {(item.accepted_at, item.row, item.kind == "message") for item in letters}
-    return [Selected(row, is_message) for _, row, is_message in sorted(unique)]
+    return [Selected(row, is_message, accepted_at) for accepted_at, row, is_message in sorted(unique)]
 
 
 def check_through(through: str) -> str:

@@ -67,6 +67,7 @@ async def preview_replay(control: ControlBus, request: Mapping[str, Any]) -> Any
     ready = [item for item in trials if is_sent(item, request["kind"])]
     return {
         "selected": len(items),
+        "last": format_time(items[-1].accepted_at) if items else None,
         "tried": len(trials),
         "ready": len(ready),
         "replaces_edits": sum(item.is_edited and item.verdict != "same" and bool(item.target) for item in ready),

@@ -115,6 +115,11 @@ def with_whole_size(view: dict[str, Any] | None, size: int) -> dict[str, Any] | 
     return view if view is None or view["size"] >= size else {**view, "size": size, "cut": True}
 
 
+def body_bytes(body: Mapping[str, Any]) -> bytes:
+    """The bytes of a body in a response."""
+    return str(body["text"]).encode() if "text" in body else base64.b64decode(body["base64"])
+
+
 def to_plain(value: Any) -> Any:
     """The value as plain JSON types."""
     return msgspec.json.decode(msgspec.json.encode(value, enc_hook=str))

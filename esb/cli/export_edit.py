@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import base64
 import os
-import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 import click
 import msgspec
 
+from esb.admin.body_editing import readable_text
+from esb.admin.dead_letter_details import release_body
+from esb.admin.serializers import body_bytes
 from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option, unmask_option
 from esb.cli.output import CommandError, print_next, print_response
@@ -21,8 +23,6 @@ from esb.cli.terminal import escape_document, print_line, print_text
 from esb.redaction import printable
 
 _FORMS = ("original", "failing", "release")
-_BINARY: Final = re.compile(rb"[\x00-\x08\x0e-\x1f]")
-"""Bytes that do not occur in text."""
 
 
 def export_command(kind: str) -> click.Command:
@@ -94,7 +94,7 @@ def _write_files(found: Iterator[Mapping[str, Any]], output: str, form: str, *, 
     if folder:
         path.mkdir(mode=0o700, parents=True, exist_ok=True)
     for item in found:
-        body = _release_body(item) if form == "release" else item[form]
+        body = release_body(item) if form == "release" else item[form]
         if body is None:
             missing += 1
             continue
@@ -109,29 +109,12 @@ def _write_files(found: Iterator[Mapping[str, Any]], output: str, form: str, *, 
     return count, missing
 
 
-def _release_body(item: Mapping[str, Any]) -> Any:
-    """The body that a release sends: the edited one, else the one that was sent to the target or received."""
-    return item["edited"] or (item["failing"] if item["kind"] == "delivery" else item["original"])
-
-
-def body_bytes(body: Mapping[str, Any]) -> bytes:
-    """The bytes of a body in a response."""
-    return str(body["text"]).encode() if "text" in body else base64.b64decode(body["base64"])
-
-
 def body_text(body: Mapping[str, Any] | None) -> str:
     """A body in a response as text for a terminal, with control characters escaped."""
     if body is None:
         return "(not available: it is pruned, or the bus must run to read it)"
-    text = str(body["text"]) if "text" in body else _decode_guess(str(body["base64"]))
+    text = readable_text(body)
     return "\n".join(printable(line) for line in text.removesuffix("\n").split("\n"))
-
-
-def _decode_guess(coded: str) -> str:
-    """Decodes a body that is not UTF-8 as Windows-1252, the usual encoding of such files; base64 when it is not
-    text."""
-    data = base64.b64decode(coded)
-    return coded if _BINARY.search(data) else data.decode("windows-1252", "replace")
 
 
 def edit_command(kind: str) -> click.Command:

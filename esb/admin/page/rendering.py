@@ -14,6 +14,7 @@ from urllib.parse import quote, urlencode
 import jinja2
 from jinja2.runtime import Context
 
+from esb.admin.body_editing import readable_text
 from esb.admin.page import formats
 
 STATIC_PATH: Final = "/static/"
@@ -75,6 +76,7 @@ def _environment() -> jinja2.Environment:
         number=formats.format_number, percent=formats.format_percent, size=formats.format_size,
         duration=formats.format_duration, counted=formats.format_count, age=_age, elapsed=_elapsed, moment=_moment,
     )  # fmt: skip
+    environment.filters["body_text"] = readable_text
     return environment
 
 

@@ -21,6 +21,7 @@ PAGE_MODULES: Final = (
     "search",
     "message",
     "playground",
+    "held", "held_item", "replays",
 )  # fmt: skip
 """The modules of this package that have `PAGES`."""
 RETRY_S: Final = 2

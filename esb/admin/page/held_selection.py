@@ -1,0 +1,87 @@
+"""The held items that a page is about, from its address or its form."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime, timedelta, tzinfo
+from typing import Any, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.admin.page.rendering import url
+from esb.admin.page.visit import Visit
+from esb.admin.replay_trials import selection_command
+from esb.admin.request_parsing import parse_kind
+
+TITLES: Final = {"dead": "Dead letters", "quarantine": "Quarantine", "parked": "Parked"}
+_NOUNS: Final = {"dead": "dead letter", "quarantine": "quarantined message", "parked": "parked item"}
+
+
+class HeldSelection(Struct, frozen=True):
+    """A queue, and the fields that select in it, named as in the API."""
+
+    kind: str
+    fields: Mapping[str, Any]
+
+    @property
+    def title(self) -> str:
+        return TITLES[self.kind]
+
+    @property
+    def noun(self) -> str:
+        return _NOUNS[self.kind]
+
+    @property
+    def parameters(self) -> dict[str, Any]:
+        """The selection for an endpoint that reads."""
+        return {"kind": self.kind, **self.fields}
+
+    def address(self, *segments: str, **more: Any) -> str:
+        """The address of a page about the same items."""
+        return url("/ui/held", self.kind, *segments, **{**self.fields, **more})
+
+    def command(self, verb: str) -> str:
+        return selection_command(self.parameters, verb)
+
+    def with_fields(self, **more: Any) -> HeldSelection:
+        return replace(self, fields={name: value for name, value in {**self.fields, **more}.items() if value})
+
+    def up_to(self, newest: str | None) -> HeldSelection:
+        """Without the messages that are accepted after the newest one that the person has seen."""
+        if newest is None or "ids" in self.fields or "until" in self.fields:
+            return self
+        moment = datetime.fromisoformat(newest) + timedelta(milliseconds=2)  # the API cuts a time to milliseconds
+        return self.with_fields(until=moment.isoformat(timespec="milliseconds"))
+
+    def local_time(self, name: str, zone: tzinfo) -> str:
+        """A time of the selection as the value of a form field."""
+        try:
+            moment = datetime.fromisoformat(self.fields.get(name, ""))
+            return moment.astimezone(zone).replace(tzinfo=None).isoformat(timespec="seconds")
+        except (ValueError, OverflowError):
+            return ""
+
+
+def parse_held(kind: str, given: Mapping[str, Sequence[str]], zone: tzinfo = UTC) -> HeldSelection:
+    """A time without an offset is one of the zone, as the page shows it. Raises NotFound."""
+    fields: dict[str, Any] = {name: given[name][0] for name in ("route", "target", "group") if given.get(name)}
+    fields |= {name: _with_offset(given[name][0], zone) for name in ("since", "until") if given.get(name)}
+    fields["ids"] = [name for name in given.get("ids", ()) if name]
+    return HeldSelection(parse_kind({"kind": kind}), {}).with_fields(**fields)
+
+
+def _with_offset(text: str, zone: tzinfo) -> str:
+    try:
+        moment = datetime.fromisoformat(text)
+    except ValueError:
+        return text  # the endpoint says what is wrong with it
+    return text if moment.tzinfo else moment.replace(tzinfo=zone).isoformat()
+
+
+async def read_selection(visit: Visit) -> HeldSelection:
+    """The selection of a request: that of the form, or else that of the address."""
+    query = visit.request.query
+    is_form = visit.request.method == "POST"
+    given = await visit.form_lists() if is_form else {name: query.getall(name) for name in query}
+    return parse_held(visit.request.match_info["kind"], given, visit.site.zone())
