@@ -77,12 +77,16 @@ class DeadLetterCommands:
         examples = [item.example for item in groups[: parse_limit(request, 100)]]
         names = {*examples, *(item.id for item in rows)} if request.get("answers") else set()
         answers = {name: {"answer": await self._details.read_answer(name, redactor)} for name in names}
+        keys = await self._access.query(dead_letter_queries.read_keys, [item.uid for item in rows])
+        items = {
+            item.id: dead_letter_json(item, redactor)
+            | {"keys": redactor.redact_keys(item.route, keys.get(item.uid, {}))}
+            for item in rows
+        }
         return {
             "groups": [group_json(item, redactor) | answers.get(item.example, {}) for item in groups],
-            "deliveries": [
-                dead_letter_json(item, redactor) | answers.get(item.id, {}) for item in rows if item.kind == "delivery"
-            ],
-            "messages": [dead_letter_json(item, redactor) for item in rows if item.kind == "message"],
+            "deliveries": [items[item.id] | answers.get(item.id, {}) for item in rows if item.kind == "delivery"],
+            "messages": [items[item.id] for item in rows if item.kind == "message"],
             "next": next_list_command(kind, request, [item.id for item in rows]),
         }
 

@@ -188,4 +188,5 @@ def _delivery_trouble(row: message_queries.DeliveryRow) -> Setback:
     if row.state in ("due", "forwarded") and not row.attempts:
         return Setback(row.id, row.target)
     last_error = last_error_text(row.attempt_rows[-1]) if row.attempt_rows else ""
-    return Setback(row.id, row.target, row.reason or last_error or row.state)
+    reason = last_error if row.state == "due" else row.reason  # the row of a retry has only the code
+    return Setback(row.id, row.target, reason or last_error or row.state)

@@ -95,6 +95,7 @@ async def test_a_cause_is_found_tried_replayed_stopped_and_finished(browser: Bro
         await bus.harness.apply_config(CONFIG.replace("[route.orders]", "currency = '\"EUR\"'\n[route.orders]"))
         await tab.goto("/ui/held/dead")
         await expect(tab.locator(".causes li").first).to_contain_text("field <b>currency</b> is required")
+        await expect(tab.locator("#items tbody tr").first).to_contain_text("order 4711")
         await look(tab, "held")
         await tab.get_by_role("link", name="Replay…").first.click()
         await expect(tab.locator(".trials li").first).to_contain_text('{"order":4711,"total":20,"currency":"EUR"}')

@@ -4,7 +4,7 @@ Never writes."""
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Literal
 
 from msgspec import Struct
@@ -342,6 +342,12 @@ def read_dead_letter(db: sqlite3.Connection, name: str) -> DeadLetter | None:
         return _delivery_letter(db.execute(_ONE_DELIVERY, (number,)).fetchone())
     row = db.execute(_ONE_MESSAGE, (name,)).fetchone()
     return None if row is None else _message_letter(row)
+
+
+def read_keys(db: sqlite3.Connection, uids: Sequence[str]) -> dict[str, Mapping[str, str]]:
+    """The business keys of each of these messages."""
+    rows = (row for uid in uids for row in db.execute("SELECT uid, keys FROM message WHERE uid = ?", (uid,)).fetchall())
+    return {uid: unpack_values(keys) for uid, keys in rows}
 
 
 def read_by_row(db: sqlite3.Connection, kind: Kind, number: int) -> DeadLetter | None:
