@@ -11,6 +11,7 @@ from msgspec import Struct
 
 from esb.config.contracts.waivers import broken_rules
 from esb.store.operator.message_queries import (
+    MESSAGE,
     QUEUE_STATES,
     AttemptRow,
     HeldQueue,
@@ -19,6 +20,7 @@ from esb.store.operator.message_queries import (
     delivery_id,
     find_delivery,
     journey,
+    message_row,
 )
 from esb.store.outbox.rows import ENDED_IN_PLANNING, Row, read_params, unpack_values
 
@@ -346,8 +348,8 @@ def read_dead_letter(db: sqlite3.Connection, name: str) -> DeadLetter | None:
 
 def read_keys(db: sqlite3.Connection, uids: Sequence[str]) -> dict[str, Mapping[str, str]]:
     """The business keys of each of these messages."""
-    rows = (row for uid in uids for row in db.execute("SELECT uid, keys FROM message WHERE uid = ?", (uid,)).fetchall())
-    return {uid: unpack_values(keys) for uid, keys in rows}
+    rows = (row for uid in uids for row in db.execute(f"{MESSAGE} WHERE m.uid = ?", (uid,)).fetchall())
+    return {message.uid: message.keys for message in map(message_row, rows)}
 
 
 def read_by_row(db: sqlite3.Connection, kind: Kind, number: int) -> DeadLetter | None:
