@@ -10,6 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.page.rendering import url
+from esb.admin.page.time_fields import as_local, with_offset
 from esb.admin.page.visit import Visit
 from esb.admin.replay_trials import selection_command
 from esb.admin.request_parsing import parse_kind
@@ -56,27 +57,15 @@ class HeldSelection(Struct, frozen=True):
 
     def local_time(self, name: str, zone: tzinfo) -> str:
         """A time of the selection as the value of a form field."""
-        try:
-            moment = datetime.fromisoformat(self.fields.get(name, ""))
-            return moment.astimezone(zone).replace(tzinfo=None).isoformat(timespec="seconds")
-        except (ValueError, OverflowError):
-            return ""
+        return as_local(self.fields.get(name, ""), zone)
 
 
 def parse_held(kind: str, given: Mapping[str, Sequence[str]], zone: tzinfo = UTC) -> HeldSelection:
     """A time without an offset is one of the zone, as the page shows it. Raises NotFound."""
     fields: dict[str, Any] = {name: given[name][0] for name in ("route", "target", "group") if given.get(name)}
-    fields |= {name: _with_offset(given[name][0], zone) for name in ("since", "until") if given.get(name)}
+    fields |= {name: with_offset(given[name][0], zone) for name in ("since", "until") if given.get(name)}
     fields["ids"] = [name for name in given.get("ids", ()) if name]
     return HeldSelection(parse_kind({"kind": kind}), {}).with_fields(**fields)
-
-
-def _with_offset(text: str, zone: tzinfo) -> str:
-    try:
-        moment = datetime.fromisoformat(text)
-    except ValueError:
-        return text  # the endpoint says what is wrong with it
-    return text if moment.tzinfo else moment.replace(tzinfo=zone).isoformat()
 
 
 async def read_selection(visit: Visit) -> HeldSelection:

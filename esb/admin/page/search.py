@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from contextlib import suppress
-from datetime import datetime, tzinfo
 from typing import Final
 
 from aiohttp import web
 
 from esb.admin.page.rendering import command, url
+from esb.admin.page.time_fields import as_local, with_offset
 from esb.admin.page.visit import Notice, Page, Refused, Visit
-from esb.admin.request_parsing import BadRequest, parse_time
 from esb.admin.search import SEARCH_STATES, single_hit
 
 _CRITERIA: Final = ("q", "route", "target", "state", "since", "until")
@@ -21,7 +19,7 @@ async def show_search(visit: Visit) -> web.Response:
     """The messages that meet the criteria in the address. One exact hit leads to its message."""
     query, zone = visit.request.query, visit.site.zone()
     typed = {name: query.get(name, "").strip() for name in _CRITERIA}
-    criteria = typed | {name: _with_offset(typed[name], zone) for name in ("since", "until")}
+    criteria = typed | {name: with_offset(typed[name], zone) for name in ("since", "until")}
     before, result, problem, status = query.get("before", ""), None, {}, 200
     try:
         result = await visit.get("/search", **criteria, before=before)
@@ -36,7 +34,7 @@ async def show_search(visit: Visit) -> web.Response:
         "search.html",
         http_status=status,
         result=result,
-        typed=typed | {name: _as_local(criteria[name], zone) for name in ("since", "until")},
+        typed=typed | {name: as_local(criteria[name], zone) for name in ("since", "until")},
         criteria=criteria,
         is_first_page=not before,
         routes=_choices([item["name"] for item in known["routes"]], typed["route"]),
@@ -45,23 +43,6 @@ async def show_search(visit: Visit) -> web.Response:
         same_command=_search_command(criteria),
         **problem,
     )
-
-
-def _with_offset(text: str, zone: tzinfo) -> str:
-    """A time without an offset is one of the zone in which the page shows times."""
-    with suppress(ValueError):
-        moment = datetime.fromisoformat(text)
-        if "-" in text and moment.tzinfo is None:
-            return moment.replace(tzinfo=zone).isoformat()
-    return text
-
-
-def _as_local(text: str, zone: tzinfo) -> str:
-    """A time as the value of a field; "" for anything else."""
-    with suppress(BadRequest, ValueError, OverflowError):
-        if (seconds := parse_time(text)) is not None:
-            return datetime.fromtimestamp(seconds, zone).replace(tzinfo=None).isoformat(timespec="seconds")
-    return ""
 
 
 def _choices(names: list[str], chosen: str) -> list[str | tuple[str, str]]:

@@ -1,0 +1,25 @@
+"""Times in the fields of a form, which have no offset."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from datetime import datetime, tzinfo
+
+from esb.admin.request_parsing import BadRequest, parse_time
+
+
+def with_offset(text: str, zone: tzinfo) -> str:
+    """A time without an offset is one of the zone in which the page shows times."""
+    with suppress(ValueError):
+        moment = datetime.fromisoformat(text)
+        if "-" in text and moment.tzinfo is None:
+            return moment.replace(tzinfo=zone).isoformat()
+    return text
+
+
+def as_local(text: str, zone: tzinfo) -> str:
+    """A time as the value of a field; "" for anything else."""
+    with suppress(BadRequest, ValueError, OverflowError):
+        if (seconds := parse_time(text)) is not None:
+            return datetime.fromtimestamp(seconds, zone).replace(tzinfo=None).isoformat(timespec="seconds")
+    return ""
