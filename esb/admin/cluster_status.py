@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
-from esb.ingress.source_runner import runs_on_one_node
+from esb.ingress.source_runner import SourceState, runs_on_one_node
 from esb.runtime.bus import Bus
 
 
@@ -35,13 +36,11 @@ def list_node_states(bus: Bus | None) -> list[dict[str, Any]]:
     ]
 
 
-def polling_nodes(bus: Bus | None, route: str) -> list[str]:
-    """This node's name when it runs the route's polling source, which only one node does at a time."""
+def polling_nodes(bus: Bus | None, sources: Sequence[SourceState]) -> list[str]:
+    """This node's name when it runs a polling one of these sources, which only one node does at a time."""
     if bus is None or not bus.cluster.membership.is_clustered:
         return []
-    mine = any(
-        state.is_local and runs_on_one_node(state.spec) for state in bus.inbound.sources if state.route.name == route
-    )
+    mine = any(state.is_local and runs_on_one_node(state.spec) for state in sources)
     return [bus.cluster.membership.member_list.display_name(bus.cluster.membership.member_list.local)] if mine else []
 
 

@@ -7,7 +7,7 @@ import asyncio
 import base64
 import logging
 import shutil
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from time import time
 from typing import Any, get_args
 
@@ -40,6 +40,7 @@ from esb.admin.waiting_reasons import halt_json, last_error_text
 from esb.config.locations import rejection_reason
 from esb.config.model import Config, RouteSpec, TargetSpec
 from esb.delivery.flow_control import BY_OPENING_HOURS
+from esb.ingress.source_runner import SourceState
 from esb.plugin.interfaces import Incoming
 from esb.redaction import mask
 from esb.routing.content_router import Router
@@ -162,7 +163,7 @@ class ControlBus:
         overdue = await overdue_problems(self.config, self.query, self.current_time)
         activity = await read_activity(self.config, self.query, self.bus, self.current_time)
         incidents = await read_incidents(self.query)
-        running = self.bus is not None
+        running, sources = self.bus is not None, self._sources_by_route()
         problems = [*self._problems(), *dead_node_problems(self.bus)] if running else []
         return {
             "bus": self.config.bus.name,
@@ -190,7 +191,7 @@ class ControlBus:
             "connections": self._connection_figures(),
             "routes": [
                 {
-                    **self._route_status(name, totals.get(name), pauses),
+                    **self._route_status(name, totals.get(name), pauses, sources.get(name, ())),
                     **activity.get(name, {}),
                     "repaired": repaired.get(name, {}),
                 }
@@ -239,7 +240,11 @@ class ControlBus:
         return [*known, *(name for name in figures if name not in known)]
 
     def _route_status(
-        self, name: str, totals: message_queries.RouteFigures | None, pauses: Mapping[Any, str]
+        self,
+        name: str,
+        totals: message_queries.RouteFigures | None,
+        pauses: Mapping[Any, str],
+        sources: Sequence[SourceState],
     ) -> dict[str, Any]:
         spec = self.config.routes[name]
         return {
@@ -252,15 +257,19 @@ class ControlBus:
             "accepted": 0 if totals is None else totals.came,
             "open": 0 if totals is None else totals.open,
             "states": {} if totals is None else dict(totals.closed),
-            "paused": self._pause_reason(spec, pauses.get(("route", name))),
+            "paused": self._pause_reason(spec, pauses.get(("route", name)), sources),
             "stopped": self.config.stopped_routes.get(name, ""),
-            "polled_by": polling_nodes(self.bus, name),
+            "polled_by": polling_nodes(self.bus, sources),
         }
 
-    def _pause_reason(self, spec: RouteSpec, stored: str | None) -> str:
+    def _sources_by_route(self) -> Mapping[str, Sequence[SourceState]]:
+        found: dict[str, list[SourceState]] = {}
+        for state in () if self.bus is None else self.bus.inbound.sources:
+            found.setdefault(state.route.name, []).append(state)
+        return found
+
+    def _pause_reason(self, spec: RouteSpec, stored: str | None, states: Sequence[SourceState]) -> str:
         """Why a route accepts nothing; "" while it does."""
-        sources = [] if self.bus is None else self.bus.inbound.sources
-        states = [item for item in sources if item.route.name == spec.name]
         if states:
             return states[0].paused or states[0].closed_reason
         return spec.off or stored or spec.paused or ""

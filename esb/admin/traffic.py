@@ -7,7 +7,7 @@ import math
 from collections import defaultdict
 from collections.abc import Mapping
 from datetime import datetime
-from typing import Any, Final
+from typing import Any
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.serializers import format_time
@@ -18,14 +18,11 @@ from esb.runtime.traffic_meter import TrafficMeter
 from esb.store.operator import route_figures
 from esb.store.retention import HOUR_S
 
-ERROR_MINUTES: Final = 5
-"""`attempts` and `failures` are those of so many minutes, and of the present one."""
-
 Figures = defaultdict[Any, dict[str, Any]]
 
 
 async def read_traffic(control: ControlBus, request: Mapping[str, Any]) -> Any:
-    """Routes, targets and the links between them, each only if it has a figure."""
+    """Routes, targets and the links between them. A figure that is absent is 0."""
     now, bus = control.current_time, control.bus
     midnight = datetime.fromtimestamp(now, bus_time_zone(control.config)).replace(
         hour=0, minute=0, second=0, microsecond=0
@@ -37,36 +34,34 @@ async def read_traffic(control: ControlBus, request: Mapping[str, Any]) -> Any:
     for name, item in (await control.query(route_figures.read_oldest_open)).items():
         routes[name]["oldest" if item.is_exact else "oldest_hour"] = format_time(item.at)
     if bus is not None:
-        _add_rates(bus.traffic, int(now // 60), routes, targets, links)
+        _add_rates(bus.traffic, routes, targets, links)
+        for kind, found, names in (("route", routes, bus.config.routes), ("target", targets, bus.config.targets)):
+            for name in names:
+                found[name]["minutes"] = bus.traffic.series(f"{kind}.{name}")
     return {
         "routes": [{"name": name, **figures} for name, figures in routes.items()],
         "targets": [{"name": name, **figures} for name, figures in targets.items()],
         "links": [{"name": f"{route} {target}", **figures} for (route, target), figures in links.items()],
+        "minutes": {} if bus is None else bus.traffic.series(""),
         "failing": [] if bus is None else _list_failing(bus),
     }
 
 
 def _no_figures() -> Figures:
-    return defaultdict(lambda: {"last_minute": 0, "attempts": 0, "failures": 0, "minutes": {}})
+    return defaultdict(lambda: {"last_minute": 0, "attempts": 0, "failures": 0})
 
 
-def _add_rates(meter: TrafficMeter, present: int, routes: Figures, targets: Figures, links: Figures) -> None:
+def _add_rates(meter: TrafficMeter, routes: Figures, targets: Figures, links: Figures) -> None:
     for (event, route, target), count in meter.last_minute().items():
         if event == "accepted":
             routes[route]["last_minute"] += count
         elif event == "delivered":
             targets[target]["last_minute"] += count
             links[route, target]["last_minute"] += count
-    for minute, counts in meter.by_minute().items():
-        name, is_recent = str(minute), minute >= present - ERROR_MINUTES
-        for (event, route, target), count in counts.items():
-            if event != "failed":
-                minutes = (targets[target] if target else routes[route])["minutes"]
-                minutes[name] = minutes.get(name, 0) + count
-            if event != "accepted" and is_recent:
-                for figures in (routes[route], targets[target], links[route, target]):
-                    figures["attempts"] += count
-                    figures["failures"] += count if event == "failed" else 0
+    for (event, route, target), count in meter.recent().items():
+        for figures in (routes[route], targets[target], links[route, target]) if target else ():
+            figures["attempts"] += count
+            figures["failures"] += count if event == "failed" else 0
 
 
 def _list_failing(bus: Bus) -> list[dict[str, str]]:

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final, Literal
 
 from esb.clock import Clock
 from esb.metrics import Counters
 from esb.store.outbox.accounting import Entry
 
-SLOT_S: Final = 1
 KEPT_MINUTES: Final = 30
+RECENT_MINUTES: Final = 5
 
 Event = tuple[Literal["accepted", "delivered", "failed"], str, str]
 """What happened, on which route, at which target ("" for an accepted message)."""
@@ -24,25 +24,26 @@ class TrafficMeter:
     def __init__(self, counters: Counters, clock: Clock) -> None:
         self._counters = counters
         self._now = clock.now
-        self._slots: dict[int, Counter[Event]] = {}
+        self._seconds: dict[int, Counter[Event]] = {}
         self._minutes: dict[int, Counter[Event]] = {}
         self._current: Counter[Event] = Counter()
-        self._slot = 0
+        self._second = 0
+        self._series: dict[str, dict[str, int]] = {}
         self.failing_since: dict[str, float] = {}
         self.duplicate, self.refused = counters.duplicate, counters.refused
         self.ended, self.stalled = counters.ended, counters.stalled
 
     def accepted(self, route: str, seconds: float, /) -> None:
-        self._open_slot()["accepted", route, ""] += 1
+        self._present()["accepted", route, ""] += 1
         self._counters.accepted(route, seconds)
 
     def delivered(self, route: str, target: str, seconds: float, waited: float, /) -> None:
-        self._open_slot()["delivered", route, target] += 1
+        self._present()["delivered", route, target] += 1
         self.failing_since.pop(target, None)
         self._counters.delivered(route, target, seconds, waited)
 
     def failed(self, route: str, target: str, kind: str, /) -> None:
-        self._open_slot()["failed", route, target] += 1
+        self._present()["failed", route, target] += 1
         self.failing_since.setdefault(target, self._now())
         self._counters.failed(route, target, kind)
 
@@ -50,30 +51,51 @@ class TrafficMeter:
         """Counts the messages of a commit that no source has handed over: parts, and those of other routes."""
         for (_, route, _, entry), count in entries.items():
             if entry.startswith("made ") and count > 0:
-                self._open_slot()["accepted", route, ""] += count
+                self._present()["accepted", route, ""] += count
 
     def last_minute(self) -> Counter[Event]:
-        """The events of the last 60 seconds, to within one slot."""
-        total = self._open_slot().copy()
-        for counts in self._slots.values():
-            total.update(counts)
-        return total
+        """The events of the last 60 seconds."""
+        return _add_up([self._present(), *self._seconds.values()])
 
-    def by_minute(self) -> Mapping[int, Mapping[Event, int]]:
-        """The events of each minute that has any, by its number since 1970. The present minute is not complete."""
-        current, minute = self._open_slot(), self._slot * SLOT_S // 60
-        return {**self._minutes, minute: self._minutes.get(minute, Counter()) + current}
+    def recent(self) -> Counter[Event]:
+        """The events of the present minute and of `RECENT_MINUTES` before it."""
+        return _add_up([self._present(), *self._minutes.values()])
 
-    def _open_slot(self) -> Counter[Event]:
-        slot = int(self._now()) // SLOT_S
-        if slot != self._slot:
-            self._close_slot(slot)
+    def series(self, component: str) -> dict[str, int]:
+        """What `route.NAME` has accepted or `target.NAME` has got in each complete minute, by the number of the minute
+        since 1970. The component "" stands for all routes."""
+        self._present()
+        return dict(self._series.get(component, {}))
+
+    def _present(self) -> Counter[Event]:
+        second = int(self._now())
+        if second != self._second:
+            self._close_second(second)
         return self._current
 
-    def _close_slot(self, next_slot: int) -> None:
-        self._slots[self._slot] = self._current
-        self._minutes.setdefault(self._slot * SLOT_S // 60, Counter()).update(self._current)
-        self._slot, self._current = next_slot, Counter()
-        first_slot, first_minute = next_slot - 60 // SLOT_S, next_slot * SLOT_S // 60 - KEPT_MINUTES
-        self._slots = {slot: counts for slot, counts in self._slots.items() if slot > first_slot}
-        self._minutes = {minute: counts for minute, counts in self._minutes.items() if minute >= first_minute}
+    def _close_second(self, next_second: int) -> None:
+        minute = self._second // 60
+        self._seconds[self._second] = self._current
+        self._seconds = {second: counts for second, counts in self._seconds.items() if second > next_second - 60}
+        self._minutes.setdefault(minute, Counter()).update(self._current)
+        self._second, self._current = next_second, Counter()
+        if next_second // 60 != minute:
+            self._close_minute(minute, next_second // 60)
+
+    def _close_minute(self, minute: int, next_minute: int) -> None:
+        name, first = str(minute), next_minute - KEPT_MINUTES
+        for (event, route, target), count in self._minutes[minute].items():
+            for component in {"accepted": (f"route.{route}", ""), "delivered": (f"target.{target}",)}.get(event, ()):
+                series = self._series.setdefault(component, {})
+                series[name] = series.get(name, 0) + count
+        self._minutes = {at: counts for at, counts in self._minutes.items() if at >= next_minute - RECENT_MINUTES}
+        for series in self._series.values():
+            while series and int(oldest := next(iter(series))) < first:
+                del series[oldest]
+
+
+def _add_up(counters: Iterable[Counter[Event]]) -> Counter[Event]:
+    total: Counter[Event] = Counter()
+    for counts in counters:
+        total.update(counts)
+    return total

@@ -57,7 +57,7 @@ class Row(Struct, frozen=True):
 
     @property
     def rates(self) -> Rates:
-        return sum_rates([self.traffic], self.now)
+        return read_rates(self.traffic, self.now)
 
 
 class Overview(Struct, frozen=True):
@@ -69,11 +69,7 @@ class Overview(Struct, frozen=True):
     targets: Sequence[Row]
     links: Mapping[str, Values]
     held: Mapping[str, int]
-    now: float
-
-    @property
-    def rates(self) -> Rates:
-        return sum_rates([row.traffic for row in self.routes], self.now)
+    rates: Rates
 
     @property
     def today(self) -> int:
@@ -96,21 +92,16 @@ def build_overview(status: Values, traffic: Values, held: Mapping[str, Sequence[
         return sorted(rows, key=lambda row: row.state.rank)
 
     links = {item["name"]: item for item in traffic["links"]}
-    return Overview(status, problems, list_rows("route"), list_rows("target"), links, counts.get("", Counter()), now)
+    sums = {name: sum(item[name] for item in traffic["routes"]) for name in ("last_minute", "attempts", "failures")}
+    rates = read_rates({**sums, "minutes": traffic["minutes"]}, now)
+    return Overview(status, problems, list_rows("route"), list_rows("target"), links, counts.get("", Counter()), rates)
 
 
-def sum_rates(entries: Sequence[Values], now: float) -> Rates:
-    """The rates of entries of `/traffic` together."""
-    series, first = [0] * KEPT_MINUTES, int(now // 60) - KEPT_MINUTES
-    attempts = failures = last_minute = 0
-    for entry in filter(None, entries):
-        for minute, count in entry["minutes"].items():
-            if 0 <= (index := int(minute) - first) < KEPT_MINUTES:
-                series[index] += count
-        last_minute += entry["last_minute"]
-        attempts += entry["attempts"]
-        failures += entry["failures"]
-    return Rates([*series, last_minute], attempts, failures)
+def read_rates(entry: Values, now: float) -> Rates:
+    """The rates of an entry of `/traffic`."""
+    minutes, present = entry.get("minutes", {}), int(now // 60)
+    series = [minutes.get(str(minute), 0) for minute in range(present - KEPT_MINUTES, present)]
+    return Rates([*series, entry.get("last_minute", 0)], entry.get("attempts", 0), entry.get("failures", 0))
 
 
 def _find_states(problems: Sequence[Problem]) -> dict[str, State]:

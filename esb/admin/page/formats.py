@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from datetime import UTC, datetime, tzinfo
 from itertools import pairwise
 from typing import Final
@@ -64,6 +65,12 @@ def format_age(moment: Moment, now: float) -> str:
 def format_moment(moment: Moment, zone: tzinfo = UTC) -> str:
     """Day and time in a time zone."""
     return f"{datetime.fromtimestamp(to_seconds(moment), zone):%Y-%m-%d %H:%M:%S %Z}"
+
+
+def format_curve(values: Sequence[float], height: int) -> str:
+    """The points of a line in SVG, one unit apart. The largest value is near the top."""
+    scale = (height - 3) / (max(values, default=0) or 1)
+    return " ".join([f"{x},{height - 1 - value * scale:.1f}" for x, value in enumerate(values)])
 
 
 def format_count(count: int, singular: str, plural: str = "") -> str:

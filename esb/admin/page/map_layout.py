@@ -12,7 +12,7 @@ from typing import Any, Final, Literal
 
 from msgspec import Struct
 
-from esb.admin.page.figures import Overview, Row, State, sum_rates
+from esb.admin.page.figures import Overview, Row, State
 from esb.admin.page.formats import format_count, format_number, format_percent
 from esb.admin.page.rendering import url
 
@@ -156,15 +156,15 @@ class _Sketch:
             self._lines.append(_connect(self._boxes[-1], route, per_minute))
 
     def _add_case(self, route: Box, y: float, recipient: str, cases: Sequence[str]) -> None:
-        rates = sum_rates([self._overview.links.get(f"{route.title} {recipient}", {})], self._overview.now)
+        per_minute = self._overview.links.get(f"{route.title} {recipient}", {}).get("last_minute", 0)
         target = self._targets.get(recipient)
         tone = target.state.tone if target is not None and target.state.tone in ("failing", "paused") else ""
-        note = "" if target is None else f"{format_number(rates.per_minute)}/min"
+        note = "" if target is None else f"{format_number(per_minute)}/min"
         title = ", ".join(cases) if len(cases) < 4 else format_count(len(cases), "case")
         case = Box("case", y, title or "all messages", note)
         self._boxes.append(case)
-        self._lines.append(_connect(route, case, rates.per_minute, tone))
-        self._cases_of.setdefault(recipient, []).append((case, rates.per_minute, tone))
+        self._lines.append(_connect(route, case, per_minute, tone))
+        self._cases_of.setdefault(recipient, []).append((case, per_minute, tone))
 
     def finish(self) -> Drawing:
         """Adds each recipient near the cases that lead to it."""

@@ -22,6 +22,8 @@ _HELD: Final = {
 }
 """For each kind: the name of one item, and what to do."""
 _RETRY_ADVICE: Final = "Check the target. Its deliveries are retried, and go out when it works again."
+_OF_ROUTE: Final = frozenset({"route", "source", "drift", "review", "subscription"})
+"""Kinds of components whose name begins with that of a route."""
 _PAGES: Final = {
     "table": ("Open the configuration", "/ui/config"),
     "canary": ("Open the configuration", "/ui/config"),
@@ -84,7 +86,7 @@ def _groups_by_component(held: Mapping[str, Sequence[Values]]) -> dict[tuple[str
 def _from_incident(incident: Incident, routes: Mapping[str, Sequence[Values]], since: Mapping[str, str]) -> Problem:
     kind, _, name = incident.component.partition(".")
     route = name.partition(".")[0]
-    hit = routes.get(incident.component if kind == "target" else f"route.{route}", ())
+    hit = routes.get(f"route.{route}" if kind in _OF_ROUTE else incident.component, ())
     if kind == "target":
         page = ("Open the target", url("/ui/targets", name))
     else:

@@ -74,6 +74,7 @@ def _environment() -> jinja2.Environment:
     environment.globals.update(url=url, command=command, static_url=static_url)
     environment.filters.update(
         number=formats.format_number, percent=formats.format_percent, size=formats.format_size,
+        curve=formats.format_curve,
         duration=formats.format_duration, counted=formats.format_count, age=_age, elapsed=_elapsed, moment=_moment,
     )  # fmt: skip
     environment.filters["body_text"] = readable_text

@@ -15,6 +15,11 @@ MAX_SEARCHED_ROWS = 2000
 """The newest messages that are searched. An index by route would slow down every commit."""
 
 _NEWEST = f"SELECT route, accepted_at, {IS_PROBE} FROM message ORDER BY id DESC LIMIT ?"
+_LAST_HOURS = f"""SELECT name, {HOUR_S} * (SELECT hour FROM account a WHERE book = 'messages' AND a.name = t.name
+AND (entry = 'accepted' OR entry LIKE 'made %') AND n > 0 ORDER BY hour DESC LIMIT 1)
+FROM account_total t WHERE book = 'messages' GROUP BY name"""
+_PROBED_ROUTES = f"""SELECT route FROM message WHERE {IS_PROBE}
+UNION ALL SELECT name FROM account_total WHERE book = '{PROBED_MESSAGES}'"""
 _PROBES = f"""SELECT CAST(accepted_at / {HOUR_S} AS INTEGER), count(*) FROM message
 WHERE {IS_PROBE} AND route = ? GROUP BY 1"""
 _HOURS = f"""SELECT hour, sum(n) - (
@@ -34,7 +39,9 @@ def read_last_messages(
     db: sqlite3.Connection, routes: Collection[str], max_rows: int = MAX_SEARCHED_ROWS
 ) -> dict[str, LastMessage]:
     """The last message of each of these routes that ever had one. Probe messages are left out."""
-    found = {route: LastMessage(at, False) for route in routes if (at := _read_last_hour(db, route)) is not None}
+    hours: dict[str, float | None] = dict(db.execute(_LAST_HOURS))
+    hours.update({route: _read_last_hour(db, route) for (route,) in set(db.execute(_PROBED_ROUTES))})
+    found = {route: LastMessage(at, False) for route in routes if (at := hours.get(route)) is not None}
     missing = set(found)
     with closing(db.execute(_NEWEST, (max_rows,))) as rows:
         for route, at, is_probe in rows:

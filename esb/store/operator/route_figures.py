@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Iterator
+from contextlib import closing
 
 from msgspec import Struct
 
@@ -15,12 +16,14 @@ MAX_SEARCHED_ROWS = 500
 
 _ORIGINS = tuple(ORIGIN_ENTRIES.values())
 _ACCEPTED = f"""SELECT name, sum(n) FROM (
-SELECT name, n FROM account WHERE book = 'messages' AND hour >= :hour AND entry IN {_ORIGINS}
+SELECT name, (SELECT coalesce(sum(n), 0) FROM account a WHERE (a.book, a.name, a.entry) = (t.book, t.name, t.entry)
+AND hour >= :hour) AS n FROM account_total t WHERE book = 'messages' AND entry IN {_ORIGINS}
 UNION ALL SELECT route, -count(*) FROM message WHERE {IS_PROBE} AND accepted_at >= :hour * {HOUR_S} GROUP BY 1
 UNION ALL SELECT name, -n FROM account WHERE book = '{PROBED_MESSAGES}' AND hour >= :hour) GROUP BY 1"""
-_OPEN_HOURS = f"""SELECT name, min(hour) FROM (
-SELECT name, hour FROM account WHERE book = 'messages' AND entry IN {(*_ORIGINS, *CLOSED_STATES)}
-GROUP BY name, hour HAVING sum(iif(entry IN {_ORIGINS}, n, -n)) > 0) GROUP BY name"""
+_COUNT_OPEN = f"sum(iif(entry IN {_ORIGINS}, n, iif(entry IN {CLOSED_STATES}, -n, 0)))"
+_OPEN = f"SELECT name, {_COUNT_OPEN} AS open FROM account_total WHERE book = 'messages' GROUP BY name HAVING open > 0"
+_OPEN_BY_HOUR = f"""SELECT hour, {_COUNT_OPEN} FROM account WHERE book = 'messages' AND name = ?
+GROUP BY hour ORDER BY hour DESC"""
 _OF_QUEUE = """SELECT m.route, min(m.accepted_at) FROM (SELECT message FROM delivery WHERE target = ? AND {} LIMIT ?) d
 CROSS JOIN message m ON m.id = d.message GROUP BY 1"""
 _QUEUES = (
@@ -48,12 +51,23 @@ def count_accepted(db: sqlite3.Connection, hour: int) -> dict[str, int]:
 
 def read_oldest_open(db: sqlite3.Connection, max_rows: int = MAX_SEARCHED_ROWS) -> dict[str, OldestOpen]:
     """The oldest open message of each route that has one."""
-    hours: dict[str, int] = dict(db.execute(_OPEN_HOURS))
+    hours = {route: _find_first_open_hour(db, route, count) for route, count in db.execute(_OPEN).fetchall()}
     found = {route: OldestOpen(hour * HOUR_S, False) for route, hour in hours.items()}
     for route, at in sorted(_search_queues(db, max_rows) if hours else (), reverse=True):
         if hours.get(route) == at // HOUR_S:
             found[route] = OldestOpen(at, True)
     return found
+
+
+def _find_first_open_hour(db: sqlite3.Connection, route: str, missing: int) -> int:
+    """Goes back through the accounting until all open messages of the route are found."""
+    with closing(db.execute(_OPEN_BY_HOUR, (route,))) as rows:
+        first = 0
+        for hour, count in rows:
+            first, missing = hour, missing - count
+            if missing <= 0:
+                break
+    return first
 
 
 def _search_queues(db: sqlite3.Connection, max_rows: int) -> Iterator[tuple[str, float]]:

@@ -40,17 +40,17 @@ IS_PROBE = "caller >= 'esb-probe ' AND caller < 'esb-probe!'"
 """The condition of the index on probe messages, word for word: SQLite uses the index only then."""
 
 ROUTE_FIGURES = f"""SELECT name, entry, sum(n) FROM (
-SELECT name, entry, n FROM account WHERE book = 'messages' AND entry NOT LIKE 'pruned %'
+SELECT name, entry, n FROM account_total WHERE book = 'messages' AND entry NOT LIKE 'pruned %'
 UNION ALL SELECT route, 'accepted', -count(*) FROM message WHERE {IS_PROBE} GROUP BY 1
 UNION ALL SELECT route, state, -count(*) FROM message WHERE {IS_PROBE} AND state <> 'open' GROUP BY 1, 2
-UNION ALL SELECT name, 'accepted', -n FROM account WHERE book = '{PROBED_MESSAGES}'
-UNION ALL SELECT name, entry, -n FROM account WHERE book = '{PROBED_MESSAGES}') GROUP BY 1, 2"""
+UNION ALL SELECT name, 'accepted', -n FROM account_total WHERE book = '{PROBED_MESSAGES}'
+UNION ALL SELECT name, entry, -n FROM account_total WHERE book = '{PROBED_MESSAGES}') GROUP BY 1, 2"""
 """The counts of each route, without probe messages."""
 TARGET_FIGURES = f"""SELECT name, sum(n) FROM (
-SELECT name, n FROM account WHERE book = 'deliveries' AND entry = 'delivered'
+SELECT name, n FROM account_total WHERE book = 'deliveries' AND entry = 'delivered'
 UNION ALL SELECT d.target, -count(*) FROM message CROSS JOIN delivery d ON d.message = message.id
 WHERE {IS_PROBE} AND d.state = 'delivered' GROUP BY 1
-UNION ALL SELECT name, -n FROM account WHERE book = '{PROBED_DELIVERIES}' AND entry = 'delivered') GROUP BY 1"""
+UNION ALL SELECT name, -n FROM account_total WHERE book = '{PROBED_DELIVERIES}' AND entry = 'delivered') GROUP BY 1"""
 """The deliveries of each target, without probe messages. CROSS JOIN makes SQLite begin with the few messages."""
 
 Entry = tuple[str, str, int, str]
@@ -167,7 +167,7 @@ def check_accounting_now(db: sqlite3.Connection, since: float | None = None) -> 
 def totals_balance(db: sqlite3.Connection) -> bool:
     """Whether each target's planned deliveries equal those that ended and those that wait, by the kept totals. No row
     is counted, so that the cost does not grow with the store."""
-    query = f"""SELECT 1 FROM (SELECT name, iif(entry IN {PLANNED_ENTRIES}, n, -n) AS n FROM account
+    query = f"""SELECT 1 FROM (SELECT name, iif(entry IN {PLANNED_ENTRIES}, n, -n) AS n FROM account_total
     WHERE book = 'deliveries' AND entry IN {(*PLANNED_ENTRIES, *ENDED_STATES)}
     UNION ALL SELECT target, -rows FROM waiting) GROUP BY name HAVING sum(n) <> 0"""
     return not db.execute(query).fetchall()

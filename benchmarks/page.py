@@ -1,0 +1,170 @@
+"""The page of a bus with 500 routes: the time of a response, and what five open browsers take from the throughput.
+
+    python benchmarks/page.py [--quick]
+
+The store has two days of accounting for each route. The browsers are five streams of events: three show the overview,
+one the map, one a filtered overview. Runs with and without them take turns."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import os
+import sqlite3
+import statistics
+import sys
+import tempfile
+import time
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, closing
+from pathlib import Path
+
+import aiohttp
+from onebox import ESB, HERE, Served, free_port, median, run, wait_ready
+
+ROUTES, TARGETS, HISTORY_HOURS = 500, 20, 48
+OPEN_PAGES = ("/", "/", "/", "/ui/map", "/?filter=r1")
+
+HEAD = """
+esb = 1
+[bus]
+name = "bench"
+http = "127.0.0.1:{port}"
+[defaults]
+owner = "bench"
+[route.orders]
+from = {{ http = "POST /orders" }}
+do = [{{ read = "xml", arrays = ["Order.Lines.Line"] }}, {{ write = "json" }}]
+to = ["t0"]
+"""
+ROUTE = """
+[route.r{number}]
+from = {{ http = "POST /r{number}" }}
+do = [{{ read = "json" }}]
+bad = "quarantine"
+cases = [{{ name = "a", when = "body.n > 0", to = ["t{target}"] }}, {{ name = "b", otherwise = true, drop = "no" }}]
+"""
+
+
+def write_config(folder: Path, port: int) -> None:
+    targets = "".join(f'[target.t{number}]\nmemory = "t{number}"\n' for number in range(TARGETS))
+    routes = "".join(ROUTE.format(number=number, target=number % TARGETS) for number in range(1, ROUTES))
+    (folder / "routes.toml").write_text(HEAD.format(port=port) + targets + routes)
+
+
+def add_history(folder: Path) -> None:
+    """Each route has had messages in each hour; they are pruned."""
+    present = int(time.time()) // 3600
+    rows = [
+        (f"r{number}", hour, entry)
+        for number in range(1, ROUTES)
+        for hour in range(present - HISTORY_HOURS, present)
+        for entry in ("accepted", "done", "pruned done")
+    ]
+    with closing(sqlite3.connect(folder / "var" / "esb.db", timeout=30)) as db, db:
+        db.executemany("INSERT INTO account VALUES ('messages', ?, ?, ?, 100)", rows)
+
+
+async def send_to_each_route(port: int) -> None:
+    """Every 25th route also gets a message for its quarantine."""
+    async with aiohttp.ClientSession(f"http://127.0.0.1:{port}", headers={"Content-Type": "application/json"}) as http:
+
+        async def send(number: int, body: str) -> None:
+            async with http.post(f"/r{number}", data=body) as response:
+                await response.read()
+
+        await asyncio.gather(*(send(number, '{"n": 1}') for number in range(1, ROUTES)))
+        await asyncio.gather(*(send(number, "{") for number in range(1, ROUTES, 25)))
+
+
+def open_admin(folder: Path) -> aiohttp.ClientSession:
+    connector = aiohttp.UnixConnector(path=str(folder / "var" / "admin.sock"))
+    return aiohttp.ClientSession("http://esb", connector=connector, raise_for_status=True)
+
+
+def cpu_seconds(pid: int) -> float:
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+async def time_page(folder: Path, pid: int, path: str, runs: int = 15) -> None:
+    times = []
+    async with open_admin(folder) as admin:
+        await (await admin.get(path)).read()
+        cpu = cpu_seconds(pid)
+        for _ in range(runs):
+            began = time.perf_counter()
+            await (await admin.get(path)).read()
+            times.append(time.perf_counter() - began)
+    cost = (cpu_seconds(pid) - cpu) / runs
+    print(
+        f"{path} with {ROUTES} routes: {statistics.median(times) * 1000:.0f} ms (bar 100), {cost * 1000:.0f} ms of CPU"
+    )
+
+
+@asynccontextmanager
+async def open_browsers(folder: Path, paths: Sequence[str]) -> AsyncIterator[list[str]]:
+    """Gives a list that gets the path for each update of a page."""
+    updates: list[str] = []
+
+    async def follow(path: str) -> None:
+        async with admin.get(path, headers={"Accept": "text/event-stream"}) as response:
+            async for chunk in response.content.iter_any():
+                updates.extend([path] * chunk.count(b"event: page\n"))
+
+    async with open_admin(folder) as admin, asyncio.TaskGroup() as group:
+        streams = [group.create_task(follow(path)) for path in paths]
+        yield updates
+        for stream in streams:
+            stream.cancel()
+
+
+async def load_bus(folder: Path, served: Served, paths: Sequence[str], seconds: float) -> dict[str, float]:
+    address = f"http://127.0.0.1:{served.port}/orders"
+    cpu = cpu_seconds(served.process.pid)
+    async with open_browsers(folder, paths) as updates:
+        found = await asyncio.to_thread(run, str(HERE / "load.py"), address, "--seconds", str(seconds))
+    cost = (cpu_seconds(served.process.pid) - cpu) / found["sent"]
+    return {"rate": found["rate"], "cost": cost, "updates": len(updates)}
+
+
+async def compare_throughput(folder: Path, served: Served, runs: int, seconds: float) -> None:
+    await load_bus(folder, served, (), 2)
+    alone: list[dict[str, float]] = []
+    watched: list[dict[str, float]] = []
+    for number in range(runs):
+        for found, paths in [(alone, ()), (watched, OPEN_PAGES)][:: -1 if number % 2 else 1]:
+            found.append(await load_bus(folder, served, paths, seconds))
+    ratios = sorted(after["rate"] / before["rate"] for before, after in zip(alone, watched, strict=True))
+    print(f"without browsers {median(alone, 'rate'):,.0f}/s, with five {median(watched, 'rate'):,.0f}/s:", end=" ")
+    print(f"{statistics.median(ratios):.3f} ({ratios[0]:.3f} to {ratios[-1]:.3f}; bar 0.95)")
+    print(f"    CPU a message: {median(watched, 'cost') / median(alone, 'cost'):.3f} times as much;", end=" ")
+    print(f"{median(watched, 'updates'):.0f} updates of pages in {seconds:.0f} s")
+
+
+async def measure(folder: Path, served: Served, *, is_quick: bool) -> None:
+    await send_to_each_route(served.port)
+    for path in ("/", "/ui/map"):
+        await time_page(folder, served.process.pid, path)
+    await compare_throughput(folder, served, 1 if is_quick else 4, 10)
+
+
+def main() -> None:
+    options = argparse.ArgumentParser(description=__doc__)
+    options.add_argument("--quick", action="store_true", help="one pair of runs")
+    is_quick = options.parse_args().quick
+    print(f"{os.cpu_count()} cores, Python {sys.version.split()[0]}")
+    with tempfile.TemporaryDirectory(dir=HERE) as name:
+        folder, port = Path(name), free_port()
+        write_config(folder, port)
+        served = Served([ESB, "run"], folder, port)
+        try:
+            wait_ready(folder)
+            add_history(folder)
+            asyncio.run(measure(folder, served, is_quick=is_quick))
+        finally:
+            served.end()
+
+
+if __name__ == "__main__":
+    main()
