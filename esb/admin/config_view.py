@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from msgspec import to_builtins
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import check_name
@@ -28,7 +28,9 @@ from esb.runtime.bus import Bus
 _REFERENCE: Final = re.compile(r"(secret|env|file|credential):\S+")
 _NAMING_KEYS: Final = ("auth",)
 """Keys that look like a login, but hold the name of one."""
-_ROUTE_SETTINGS: Final = ("match", "bad", "unmatched", "once", "once_for", "duplicate", "expires", "retry", "retain")
+_LOGIN_KEYS: Final = ("key_hash", "webhook")
+"""Keys that do not look like a login, but may hold one."""
+_ROUTE_SETTINGS: Final = ("match", "bad", "unmatched", "once", "once_for", "duplicate", "expires", "retry")
 _TARGET_SETTINGS: Final = (
     "auth", "retry", "timeout", "concurrency", "limit", "burst", "order_by", "when_stuck", "open_after", "probe_every",
     "batch", "window", "expires", "backlog", "accepts",
@@ -100,7 +102,7 @@ def _mask_value(key: str, value: Any, mask: Mask) -> Any:
         return [_mask_value(key, inner, mask) for inner in value]
     if isinstance(value, bool) or value == "" or (isinstance(value, str) and _REFERENCE.fullmatch(value)):
         return value
-    if key not in _NAMING_KEYS and (is_login_header(key) or mask.hides(key)):
+    if key not in _NAMING_KEYS and (is_login_header(key) or mask.hides(key) or key in _LOGIN_KEYS):
         return HIDDEN
     return mask.text(value) if isinstance(value, str) else value
 
@@ -127,6 +129,7 @@ async def show_route(control: ControlBus, request: Mapping[str, Any]) -> Any:
         "settings": {
             **{f"key {name}": str(text) for name, text in route.keys.items()},
             **_describe_settings(route, _ROUTE_SETTINGS, mask),
+            "retain": ", ".join(f"{key} {value}" for key, value in asdict(route.retain).items() if value is not None),
         },
     }  # fmt: skip
 

@@ -22,6 +22,11 @@ PAGE_MODULES: Final = (
     "message",
     "playground",
     "held", "held_item", "replays",
+    "route",
+    "target",
+    "configuration",
+    "system",
+    "audit",
 )  # fmt: skip
 """The modules of this package that have `PAGES`."""
 RETRY_S: Final = 2

@@ -27,6 +27,14 @@ function quoteWord(word) {
   return /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", `'"'"'`)}'`;
 }
 
+// A command takes a time without an offset as UTC, a form as a time of the bus's zone.
+function offsetOf(field) {
+  if (!field.dataset.zone) return "";
+  const format = new Intl.DateTimeFormat("en", { timeZone: field.dataset.zone, timeZoneName: "longOffset" });
+  const offsetAt = (time) => format.format(time).split("GMT")[1] || "Z";
+  return offsetAt(new Date(field.value + offsetAt(new Date(`${field.value}Z`))));
+}
+
 // Puts the values of the fields with `data-flag` into the command of their form.
 function fillCommand(form) {
   const code = form.querySelector(".command code");
@@ -39,7 +47,7 @@ function fillCommand(form) {
       if (field.checked && at < 0) words.push(field.dataset.flag);
       if (!field.checked && at >= 0) words.splice(at, 1);
     } else if (field.value) {
-      words.splice(at < 0 ? words.length : at, 2, field.dataset.flag, quoteWord(field.value));
+      words.splice(at < 0 ? words.length : at, 2, field.dataset.flag, quoteWord(field.value + offsetOf(field)));
     }
   }
   code.textContent = words.join(" ");

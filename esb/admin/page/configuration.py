@@ -1,0 +1,138 @@
+"""The pages of the configuration: what runs, its history, the plan for the files on disk, and the way back."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Mapping
+from typing import Any, Final
+
+from aiohttp import web
+
+from esb.admin.config_plan import IMPACT_WORDS, MAX_SHOWN, describe_impact, describe_warnings
+from esb.admin.page.formats import format_count
+from esb.admin.page.rendering import command, url
+from esb.admin.page.visit import Notice, Page, Refused, Visit
+from esb.admin.request_parsing import BadRequest
+
+HISTORY_ROWS: Final = 50
+
+
+async def show_running(visit: Visit) -> web.Response:
+    config, history, nodes = await asyncio.gather(
+        visit.get("/config"), visit.get("/history", limit=HISTORY_ROWS), visit.get("/nodes")
+    )
+    return visit.render("config.html", config=config, changes=history["changes"], nodes=nodes["nodes"])
+
+
+async def show_text(visit: Visit) -> web.Response:
+    return visit.render("config_text.html", text=await visit.get("/config/text"))
+
+
+def _move_words(moves: Iterable[str]) -> list[str]:
+    return [word for move in moves for word in ("--move", move)]
+
+
+async def show_plan(visit: Visit) -> web.Response:
+    moves = [item for item in visit.request.query.getall("move", ()) if item]
+    plan, config, nodes = await asyncio.gather(
+        visit.get("/plan", move=",".join(moves), last=visit.request.query.get("last")),
+        visit.get("/config"),
+        visit.get("/nodes"),
+    )
+    has_plan = bool(plan.get("hash"))
+    return visit.render(
+        "config_plan.html",
+        plan=plan,
+        config=config,
+        nodes=nodes["nodes"],
+        moves=moves,
+        move_words=_move_words(moves),
+        warnings=list(describe_warnings(plan)) if has_plan else [],
+        summary=list(describe_impact(plan["impact"])) if has_plan else [],
+        impact_words=IMPACT_WORDS,
+        max_groups=MAX_SHOWN,
+    )
+
+
+async def _read_plan_form(visit: Visit) -> tuple[Mapping[str, str], list[str], dict[str, Any]]:
+    """The form, its moves, and the parameters that name the plan. Raises BadRequest."""
+    form, moves = await visit.form(), (await visit.form_lists()).get("move", [])
+    if any("=" not in move for move in moves):
+        raise BadRequest("a move is OLD=NEW")
+    moved = dict(move.split("=", 1) for move in moves)
+    return form, moves, {"plan": form.get("plan", ""), "moved": moved, "reason": form.get("reason", "").strip()}
+
+
+def _refusal(what: str, error: Refused) -> Notice:
+    """Raises the error again for a person without the right, who could not see the next page either."""
+    if error.status == 403:
+        raise error
+    return Notice("failing", f"{what}: {error.code} {error}", detail=error.detail)
+
+
+async def apply(visit: Visit) -> web.Response:
+    form, moves, fields = await _read_plan_form(visit)
+    probe, break_glass, reason = "probe" in form, "break_glass" in form, fields["reason"]
+    try:
+        response = await visit.post("/apply", **fields, probe=probe, break_glass=break_glass)
+    except Refused as error:
+        return visit.redirect(url("/ui/config/plan", move=moves), _refusal("Not applied", error))
+    options = ["--probe" if probe else "", reason and ("--break-glass" if break_glass else "--why"), reason]
+    line = command("apply", fields["plan"][:12], *_move_words(moves), *options)
+    return visit.redirect("/ui/config", _describe_change(response, line))
+
+
+async def approve(visit: Visit) -> web.Response:
+    form, moves, fields = await _read_plan_form(visit)
+    try:
+        response = await visit.post("/approve", **fields, key=form.get("key", ""))
+    except Refused as error:
+        notice = _refusal("Not signed", error)
+    else:
+        line = command("approve", fields["plan"][:12], *_move_words(moves))
+        notice = Notice("ok", f"The plan is signed by {', '.join(response['signed'])}.", line)
+    return visit.redirect(url("/ui/config/plan", move=moves), notice)
+
+
+async def show_rollback(visit: Visit) -> web.Response:
+    earlier, nodes = await asyncio.gather(
+        visit.get("/config/earlier", table=visit.request.match_info["table"]), visit.get("/nodes")
+    )
+    return visit.render("config_rollback.html", earlier=earlier, nodes=nodes["nodes"])
+
+
+async def roll_back(visit: Visit) -> web.Response:
+    table, reason = visit.request.match_info["table"], (await visit.form()).get("reason", "").strip()
+    try:
+        response = await visit.post("/rollback", table=table, reason=reason)
+    except Refused as error:
+        return visit.redirect("/ui/config", _refusal("Not rolled back", error))
+    line = command("rollback", table[:12], reason and "--why", reason)
+    return visit.redirect("/ui/config", _describe_change(response, line))
+
+
+def _describe_change(response: Mapping[str, Any], line: str) -> Notice:
+    """The notice of a change, with the deliveries that need a decision after it."""
+    remarks = [
+        f"{format_count(item['waiting'], 'delivery waits', 'deliveries wait')} for {item['target']} as planned "
+        f"before; to plan them again: esb waiting replay {item['target']} --through now"
+        for item in response["waiting"]
+    ]
+    remarks += [
+        f"{format_count(item['homeless'], 'delivery is', 'deliveries are')} parked for {item['target']}, which exists "
+        f"again: {response['next']}"
+        for item in response["back"]
+    ]
+    text = f"Configuration {response['table'][:12]} is running; the one before was {response['before'][:12]}."
+    return Notice("attention" if remarks else "ok", text, line, "\n".join(remarks))
+
+
+PAGES = (
+    Page("GET", "/ui/config", show_running),
+    Page("GET", "/ui/config/text", show_text),
+    Page("GET", "/ui/config/plan", show_plan),
+    Page("POST", "/ui/config/apply", apply),
+    Page("POST", "/ui/config/approve", approve),
+    Page("GET", "/ui/config/rollback/{table}", show_rollback),
+    Page("POST", "/ui/config/rollback/{table}", roll_back),
+)

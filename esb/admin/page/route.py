@@ -1,0 +1,39 @@
+"""The page of one route."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any, Final
+
+from aiohttp import web
+
+from esb.admin.page.parts import part_url, pause_part, read_part, resume_part
+from esb.admin.page.visit import Page, Visit
+
+RECENT_MESSAGES: Final = 10
+
+
+async def show_route(visit: Visit, **more: Any) -> web.Response:
+    name = visit.request.match_info["name"]
+    values, recent = await asyncio.gather(
+        read_part(visit, "route"), visit.get("/messages", route=name, limit=RECENT_MESSAGES)
+    )
+    return visit.render("route.html", messages=recent["messages"], **values, **more)
+
+
+async def pause(visit: Visit) -> web.Response:
+    notice = await pause_part(visit, "route")
+    if notice.tone == "failing":
+        return await show_route(visit, notice=notice, typed=await visit.form(), http_status=400)
+    return visit.redirect(part_url("route", visit.request.match_info["name"]), notice)
+
+
+async def resume(visit: Visit) -> web.Response:
+    return await resume_part(visit, "route")
+
+
+PAGES = (
+    Page("GET", "/ui/routes/{name}", show_route, is_live=True),
+    Page("POST", "/ui/routes/{name}/pause", pause),
+    Page("POST", "/ui/routes/{name}/resume", resume),
+)

@@ -1,0 +1,38 @@
+"""The pages of the system: nodes, stores and plugins, and the log."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from aiohttp import web
+
+from esb.admin.page.visit import Page, Visit
+from esb.admin.recent_log import MAX_LINES
+
+SHIPPED_PREFIX: Final = "esb_plugins."
+
+
+async def show_system(visit: Visit) -> web.Response:
+    system, nodes, config = await asyncio.gather(
+        visit.get("/system"), visit.get("/nodes"), visit.get("/history", limit=1)
+    )
+    plugins = system["plugins"]
+    return visit.render(
+        "system.html",
+        system=system,
+        nodes=nodes["nodes"],
+        running=config["running"],
+        own=[item for item in plugins if not item["file"].startswith(SHIPPED_PREFIX)],
+        shipped=[item for item in plugins if item["file"].startswith(SHIPPED_PREFIX)],
+    )
+
+
+async def show_log(visit: Visit) -> web.Response:
+    level, text = visit.request.query.get("level", ""), visit.request.query.get("q", "").strip()
+    found = await visit.get("/log", level=level, limit=MAX_LINES)
+    lines = [item for item in found["log"] if text.casefold() in f"{item['logger']} {item['text']}".casefold()]
+    return visit.render("log.html", found=found, lines=lines, level=level, text=text)
+
+
+PAGES = (Page("GET", "/ui/system", show_system), Page("GET", "/ui/system/log", show_log))

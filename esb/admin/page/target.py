@@ -1,0 +1,88 @@
+"""The page of one target."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from typing import Any, Final
+
+from aiohttp import web
+
+from esb.admin.page.formats import format_count, format_duration, format_number
+from esb.admin.page.parts import done, part_url, pause_part, read_part, resume_part
+from esb.admin.page.rendering import command
+from esb.admin.page.visit import Notice, Page, Visit
+
+SHOWN_ROWS: Final = 10
+
+
+def estimate_end(target: Mapping[str, Any], shrinkage_per_s: float) -> tuple[str, str]:
+    """When the backlog is gone, and what that rests on."""
+    if not target["waiting"]:
+        return "Now", "nothing waits"
+    if target["halt"]:
+        return "Unknown", "nothing is sent now"
+    if target["failing"]:
+        return "Unknown", "the target fails"
+    if shrinkage_per_s <= 0:
+        return "Unknown", "the backlog does not shrink"
+    seconds = max(1, round(target["waiting"] / shrinkage_per_s))
+    return f"in {format_duration(seconds)}", f"{format_number(shrinkage_per_s * 60)} fewer a minute"
+
+
+async def show_target(visit: Visit, **more: Any) -> web.Response:
+    name = visit.request.match_info["name"]
+    values, waiting = await asyncio.gather(
+        read_part(visit, "target"), visit.get("/waiting", target=name, limit=SHOWN_ROWS)
+    )
+    return visit.render(
+        "target.html",
+        deliveries=waiting["deliveries"],
+        next_try=next((item["next"] for item in waiting["groups"]), None),
+        estimate=estimate_end(values["part"], values["activity"]["shrinkage_per_s"]),
+        attempts=values["activity"]["failed_attempts"][:SHOWN_ROWS],
+        **values,
+        **more,
+    )
+
+
+async def pause(visit: Visit) -> web.Response:
+    notice = await pause_part(visit, "target")
+    if notice.tone == "failing":
+        return await show_target(visit, notice=notice, typed=await visit.form(), http_status=400)
+    return visit.redirect(part_url("target", visit.request.match_info["name"]), notice)
+
+
+async def resume(visit: Visit) -> web.Response:
+    return await resume_part(visit, "target")
+
+
+async def retry_now(visit: Visit) -> web.Response:
+    name = visit.request.match_info["name"]
+    response = await visit.post("/now", target=name)
+    text = f"{format_count(response['now'], 'delivery is', 'deliveries are')} due now."
+    notice = done(response, text, command("now", name))
+    if halt := response["halt"]:
+        notice = Notice("attention", f"{text} But nothing is sent: {halt['why']}.", halt["type"])
+    return visit.redirect(part_url("target", name), notice)
+
+
+async def probe(visit: Visit) -> web.Response:
+    name = visit.request.match_info["name"]
+    response, line = await visit.post("/probe", target=name), command("probe", name)
+    if response["ok"] is None:
+        notice = Notice("info", f"Target {name} cannot be probed.", line, response["said"])
+    elif response["ok"]:
+        notice = Notice("ok", f"Target {name} responds.", line, response["said"])
+    else:
+        notice = Notice("failing", f"The probe of target {name} failed.", line, response["said"])
+    return visit.redirect(part_url("target", name), notice)
+
+
+PAGES = (
+    Page("GET", "/ui/targets/{name}", show_target, is_live=True),
+    Page("POST", "/ui/targets/{name}/pause", pause),
+    Page("POST", "/ui/targets/{name}/resume", resume),
+    Page("POST", "/ui/targets/{name}/now", retry_now),
+    Page("POST", "/ui/targets/{name}/probe", probe),
+)
