@@ -83,6 +83,9 @@ def test_a_route_is_told_with_the_policy_of_each_target_and_without_secrets(tmp_
     assert "retried after 5s; each wait is 2 times the last, up to 5m. After 7d or 4 attempts" in bank
     assert "The target may have the delivery. It is parked" in bank
     assert "id string yes The order number of the shop" in words(tmp_path / "site/contract-order@1.html")
+    assert "unit string no enum kg, piece" in words(tmp_path / "site/contract-order@1.html")
+    assert "Always to route:copies" in route
+    assert "erp-team@example.org – erp" in words(tmp_path / "site/index.html")
     assert "label string no children array no" in words(tmp_path / "site/contract-tree@1.html")
     assert not [page.name for page in (tmp_path / "site").iterdir() if b"private" in page.read_bytes()]
 

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from itertools import islice
+from itertools import chain, islice
 from typing import Any, Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 MAX_FIELDS: Final = 500
 _LIMITS: Final = ("enum", "const", "format", "pattern", "minimum", "maximum", "minLength", "maxLength", "minItems")
@@ -39,6 +40,17 @@ def _fields_below(schema: Any, path: str, root: Mapping[str, Any], seen: frozens
         yield from _fields_below(schema["items"], f"{path}[]", root, seen)
     for inner in schema.get("allOf", ()):
         yield from _fields_below(inner, path, root, seen)
+    forms = (*schema.get("anyOf", ()), *schema.get("oneOf", ()))
+    yield from _merge_forms([list(islice(_fields_below(inner, path, root, seen), MAX_FIELDS)) for inner in forms])
+
+
+def _merge_forms(forms: list[list[Field]]) -> Iterator[Field]:
+    """The fields of alternatives, each once. It is required when all alternatives with fields require it."""
+    by_path: dict[str, list[Field]] = {}
+    for field in chain(*forms):
+        by_path.setdefault(field.path.replace("[]", ""), []).append(field)
+    for same in by_path.values():
+        yield replace(same[0], is_required=sum(field.is_required for field in same) >= sum(map(bool, forms)))
 
 
 def _resolve(schema: Any, root: Mapping[str, Any], seen: frozenset[str]) -> tuple[Mapping[str, Any], frozenset[str]]:

@@ -17,7 +17,7 @@ from esb.config.contracts.contract import Contract
 from esb.config.contracts.export import export_contract
 from esb.config.contracts.versions import VersionedContract
 from esb.config.model import Config, RouteSpec
-from esb.config.tools.describe import describe_case, describe_step
+from esb.config.tools.describe import describe_case, describe_route, describe_step
 from esb.config.tools.graph import RouteLinks, build_graph
 from esb.redaction import mask, mask_login
 
@@ -55,7 +55,8 @@ class Catalog:
 
     def files(self) -> Iterator[tuple[str, bytes]]:
         """Each file with its name. Raises ConfigError for a contract that cannot be read."""
-        yield "index.html", self._render("index", senders=self._senders, receivers=self._receivers)
+        owners = sorted({*self._graph.owners, *(item.owner for item in self._graph.systems if item.owner)})
+        yield "index.html", self._render("index", senders=self._senders, receivers=self._receivers, owners=owners)
         for links in self._graph.routes:
             yield page_name("route", links.name), self._render_route(links)
         for name, routes in self._graph.contracts.items():
@@ -79,6 +80,7 @@ class Catalog:
             picture=self._draw(route, links),
             box_size=(BOX_WIDTH, BOX_HEIGHT),
             callers=self._senders.get(f"route:{route.name}", ()),
+            always=describe_route(route)["to"],
             steps=[describe_step(step) for step in route.do],
             cases=[
                 (case, describe_case(case), case.outcome and describe_outcome(case.outcome)) for case in route.cases
@@ -114,12 +116,15 @@ class Catalog:
             cases.append(Box("always", "case", "in any case", "", direct))
         steps = ", ".join(step.component.name for step in route.do)
         centre = Box("route", "route", route.name, steps, [case.name for case in cases] or direct)
-        ends = [Box(f"to {name}", "target", name, self._about_target(name)) for name in links.to]
-        outcomes = dict.fromkeys(case.outcome.kind for case in route.cases if case.outcome is not None)
-        return lay_out([sources, [centre], cases, [*ends, *(Box(f"end {kind}", "end", kind) for kind in outcomes)]])
+        used = dict.fromkeys(name for box in cases or [centre] for name in box.to)  # in this order few lines cross
+        return lay_out([sources, [centre], cases, [self._draw_end(name) for name in used]])
 
-    def _about_target(self, name: str) -> str:
-        return without_logins(self._targets[name].about) if name in self._targets else ""
+    def _draw_end(self, box: str) -> Box:
+        kind, _, name = box.partition(" ")
+        if kind == "end":
+            return Box(box, "end", name)
+        about = without_logins(self._targets[name].about) if name in self._targets else ""
+        return Box(box, "target", name, about.rpartition("://")[2])
 
 
 def _ends(names: Sequence[str]) -> list[str]:
