@@ -91,9 +91,12 @@ def _failed_share(route: Mapping[str, int]) -> str:
 
 
 def _cause(item: Mapping[str, str]) -> str:
-    """An error code with the title of its page."""
-    page = read_error_page(item["cause"])
-    return item["cause"] if page is None else page.partition("\n")[0].removeprefix("# ")
+    """A cause, with the title of the page of its error code."""
+    code, _, rest = item["cause"].partition(" ")
+    page = read_error_page(code)
+    if page is None:
+        return item["cause"]
+    return page.partition("\n")[0].removeprefix("# ") + (f" ({rest})" if rest else "")
 
 
 def _rank_delays(targets: Sequence[Mapping[str, Any]]) -> list[list[Any]]:

@@ -52,7 +52,7 @@ def _read_overview(config: Config) -> Overview:
     get = partial(call_api, config, "GET")
     status, traffic = get("/status"), get("/traffic")
     held = {
-        kind: get("/held/{kind}", {"kind": kind, "limit": 1, "withhold": "1"})["groups"]
+        str(kind): get("/held/{kind}", {"kind": kind, "limit": 1, "withhold": "1"})["groups"]
         for kind in KINDS
         if has_held(status, kind)
     }

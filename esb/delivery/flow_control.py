@@ -286,7 +286,7 @@ class FlowControl:
                     "target %s fails: %s; its deliveries wait and are retried",
                     self._name,
                     self._last_failure,
-                    extra={"event": "target.failing"},
+                    extra={"event": "target.failing", "code": self._last_failure.partition(" ")[0]},
                 )
             if self._circuit.record_failure(self._clock.now()):
                 reason = f"{OPEN_REASON}{self._breaker_rule}: {failure.text[:200]}"

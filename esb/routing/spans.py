@@ -9,7 +9,7 @@ from typing import Final, Literal, Protocol
 
 from esb.errors import EsbError
 
-TRACE_HEADERS: Final = ("traceparent", "tracestate")
+TRACE_HEADERS: Final[tuple[str, ...]] = ("traceparent", "tracestate")
 
 SpanKind = Literal["consumer", "internal", "producer"]
 Attributes = Mapping[str, str | int | bool]

@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+import re
 import socket
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
@@ -33,6 +34,7 @@ MAX_CONTEXT_CHARS: Final = 512
 """A longer `traceparent` or `tracestate` is ignored."""
 
 _PROPAGATOR: Final = TraceContextTextMapPropagator()
+_UNSAMPLED: Final = re.compile(r"00-[0-9a-f]{32}-[0-9a-f]{16}-0[02]")
 _KINDS: Final = {
     "consumer": trace.SpanKind.CONSUMER,
     "internal": trace.SpanKind.INTERNAL,
@@ -71,6 +73,8 @@ class OtlpTracer:
     def start(
         self, name: str, kind: SpanKind, parent: Mapping[str, str], attributes: Attributes, link: Span | None = None
     ) -> Span:
+        if kind == "internal" and _UNSAMPLED.fullmatch(parent.get("traceparent", "")):
+            return OtlpSpan(trace.INVALID_SPAN)  # nobody gets its context, so that the SDK need not make one
         links = [] if link is None else [trace.Link(trace.get_current_span(_extract(link.headers)).get_span_context())]
         return OtlpSpan(self._tracer.start_span(name, _extract(parent), _KINDS[kind], attributes, links))
 

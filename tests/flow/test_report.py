@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable
 from typing import Any
 
@@ -79,7 +80,7 @@ async def test_it_has_volume_causes_by_cost_slow_targets_and_unused_cases(printe
         "target.erp 1 min 1 1 1 D440 the target refuses the message",
         "target.bank 20 s 1 2 0 D411 the target is not reachable",
     ]
-    assert any(line.startswith("route.orders 1 min 1 0 1 quarantined: ") for line in lines)
+    assert any(re.fullmatch(r"route.orders 1 min 1 0 1 M\d+ .+ \(quarantined: body\)", line) for line in lines)
     assert lines[lines.index("target mean 95 % slowest") + 1] == "bank 20 s within 30 s within 30 s"
     assert lines[-2:] == ["route case among", "orders huge 4 messages"]
     assert lines[1].startswith("! the store has no message from before ")

@@ -116,6 +116,20 @@ async def test_parts_groups_and_other_routes_stay_in_the_trace(tmp_path: Path, r
     assert {span.trace for span in receiver.spans()} == {TRACE}
 
 
+async def test_a_request_of_a_step_and_a_subscriber_stay_in_the_trace(tmp_path: Path, receiver: Receiver):
+    async with peer(answer(200, "{}", content_type="application/json")) as erp:
+        text = to_http(erp.url()).replace("route.orders", "route.next").replace('memory = "in"', 'topic = "paid"') + (
+            '[route.orders]\nfrom = { memory = "in" }\nto = ["topic:paid"]\n'
+            'do = [{ read = "json" }, { ask = "erp", into = "body.price" }]\n'
+        )
+        async with traced(tmp_path, table(receiver, text)) as bus:
+            await send(bus)
+            await until(lambda: len(erp.seen) == 2)
+    assert {span.name for span in receiver.spans()} >= {"request orders", "accept next"}
+    assert [span.attributes["esb.route"] for span in receiver.spans("deliver")] == ["orders", "next"]
+    assert {span.trace for span in receiver.spans()} == {TRACE}
+
+
 async def test_a_batch_carries_the_context_of_its_first_delivery_and_the_others_link_to_it(tmp_path, receiver):
     async with peer() as erp:
         text = to_http(erp.url(), 'batch = { count = 2, wait = "1m" }')

@@ -94,15 +94,10 @@ class Catalog:
 
     def _draw(self, route: RouteSpec, links: RouteLinks) -> Picture:
         callers = [f"route {name}" for name in self._senders.get(f"route:{route.name}", ())]
-        sources = [
-            Box(
-                f"from {number}",
-                "source",
-                *without_logins(text).replace("topic:", "topic ").split(" ", 1),
-                to=["route"],
-            )
-            for number, text in enumerate([*links.sources, *callers])
+        origins = [
+            without_logins(text).replace("topic:", "topic ").partition(" ") for text in (*links.sources, *callers)
         ]
+        sources = [Box(f"from {n}", "source", kind, about, ["route"]) for n, (kind, _, about) in enumerate(origins)]
         cases = [
             Box(f"case {case.name}", "case", case.name, case.when or "otherwise", _ends([to.name for to in case.to]))
             if case.outcome is None

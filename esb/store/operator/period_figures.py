@@ -119,13 +119,14 @@ def _count_entries(
 
 
 def _causes_of_messages(rows: Iterator[tuple[str, str, bytes | None, float]]) -> list[Cause]:
-    """Held messages by the rule that they broke. Their reasons are not used, because they quote values."""
+    """Held messages by the error code and the rule that they broke. Their reasons quote values."""
     waits: dict[tuple[str, str], list[float]] = defaultdict(list)
     for route, state, trace, seconds in rows:
         decision = unpack_values(trace or None)
         where = next(iter(broken_rules(decision)), decision.get("step", ""))
         word = "parked" if state == "unmatched" else state
-        waits[route, f"{word}: {where}" if where else word].append(max(0, seconds))
+        code = next((item.get("code", "") for item in decision.get("errors", ())), "")
+        waits[route, f"{code} {word}: {where}".strip(": ")].append(max(0, seconds))
     return [
         Cause(f"route.{route}", cause, len(each), 0, len(each), sum(each)) for (route, cause), each in waits.items()
     ]
