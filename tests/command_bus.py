@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -34,6 +35,16 @@ class CommandBus:
         finally:
             code = house.stop()
         assert code == 0, house.tail()
+
+    @asynccontextmanager
+    async def running_beside(self, *words: str) -> AsyncIterator[None]:
+        """The same in a test whose peers answer on its event loop meanwhile."""
+        manager = self.running(*words)
+        await asyncio.to_thread(manager.__enter__)
+        try:
+            yield
+        finally:
+            await asyncio.to_thread(manager.__exit__, None, None, None)
 
     def runs(self) -> bool:
         """Whether it does, with all its workers."""

@@ -92,6 +92,28 @@ async def test_a_plan_and_a_replay_say_whose_messages_they_did_not_look_at(broke
         assert "for those of b run the same command there" in shown.stdout, shown.output
 
 
+async def test_one_node_replays_the_dead_letters_of_the_group_once(broker: Rabbit, tmp_path: Path) -> None:
+    async with AsyncExitStack() as stack:
+        one, two = await group(stack, tmp_path, broker.url, "a", "b")
+        for node in (one, two):
+            node.targets["erp"].answer("422", "422")
+        sent = [await node.send("{}") for node in (one, two)]
+        await until(lambda: _is_dead(one, sent[0].id))
+        await until(lambda: _is_dead(two, sent[1].id))
+        for node in (one, two):
+            node.targets["erp"].forget()
+        assert (await one.ask("/held/dead/preview"))["counts"] == {"same": 2}
+        for node in (one, two):
+            assert (await node.ask("/replays", name="both", kind="dead", all=True, wait="1h"))["selected"] == 2
+
+        async def is_done() -> bool:
+            return (await two.ask("/replays/both"))["phase"] == "done"
+
+        await until(is_done)
+        taken = [item.id for node in (one, two) for item in node.targets["erp"].taken]
+        assert sorted(taken) == sorted(f"{item.id}.erp" for item in sent)
+
+
 async def _is_dead(node: Node, uid: str) -> bool:
     return await node.state(uid) == "dead"
 

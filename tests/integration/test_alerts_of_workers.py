@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
@@ -37,17 +35,6 @@ to = ["erp"]
 """
 
 
-@asynccontextmanager
-async def running(bus: CommandBus, *words: str) -> AsyncIterator[None]:
-    """The peers answer on this event loop meanwhile."""
-    manager = bus.running(*words)
-    await asyncio.to_thread(manager.__enter__)
-    try:
-        yield
-    finally:
-        await asyncio.to_thread(manager.__exit__, None, None, None)
-
-
 def is_notified_in_store_of(worker: int, folder: Path) -> bool:
     with open_reader(worker_folder(folder / "var", worker)) as reader:
         return [json.loads(item)["unsent"] for item in reader.query(read_incidents)] == [[]]
@@ -60,7 +47,7 @@ async def test_workers_notify_once_and_resolve_the_incident_after_a_restart(tmp_
         async def call(*words: str) -> Any:
             return await asyncio.to_thread(bus.call, *words)
 
-        async with running(bus, "--workers", "2"):
+        async with bus.running_beside("--workers", "2"):
             await asyncio.to_thread(bus.accepted, "orders", "{}")
             await until(lambda: all(is_notified_in_store_of(worker, tmp_path) for worker in (1, 2)))
             (incident,) = json.loads((await call("alerts", "--json")).stdout)["incidents"]
@@ -72,7 +59,7 @@ async def test_workers_notify_once_and_resolve_the_incident_after_a_restart(tmp_
             refused = await call("alerts", "test", "ops")
             assert (refused.exit_code, refused.stdout) == (1, "notify.ops: it answered with status 403\n")
         assert incident["name"] in (await call("alerts")).stdout, "a stopped bus shows it too"
-        async with running(bus, "--workers", "2"):
+        async with bus.running_beside("--workers", "2"):
             assert (await call("dead", "release", "--all")).exit_code == 0
             await until(lambda: b'"event":"resolved"' in hook.seen[-1].body)
         sent = [json.loads(item.body) for item in hook.seen]
