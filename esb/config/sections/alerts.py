@@ -66,7 +66,8 @@ def check_alerts(config: Config, diagnostics: Diagnostics) -> None:
     for alert in config.alerts.values():
         mistakes = [*_unknown_names(alert.spec, config), *_owners_without_address(alert.spec, config)]
         _report(("alert", alert.name), mistakes, diagnostics)
-    owners = {config.defaults.owner, *(item.owner for item in (*config.routes.values(), *config.targets.values()))}
+    owners = {config.defaults.owner, *(item.owner for item in config.routes.values())}
+    owners |= {item.owner for item in config.targets.values()}
     for name, channel in config.channels.items():
         _report(("notify", name), _unknown(channel.owners, owners, ("owners",), "owner"), diagnostics)
         if channel.ca is not None and not (config.folder / channel.ca).is_file():
