@@ -25,6 +25,18 @@ def admin_addresses(config: Config) -> list[Address]:
     return [own] if path.resolve() == own.resolve() else [own, path]
 
 
+def page_address(config: Config) -> str:
+    """The URL at which a browser opens the page, without a slash at its end; "" when none is known."""
+    bus = config.bus
+    if bus.page_url:
+        return bus.page_url.rstrip("/")
+    bound, _, port = bus.admin.rpartition(":")
+    host = next(iter(bus.admin_hosts), bound)
+    if not bus.admin or bus.admin.startswith("unix:") or host in ("", "0.0.0.0", "[::]"):
+        return ""
+    return f"{'http' if bus.admin_tls is None else 'https'}://{host}:{port}"
+
+
 def format_address(address: Address) -> str:
     """An address as `[bus] admin` has it."""
     return f"unix:{address}" if isinstance(address, Path) else address

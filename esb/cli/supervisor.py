@@ -14,6 +14,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from esb.admin.addresses import page_address
 from esb.admin.workers_api import WorkersClient, serve_workers_api
 from esb.clock import SystemClock
 from esb.cluster.workers.retired_stores import count_contents, find_orphan_stores, read_checkpoints, retire_store
@@ -46,6 +47,7 @@ def worker_config(config: Config, number: int, count: int) -> Config:
     folder.mkdir(parents=True, exist_ok=True, mode=0o700)
     data = config.data_folder if number == 0 else folder
     settings = replace(config.bus, data=str(data), admin=f"unix:{folder / 'admin.sock'}", admin_key=None)
+    settings = replace(settings, page_url=page_address(config))
     listeners = {name: replace(item, shared=True) for name, item in config.listeners.items()}
     routes = config.routes
     if not 1 <= number <= count:

@@ -259,17 +259,40 @@ async def test_an_alert_notifies_once_while_the_store_cannot_be_written(monkeypa
         assert [item["subject"] for item in (await bus.control.status({}))["alerts"]] == ["store"]
 
 
-async def test_a_missing_member_resolves_no_dead_letters() -> None:
-    async with watched("dead = 1" + AT_ONCE) as bus:
+async def test_a_missing_member_resolves_nothing_until_a_delivery_shows_that_the_target_works() -> None:
+    async with watched("dead = 1\ndown = true" + AT_ONCE) as bus:
         await bus.send(422)
+        await bus.send("down", route="prices")
         await bus.check()
         await bus.discard("dead")
+        await bus.harness.run_until_done(MINUTE)
 
         async def without_a_worker(path: str) -> Any:
             return {**await group_reader(bus.bus)(path), "absent": [{"name": "worker 2"}]}
 
         bus.watcher = AlertWatcher(bus.bus, without_a_worker)
         assert await bus.events(HOUR) == []
+        await bus.send(route="prices")
+        assert await bus.events(15) == ["ops resolved target.shop"]
+
+
+async def test_a_dead_node_and_a_lost_broker_are_one_incident_each() -> None:
+    async with watched("down = true\nproblems = true" + AT_ONCE) as bus:
+
+        async def in_trouble(path: str) -> Any:
+            found = await group_reader(bus.bus)(path)
+            halt = {"kind": "broker", "why": "no broker", "do": "", "type": "esb nodes", "since": None, "until": None}
+            return found | {
+                "targets": [{**item, "halt": halt} for item in found.get("targets", ())],
+                "problems": [{"component": "node b", "state": "down", "reason": "silent"}],
+                "absent": [{"name": "node b", "state": "silent", "since": None}],
+                "alone": True,
+            }
+
+        bus.watcher = AlertWatcher(bus.bus, in_trouble)
+        sent = await bus.check()
+        assert sorted(item["subject"] for item in sent) == ["broker", "nodes"]
+        assert all(item["title"] not in item["also"] for item in sent)
 
 
 async def test_an_alert_and_a_channel_get_only_their_routes_and_owners() -> None:

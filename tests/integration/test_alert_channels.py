@@ -15,6 +15,7 @@ from smtp_server import smtp_server
 from esb.admin.alerts.channels import NotSent, send_notification
 from esb.admin.alerts.notification import describe_incident, describe_test, page_link
 from esb.admin.alerts.records import AlertIncident, Event, Finding, Notice
+from esb.cli.supervisor import worker_config
 from esb.config.loader import find_problems, load
 from esb.config.model import Config
 from esb.plugin.registry import load_plugins
@@ -175,7 +176,8 @@ async def test_a_failure_names_its_cause_and_no_secret(tmp_path: Path, response:
     ],
 )
 def test_the_link_follows_the_admin_address(tmp_path: Path, bus: str, link: str) -> None:
-    assert page_link(load(write(tmp_path, bus=f'{bus}\nadmin_key = "secret:key"'), REGISTRY), "/x") == link
+    config = load(write(tmp_path, bus=f'{bus}\nadmin_key = "secret:key"'), REGISTRY)
+    assert page_link(config, "/x") == page_link(worker_config(config, 1, 2), "/x") == link
 
 
 @pytest.mark.parametrize(

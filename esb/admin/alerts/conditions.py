@@ -131,7 +131,8 @@ def _check_alert(alert: Alert, seen: Observation, senders: Mapping[str, Sequence
 
 
 def _check_down(spec: AlertSpec, target: Status, seen: Observation) -> Iterator[Result]:
-    """A pause hides whether the target works, so that it resolves nothing."""
+    """A pause hides whether the target works, so that it resolves nothing. So does a missing member, which may
+    have the deliveries that fail."""
     name, halt = target["name"], target.get("halt")
     subject, page = f"target.{name}", f"/ui/targets/{name}"
     if not spec.down or halt_kind(target) == "off":
@@ -147,6 +148,8 @@ def _check_down(spec: AlertSpec, target: Status, seen: Observation) -> Iterator[
     elif target.get("failing"):
         title = f"Target {name} fails{_name_error(target['failing'])}"
         yield Symptom(subject, "down", title, f"esb waiting --target {name}", page)
+    elif seen.is_partial and not seen.trends.attempts(name, spec.resolve_after + spec.every, seen.now).delivered:
+        yield Undecided(subject, "down")
 
 
 def _name_error(reason: str) -> str:
@@ -283,9 +286,18 @@ def _check_disk(spec: AlertSpec, seen: Observation) -> Iterator[Result]:
 
 def _list_problems(status: Status) -> Iterator[Symptom]:
     """The problems of the status, without their reasons: those may repeat a part of a message."""
+    without_broker = {f"target.{item['name']}" for item in status["targets"] if halt_kind(item) == "broker"}
     for item in list_incidents({**status, "alerts": ()}):
-        if item.severity != "paused":
-            kind: Kind = "problem" if item.severity == "failing" else "notice"
-            is_feed = kind == "problem" and item.component.startswith("route.")  # the cause of its silence too
-            subject = f"source.{item.component.split('.')[1]}" if is_feed else item.component
-            yield Symptom(subject, kind, item.title, item.command or "esb status")
+        command = item.command or "esb status"
+        if item.severity == "attention":
+            yield Symptom(item.component, "notice", item.title, command)
+        elif item.severity == "failing":
+            subject = "broker" if item.component in without_broker else _subject_of_failure(item.component)
+            yield Symptom(subject, "problem", item.title, command)
+
+
+def _subject_of_failure(component: str) -> str:
+    """Components with one cause get one subject: a route that is down is silent too, and a dead node is missing."""
+    if component.startswith("route."):
+        return f"source.{component.split('.')[1]}"
+    return "nodes" if component.startswith("node ") else component

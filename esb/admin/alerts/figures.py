@@ -76,7 +76,9 @@ def _certificate_files(config: Config) -> Iterator[tuple[str, bool]]:
     named += [(channel.ca, False) for channel in config.channels.values()]
     yield from ((name, is_own) for name, is_own in named if name)
     components = [*config.targets.values(), *(source for route in config.routes.values() for source in route.sources)]
-    settings = [(item.tls, config.folder) for item in config.listeners.values()]
+    settings = [
+        (tls, config.folder) for tls in (config.bus.admin_tls, *(item.tls for item in config.listeners.values()))
+    ]
     settings += [(getattr(item.options, "tls", None), item.folder or config.folder) for item in components]
     for tls, folder in settings:
         for key in ("cert", "ca", "client_ca") if isinstance(tls, (Tls, TlsOptions)) else ():

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from msgspec import Struct, to_builtins
 
+from esb.admin.addresses import page_address
 from esb.admin.alerts.records import AlertIncident, Event, Finding, Notice, list_other_titles
 from esb.admin.serializers import format_time
 from esb.config.model import Config
@@ -18,7 +19,6 @@ from esb.redaction import one_line
 MAX_ROUTES: Final = 10
 """Routes that one notification names."""
 _MAX_SUMMARY_CHARS: Final = 500
-_WILDCARD_HOSTS: Final = ("", "0.0.0.0", "[::]")
 
 
 class RouteContact(Struct, frozen=True):
@@ -68,14 +68,8 @@ def list_owners(findings: Sequence[Finding], config: Config) -> list[str]:
 
 def page_link(config: Config, path: str) -> str:
     """The address of a page for a browser; "" when none is known."""
-    bus = config.bus
-    if bus.page_url:
-        return bus.page_url.rstrip("/") + path
-    bound, _, port = bus.admin.rpartition(":")
-    host = next(iter(bus.admin_hosts), bound)
-    if not bus.admin or bus.admin.startswith("unix:") or host in _WILDCARD_HOSTS:
-        return ""
-    return f"{'http' if bus.admin_tls is None else 'https'}://{host}:{port}{path}"
+    base = page_address(config)
+    return base and base + path
 
 
 def describe_incident(incident: AlertIncident, notice: Notice, config: Config) -> Notification:

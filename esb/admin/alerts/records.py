@@ -131,7 +131,7 @@ def incident_json(incident: AlertIncident) -> dict[str, Any]:
 
 def list_other_titles(incident: AlertIncident) -> list[str]:
     """What else was found about the subject."""
-    return list(dict.fromkeys(item.title for item in incident.findings if item.title != incident.leading.title))
+    return list(dict.fromkeys(item.title for item in incident.findings if item.title not in incident.leading.title))
 
 
 def channel_problems(incidents: Iterable[AlertIncident]) -> list[dict[str, str]]:
