@@ -40,6 +40,8 @@ def describe_object(text: str) -> tuple[str, str]:
     kind, _, name = text.partition(" ")
     if kind == "plan":
         return f"plan {name[:12]}", "/ui/config"
+    if kind == "replay":
+        return text, url("/ui/replays", name)
     if kind in ("route", "target") and name and " " not in name:
         return text, url(f"/ui/{kind}s", name)
     found = _MESSAGE_ID.findall(text)
