@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
-from datetime import datetime, tzinfo
 from typing import Any, Final
 
 from aiohttp import web
 
 from esb.admin.page.formats import to_seconds
 from esb.admin.page.rendering import command, url
+from esb.admin.page.time_fields import with_offset
 from esb.admin.page.visit import Page, Visit
 from esb.admin.serializers import format_time
 
@@ -49,19 +49,10 @@ def describe_object(text: str) -> tuple[str, str]:
     return text, url("/ui/messages", match[0]) if match and len(found) == 1 else ""
 
 
-def _with_offset(text: str, zone: tzinfo) -> str:
-    """A time of a form as the API takes it. Any other text is left for the API to refuse."""
-    try:
-        moment = datetime.fromisoformat(text)
-        return text if moment.tzinfo else moment.replace(tzinfo=zone).isoformat()
-    except (ValueError, OverflowError):
-        return text
-
-
 async def show_audit(visit: Visit) -> web.Response:
     query, zone = visit.request.query, visit.site.zone()
     typed = {name: query.get(name, "").strip() for name in _FLAGS}
-    filters = {**typed, **{name: _with_offset(typed[name], zone) for name in ("since", "until")}}
+    filters = {**typed, **{name: with_offset(typed[name], zone) for name in ("since", "until")}}
     before = query.get("before", "")
     found = await visit.get("/actions", **{**filters, "until": before or filters["until"]}, limit=PAGE_ROWS + 1)
     actions, rest = found["actions"][:PAGE_ROWS], found["actions"][PAGE_ROWS:]
