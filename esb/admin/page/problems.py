@@ -22,6 +22,7 @@ _HELD: Final = {
 }
 """For each kind: the name of one item, and what to do."""
 _RETRY_ADVICE: Final = "Check the target. Its deliveries are retried, and go out when it works again."
+_DRIFT_COMMAND: Final = "esb quality"
 _OF_ROUTE: Final = frozenset({"route", "source", "drift", "review", "subscription"})
 """Kinds of components whose name begins with that of a route."""
 _PAGES: Final = {
@@ -91,16 +92,20 @@ def _from_incident(incident: Incident, routes: Mapping[str, Sequence[Values]], s
         page = ("Open the target", url("/ui/targets", name))
     else:
         page = ("Open the route", url("/ui/routes", route)) if hit else _PAGES.get(kind, _SYSTEM_PAGE)
-    is_paused_route = kind == "route" and incident.severity == "paused"
+    reason, next_command = incident.reason, incident.command
+    if kind == "route" and incident.severity == "paused":
+        next_command = command("resume", "route", name)
+    elif kind == "drift":
+        reason, next_command = reason.removesuffix(f": {_DRIFT_COMMAND}"), _DRIFT_COMMAND
     return Problem(
         id=f"{incident.component}-{incident.held or incident.severity}",
         severity=incident.severity,
         component=incident.component,
-        title=incident.title,
-        reason=incident.reason,
+        title=f"The messages of route {name} have changed" if kind == "drift" else incident.title,
+        reason=reason,
         since=incident.since or since.get(incident.component),
         routes=hit,
-        command=incident.command or (command("resume", "route", name) if is_paused_route else ""),
+        command=next_command,
         page=page,
     )
 
