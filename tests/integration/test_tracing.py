@@ -120,7 +120,7 @@ async def test_a_request_of_a_step_and_a_subscriber_stay_in_the_trace(tmp_path: 
     async with peer(answer(200, "{}", content_type="application/json")) as erp:
         text = to_http(erp.url()).replace("route.orders", "route.next").replace('memory = "in"', 'topic = "paid"') + (
             '[route.orders]\nfrom = { memory = "in" }\nto = ["topic:paid"]\n'
-            'do = [{ read = "json" }, { ask = "erp", into = "body.price" }]\n'
+            'do = [{ read = "json" }, { ask = ["erp"], into = "body.price" }]\n'
         )
         async with traced(tmp_path, table(receiver, text)) as bus:
             await send(bus)
