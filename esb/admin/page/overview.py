@@ -43,7 +43,7 @@ def parse_paging(text: str, count: int, size: int) -> Paging:
 async def read_overview(visit: Visit) -> Overview:
     """The problems and figures of the whole bus. Raises Refused."""
     status, traffic = await visit.get("/status"), await visit.get("/traffic")
-    held = {
+    held: dict[str, Any] = {
         kind: (await visit.get("/held/{kind}", kind=kind, limit=1, withhold="1"))["groups"]
         for kind in KINDS
         if has_held(status, kind)
