@@ -122,6 +122,8 @@ BESIDE = {
     "notify password": '[notify.x]\nsmtp = "smtp://mail"\nfrom = "a@b"\nuser = "u"\n{line}',
     "notify url": '[notify.x]\npagerduty = "secret:erp"\n{line}',
     "notify owners": '[defaults]\nowner = "ops@example.org"\n[notify.x]\nwebhook = "https://x"\n{line}',
+    "user": f'[user.x]\nkey_hash = "sha256:{"0" * 64}"\n{{line}}',
+    "user key_hash": "[user.x]\n{line}",
     "policy": "[policy.x]\n{line}",
     "topic": "[topic.x]\n{line}",
     "template": "[template.x]\nroute = {{}}\n{line}",
