@@ -55,9 +55,9 @@ class SignIn:
         token, key = session_token(request), request.headers.get("Authorization")
         if (principal := self._find_in_session(token)) is not None:
             await _refuse_forgery(request, principal)
-            request[FIND_PRINCIPAL] = partial(self._find_in_session, token)
+            request[FIND_PRINCIPAL] = lambda: self._find_in_session(token)
         elif key is not None and (login := await self._logins.check(key.removeprefix("Bearer "), _address(request))):
-            request[FIND_PRINCIPAL] = partial(self._find_principal, login)
+            request[FIND_PRINCIPAL] = lambda: self._find_principal(login)
         elif request.path == "/logout":
             return _redirect("/login")
         elif _PAGE_ADDRESS.fullmatch(request.raw_path) and "text/html" in request.headers.get("Accept", ""):

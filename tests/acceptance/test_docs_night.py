@@ -43,6 +43,8 @@ ENDS = {
     "esb approve HASH": 2,
     "esb key new approvers ann": 2,
     "esb key new privacy ann": 2,
+    "esb user password NAME": 2,
+    "esb user password ann": 2,
     'esb quarantine waive ID --rule body.total --why "agreed by phone"': 1,
     'esb quarantine waive ID --rule body.total --why "agreed with the sender"': 1,
     "esb lookups NAME": 2,
