@@ -54,6 +54,10 @@ class Node:
         settings = replace(doubled.bus, broker=before.bus.broker, data=before.bus.data)
         await switch_config(self.bus, replace(doubled, bus=settings), self.bus.registry, moved)
 
+    async def is_up(self) -> None:
+        """Returns when it is connected, has declared its queues and has begun to consume them."""
+        await until(lambda: self.bus.services.healths["broker"].state == "up")
+
     async def state(self, uid: str) -> str:
         found = await self.bus.store.message_state(uid)
         return "" if found is None else found.state

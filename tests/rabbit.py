@@ -57,7 +57,7 @@ class Rabbit:
 
     @property
     def pid(self) -> int:
-        """The process that leads the node's session."""
+        """The process that leads the node's process group."""
         assert self._process is not None
         return self._process.pid
 
@@ -85,8 +85,8 @@ class Rabbit:
         (self.folder / "pid").unlink(missing_ok=True)
         with (self.folder / "out").open("ab") as out:
             self._process = subprocess.Popen(
-                [program("rabbitmq-server")], env=self.environment, cwd=self.folder, stdout=out, stderr=out,
-                start_new_session=True,
+                [program("rabbitmq-server")], env=self.environment, cwd=self.folder, stdin=subprocess.DEVNULL,
+                stdout=out, stderr=out, process_group=0,
             )  # fmt: skip
 
     def ready(self) -> None:

@@ -47,21 +47,21 @@ to = ["one", "two"]
 
 PAUSE = 0.02
 """Seconds between two messages of a sender: what a broker that is away leaves waiting must drain in time."""
-ENOUGH = 10_000
-"""Acknowledged messages after which the senders slow down, so that a slow machine does not get more to drain."""
 
 Event = Callable[["ClusterRun"], Awaitable[None]]
 
 
 @dataclass
 class ClusterRun:
-    """One run in one folder: `names` are its nodes."""
+    """One run in one folder: `names` are its nodes. After `enough` acknowledged messages the senders slow down, so that
+    a slow machine does not get more to drain."""
 
     folder: Path
     url: str
     names: Sequence[str] = ("a", "b")
     seed: int = 7
     pause: float = PAUSE
+    enough: int = 10_000
     program: Sequence[str] = (*ESB, "run")
     acknowledged: dict[str, float] = field(default_factory=dict)
     unbalanced: list[str] = field(default_factory=list)
@@ -145,9 +145,9 @@ class ClusterRun:
                 body = json.dumps({"id": name, "key": f"s{sender}.{count % 13}", "n": count, "pad": "x" * 100}).encode()
                 if await self._post(session, place, body):
                     self.acknowledged[name] = time.monotonic()
-                    await asyncio.sleep(self.pause * (1 if len(self.acknowledged) < ENOUGH else 5))
+                    await asyncio.sleep(self.pause * (1 if len(self.acknowledged) < self.enough else 15))
                 else:
-                    await asyncio.sleep(0.05)
+                    await asyncio.sleep(0.1)
 
     async def _post(self, session: aiohttp.ClientSession, place: str, body: bytes) -> bool:
         try:

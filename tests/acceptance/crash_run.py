@@ -148,6 +148,7 @@ class CrashRun:
                 route, kind = ("keyed", "") if count % 2 else ("orders", "refuse" if count % 10 == 0 else "")
                 body = json.dumps({"id": name, "kind": kind, "pad": "x" * self.random.randint(0, 300)}).encode()
                 await self._until_known(session, route, name, body)
+                await asyncio.sleep(self.random.uniform(0, 0.04))
 
     async def _until_known(self, session: aiohttp.ClientSession, route: str, name: str, body: bytes) -> None:
         while True:
@@ -160,9 +161,9 @@ class CrashRun:
                 return
             if route != "keyed" or self._stop:
                 self.tally.unknown.add(name)
-                await asyncio.sleep(0.02)
+                await asyncio.sleep(0.1)
                 return
-            await asyncio.sleep(0.05)
+            await asyncio.sleep(0.1)
 
     async def _post(self, session: aiohttp.ClientSession, route: str, body: bytes) -> int | None:
         try:
@@ -176,7 +177,7 @@ class CrashRun:
         """Drops a file of rows now and then: whole, by rename. On a slow machine no more than a bus can work off."""
         count = 0
         while not self._stop:
-            if len([*self.folder.glob("drop/*.csv")]) >= 10:
+            if len([*self.folder.glob("drop/*.csv")]) >= 2:
                 await asyncio.sleep(0.1)
                 continue
             count += 1
@@ -198,7 +199,9 @@ class CrashRun:
             if waiting == 0 and not files and not self._missing():
                 return
             for box in ("parked", "quarantine"):
-                await typed(self.folder, box, "release", "--all")
+                if (await self.house.ask(f"/held/{box}?limit=1"))[1]["groups"]:
+                    await typed(self.folder, box, "release", "--all")
+            await asyncio.sleep(1)
 
     async def _ended(self) -> None:
         """Until every message and every delivery has its end, or the time is over: notes what is open then, and what no

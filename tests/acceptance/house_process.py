@@ -44,6 +44,9 @@ class Peer:
 
     def __init__(self, failing: float = 0.0, seed: int = 1) -> None:
         self.failing = failing
+        self.withholds = False
+        """While it is set, requests are taken and not answered."""
+        self.unanswered = 0
         self.bodies: dict[str, list[bytes]] = {}
         self.taken: Counter[str] = Counter()
         self.port = free_port()
@@ -55,6 +58,12 @@ class Peer:
 
     async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
         body = await request.read()
+        if self.withholds:
+            self._note(request, body)
+            self.unanswered += 1
+            while self.withholds:
+                await asyncio.sleep(0.05)
+            return web.Response(status=503)
         if self._random.random() < self.failing:
             if self._random.random() < 0.3 and request.transport is not None:
                 self._note(request, body)
@@ -92,10 +101,13 @@ class House:
         self.process: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:
+        """In a process group, not a session: Linux shares the processors out by session, and a few busy servers would
+        leave all tests together as little as one of them."""
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
-                self._command, cwd=self.folder, env=self._env, stdout=log, stderr=log, start_new_session=True
-            )
+                self._command, cwd=self.folder, env=self._env, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
+                process_group=0,
+            )  # fmt: skip
 
     async def ready(self, port: int | None = None) -> None:
         """Returns when the bus answers on its admin socket and listens at its port, where one is given; fails with its
@@ -109,7 +121,7 @@ class House:
                 status, _ = await self.ask("/health")
                 if status == 200 and (port is None or is_open(port)):
                     return
-            await asyncio.sleep(0.02)
+            await asyncio.sleep(0.05)
         raise AssertionError(f"the bus is not ready after {READY} s:\n{self.tail()}")
 
     async def ask(self, path: str) -> tuple[int, Any]:

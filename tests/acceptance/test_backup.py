@@ -50,6 +50,7 @@ async def send(port: int, stop: asyncio.Event, acknowledged: list[str]) -> None:
                         acknowledged.append((await answer.json())["id"])
             except (aiohttp.ClientError, OSError):
                 await asyncio.sleep(0.05)
+            await asyncio.sleep(0.02)
 
 
 async def settled(house: House, acknowledged: list[str], peers: list[Peer]) -> None:

@@ -6,12 +6,14 @@ from __future__ import annotations
 import asyncio
 import json
 import random
+from functools import partial
 from pathlib import Path
 from uuid import uuid4
 
 import aiohttp
 import pytest
 from house_process import ESB, House, Peer
+from nodes import until
 from ports import free_port
 from rabbit import Rabbit
 
@@ -54,8 +56,9 @@ class Senders:
             count += 1
             name = f"{sender}-{count}"
             while not await self._post(session, name):
-                await asyncio.sleep(0.02)
+                await asyncio.sleep(0.2)
             self.sent.add(name)
+            await asyncio.sleep(0.05)
 
     async def _post(self, session: aiohttp.ClientSession, name: str) -> bool:
         try:
@@ -63,6 +66,19 @@ class Senders:
                 return answer.status < 300
         except (aiohttp.ClientError, OSError, TimeoutError):
             return False
+
+
+async def has_delivered(house: House, acknowledged: int) -> bool:
+    """Three deaths that find the same batch under way would park it (R15)."""
+    return (await house.ask("/status"))[1]["targets"][0]["delivered"] >= acknowledged
+
+
+async def kill(house: House, erp: Peer, *, before_an_answer: bool) -> None:
+    if before_an_answer:
+        erp.withholds, erp.unanswered = True, 0
+        await until(lambda: erp.unanswered)
+    house.kill()
+    erp.withholds = False
 
 
 async def killed_again_and_again(folder: Path, broker: str) -> tuple[Peer, set[str]]:
@@ -74,11 +90,11 @@ async def killed_again_and_again(folder: Path, broker: str) -> tuple[Peer, set[s
     house, senders, chance = House(folder, command), Senders(port), random.Random(5)
     async with erp.serving():
         sending = asyncio.ensure_future(senders.run())
-        for _ in range(8):
-            house.start()
-            await house.ready(port)
-            await asyncio.sleep(chance.uniform(0.1, 0.6))
-            house.kill()
+        for number in range(8):
+            async with house.running(port):
+                await until(partial(has_delivered, house, len(senders.sent) + 20), pause=0.1)
+                await asyncio.sleep(chance.uniform(0.1, 0.6))
+                await kill(house, erp, before_an_answer=number % 4 == 0)
         async with house.running(port):
             senders.over, erp.failing = True, 0.0
             await sending

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from cluster_run import ClusterRun, broker_dies, killing
+from nodes import until
 from rabbit import Rabbit, rabbit
 
 SABOTAGE = """
@@ -28,29 +29,40 @@ main()
 """
 
 
-@pytest.mark.timeout(1500)
 @pytest.mark.rabbitmq
-async def test_twenty_four_kills_and_six_deaths_of_the_broker_lose_nothing_and_keep_the_order_r25_faults_16(
-    tmp_path: Path,
+@pytest.mark.parametrize(
+    ("times", "count"),
+    [pytest.param(1, 4_000, marks=pytest.mark.timeout(1500)), pytest.param(2, 10_000, marks=pytest.mark.soak)],
+)
+async def test_kills_of_nodes_and_deaths_of_the_broker_lose_nothing_and_keep_the_order_r25_faults_16(
+    tmp_path: Path, times: int, count: int
 ) -> None:
-    """10,000 messages of 100 keys for a target that fails a tenth of the time, delivered by whichever node has the
-    partition; nodes die while the broker is there, and while it is not."""
+    """Messages of 100 keys for a target that fails a tenth of the time, delivered by whichever node has the partition.
+    Each time twelve nodes and three brokers die; nodes die while the broker is there, and while it is not."""
     with rabbit(tmp_path / "broker") as own:
-        run = ClusterRun(tmp_path / "nodes", own.url)
-        deaths = [broker_dies(own, by=by, meanwhile=killing("a")) for by in ("kill", "kill", "stop") * 2]
+        run = ClusterRun(tmp_path / "nodes", own.url, enough=count)
+        deaths = [broker_dies(own, by=by, meanwhile=killing("a")) for by in ("kill", "kill", "stop") * times]
         rounds = [[killing("b"), killing("a", "b"), death] for death in deaths]
-        await run.run([*(event for each in rounds for event in each), lambda run: run.acknowledging(10_000)])
+        await run.run([*(event for each in rounds for event in each), lambda run: run.acknowledging(count)])
         print(f"acknowledged {len(run.acknowledged)}, events {run.events}")
-        run.judge(10_000)
+        run.judge(count)
         assert len({json.loads(bodies[0])["key"] for bodies in run.peers["two"].bodies.values()}) >= 100
 
 
-@pytest.mark.timeout(120)
+@pytest.mark.timeout(600)
 async def test_the_harness_catches_a_build_that_acknowledges_frames_before_their_outcome(
     broker: Rabbit, tmp_path: Path
 ) -> None:
     run = ClusterRun(tmp_path, broker.url, program=(sys.executable, "-c", SABOTAGE))
-    await run.run([killing("a", "b")] * 3, patience=5)
+
+    async def dies_with_deliveries(run: ClusterRun) -> None:
+        run.peers["one"].withholds = True
+        await until(lambda: run.peers["one"].unanswered)
+        await run.acknowledging(len(run.acknowledged) + 100)
+        await run.kill("a", "b")
+        run.peers["one"].withholds = False
+
+    await run.run([dies_with_deliveries], patience=5)
     assert run.lost()
 
 

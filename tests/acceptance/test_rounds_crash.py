@@ -14,6 +14,7 @@ from typing import Any
 import aiohttp
 import pytest
 from house_process import ESB, House, Peer
+from nodes import until
 from ports import free_port
 from rabbit import Rabbit
 
@@ -70,6 +71,7 @@ class Senders:
         while not self.over:
             number += 1
             yield number
+            await asyncio.sleep(0.02)
             while self.paused:
                 await asyncio.sleep(0.02)
 
@@ -105,7 +107,7 @@ class Senders:
                         return
             except (aiohttp.ClientError, OSError, TimeoutError):
                 pass
-            await asyncio.sleep(0.02)
+            await asyncio.sleep(0.1)
 
 
 def made(peer: Peer) -> list[Any]:
@@ -191,6 +193,7 @@ async def test_so_they_are_on_two_nodes_that_both_get_lines_of_every_group_r27(b
                 houses[name].start()
             for name in names:
                 await houses[name].ready(ports[name])
+        await until(lambda: len(senders.groups) > 20)
         senders.over, groups.failing, moves.failing = True, 0.0, 0.0
         await sending
         await all_there(senders, groups, moves)

@@ -15,7 +15,7 @@ from rabbit import cluster
 async def test_a_leader_stands_still_and_one_and_two_of_three_brokers_die_faults_31(tmp_path: Path) -> None:
     with cluster(tmp_path / "brokers") as brokers:
         hosts = ",".join(f"127.0.0.1:{node.port}" for node in brokers)
-        run = ClusterRun(tmp_path / "nodes", f"amqp://guest:guest@{hosts}/?heartbeat=2")
+        run = ClusterRun(tmp_path / "nodes", f"amqp://guest:guest@{hosts}/?heartbeat=2", pause=0.1, enough=2_000)
 
         async def leader_stands_still(run: ClusterRun) -> None:
             """It keeps its connections, and says nothing for longer than the heartbeat."""
@@ -35,5 +35,6 @@ async def test_a_leader_stands_still_and_one_and_two_of_three_brokers_die_faults
             for node in brokers[:2]:
                 await asyncio.to_thread(node.ready)
 
-        await run.run([leader_stands_still, broker_dies(brokers[0], by="kill"), two_die], patience=300)
+        events = [leader_stands_still, broker_dies(brokers[0], by="kill"), two_die, lambda run: run.acknowledging(200)]
+        await run.run(events, patience=300)
         run.judge(200)

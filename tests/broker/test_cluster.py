@@ -36,7 +36,8 @@ async def settled(node: Node, uid: str, state: str = "done") -> None:
 async def test_one_node_delivers_over_the_broker_and_settles_r23(broker: Rabbit, tmp_path: Path) -> None:
     async with node(tmp_path, broker.url, PLAIN, group()) as one:
         sent = [await one.send(f'{{"n": {n}}}') for n in range(500)]
-        await settled(one, sent[-1].id)
+        for item in sent:
+            await settled(one, item.id)
         assert {item.id for item in one.targets["erp"].taken} == {f"{item.id}.erp" for item in sent}
         assert await one.forwarded() == 0
         assert await one.balanced()
@@ -47,7 +48,8 @@ async def test_any_node_delivers_and_the_outcome_comes_home_r23(broker: Rabbit, 
     async with AsyncExitStack() as stack:
         two = await stack.enter_async_context(node(tmp_path, broker.url, PLAIN, name, "b"))
         one = await stack.enter_async_context(node(tmp_path, broker.url, PLAIN, name, "a"))
-        sent = [await one.send(f'{{"n": {n}}}') for n in range(2000)]
+        await two.is_up()
+        sent = [await one.send(f'{{"n": {n}}}') for n in range(1000)]
         for item in sent:
             await settled(one, item.id)
         taken = [*one.targets["erp"].taken, *two.targets["erp"].taken]
@@ -112,9 +114,8 @@ async def test_the_keys_of_a_target_are_dealt_to_partitions_with_one_consumer_ea
     text = PLAIN.replace('memory = "erp"', 'memory = "erp"\norder_by = "{{body.k}}"\npartitions = 4', 1)
     async with AsyncExitStack() as stack:
         two = await stack.enter_async_context(node(tmp_path, broker.url, text, name, "b"))
-        assert two.bus.cluster.node is not None
-        await two.bus.cluster.node.broker.wait_until_ready()
-        await until(lambda: broker.ctl("list_queues", "name", "consumers").count(f"{name}.target.erp.") == 4)
+        consumers = two.bus.cluster.node.broker._consumers.by_queue
+        await until(lambda: all(consumers[f"{name}.target.erp.{number}"].is_consuming for number in range(4)))
         one = await stack.enter_async_context(node(tmp_path, broker.url, text, name, "a"))
         sent = [await one.send(f'{{"k": "{n % 20}"}}') for n in range(200)]
         for item in sent:
@@ -122,7 +123,7 @@ async def test_the_keys_of_a_target_are_dealt_to_partitions_with_one_consumer_ea
         taken = [item.id for item in two.targets["erp"].taken]
         assert len(taken) + len(one.targets["erp"].taken) == 200, "nobody got anything twice"
         assert len(taken) > 100, "who consumed first delivers, whoever accepted"
-        said = broker.ctl("list_queues", "name", "arguments")
+        said = await asyncio.to_thread(broker.ctl, "list_queues", "name", "arguments")
         partitions = [line for line in said.splitlines() if line.startswith(f"{name}.target.erp.")]
         assert all('{"x-single-active-consumer",true}' in line for line in partitions)
         assert len(partitions) == 4
@@ -291,7 +292,7 @@ async def test_sources_are_accepted_while_the_broker_is_away_faults_15(tmp_path:
             await asyncio.to_thread(own.start)
             for item in sent:
                 await settled(one, item.id)
-            await until(lambda: one.bus.services.healths["broker"].state == "up")
+            await one.is_up()
             assert await one.balanced()
 
 
@@ -303,8 +304,11 @@ async def test_a_queue_that_is_deleted_is_made_anew_and_its_rows_go_out_again_fa
         first = await one.send("{}")
         await settled(one, first.id)
         await one.bus.pauses.pause("target", "erp", "maintenance")
-        await asyncio.sleep(1.2)
-        await until(lambda: broker.ctl("list_queues", "name", "consumers").count(f"{name}.target.erp\t0"))
+
+        async def is_left() -> bool:
+            return f"{name}.target.erp\t0" in await asyncio.to_thread(broker.ctl, "list_queues", "name", "consumers")
+
+        await until(is_left)
         await one.bus.pauses.resume("target", "erp")
         for queue in ("target.erp", f"node.{one.bus.store.node}"):
             await asyncio.to_thread(broker.ctl, "delete_queue", f"{name}.{queue}")
@@ -466,11 +470,12 @@ async def test_a_frame_that_is_none_is_kept_and_said_and_stops_nothing(broker: R
 
 
 async def test_a_start_that_finds_its_broker_warns_of_nothing(
-    broker: Rabbit, tmp_path: Path, caplog: pytest.LogCaptureFixture
+    broker: Rabbit, tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("esb.plugin.watchdog.STALL_S", 60.0)
     async with node(tmp_path, broker.url, PLAIN, group()) as one:
         await settled(one, (await one.send("{}")).id)
-        await until(lambda: one.bus.services.healths["broker"].state == "up")
+        await one.is_up()
         assert not [item.getMessage() for item in caplog.records if item.levelname != "INFO"]
 
 

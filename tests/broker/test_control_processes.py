@@ -78,7 +78,7 @@ async def test_workers_and_other_nodes_answer_once_each_whoever_is_asked_r19_r27
         assert "! no reply from node right since" in found.stderr
         assert "worker" not in found.stderr
         right.process.send_signal(signal.SIGCONT)
-        await says(left, lambda found: "no answer" not in found.stderr, "account")
+        await says(left, lambda found: "no reply" not in found.stderr, "account")
 
         right.kill()
         done = await typed(left, "pause", "target", "out", "--reason", "the disk is changed")

@@ -35,6 +35,7 @@ async def connected(one: Node) -> None:
     brokered = one.bus.cluster.node
     assert brokered is not None
     await until(lambda: brokered.broker.connected)
+    await one.is_up()
 
 
 async def test_a_connection_cut_at_every_frame_loses_nothing(broker: Rabbit, tmp_path: Path) -> None:
@@ -132,7 +133,7 @@ async def test_while_a_broker_takes_nothing_that_is_said_and_what_it_has_is_deli
         finally:
             await asyncio.to_thread(broker.ctl, "set_vm_memory_high_watermark", "0.4")
         await all_done(one, [*first, *late])
-        await until(lambda: one.bus.services.healths["broker"].state == "up")
+        await one.is_up()
         last = (await one.send("{}")).id
         await all_done(one, [last])  # it stands behind whatever else the queue has
         taken = [item.id for item in one.targets["erp"].taken]

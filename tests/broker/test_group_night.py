@@ -26,7 +26,7 @@ ONCE = PLAIN.replace("do = [{{ read", "once = '{{body.id}}'\ndo = [{{ read") + (
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     """Nodes speak, and are missed, within seconds."""
     monkeypatch.setattr("esb.cluster.nodes.membership.NEWS_INTERVAL_S", 0.5)
-    monkeypatch.setattr("esb.cluster.nodes.member_list.SILENT_AFTER_S", 3.0)
+    monkeypatch.setattr("esb.cluster.nodes.member_list.SILENT_AFTER_S", 6.0)
     monkeypatch.setattr("esb.cluster.rabbitmq.broker.CHECK_INTERVAL_S", 0.2)
 
 
@@ -109,6 +109,7 @@ async def test_while_the_broker_is_away_nobody_is_taken_for_dead_or_struck_off_u
         way.cut()
         await until(lambda: one.bus.cluster.node is not None and not one.bus.cluster.node.broker.connected)
         await until(lambda: one.bus.cluster.membership is not None and not one.bus.cluster.membership.connected)
+        await until(lambda: one.bus.services.healths["broker"].state != "up")
         assert "b\tunknown: the broker is not available\t" in (await one.type("nodes")).stdout
         refused = await one.type("nodes", "forget", "b")
         assert (refused.exit_code, "C421" in refused.stderr) == (1, True)
@@ -150,6 +151,7 @@ async def test_what_is_in_the_broker_or_cannot_go_there_says_so(broker: Rabbit, 
         way.refuse(True)
         way.cut()
         await until(lambda: one.bus.cluster.node is not None and not one.bus.cluster.node.broker.connected)
+        await until(lambda: one.bus.services.healths["broker"].state != "up")
         await one.send("{}")
         held = words((await one.ask("/waiting"))["deliveries"])[1]
         assert held.startswith("the broker is not available: ")
@@ -158,7 +160,7 @@ async def test_what_is_in_the_broker_or_cannot_go_there_says_so(broker: Rabbit, 
 async def test_a_queue_that_went_is_a_figure(broker: Rabbit, tmp_path: Path, quick: None) -> None:
     async with AsyncExitStack() as stack:
         (one,) = await group(stack, tmp_path, broker.url, "a")
-        await until(lambda: one.bus.cluster.node is not None and one.bus.cluster.node.broker.connected)
+        await one.is_up()
         assert "esb_queues_gone 0.0" in Metrics().render(await one.ask("/status")).decode()
         await asyncio.to_thread(broker.ctl, "delete_queue", f"{one.bus.config.bus.name}.target.erp")
 

@@ -33,7 +33,7 @@ async def test_deliveries_go_over_tls_with_a_certificate_of_ours_and_a_virtual_h
         sent = (await one.send("{}")).id
         await until(lambda: one.targets["erp"].taken)
         assert [item.id for item in one.targets["erp"].taken] == [f"{sent}.erp"]
-        await until(lambda: one.bus.services.healths["broker"].state == "up")
+        await one.is_up()
 
 
 @pytest.mark.parametrize(("ca", "cert"), [("stranger", "client"), ("ca", "unknown")])

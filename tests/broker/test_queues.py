@@ -26,7 +26,7 @@ def group() -> str:
 async def transport(one: Node) -> RabbitMQBroker:
     """That of a node, connected."""
     assert one.bus.cluster.node is not None
-    await one.bus.cluster.node.broker.wait_until_ready()
+    await one.is_up()
     return one.bus.cluster.node.broker
 
 
@@ -114,7 +114,7 @@ async def test_a_queue_that_stands_there_with_other_arguments_stops_its_own_targ
         assert await one.state(waits) == "open"
         await asyncio.to_thread(broker.ctl, "delete_queue", queue)
         await all_are(one, [waits])
-        assert f"queue.{queue}" not in health or health[f"queue.{queue}"].state == "up"
+        await until(lambda: f"queue.{queue}" not in health or health[f"queue.{queue}"].state == "up")
 
 
 async def test_a_frame_that_the_broker_gives_up_becomes_dead_letters_at_its_node_r22(
@@ -149,7 +149,7 @@ async def test_a_consumer_that_the_broker_has_forgotten_is_missed_and_made_anew_
         await underlay.rpc(aiormq.spec.Basic.Cancel(consumer_tag=consumer.tag))
         assert consumer.is_consuming, "nobody here has noticed"
         await all_are(one, [(await one.send("{}")).id])
-        assert consumer.generation > generation
+        await until(lambda: consumer.generation > generation)
 
 
 async def test_a_queue_that_is_let_go_while_its_consumer_begins_is_let_go(
@@ -172,7 +172,11 @@ async def test_a_queue_that_is_let_go_while_its_consumer_begins_is_let_go(
         transported.consume(queue, transported._consumers.by_queue[queue].handler, prefetch=2)
         await asyncio.wait_for(begun.wait(), 60)
         await asyncio.sleep(1)
-        assert await transported._queues._count_consumers(queue) == 0
+
+        async def has_no_consumer() -> bool:
+            return await transported._queues._count_consumers(queue) == 0
+
+        await until(has_no_consumer)
 
 
 async def test_what_waits_for_long_behind_a_slow_delivery_goes_home_and_to_another_node_r24_faults_26(

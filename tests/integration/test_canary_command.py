@@ -68,6 +68,7 @@ def test_a_killed_bus_goes_on_with_its_trial_and_knows_all_that_was_seen(tmp_pat
         for number in range(2):
             shop.accepted("r", f'{{"n": {number}}}')
         until(lambda: [len(item.looks) for item in _records(tmp_path)] == [2])
+        until(lambda: [item["messages"] for item in shop.json("canary", "status")["sent"]] == [2])
         before = shop.json("canary", "status")
         (tmp_path / "next.toml").write_text("half wr")
         house.kill()
@@ -80,7 +81,7 @@ def test_a_killed_bus_goes_on_with_its_trial_and_knows_all_that_was_seen(tmp_pat
         until(lambda: shop.json("canary", "status")["state"] == "undone")
         said = shop.json("canary", "status")
         assert said["why"] == "output differs > 2%: 3 of 3 messages have a different result"
-        assert [item["messages"] for item in said["sent"]] == [3]
+        until(lambda: [item["messages"] for item in shop.json("canary", "status")["sent"]] == [3])
 
 
 def _records(folder: Path) -> list[TrialRecord]:

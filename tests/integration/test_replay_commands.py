@@ -172,7 +172,7 @@ def test_what_died_at_the_wrong_target_goes_to_the_right_one_once(shop: Shop) ->
 def test_what_was_delivered_is_sent_anew_as_a_replay_that_the_target_can_tell(shop: Shop) -> None:
     shop.erp.wants = "id"
     name = f"{shop.accepted('orders', json.dumps({'id': 21}))}.erp"
-    until(lambda: any(order == 21 for order, _, _ in shop.erp.taken))
+    until(lambda: shop.json("messages", "show", name)["state"] == "done")
     since = shop.json("messages", "show", name)["accepted"]
     which = ("messages", "replay", "--route", "orders", "--target", "erp", "--since", since)
     shown = shop.json(*which, "--through", shop.mend(), "--diff")

@@ -57,7 +57,7 @@ async def test_a_share_that_cannot_be_read_is_away_and_not_empty_faults_68(
         assert "folder away" in bus.services.healths["route.files"].reason
         away = False
         await until((tmp_path / "drop" / "done" / "a.xml").exists)
-        await until(lambda: state(bus) == "up")
+        await until(lambda: state(bus) == "up" and delivered(tmp_path))
     assert delivered(tmp_path) == [b"a"]
 
 
@@ -122,6 +122,7 @@ async def test_a_file_that_another_program_locks_holds_nobody_up_faults_68(tmp_p
             (tmp_path / "drop" / "b.xml").write_text("b")
             await until((tmp_path / "drop" / "done" / "b.xml").exists)
             await until((tmp_path / "drop" / "done" / "a.xml").exists)
+            await until(lambda: len(delivered(tmp_path)) == 2)
     assert delivered(tmp_path) == [b"a", b"b"]
 
 

@@ -16,6 +16,8 @@ esb = 1
 name = "waiting"
 [defaults]
 owner = "tests@example.org"
+[retry.patient]
+transient = {{ first = "5m" }}
 [target.away]
 http = "POST http://127.0.0.1:{port}/"
 id_header = "Idempotency-Key"
@@ -112,7 +114,7 @@ def test_a_pause_and_an_off_target_are_told_with_their_reason_and_since_when(hal
         hall.send("shut")
         (held,) = hall.waits("held")
         assert (held["why"], held["do"]) == ("paused: stocktaking", "esb resume target held")
-        assert abs((datetime.fromisoformat(held["since"]) - before).total_seconds()) < 10
+        assert before.replace(microsecond=0) <= datetime.fromisoformat(held["since"]) <= datetime.now(UTC)
         assert datetime.fromisoformat(held["until"]) == datetime.fromisoformat(end)
         (shut,) = hall.waits("shut")
         assert shut["why"] == "the target is off in the configuration: moved to another hall"
