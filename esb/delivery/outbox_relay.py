@@ -225,7 +225,8 @@ class PrefetchWindow:
             except StoreError as error:
                 log.warning("target %s: the store cannot be read now: %s", self.target, error)
                 wait = READ_RETRY_S
-            self.reading = False
+            finally:
+                self.reading = False
             await self._wait_for_change(wait)
 
     async def _read_due(self) -> float | None:

@@ -154,3 +154,18 @@ async def test_a_target_whose_own_task_fails_is_opened_again():
         await until(lambda: "target.lab" in problems(harness))
         await harness.advance(60)
         await until(lambda: device.openings == 2)
+
+
+async def test_the_bus_is_idle_after_a_target_has_failed_while_its_deliveries_were_read(monkeypatch):
+    device = Device()
+
+    async def fail_meanwhile(*arguments):
+        device.failure.set()
+        await asyncio.Event().wait()
+
+    async with bus_with(device) as harness:
+        monkeypatch.setattr(harness.bus.store, "read_due", fail_meanwhile)
+        harness.bus.outbound.wake()
+        await until(lambda: "target.lab" in problems(harness))
+        assert not harness.bus.outbound.lanes["lab"].queue.reading
+        await harness.settled()
