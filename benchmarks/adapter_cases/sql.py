@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import sqlite3
 import tempfile
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, closing
 from decimal import Decimal
 from hashlib import blake2b
 from pathlib import Path
+from statistics import median
 from typing import Any
 
 import asyncmy
@@ -25,6 +27,8 @@ from esb import Delivery, Incoming
 from esb.clock import VirtualClock
 
 BATCH, PAGE = 100, 500
+TURNS = 15
+JOBS = ("insert", "insert batches", "outbox")
 EVERY_S = 10.0
 TABLE = "CREATE TABLE t (id int PRIMARY KEY, sku text, price numeric(9,2), delivery varchar(80) UNIQUE)"
 NAMES = ("id", "sku", "price", "delivery")
@@ -40,6 +44,14 @@ class Bare(msgspec.Struct):
 
     insert: Store
     take: Callable[[Store], Awaitable[None]]
+
+
+class Side(msgspec.Struct):
+    """`send` writes a batch. `empty` hands all rows, whose number it is told, to `accept`."""
+
+    send: Callable[[list[Delivery]], Awaitable[Any]]
+    empty: Callable[[int], Awaitable[None]]
+    accept: FakeAccept
 
 
 class Services(FakeServices):
@@ -114,62 +126,80 @@ async def bare_sqlite(server: Server) -> AsyncIterator[Bare]:
         yield Bare(lambda rows: asyncio.to_thread(write, rows), take)
 
 
-def batches(count: int, size: int) -> list[list[Delivery]]:
-    bodies = (b'{"id":%d,"sku":"A-4711","price":12.50}' % number for number in range(count))
-    made = [Delivery(id=f"d{n}", message_id="m", route="r", target="t", content=body) for n, body in enumerate(bodies)]
+def batches(numbers: Iterator[int], count: int, size: int) -> list[list[Delivery]]:
+    bodies = {f"d{n}": b'{"id":%d,"sku":"A-4711","price":12.50}' % n for n in itertools.islice(numbers, count)}
+    made = [Delivery(id=name, message_id="m", route="r", target="t", content=body) for name, body in bodies.items()]
     return [made[begin : begin + size] for begin in range(0, count, size)]
 
 
-async def write_rate(server: Server, count: int, size: int, send: Callable[[list[Delivery]], Awaitable[Any]]) -> float:
-    server.run("DELETE FROM t")
-    first, *rest = batches(count + size, size)
-    await send(first)
+async def turn(side: Side, numbers: Iterator[int], count: int) -> list[float]:
+    """Fills the table row by row, then in batches, and empties it. Returns the three rates."""
+    rates, singles = [], count // 20 + 1
+    for rows, size in ((singles, 1), (count, BATCH)):
+        work = batches(numbers, rows, size)
+        begun = time.perf_counter()
+        for batch in work:
+            await side.send(batch)
+        rates.append(rows / (time.perf_counter() - begun))
     begun = time.perf_counter()
-    for batch in rest:
-        await send(batch)
-    rate = count / (time.perf_counter() - begun)
-    assert server.run("SELECT count(*) FROM t") == [str(count + size)]
-    return rate
+    await side.empty(singles + count)
+    rates.append((singles + count) / (time.perf_counter() - begun))
+    assert len(side.accept.taken) == singles + count
+    side.accept.taken.clear()
+    return rates
 
 
-async def compare(server: Server, bare: Bare, count: int) -> dict[str, tuple[float, float]]:
-    server.run(TABLE)
-    services, clock = Services(), VirtualClock()
-    context = make_context(services, clock=clock, every=EVERY_S)
-    (json,) = [codec for codec in esb_codecs() if codec.name == "json"]
-    login = {"sql": server.url, "table": "t", **({"password": "secret:db"} if server.port else {})}
-    ours, theirs, total = FakeAccept(), FakeAccept(), count + BATCH
+def bare_side(bare: Bare) -> Side:
+    accept = FakeAccept()
 
     async def insert(batch: list[Delivery]) -> None:
         await bare.insert([(*decode(await item.body()).values(), item.id) for item in batch])
 
     async def store(rows: Rows) -> None:
+        assert rows
         bodies = (encode(dict(zip(NAMES, row, strict=True))) for row in rows)
-        await theirs.many([Incoming(body=body, claim=blake2b(body, digest_size=16).hexdigest()) for body in bodies])
+        await accept.many([Incoming(body=body, claim=blake2b(body, digest_size=16).hexdigest()) for body in bodies])
+
+    async def empty(count: int) -> None:
+        while len(accept.taken) < count:
+            await bare.take(store)
+
+    return Side(insert, empty, accept)
+
+
+@asynccontextmanager
+async def adapter_side(server: Server) -> AsyncIterator[Side]:
+    services, clock, accept = Services(), VirtualClock(), FakeAccept()
+    context = make_context(services, clock=clock, every=EVERY_S)
+    (json,) = [codec for codec in esb_codecs() if codec.name == "json"]
+    login = {"sql": server.url, "table": "t", **({"password": "secret:db"} if server.port else {})}
+
+    async def empty(count: int) -> None:
+        clock.advance(EVERY_S)
+        await services.next_poll()
 
     async with (
         json.open(options_of(json, **{json.main: "json"}), context) as services.codecs["json"],
         TARGET.open(options_of(TARGET, **login, id_column="delivery"), context) as target,
         SOURCE.open(options_of(SOURCE, **login, delete=True), context) as source,
+        running(source, accept),
     ):
-        singles = [await write_rate(server, count // 10 + 1, 1, send) for send in (target.deliver_many, insert)]
-        written = await write_rate(server, count, BATCH, target.deliver_many)
-        async with running(source, ours):
-            await services.next_poll()  # on both sides the first pass only prepares the statements
-            await write_rate(server, count, BATCH, insert)
-            begun = time.perf_counter()
-            clock.advance(EVERY_S)
-            await services.next_poll()
-            read = total / (time.perf_counter() - begun)
-    for passes in (1, 2):
-        bare_written = await write_rate(server, count, BATCH, insert)
-        begun = time.perf_counter()
-        while len(theirs.taken) < passes * total:
-            await bare.take(store)
-        bare_read = total / (time.perf_counter() - begun)
-    assert len(ours.taken) == 2 * total
-    jobs = {"insert": (singles[0], singles[1]), "insert batches": (written, bare_written), "outbox": (read, bare_read)}
-    return {f"{server.kind} {job}": rates for job, rates in jobs.items()}
+        await services.next_poll()
+        yield Side(target.deliver_many, empty, accept)
+
+
+async def compare(server: Server, bare: Bare, count: int) -> dict[str, tuple[float, float]]:
+    """The sides take turns, so that both meet the same machine. The first turn only prepares the statements."""
+    server.run(TABLE)
+    numbers = itertools.count()
+    async with adapter_side(server) as adapter:
+        sides = (adapter, bare_side(bare))
+        _, *turns = [[await turn(side, numbers, count) for side in sides] for _ in range(1 + TURNS)]
+    assert server.run("SELECT count(*) FROM t") == ["0"]
+    return {
+        f"{server.kind} {job}": (median(ours[n] for ours, _ in turns), median(theirs[n] for _, theirs in turns))
+        for n, job in enumerate(JOBS)
+    }
 
 
 async def measure(count: int) -> dict[str, tuple[float, float]]:

@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import importlib.util
 import json
+import sqlite3
 from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from typing import Any
 from uuid import uuid4
@@ -16,6 +17,7 @@ import pytest
 from certificates import Authority
 from click.testing import CliRunner
 from esb_plugins.adapters.sql import SOURCE, TARGET
+from esb_plugins.adapters.sql.sqlite import sqlite_columns
 from esb_plugins.adapters.sql.statements import PARAMETER, bind_names
 from esb_plugins.formats.json import esb_codecs
 from fault_proxy import Proxy
@@ -467,6 +469,67 @@ async def test_a_bad_delivery_of_a_batch_holds_up_no_other_and_a_repeat_writes_n
         "the database has it already",
     ]
     assert db.run("SELECT n, delivery FROM t ORDER BY n") == ["1|d0", "3|d2", "4|d3", "5|d3/2", "6|d5"]
+
+
+@on_sqlite
+@pytest.mark.parametrize(
+    "bodies",
+    [
+        ['{"n":[1', '2]},{"n":3}'],
+        ['{"n":1},{"n":2}'],
+        ['{"n":1,"n":2}'],
+        ['{"n":"\\ud800"}'],
+        [""],
+        ["7"],
+        ["[" * 5000 + "]" * 5000],
+    ],
+    ids=["halves", "two", "key twice", "surrogate", "empty", "number", "deep"],
+)
+async def test_each_body_of_a_batch_is_checked_as_if_it_were_alone(db: Server, bodies: list[str]) -> None:
+    db.run("CREATE TABLE t (n text, m text)")
+    async with opened(TARGET, db, table="t") as target:
+        for good in ('{"n":"a","m":"b"}', '\ufeff{"m":"b","n":"a"}'):
+            *results, last = await target.deliver_many([*map(delivery, bodies), delivery(good)])
+            alone = [(await target.deliver_many([delivery(body)]))[0] for body in bodies]
+            assert [(type(item), str(item)) for item in results] == [(Rejected, str(item)) for item in alone]
+            assert isinstance(last, Receipt)
+    assert db.run("SELECT n, m FROM t") == ["a|b"] * 2
+
+
+@on_sqlite
+@pytest.mark.parametrize(
+    ("rest", "is_unique"),
+    [
+        (" UNIQUE)", True),
+        ("); CREATE UNIQUE INDEX i ON t (id)", True),
+        (" UNIQUE ON CONFLICT REPLACE)", False),
+        (", UNIQUE (id, n))", False),
+        ("); CREATE INDEX i ON t (id)", False),
+        ("); CREATE UNIQUE INDEX i ON t (id) WHERE n > 5", False),
+        ("); CREATE UNIQUE INDEX i ON t (id, n + 1)", False),
+    ],
+)
+async def test_sqlite_recognises_a_repeat_with_any_index(db: Server, rest: str, is_unique: bool) -> None:
+    db.run(f"CREATE TABLE t (n int, id text{rest}")
+    async with opened(TARGET, db, table="T", id_column="id") as target:
+        notes = [(await target.deliver(delivery({"n": number}, "d1"))).note for number in (1, 2)]
+    assert (notes, db.run("SELECT n FROM t")) == (["1 row", "the database has it already"], ["1"])
+    with closing(sqlite3.connect(db.file)) as file:
+        assert [column.is_unique for column in sqlite_columns(file, "`T`")] == [False, is_unique]
+
+
+@on_servers
+@pytest.mark.parametrize("body", [[], {"n": 2}, {"n": 2, "added": 3}], ids=["no row", "row", "new column"])
+async def test_no_delivery_fails_for_a_connection_that_ended_while_idle(db: Server, body: Any) -> None:
+    db.run("CREATE TABLE t (n int)")
+    async with Proxy(db.port).serving() as proxy:
+        url = db.url.replace(str(db.port), str(proxy.port))
+        async with opened(TARGET, db, sql=url, table="t") as target:
+            await target.deliver(delivery({"n": 1}))
+            db.run("ALTER TABLE t ADD added int")  # would wait for a transaction that is left open
+            proxy.cut()
+            await target.deliver(delivery(body))
+    assert db.run("SELECT n FROM t ORDER BY n") == (["1", "2"] if body else ["1"])
 
 
 @on_postgresql

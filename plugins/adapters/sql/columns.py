@@ -38,6 +38,13 @@ class Column(Struct, frozen=True):
     is_unique: bool = False
 
 
+def plain_type(column: Column) -> type | None:
+    """A type whose values `fit` returns as they are, if the column has one."""
+    if column.kind == "exact" and (column.scale or 0) >= 0:
+        return int
+    return str if column.kind in ("text", "any") else None
+
+
 def fit(value: Any, column: Column) -> Any:
     """The parameter for a value of a JSON body. Raises ValueError with the reason, which never repeats the value."""
     if value is None:
@@ -66,8 +73,8 @@ def _exact(value: Any, scale: int | None) -> int | Decimal:
     if isinstance(value, int) and (scale is None or scale >= 0):
         return int(value)
     if isinstance(value, Decimal) and scale:
-        whole, _, fraction = str(value).partition(".")
-        if len(fraction) <= scale and (whole.lstrip("-") + fraction).isdigit():  # it has no exponent
+        fraction = str(value).partition(".")[2]
+        if len(fraction) <= scale and fraction.isdigit():  # it has no exponent
             return value
     is_number = isinstance(value, int | Decimal) or (isinstance(value, str) and _NUMBER.fullmatch(value))
     try:

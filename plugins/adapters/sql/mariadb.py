@@ -66,6 +66,7 @@ class Mariadb:
         self._connection = connection
         self._statements: dict[str, Any] = {}
         self._max_packet = MAX_PACKET_BYTES
+        self._is_autocommit = True
 
     async def fetch(self, sql: str, values: Values, count: int) -> Rows:
         result = await self._run(sql, values)
@@ -101,9 +102,13 @@ class Mariadb:
     async def parameters(self, sql: str) -> Sequence[Column]:
         return ()
 
-    async def begin(self) -> None:
+    async def begin(self, *, lazily: bool = False) -> None:
         with _errors():
-            await self._connection.begin()
+            if not lazily:
+                await self._connection.begin()
+            elif self._is_autocommit:
+                await self._connection.query("SET autocommit = 0")
+                self._is_autocommit = False
 
     async def commit(self) -> None:
         with _errors():

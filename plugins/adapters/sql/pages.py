@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Sequence
 from hashlib import blake2b
-from itertools import pairwise
+from itertools import repeat
+from operator import eq, itemgetter
 from typing import Any, Final, TypeVar
 
 from esb_plugins.adapters.sql.database import Database, Values
@@ -78,8 +79,9 @@ class Pages:
         if len(set(found.names)) < len(found.names):
             raise Unavailable("two columns of the query have the same name: rename one with AS")
         indexes = [_index(found.names, name) for name in self.order]
-        rows = [Row(found.names, row, [row[index] for index in indexes]) for row in found.values]
-        if any(row.place == following.place for row, following in pairwise(rows)):
+        places = list(map(list, zip(*(map(itemgetter(index), found.values) for index in indexes), strict=True)))
+        rows = list(map(Row, repeat(found.names), found.values, places))
+        if any(map(eq, places, places[1:])):
             raise Unavailable(f"two rows have the same {', '.join(self.order)}: set key to columns that are unique")
         return Page(rows[:count], rows[count].place if len(rows) > count else None)
 

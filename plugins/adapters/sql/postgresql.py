@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import re
 import ssl
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import UTC, date, datetime
 from decimal import Decimal
+from types import NoneType
 from typing import Any, Final
 
 import asyncpg
@@ -76,7 +77,7 @@ class Postgresql:
     async def fetch(self, sql: str, values: Values, count: int) -> Rows:
         with self._errors():
             records = await self._connection.fetch(*await self._bind(sql, values))
-        return Rows(list(records[0].keys()) if records else [], [tuple(record) for record in records[:count]])
+        return Rows(list(records[0].keys()) if records else [], list(map(tuple, records[:count])))
 
     async def execute(self, sql: str, values: Values) -> int:
         with self._errors():
@@ -85,8 +86,9 @@ class Postgresql:
         return int(count) if count.isdigit() else -1
 
     async def execute_many(self, sql: str, rows: Sequence[Values]) -> None:
+        texts = zip(*map(_texts, zip(*rows, strict=True)), strict=True)
         with self._errors():
-            await self._connection.executemany((await self._prepare(sql))[0], [list(map(_text, row)) for row in rows])
+            await self._connection.executemany((await self._prepare(sql))[0], list(texts))
 
     async def columns(self, table: str) -> Sequence[Column]:
         self._statements.clear()  # the types may have changed
@@ -97,7 +99,7 @@ class Postgresql:
         with self._errors():
             return [_column("", name) for name in (await self._prepare(sql))[1]]
 
-    async def begin(self) -> None:
+    async def begin(self, *, lazily: bool = False) -> None:
         await self.execute("BEGIN", ())
 
     async def commit(self) -> None:
@@ -178,16 +180,24 @@ def _column(name: str, declared: str, is_unique: bool = False) -> Column:
     return Column(name, _KINDS.get(base, "any"), scale, declared.endswith("[]"), is_unique)
 
 
+def _texts(column: Values) -> Iterable[str | None]:
+    """`_text` of each value. A column of one simple type needs no look at each."""
+    types = set(map(type, column))
+    if types <= {str, NoneType}:
+        return column
+    return map(str if types == {int} else _text, column)
+
+
 def _text(value: Any) -> str | None:
     if value is None or type(value) is str:
         return value
     if type(value) is int:
         return str(value)
+    if type(value) is Decimal:  # the most frequent types come before the match, whose class patterns are slow
+        return text if "E" not in (text := str(value)) else f"{value:f}"
     match value:
         case bool():
             return "true" if value else "false"
-        case Decimal():
-            return f"{value:f}"
         case bytes():
             return f"\\x{value.hex()}"
         case list():

@@ -25,7 +25,11 @@ _encode: Final = Encoder().encode
 
 def row_body(names: Sequence[str], row: Values) -> bytes:
     """A JSON object with a field for each column. Raises Unavailable for a type that JSON has no form for."""
-    return _encode({name: _field(value, name) for name, value in zip(names, row, strict=True)})
+    fields = {}
+    for index, name in enumerate(names):
+        kind = type(value := row[index])
+        fields[name] = value if kind is int or (kind is str and value.isascii()) else _field(value, name)
+    return _encode(fields)
 
 
 def payload_body(value: Any, name: str) -> bytes:
@@ -51,10 +55,11 @@ def _field(value: Any, name: str) -> Any:
     if isinstance(value, str):  # the most frequent types come before the match, whose class patterns are slow
         return value if value.isascii() else _text(value)
     if isinstance(value, Decimal):
-        return Raw(f"{value:f}") if value.is_finite() else str(value)
+        text = str(value)
+        return Raw(f"{value:f}" if "E" in text else text) if value.is_finite() else text
+    if isinstance(value, float):
+        return value if isfinite(value) else str(Decimal(value))
     match value:
-        case float():
-            return value if isfinite(value) else str(Decimal(value))
         case date() | time():
             return value.isoformat().replace("+00:00", "Z")
         case bytes() | bytearray():

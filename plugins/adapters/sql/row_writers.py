@@ -4,16 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from itertools import groupby
+from operator import itemgetter
 from typing import Any, Final, Protocol
 
 from esb_plugins.adapters.sql.address import parse_address
-from esb_plugins.adapters.sql.columns import Column, fit
+from esb_plugins.adapters.sql.columns import Column, fit, plain_type
 from esb_plugins.adapters.sql.database import Database, Values
 from esb_plugins.adapters.sql.options import SqlTarget, names_of
 from esb_plugins.adapters.sql.statements import bind_names, parameters
+from msgspec import Struct
 
 from esb import Rejected, Unavailable
 
+MAX_LAYOUTS: Final = 16
 DELIVERY_ID: Final = "delivery_id"
 """The name of the parameter that takes the id of the delivery."""
 
@@ -48,6 +51,14 @@ async def open_writer(options: SqlTarget, database: Database) -> Writer:
     return StatementWriter(options, database, sql, names, types)
 
 
+class Layout(Struct, frozen=True):
+    """Where the rows with one list of fields go. `names`: the columns of the statement. `places`: each field that is
+    written, the type that needs no conversion, and its column."""
+
+    names: tuple[str, ...]
+    places: tuple[tuple[str, type | None, Column], ...]
+
+
 class TableWriter:
     """Inserts or updates. Each field goes to the column of its name, in any case if that is unambiguous."""
 
@@ -58,6 +69,7 @@ class TableWriter:
         self._columns = {column.name: column for column in columns}
         folded = [column.name.lower() for column in columns]
         self._folded = {name: column for name, column in zip(folded, columns, strict=True) if folded.count(name) == 1}
+        self._layouts: dict[tuple[str, ...], Layout] = {}
         self._key = [self._configured(name) for name in names_of(options.upsert)]
         has_id = options.id_column is not None and options.id_table is None
         self._id_column = self._configured(str(options.id_column)) if has_id else None
@@ -66,25 +78,21 @@ class TableWriter:
         )
 
     def bind(self, row: Mapping[str, Any], row_id: str) -> BoundRow:
-        values: dict[str, Any] = {}
-        for field, value in row.items():
-            if field in self._options.ignore:
-                continue
-            column = self._columns.get(field) or self._folded.get(field.lower())
-            if column is None:
-                _refuse_unused(field, f"the table {self._table} has no column", self._options)
-            elif column.name in values or column.name == self._id_column:
-                raise Rejected(f"the field {field!r:.80} is a second value for the column {column.name}")
-            else:
-                values[column.name] = _fit(field, value, column)
-        if not values:
-            raise Rejected("the row has no field to write")
+        fields = tuple(row)
+        layout = self._layouts.get(fields) or self._lay_out(fields)
+        values = []
+        for field, plain, column in layout.places:
+            value = row[field]
+            try:
+                values.append(value if type(value) is plain else fit(value, column))
+            except ValueError as error:
+                raise _misfit(field, error) from None
         if self._id_column is not None:
-            values[self._id_column] = row_id
+            values.append(row_id)
         for name in self._key:
-            if values.get(name) is None:
+            if name not in layout.names or values[layout.names.index(name)] is None:
                 raise Rejected(f"the row has no value for its key {name}")
-        return tuple(values), list(values.values())
+        return layout.names, values
 
     async def write(self, rows: Sequence[BoundRow]) -> str:
         dialect = self._database.dialect
@@ -92,7 +100,7 @@ class TableWriter:
             for names, values in rows:
                 await self._update_or_insert(dict(zip(names, values, strict=True)))
             return ""
-        for names, alike in groupby(rows, key=lambda row: row[0]):
+        for names, alike in groupby(rows, key=itemgetter(0)):
             sql = dialect.insert(self._table, names, self._key)
             await self._database.execute_many(sql, [values for _, values in alike])
         return ""
@@ -107,6 +115,26 @@ class TableWriter:
         elif changes:
             sql = f"UPDATE {table} SET {dialect.equal(list(changes), ', ')} WHERE {has_key}"
             await database.execute(sql, [*changes.values(), *key])
+
+    def _lay_out(self, fields: tuple[str, ...]) -> Layout:
+        places: dict[str, tuple[str, type | None, Column]] = {}
+        for field in fields:
+            if field in self._options.ignore:
+                continue
+            column = self._columns.get(field) or self._folded.get(field.lower())
+            if column is None:
+                _refuse_unused(field, f"the table {self._table} has no column", self._options)
+            elif column.name in places or column.name == self._id_column:
+                raise Rejected(f"the field {field!r:.80} is a second value for the column {column.name}")
+            else:
+                places[column.name] = field, plain_type(column), column
+        if not places:
+            raise Rejected("the row has no field to write")
+        if len(self._layouts) >= MAX_LAYOUTS:
+            self._layouts.clear()
+        names = tuple(places) if self._id_column is None else (*places, self._id_column)
+        layout = self._layouts[fields] = Layout(names, tuple(places.values()))
+        return layout
 
     def _configured(self, name: str) -> str:
         column = self._columns.get(name) or self._folded.get(name.lower())
@@ -154,4 +182,8 @@ def _fit(field: str, value: Any, column: Column) -> Any:
     try:
         return fit(value, column)
     except ValueError as error:
-        raise Rejected(f"the field {field!r:.80} does not fit: {error}") from None
+        raise _misfit(field, error) from None
+
+
+def _misfit(field: str, error: ValueError) -> Rejected:
+    return Rejected(f"the field {field!r:.80} does not fit: {error}")

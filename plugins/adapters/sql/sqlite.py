@@ -18,6 +18,12 @@ LOCK_TIMEOUT_S: Final = 5.0
 
 DIALECT: Final = Dialect("`", merges=True)
 """SQLite takes an unknown name in double quotes for a text, but not one in back quotes."""
+_UNIQUE: Final = """SELECT max(part.name)
+FROM sqlite_master AS owner, pragma_index_list(owner.name) AS list, pragma_index_info(list.name) AS part
+WHERE owner.type = 'table' AND owner.name = ? COLLATE NOCASE AND owner.sql NOT LIKE '%conflict%'
+  AND list.`unique` AND NOT list.partial
+GROUP BY list.name HAVING count(*) = 1"""
+"""The columns that refuse a second equal value. With ON CONFLICT a table may replace a row instead."""
 _AFFINITIES: Final[Sequence[tuple[tuple[str, ...], Kind]]] = (
     (("INT",), "double"),
     (("CHAR", "CLOB", "TEXT", "JSON"), "text"),
@@ -71,15 +77,18 @@ async def connect_sqlite(file: Path) -> ThreadedDatabase:
 
 def sqlite_columns(cursor: Any, table: str) -> Sequence[Column]:
     """The columns of a table by their declared types."""
-    found = cursor.execute(f"PRAGMA table_info({table.rpartition('.')[2]})").fetchall()
+    name = table.rpartition(".")[2]
+    found = cursor.execute(f"PRAGMA table_info({name})").fetchall()
     if not found:
         raise Unavailable(f"the database has no table {table[1:-1]}")
-    return [Column(column[1], _kind_of(column[2].upper())) for column in found]
+    unique = {row[0] for row in cursor.execute(_UNIQUE, [name[1:-1].replace("``", "`")]).fetchall()}
+    return [Column(column[1], _kind_of(column[2].upper()), is_unique=column[1] in unique) for column in found]
 
 
 def sqlite_parameter(value: Any) -> Any:
     """A number for which SQLite has no type is bound as its digits."""
-    if isinstance(value, Decimal) or (isinstance(value, int) and not -(2**63) <= value < 2**63):
+    kind = type(value)
+    if kind is Decimal or (kind is int and not -(2**63) <= value < 2**63):
         return f"{Decimal(value):f}"
     return value
 

@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Sequence
+from typing import Final
 
 from esb_plugins.adapters.sql.address import parse_address
+from esb_plugins.adapters.sql.body_rows import Fields, rows_of
 from esb_plugins.adapters.sql.connecting import connect, disconnect
 from esb_plugins.adapters.sql.database import ConnectionLost, Database
 from esb_plugins.adapters.sql.options import SqlTarget
 from esb_plugins.adapters.sql.row_writers import BoundRow, Writer, open_writer
 from msgspec import Struct
 
-from esb import Context, DecodeError, Delivery, DeliveryError, MaybeSent, Receipt, Rejected
+from esb import Context, Delivery, DeliveryError, MaybeSent, Receipt, Rejected
 
 MAX_BODY_BYTES: Final = 64_000_000
 _REPEAT: Final = Receipt(note="the database has it already")
@@ -32,7 +33,7 @@ class Item(Struct):
     """A delivery, its rows, and its result when it has one."""
 
     delivery: Delivery
-    rows: Sequence[Mapping[str, Any]] = ()
+    rows: Sequence[Fields] = ()
     bound: Sequence[BoundRow] = ()
     result: Result | None = None
 
@@ -58,13 +59,12 @@ class RowTarget:
 
     async def deliver_many(self, batch: Sequence[Delivery]) -> Sequence[Result]:
         for delivery in batch:
-            delivery.exchange.request(self._address)
-            delivery.exchange.is_unsent = True
-        items = [await self._read(delivery) for delivery in batch]
+            delivery.exchange.address, delivery.exchange.is_unsent = self._address, True
+        items = await self._read(batch)
         try:
-            if any(item.result is None for item in items):
+            if waiting := [item for item in items if item.result is None]:
                 async with self._free:
-                    await self._deliver(items)
+                    await self._deliver(waiting)
         except DeliveryError as error:
             if all(item.result is None for item in items):
                 raise
@@ -75,48 +75,44 @@ class RowTarget:
         while self._idle:
             await disconnect(self._idle.pop().database, self._context)
 
-    async def _read(self, delivery: Delivery) -> Item:
-        if delivery.size > MAX_BODY_BYTES:
-            return Item(delivery, result=Rejected(f"the body is larger than {MAX_BODY_BYTES // 10**6} MB; split it"))
-        try:
-            tree = self._json.decode(await delivery.body()).tree
-        except DecodeError as error:
-            return Item(delivery, result=Rejected(f'the body is not JSON; add {{ write = "json" }}: {error}'))
-        if isinstance(tree, dict):
-            if len(tree) != 1 or not isinstance(tree.get("rows"), list):
-                return Item(delivery, [tree])
-            tree = tree["rows"]
-        if not isinstance(tree, list) or not all(isinstance(row, dict) for row in tree):
-            return Item(delivery, result=Rejected("the body is neither an object nor a list of objects"))
-        return Item(delivery, tree)
+    async def _read(self, batch: Sequence[Delivery]) -> list[Item]:
+        bodies = [await delivery.body() if delivery.size <= MAX_BODY_BYTES else b"" for delivery in batch]
+        items = []
+        for delivery, rows in zip(batch, rows_of(bodies, self._json), strict=True):
+            if delivery.size > MAX_BODY_BYTES:
+                rows = Rejected(f"the body is larger than {MAX_BODY_BYTES // 10**6} MB; split it")
+            items.append(Item(delivery, result=rows) if isinstance(rows, Rejected) else Item(delivery, rows))
+        return items
 
     async def _deliver(self, items: Sequence[Item]) -> None:
-        """Gives each item its result, or raises. The connection is kept only if nothing was raised."""
-        session = await self._begin()
-        try:
-            waiting = [item for item in items if item.result is None]
-            if not _bind_all(session.writer, waiting):
-                session.writer = await open_writer(self._options, session.database)  # the table may have changed
-                _bind_all(session.writer, waiting)
-            await self._write(session, [item for item in waiting if item.result is None])
-        except BaseException:
-            await disconnect(session.database, self._context)
-            raise
-        self._idle.append(session)
-
-    async def _begin(self) -> Session:
-        """A connection with an open transaction. One that has ended while it was idle is replaced."""
+        """Gives each item its result, or raises. The connection is kept only if nothing was raised. One that has ended
+        while it was idle is replaced."""
+        is_table = self._options.table is not None
         while True:
-            idle = self._idle.pop() if self._idle else None
+            idle, can_repeat = self._idle.pop() if self._idle else None, True
             database = await connect(self._options, self._context) if idle is None else idle.database
             try:
                 session = idle or Session(database, await open_writer(self._options, database))
-                await database.begin()
-                return session
+                # A statement or a procedure may commit by itself: the connection must be known to work before it.
+                await database.begin(lazily=is_table and any(item.rows for item in items))
+                can_repeat = is_table
+                await self._bind_and_write(session, items)
             except BaseException as error:
                 await disconnect(database, self._context)
-                if idle is None or not isinstance(error, ConnectionLost):
+                is_lost = idle is not None and isinstance(error, ConnectionLost)
+                if not (is_lost and can_repeat) or any(isinstance(item.result, Receipt) for item in items):
                     raise
+                for item in items:
+                    item.result = None
+            else:
+                self._idle.append(session)
+                return
+
+    async def _bind_and_write(self, session: Session, items: Sequence[Item]) -> None:
+        if not _bind_all(session.writer, items):
+            session.writer = await open_writer(self._options, session.database)  # the table may have changed
+            _bind_all(session.writer, items)
+        await self._write(session, [item for item in items if item.result is None])
 
     async def _write(self, session: Session, items: Sequence[Item], *, is_last_try: bool = False) -> None:
         """Writes the items in the open transaction, and ends it. A single item is tried twice if it may be a
@@ -173,13 +169,17 @@ class RowTarget:
 
 def _bind_all(writer: Writer, items: Sequence[Item]) -> bool:
     """Binds the rows of each item, or gives it its refusal. Returns whether all fit."""
+    all_fit = True
     for item in items:
-        name, item.result = item.delivery.id, None
+        name, rows, item.result = item.delivery.id, item.rows, None
         try:
-            item.bound = [writer.bind(row, f"{name}/{n}" if n > 1 else name) for n, row in enumerate(item.rows, 1)]
+            if len(rows) == 1:
+                item.bound = (writer.bind(rows[0], name),)
+            else:
+                item.bound = [writer.bind(row, f"{name}/{n}" if n > 1 else name) for n, row in enumerate(rows, 1)]
         except Rejected as refusal:
-            item.result = refusal
-    return all(item.result is None for item in items)
+            item.result, all_fit = refusal, False
+    return all_fit
 
 
 def _set_unsent(items: Sequence[Item], is_unsent: bool) -> None:

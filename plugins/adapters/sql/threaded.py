@@ -53,6 +53,7 @@ class ThreadedDatabase:
         self._thread = ThreadPoolExecutor(1, "esb-sql")
         self._connection: Any = None
         self._cursor: Any = None
+        self._must_begin = False
 
     async def open(self) -> ThreadedDatabase:
         def connect() -> None:
@@ -68,7 +69,7 @@ class ThreadedDatabase:
     async def fetch(self, sql: str, values: Values, count: int) -> Rows:
         def read(cursor: Any) -> Rows:
             cursor.execute(sql.replace(PARAMETER, "?"), self._bound(values))
-            return Rows([column[0] for column in cursor.description], [tuple(row) for row in cursor.fetchmany(count)])
+            return Rows([column[0] for column in cursor.description], list(map(tuple, cursor.fetchmany(count))))
 
         return await self._with_cursor(read)
 
@@ -82,8 +83,11 @@ class ThreadedDatabase:
         return await self._with_cursor(run)
 
     async def execute_many(self, sql: str, rows: Sequence[Values]) -> None:
-        text = sql.replace(PARAMETER, "?")
-        await self._with_cursor(lambda cursor: cursor.executemany(text, [self._bound(row) for row in rows]))
+        def run(cursor: Any) -> None:
+            columns = map(self._bound, zip(*rows, strict=True))
+            cursor.executemany(sql.replace(PARAMETER, "?"), list(zip(*columns, strict=True)))
+
+        await self._with_cursor(run)
 
     async def columns(self, table: str) -> Sequence[Column]:
         return await self._with_cursor(lambda cursor: self._driver.columns(cursor, self.dialect.path(table)))
@@ -91,8 +95,10 @@ class ThreadedDatabase:
     async def parameters(self, sql: str) -> Sequence[Column]:
         return ()
 
-    async def begin(self) -> None:
-        await self._call(lambda: self._driver.begin(self._connection))
+    async def begin(self, *, lazily: bool = False) -> None:
+        self._must_begin = True
+        if not lazily:
+            await self._call(self._begin)
 
     async def commit(self) -> None:
         await self._call(lambda: self._end(self._connection.commit))
@@ -110,7 +116,13 @@ class ThreadedDatabase:
         if not is_busy:  # a call that ignores the interruption must not hold up the caller
             await asyncio.shield(asyncio.wrap_future(closed))
 
+    def _begin(self) -> None:
+        if self._must_begin:
+            self._driver.begin(self._connection)
+            self._must_begin = False
+
     def _end(self, end: Callable[[], None]) -> None:
+        self._must_begin = False
         end()
         self._driver.end(self._connection)
 
@@ -120,12 +132,13 @@ class ThreadedDatabase:
                 self._connection.rollback()
 
     def _bound(self, values: Values) -> list[Any]:
-        return [self._driver.parameter(value) for value in values]
+        return [value if type(value) is str else self._driver.parameter(value) for value in values]
 
     async def _with_cursor(self, use: Callable[[Any], T]) -> T:
         def run() -> T:
             with closing(self._connection.cursor()) as self._cursor:
                 try:
+                    self._begin()
                     return use(self._cursor)
                 finally:
                     self._cursor = None
