@@ -5,8 +5,10 @@ from __future__ import annotations
 
 import re
 from base64 import b64decode
+from collections.abc import Sequence
 from datetime import UTC, datetime, time
 from decimal import Decimal, InvalidOperation
+from types import NoneType
 from typing import Any, Final, Literal
 
 import msgspec
@@ -38,11 +40,18 @@ class Column(Struct, frozen=True):
     is_unique: bool = False
 
 
-def plain_type(column: Column) -> type | None:
-    """A type whose values `fit` returns as they are, if the column has one."""
-    if column.kind == "exact" and (column.scale or 0) >= 0:
-        return int
-    return str if column.kind in ("text", "any") else None
+def fit_all(values: Sequence[Any], column: Column) -> Sequence[Any]:
+    """`fit` of each value, with short ways for the most frequent types. An `int` of a JSON body has 64 bits."""
+    types, kind = set(map(type, values)) - {NoneType}, column.kind
+    if types <= {str} and kind in ("text", "any"):
+        return values
+    if types <= {int} and (kind in ("double", "any") or (kind == "exact" and (column.scale or 0) >= 0)):
+        return values
+    if kind == "double":
+        return [None if value is None else _double(value) for value in values]
+    if kind == "exact" and not column.is_array:
+        return [None if value is None else _exact(value, column.scale) for value in values]
+    return [fit(value, column) for value in values]
 
 
 def fit(value: Any, column: Column) -> Any:

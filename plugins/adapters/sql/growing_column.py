@@ -12,6 +12,7 @@ from esb_plugins.adapters.sql.options import SqlSource, names_of
 from esb_plugins.adapters.sql.pages import Pages, Row
 from esb_plugins.adapters.sql.position import Position, is_in_the_future
 from esb_plugins.adapters.sql.statements import PARAMETER
+from msgspec.structs import replace
 
 from esb import Accept, Context
 
@@ -71,8 +72,8 @@ class GrowingColumn:
         prefix = f"{position.column} {position.reset[0]}"
         new = [(row, digest) for row, digest in zip(rows, digests, strict=True) if digest not in self._known]
         if new:
-            messages = [pages.message(row, f"{prefix} {digest.hex()}") for row, digest in new[:-1]]
-            messages.append(pages.message(new[-1][0], f"{prefix} {new[-1][1].hex()}", msgspec.json.encode(position)))
+            messages = pages.messages([row for row, _ in new], [f"{prefix} {digest.hex()}" for _, digest in new])
+            messages[-1] = replace(messages[-1], checkpoint=msgspec.json.encode(position))
             await hand_over(accept, messages)
             self._known.update([digest for _, digest in new][: max(MAX_KNOWN_ROWS - len(self._known), 0)])
         if new or is_last or present is not rows[-1]:  # other pages only repeat lower values

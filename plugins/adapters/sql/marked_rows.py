@@ -66,7 +66,7 @@ class MarkedRows:
             self._problem = f"a row is not read, because it cannot be marked or deleted: {refusal}"
             return page
         prefix = f"{self._options.table} {self._round}"
-        messages = [pages.message(row, f"{prefix} {row.digest(with_content=True).hex()}") for row in page.rows]
+        messages = pages.messages(page.rows, [f"{prefix} {row.digest(with_content=True).hex()}" for row in page.rows])
         try:
             await hand_over(accept, messages)
         except Exception:
@@ -91,5 +91,5 @@ class MarkedRows:
         places, left = [row.place for row in rows], await pages.read(after, 1)
         if left.rows and left.rows[0].place not in places and left.rows[0].place != page.following:
             left = await pages.read(after, len(rows))
-        if not {tuple(row.place) for row in left.rows}.isdisjoint(map(tuple, places)):
+        if not {row.place for row in left.rows}.isdisjoint(places):
             raise Unavailable("a row is still there to be read after it was marked or deleted: check mark and where")

@@ -9,8 +9,8 @@ from decimal import Decimal
 from typing import Any, Final
 
 from esb_plugins.adapters.sql.columns import Column, Kind
-from esb_plugins.adapters.sql.database import CONNECT_TIMEOUT_S, error_of
-from esb_plugins.adapters.sql.sqlite import sqlite_columns, sqlite_parameter
+from esb_plugins.adapters.sql.database import CONNECT_TIMEOUT_S, Values, error_of
+from esb_plugins.adapters.sql.sqlite import sqlite_columns, sqlite_values
 from esb_plugins.adapters.sql.statements import Dialect
 from esb_plugins.adapters.sql.threaded import ThreadedDatabase
 
@@ -78,8 +78,8 @@ class OdbcDriver:
         described = cursor.execute(f"SELECT * FROM {table} WHERE 1 = 0").description
         return [Column(column[0], _KINDS.get(column[1], "any"), column[5]) for column in described]
 
-    def parameter(self, value: Any) -> Any:
-        return sqlite_parameter(value) if self._is_sqlite else value
+    def bind(self, values: Values) -> Values:
+        return sqlite_values(values) if self._is_sqlite else values
 
     def error_of(self, error: Exception) -> DeliveryError:
         state, message = str(error.args[0]), str(error.args[-1])

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Iterable, Sequence
 from hashlib import blake2b
 from itertools import repeat
 from operator import eq, itemgetter
@@ -11,7 +11,7 @@ from typing import Any, Final, TypeVar
 
 from esb_plugins.adapters.sql.database import Database, Values
 from esb_plugins.adapters.sql.options import SqlSource, names_of
-from esb_plugins.adapters.sql.row_bodies import JSON, payload_body, row_body, row_text
+from esb_plugins.adapters.sql.row_bodies import JSON, payload_body, row_bodies, row_text
 from msgspec import Raw, Struct
 
 from esb import Incoming, Unavailable
@@ -21,7 +21,7 @@ T = TypeVar("T")
 QUERY_TIMEOUT_S: Final = 120.0
 
 
-class Row(Struct, frozen=True):
+class Row(Struct, frozen=True, gc=False):
     """`place` has the values of the columns by which the rows are ordered."""
 
     names: Sequence[str]
@@ -79,7 +79,7 @@ class Pages:
         if len(set(found.names)) < len(found.names):
             raise Unavailable("two columns of the query have the same name: rename one with AS")
         indexes = [_index(found.names, name) for name in self.order]
-        places = list(map(list, zip(*(map(itemgetter(index), found.values) for index in indexes), strict=True)))
+        places = list(zip(*(map(itemgetter(index), found.values) for index in indexes), strict=True))
         rows = list(map(Row, repeat(found.names), found.values, places))
         if any(map(eq, places, places[1:])):
             raise Unavailable(f"two rows have the same {', '.join(self.order)}: set key to columns that are unique")
@@ -91,22 +91,16 @@ class Pages:
         found = await in_time(self._database.fetch(sql, (), 1))
         return f"rows without a value in {' or '.join(self.order)} are not read" if found.values else ""
 
-    def message(self, row: Row, claim: str, checkpoint: bytes | None = None) -> Incoming:
-        """The message for a row. With `payload` the other columns are in `source.row`."""
-        about: dict[str, Any] = {"table": self._options.table or ""}
-        if self._options.payload is None:
-            body, media_type = row_body(row.names, row.values), JSON
-        else:
-            index = _index(row.names, self._options.payload)
-            body, media_type = payload_body(row.values[index], self._options.payload), ""
-            about["row"] = {
-                name: row_text(value, name)
-                for place, (name, value) in enumerate(zip(row.names, row.values, strict=True))
-                if place != index
-            }
-        return Incoming(
-            body=body, media_type=media_type, about=about, claim=claim, checkpoint=checkpoint, can_reject=False
-        )
+    def messages(self, rows: Sequence[Row], claims: Iterable[str]) -> list[Incoming]:
+        """The messages for rows of one page. With `payload` the other columns are in `source.row`."""
+        table, payload = self._options.table or "", self._options.payload
+        if payload is not None:
+            return [_payload_message(row, claim, table, payload) for row, claim in zip(rows, claims, strict=True)]
+        bodies = row_bodies(rows[0].names, [row.values for row in rows]) if rows else []
+        return [
+            Incoming(body=body, media_type=JSON, about={"table": table}, claim=claim, can_reject=False)
+            for body, claim in zip(bodies, claims, strict=True)
+        ]
 
 
 async def in_time(call: Awaitable[T]) -> T:
@@ -116,6 +110,13 @@ async def in_time(call: Awaitable[T]) -> T:
             return await call
     except TimeoutError:
         raise Unavailable(f"the database did not answer within {QUERY_TIMEOUT_S:g}s") from None
+
+
+def _payload_message(row: Row, claim: str, table: str, payload: str) -> Incoming:
+    index = _index(row.names, payload)
+    body = payload_body(row.values[index], payload)
+    others = {name: row_text(row.values[place], name) for place, name in enumerate(row.names) if place != index}
+    return Incoming(body=body, media_type="", about={"table": table, "row": others}, claim=claim, can_reject=False)
 
 
 def _index(names: Sequence[str], name: str) -> int:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import json
 from base64 import b64encode
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from datetime import date, time
 from decimal import Decimal
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
+from itertools import repeat
 from math import isfinite
+from types import NoneType
 from typing import Any, Final
 from uuid import UUID
 
@@ -23,13 +25,11 @@ _UNCHANGED: Final = (int, Raw)
 _encode: Final = Encoder().encode
 
 
-def row_body(names: Sequence[str], row: Values) -> bytes:
-    """A JSON object with a field for each column. Raises Unavailable for a type that JSON has no form for."""
-    fields = {}
-    for index, name in enumerate(names):
-        kind = type(value := row[index])
-        fields[name] = value if kind is int or (kind is str and value.isascii()) else _field(value, name)
-    return _encode(fields)
+def row_bodies(names: Sequence[str], rows: Sequence[Values]) -> list[bytes]:
+    """For each row a JSON object with a field for each column. Raises Unavailable for a type that JSON has no form
+    for."""
+    columns = map(_fields, zip(*rows, strict=True), names)
+    return list(map(_encode, map(dict, map(zip, repeat(names), zip(*columns, strict=True)))))
 
 
 def payload_body(value: Any, name: str) -> bytes:
@@ -47,6 +47,14 @@ def row_text(value: Any, name: str) -> str | int | None:
         return value
     field = value if isinstance(value, str) else _field(value, name)
     return payload_body(field, name).decode(errors="backslashreplace")
+
+
+def _fields(column: Values, name: str) -> Iterable[Any]:
+    """`_field` of each value. A column of simple types needs no look at each."""
+    types = set(map(type, column))
+    if types <= {int, bool, Raw, NoneType} or (types <= {str, NoneType} and "".join(filter(None, column)).isascii()):
+        return column
+    return map(_field, column, repeat(name))
 
 
 def _field(value: Any, name: str) -> Any:

@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from itertools import groupby
+from itertools import groupby, repeat
 from operator import itemgetter
 from typing import Any, Final, Protocol
 
 from esb_plugins.adapters.sql.address import parse_address
-from esb_plugins.adapters.sql.columns import Column, fit, plain_type
+from esb_plugins.adapters.sql.body_rows import Fields
+from esb_plugins.adapters.sql.columns import Column, fit_all
 from esb_plugins.adapters.sql.database import Database, Values
 from esb_plugins.adapters.sql.options import SqlTarget, names_of
 from esb_plugins.adapters.sql.statements import bind_names, parameters
-from msgspec import Struct
 
 from esb import Rejected, Unavailable
 
@@ -22,6 +22,8 @@ DELIVERY_ID: Final = "delivery_id"
 
 BoundRow = tuple[tuple[str, ...], Values]
 """The names of columns or parameters, and their values."""
+Layout = Sequence[tuple[str, Column]]
+"""Each field of a row that is written, with its column."""
 
 
 class Writer(Protocol):
@@ -29,7 +31,7 @@ class Writer(Protocol):
 
     refuses_repeats: bool
 
-    def bind(self, row: Mapping[str, Any], row_id: str, /) -> BoundRow:
+    def bind(self, rows: Sequence[Fields], row_ids: Sequence[str], /) -> list[BoundRow]:
         """Raises Rejected for a field that has no place, or does not fit it."""
         ...
 
@@ -51,14 +53,6 @@ async def open_writer(options: SqlTarget, database: Database) -> Writer:
     return StatementWriter(options, database, sql, names, types)
 
 
-class Layout(Struct, frozen=True):
-    """Where the rows with one list of fields go. `names`: the columns of the statement. `places`: each field that is
-    written, the type that needs no conversion, and its column."""
-
-    names: tuple[str, ...]
-    places: tuple[tuple[str, type | None, Column], ...]
-
-
 class TableWriter:
     """Inserts or updates. Each field goes to the column of its name, in any case if that is unambiguous."""
 
@@ -77,22 +71,21 @@ class TableWriter:
             item.is_unique and item.name == self._id_column for item in columns
         )
 
-    def bind(self, row: Mapping[str, Any], row_id: str) -> BoundRow:
-        fields = tuple(row)
-        layout = self._layouts.get(fields) or self._lay_out(fields)
-        values = []
-        for field, plain, column in layout.places:
-            value = row[field]
-            try:
-                values.append(value if type(value) is plain else fit(value, column))
-            except ValueError as error:
-                raise _misfit(field, error) from None
-        if self._id_column is not None:
-            values.append(row_id)
-        for name in self._key:
-            if name not in layout.names or values[layout.names.index(name)] is None:
-                raise Rejected(f"the row has no value for its key {name}")
-        return layout.names, values
+    def bind(self, rows: Sequence[Fields], row_ids: Sequence[str]) -> list[BoundRow]:
+        """Converts rows with the same fields column by column, which is much faster than row by row."""
+        bound: list[BoundRow] = []
+        for fields, group in groupby(rows, tuple):
+            layout, alike = self._layouts.get(fields) or self._lay_out(fields), list(group)
+            columns = {
+                column.name: _fit(field, list(map(itemgetter(field), alike)), column) for field, column in layout
+            }
+            if self._id_column is not None:
+                columns[self._id_column] = row_ids[len(bound) : len(bound) + len(alike)]
+            for name in self._key:
+                if name not in columns or None in columns[name]:
+                    raise Rejected(f"the row has no value for its key {name}")
+            bound += zip(repeat(tuple(columns)), zip(*columns.values(), strict=True), strict=False)
+        return bound
 
     async def write(self, rows: Sequence[BoundRow]) -> str:
         dialect = self._database.dialect
@@ -102,7 +95,7 @@ class TableWriter:
             return ""
         for names, alike in groupby(rows, key=itemgetter(0)):
             sql = dialect.insert(self._table, names, self._key)
-            await self._database.execute_many(sql, [values for _, values in alike])
+            await self._database.execute_many(sql, list(map(itemgetter(1), alike)))
         return ""
 
     async def _update_or_insert(self, row: Mapping[str, Any]) -> None:
@@ -117,7 +110,7 @@ class TableWriter:
             await database.execute(sql, [*changes.values(), *key])
 
     def _lay_out(self, fields: tuple[str, ...]) -> Layout:
-        places: dict[str, tuple[str, type | None, Column]] = {}
+        places: dict[str, tuple[str, Column]] = {}
         for field in fields:
             if field in self._options.ignore:
                 continue
@@ -127,13 +120,12 @@ class TableWriter:
             elif column.name in places or column.name == self._id_column:
                 raise Rejected(f"the field {field!r:.80} is a second value for the column {column.name}")
             else:
-                places[column.name] = field, plain_type(column), column
+                places[column.name] = field, column
         if not places:
             raise Rejected("the row has no field to write")
         if len(self._layouts) >= MAX_LAYOUTS:
             self._layouts.clear()
-        names = tuple(places) if self._id_column is None else (*places, self._id_column)
-        layout = self._layouts[fields] = Layout(names, tuple(places.values()))
+        layout = self._layouts[fields] = tuple(places.values())
         return layout
 
     def _configured(self, name: str) -> str:
@@ -157,14 +149,18 @@ class StatementWriter:
         self._names = names
         self._types = types
 
-    def bind(self, row: Mapping[str, Any], row_id: str) -> BoundRow:
+    def bind(self, rows: Sequence[Fields], row_ids: Sequence[str]) -> list[BoundRow]:
+        return list(map(self._bind_one, rows, row_ids))
+
+    def _bind_one(self, row: Fields, row_id: str) -> BoundRow:
         for field in row:
             if field not in self._options.ignore and (field not in self._names or field == DELIVERY_ID):
                 _refuse_unused(field, "there is no parameter for the field", self._options)
         given = {**row, DELIVERY_ID: row_id}
         if missing := [name for name in self._names if name not in given]:
             raise Rejected(f"the row has no field {missing[0]}; set it to null if it has no value")
-        return self._names, [_fit(name, given[name], kind) for name, kind in zip(self._names, self._types, strict=True)]
+        typed = zip(self._names, self._types, strict=True)
+        return self._names, [_fit(name, [given[name]], kind)[0] for name, kind in typed]
 
     async def write(self, rows: Sequence[BoundRow]) -> str:
         counts = [await self._database.execute(self._sql, values) for _, values in rows]
@@ -178,12 +174,8 @@ def _refuse_unused(field: str, reason: str, options: SqlTarget) -> None:
         raise Rejected(f"{reason} {field!r:.80}; add one, or name the field in ignore")
 
 
-def _fit(field: str, value: Any, column: Column) -> Any:
+def _fit(field: str, values: Values, column: Column) -> Values:
     try:
-        return fit(value, column)
+        return fit_all(values, column)
     except ValueError as error:
-        raise _misfit(field, error) from None
-
-
-def _misfit(field: str, error: ValueError) -> Rejected:
-    return Rejected(f"the field {field!r:.80} does not fit: {error}")
+        raise Rejected(f"the field {field!r:.80} does not fit: {error}") from None

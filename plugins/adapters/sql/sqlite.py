@@ -5,10 +5,12 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Sequence
 from decimal import Decimal
+from operator import methodcaller
 from pathlib import Path
 from typing import Any, Final
 
 from esb_plugins.adapters.sql.columns import Column, Kind
+from esb_plugins.adapters.sql.database import Values
 from esb_plugins.adapters.sql.statements import Dialect
 from esb_plugins.adapters.sql.threaded import ThreadedDatabase
 
@@ -18,6 +20,7 @@ LOCK_TIMEOUT_S: Final = 5.0
 
 DIALECT: Final = Dialect("`", merges=True)
 """SQLite takes an unknown name in double quotes for a text, but not one in back quotes."""
+_INTEGERS: Final = range(-(2**63), 2**63)
 _UNIQUE: Final = """SELECT max(part.name)
 FROM sqlite_master AS owner, pragma_index_list(owner.name) AS list, pragma_index_info(list.name) AS part
 WHERE owner.type = 'table' AND owner.name = ? COLLATE NOCASE AND owner.sql NOT LIKE '%conflict%'
@@ -45,7 +48,7 @@ class SqliteDriver:
             raise Unavailable(f"there is no file {self._file}")
         address = f"{self._file.resolve().as_uri()}?mode=rw"
         connection = sqlite3.connect(address, uri=True, timeout=LOCK_TIMEOUT_S, isolation_level=None)
-        connection.text_factory = lambda text: text.decode(errors="surrogateescape")
+        connection.text_factory = methodcaller("decode", "utf-8", "surrogateescape")
         connection.execute("PRAGMA foreign_keys = ON")
         return connection, DIALECT
 
@@ -61,8 +64,8 @@ class SqliteDriver:
     def columns(self, cursor: Any, table: str) -> Sequence[Column]:
         return sqlite_columns(cursor, table)
 
-    def parameter(self, value: Any) -> Any:
-        return sqlite_parameter(value)
+    def bind(self, values: Values) -> Values:
+        return sqlite_values(values)
 
     def error_of(self, error: Exception) -> DeliveryError:
         if isinstance(error, sqlite3.IntegrityError | sqlite3.DataError):
@@ -85,12 +88,15 @@ def sqlite_columns(cursor: Any, table: str) -> Sequence[Column]:
     return [Column(column[1], _kind_of(column[2].upper()), is_unique=column[1] in unique) for column in found]
 
 
-def sqlite_parameter(value: Any) -> Any:
+def sqlite_values(values: Values) -> Values:
     """A number for which SQLite has no type is bound as its digits."""
-    kind = type(value)
-    if kind is Decimal or (kind is int and not -(2**63) <= value < 2**63):
-        return f"{Decimal(value):f}"
-    return value
+    types = set(map(type, values))
+    if types.isdisjoint((int, Decimal)) or (types == {int} and min(values) in _INTEGERS and max(values) in _INTEGERS):
+        return values
+    return [
+        f"{Decimal(value):f}" if type(value) is Decimal or (type(value) is int and value not in _INTEGERS) else value
+        for value in values
+    ]
 
 
 def _kind_of(declared: str) -> Kind:

@@ -138,7 +138,8 @@ class RowTarget:
         # Until the commit the database undoes everything, but a procedure or a statement may commit by itself.
         is_undone = self._options.table is not None
         try:
-            _set_unsent(items, is_undone)
+            if not is_undone:
+                _set_unsent(items, False)
             remark = await session.writer.write([row for i in items if i.delivery.id not in known for row in i.bound])
             _set_unsent(items, is_undone := False)
             await session.database.commit()
@@ -169,17 +170,30 @@ class RowTarget:
 
 def _bind_all(writer: Writer, items: Sequence[Item]) -> bool:
     """Binds the rows of each item, or gives it its refusal. Returns whether all fit."""
-    all_fit = True
+    try:
+        _bind(writer, items)
+    except Rejected:
+        for item in items:
+            try:
+                _bind(writer, [item])
+            except Rejected as refusal:
+                item.result = refusal
+        return False
+    return True
+
+
+def _bind(writer: Writer, items: Sequence[Item]) -> None:
+    rows: list[Fields] = []
+    ids: list[str] = []
     for item in items:
-        name, rows, item.result = item.delivery.id, item.rows, None
-        try:
-            if len(rows) == 1:
-                item.bound = (writer.bind(rows[0], name),)
-            else:
-                item.bound = [writer.bind(row, f"{name}/{n}" if n > 1 else name) for n, row in enumerate(rows, 1)]
-        except Rejected as refusal:
-            item.result, all_fit = refusal, False
-    return all_fit
+        rows += item.rows
+        if item.rows:
+            ids.append(item.delivery.id)
+        if len(item.rows) > 1:
+            ids += [f"{item.delivery.id}/{number}" for number in range(2, len(item.rows) + 1)]
+    bound, end = writer.bind(rows, ids), 0
+    for item in items:
+        item.bound, item.result = bound[end : (end := end + len(item.rows))], None
 
 
 def _set_unsent(items: Sequence[Item], is_unsent: bool) -> None:

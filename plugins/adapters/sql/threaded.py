@@ -38,7 +38,9 @@ class Driver(Protocol):
         """The columns of a table, whose name is quoted."""
         ...
 
-    def parameter(self, value: Any, /) -> Any: ...
+    def bind(self, values: Values, /) -> Values:
+        """The values in the types that the driver takes."""
+        ...
 
     def error_of(self, error: Exception, /) -> DeliveryError: ...
 
@@ -68,14 +70,14 @@ class ThreadedDatabase:
 
     async def fetch(self, sql: str, values: Values, count: int) -> Rows:
         def read(cursor: Any) -> Rows:
-            cursor.execute(sql.replace(PARAMETER, "?"), self._bound(values))
+            cursor.execute(sql.replace(PARAMETER, "?"), self._driver.bind(values))
             return Rows([column[0] for column in cursor.description], list(map(tuple, cursor.fetchmany(count))))
 
         return await self._with_cursor(read)
 
     async def execute(self, sql: str, values: Values) -> int:
         def run(cursor: Any) -> int:
-            count = int(cursor.execute(sql.replace(PARAMETER, "?"), self._bound(values)).rowcount)
+            count = int(cursor.execute(sql.replace(PARAMETER, "?"), self._driver.bind(values)).rowcount)
             while hasattr(cursor, "nextset") and cursor.nextset():
                 pass  # the error of a procedure may follow its first results
             return count
@@ -84,7 +86,7 @@ class ThreadedDatabase:
 
     async def execute_many(self, sql: str, rows: Sequence[Values]) -> None:
         def run(cursor: Any) -> None:
-            columns = map(self._bound, zip(*rows, strict=True))
+            columns = map(self._driver.bind, zip(*rows, strict=True))
             cursor.executemany(sql.replace(PARAMETER, "?"), list(zip(*columns, strict=True)))
 
         await self._with_cursor(run)
@@ -130,9 +132,6 @@ class ThreadedDatabase:
         if self._connection is not None:
             with suppress(self._driver.error), closing(self._connection):
                 self._connection.rollback()
-
-    def _bound(self, values: Values) -> list[Any]:
-        return [value if type(value) is str else self._driver.parameter(value) for value in values]
 
     async def _with_cursor(self, use: Callable[[Any], T]) -> T:
         def run() -> T:
