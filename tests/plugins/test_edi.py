@@ -346,3 +346,18 @@ async def test_an_acknowledgement_gets_no_answer_but_reaches_the_other_recipient
         await bus.send("r", answer := acknowledge("contrl", ORDERS))
         await bus.advance(5)
         assert (bus.targets["all"].bodies, bus.targets["one"].bodies) == ([], [answer])
+
+
+async def test_an_x12_acknowledgement_can_get_a_control_number_of_the_user() -> None:
+    route = """from = { memory = "in" }
+to = ["one"]
+do = [
+  { acknowledge = "997" }, { read = "x12" }, { split = "body.messages" },
+  { set = { "body.interchange.reference" = "header.number", "body.group.reference" = "header.number" } },
+]"""
+    async with open_harness(CONFIG.partition("from = ")[0] + route) as bus:
+        await bus.send("r", PURCHASES, headers={"number": "4711"})
+        await bus.advance(5)
+        (answer,) = bus.targets["one"].bodies
+    assert answer.endswith(b"~GE*1*4711~IEA*1*000004711~") and by_pyx12(answer)
+    assert (ack_result(messages(answer)[0])["group"], answer.count(b"*000004711*")) == ("5", 1)
