@@ -34,6 +34,9 @@ OPEN_TIMEOUT_S = 30.0
 MIN_RETRY_DELAY_S, MAX_RETRY_DELAY_S = 1.0, 60.0
 """Seconds before a failed source is opened again: the first delay, and the longest."""
 
+RECOVERY_S = 5.0
+"""Seconds that a source which has failed while it ran must run again, before it counts as up without a report."""
+
 
 @runtime_checkable
 class Schedule(Protocol):
@@ -45,7 +48,8 @@ class Schedule(Protocol):
 class SourceState(msgspec.Struct):
     """One running source. `paused` is why it may not run, `paused_until` the end of the pause (seconds since the
     epoch). `changed` is set when its state changes, `task` runs it. `is_local`: this process runs it, no other worker
-    or node. `closed_reason` is set outside its opening hours. `schedule` is set while a timer runs."""
+    or node. `closed_reason` is set outside its opening hours. `schedule` is set while a timer runs.
+    `has_failed`: its last run has ended by itself."""
 
     route: RouteSpec
     spec: SourceSpec
@@ -57,6 +61,7 @@ class SourceState(msgspec.Struct):
     is_local: bool = False
     closed_reason: str = ""
     schedule: Schedule | None = None
+    has_failed: bool = False
 
     def set_pause(self, reason: str | None, until: float | None) -> None:
         """Pauses the source for this reason; None resumes it."""
@@ -220,7 +225,28 @@ async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share, 
                 source: Source = await stack.enter_async_context(opening)
         except TimeoutError as error:
             raise EsbError(f"the source was not open within {OPEN_TIMEOUT_S:g} s") from error
-        runner.services.health(state.name, "up", "")
+        if state.has_failed:
+            recovery = _report_recovery(state, runner, runner.services.healths.get(state.name))
+            stack.callback(asyncio.ensure_future(recovery).cancel)
+        else:
+            runner.services.health(state.name, "up", "")
         state.schedule = source if isinstance(source, Schedule) and not is_foreign(source) else None
+        await _run_opened(state, runner, source, acceptor)
+
+
+async def _run_opened(state: SourceState, runner: SourceRunner, source: Source, acceptor: Acceptor) -> None:
+    state.has_failed = True  # a source that works ends only by its cancellation
+    try:
         running = source.run(acceptor)
         await (runner.watchdog.guard_coroutine(f"route {state.route.name}", running) if is_foreign(source) else running)
+    except asyncio.CancelledError:
+        state.has_failed = False
+        raise
+
+
+async def _report_recovery(state: SourceState, runner: SourceRunner, failure: object) -> None:
+    """Reports a source as up when it has run for a while, unless it has reported its health itself. That it is open
+    proves nothing: most sources take their port only when they run."""
+    await runner.clock.sleep(RECOVERY_S)
+    if runner.services.healths.get(state.name) is failure:
+        runner.services.health(state.name, "up", "")
