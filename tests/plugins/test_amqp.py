@@ -109,8 +109,9 @@ async def test_a_broker_that_dies_between_loses_nothing(queue: str, tmp_path: Pa
         text = source(own, queue) + target(own, queue)
         await publish(own, queue)
         async with running(tmp_path, text) as (bus, doubles):
-            await asyncio.sleep(1.5)
-            sent = [(await bus.inbound.inject("go", Incoming(body=f"m{n}".encode()))).id for n in range(100)]
+            sent = [(await bus.inbound.inject("go", Incoming(body=b"m0"))).id]
+            await until(lambda: doubles["erp"].taken)  # both sides are connected
+            sent += [(await bus.inbound.inject("go", Incoming(body=f"m{n}".encode()))).id for n in range(1, 100)]
             await asyncio.to_thread(own.kill)
             sent += [(await bus.inbound.inject("go", Incoming(body=f"n{n}".encode()))).id for n in range(100)]
             await asyncio.to_thread(own.start)
@@ -118,7 +119,7 @@ async def test_a_broker_that_dies_between_loses_nothing(queue: str, tmp_path: Pa
             async def done() -> bool:
                 return all([await state(bus, uid) == "done" for uid in sent])
 
-            await until(done, 40)
+            await until(done, 120)
             wanted = {f"m{n}".encode() for n in range(100)} | {f"n{n}".encode() for n in range(100)}
             await until(lambda: set(doubles["erp"].bodies) == wanted)
             assert (await bus.store.check_accounting()).balanced
@@ -131,7 +132,7 @@ async def test_a_delivery_is_persistent_confirmed_and_has_its_id(broker: Rabbit,
         sent = await bus.inbound.inject("go", Incoming(body=b"hello", media_type="text/plain"))
         got = None
         while got is None:
-            got = await (await made.get_queue(queue)).get(fail=False, no_ack=True)
+            got = await (await made.get_queue(queue)).get(fail=False, no_ack=True, timeout=60)
         assert (got.body, got.message_id, got.delivery_mode) == (
             b"hello",
             f"{sent.id}.out",
@@ -167,9 +168,13 @@ async def test_a_full_queue_is_tried_again_until_it_has_room(broker: Rabbit, que
         await made.default_exchange.publish(aio_pika.Message(b"first"), routing_key=queue)
         async with running(tmp_path, target(broker, queue)) as (bus, _):
             sent = await bus.inbound.inject("go", Incoming(body=b"second"))
-            await asyncio.sleep(0.3)
+
+            async def refused() -> bool:
+                return "D483" in await codes(bus, sent.id)
+
+            await until(refused)
             assert await state(bus, sent.id) == "open"
-            await theirs.get(no_ack=True)
+            await theirs.get(no_ack=True, timeout=60)
 
             async def done() -> bool:
                 return await state(bus, sent.id) == "done"

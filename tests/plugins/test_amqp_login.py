@@ -72,8 +72,7 @@ async def test_without_trust_nothing_is_sent_faults_65(case: str, guarded: Guard
 
         await until(tried)
         assert set(await codes(bus, sent)) == {code}
-        await until(lambda: "route.in" in bus.services.healths)
-        assert bus.services.healths["route.in"].state == "down"
+        await until(lambda: getattr(bus.services.healths.get("route.in"), "state", "") == "down")
         assert not doubles["erp"].taken
 
 

@@ -114,7 +114,7 @@ async def open_client(options: ConnectionOptions, context: Context) -> AsyncIter
 @asynccontextmanager
 async def translate_setup_errors(url: str, context: Context) -> AsyncIterator[None]:
     """Limits the time of connection setup and raises its failures as DeliveryError. Nothing was sent in that phase. The
-    limit is shorter than the target's timeout: after that, the core could not know that nothing was sent."""
+    limit is shorter than the target's timeout, so that the error names the broker."""
     seconds = min(CONNECT_TIMEOUT_S, context.timeout * 0.8)
     try:
         async with asyncio.timeout(seconds):

@@ -81,6 +81,7 @@ class AmqpPublisher:
     async def deliver(self, delivery: Delivery) -> Receipt:
         """Returns when the broker has confirmed the message. Raises Unavailable, Unauthorized, Rejected or
         MaybeSent."""
+        delivery.exchange.is_unsent = True
         if not delivery.maybe_sent:
             return await self._publish(await self._shared_connection.client(), delivery)
         async with self._retry_lock:
@@ -97,6 +98,7 @@ class AmqpPublisher:
             await client.wait_writable()
         except ConnectionEnded as end:
             raise Unavailable(f"{where}: {end}", code="D481") from end
+        delivery.exchange.is_unsent = False
         try:
             await client.publish(self._exchange, encoded_key, header, body, delivery.id)
         except Unroutable as error:
