@@ -152,6 +152,25 @@ async def test_a_growing_file_waits_and_one_that_grows_after_it_was_read_is_repo
         assert await polls(store.services) == "up"
 
 
+async def test_the_time_of_a_slow_listing_does_not_settle_a_file(server: Server) -> None:
+    folder, store, clock = server.folder(), Store(services_for(server)), SteppedClock()
+    server.put(folder / "a", b"1")
+    async with opened("source", server, folder, store.services, clock, settled="10s") as source:
+        list_folder = source._list
+
+        async def list_slowly(*given: Any) -> Any:
+            found = await list_folder(*given)
+            clock.seconds += 30 if len(store.services.healths) == 1 else 0
+            return found
+
+        source._list = list_slowly
+        for _ in range(2):
+            await source._poll_and_report(store)
+        assert store.bodies == []
+        await source._poll_and_report(store)
+        assert store.bodies == [b"1"]
+
+
 async def test_a_file_is_deleted_only_when_it_has_not_grown_after_it_was_read_also_after_a_restart(
     server: Server,
 ) -> None:

@@ -8,14 +8,19 @@ import os
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
+from typing import Any
 from zoneinfo import ZoneInfo
 
+import nodes
 import pytest
 from esb_plugins.adapters.file import claimed_files, durable_files, rejected_rows
 from esb_plugins.adapters.file.outcome_folders import OutcomeFolder
-from esb_plugins.adapters.file.source import FileOptions, check_options
+from esb_plugins.adapters.file.source import ActiveFiles, FileOptions, FileSource, check_options
 from file_bus import file_bus, until
+from plugin_context import FakeServices, make_context
 
+from esb import Duration
+from esb.clock import VirtualClock
 from esb.errors import OptionError
 from esb.runtime.bus import Bus
 from esb.store.operator.dead_letter_queries import read_dead_letters
@@ -38,6 +43,15 @@ WHOLE = TABLE.replace('{ split = "rows" }, { keep = \'body.n != "skip"\', reason
 
 def running(folder: Path, text: str = TABLE) -> AbstractAsyncContextManager[Bus]:
     return file_bus(folder, text)
+
+
+async def all_done(bus: Bus) -> None:
+    """A file is put away before its messages are delivered."""
+
+    async def are_done() -> bool:
+        return all(item.state != "open" for item in await bus.store.messages(limit=100))
+
+    await nodes.until(are_done)
 
 
 async def test_good_rows_go_out_bad_ones_come_back_with_line_and_reason_r5(tmp_path: Path) -> None:
@@ -116,44 +130,79 @@ async def test_each_of_several_bad_files_of_one_name_has_its_own_reason(tmp_path
 async def test_a_claim_that_a_crash_left_is_finished_at_the_next_start_r2(tmp_path: Path) -> None:
     (tmp_path / "drop" / "work").mkdir(parents=True)
     (tmp_path / "drop" / "work" / f"{'0' * 32}.b.csv").write_text("id,n\n1,x\n")
-    async with running(tmp_path):
+    async with running(tmp_path) as bus:
         await until((tmp_path / "drop" / "done" / "b.csv").exists)
+        await all_done(bus)
     assert len(list((tmp_path / "out").iterdir())) == 1
 
 
-async def test_a_growing_file_is_waited_for_and_links_fifos_and_hidden_names_are_never_taken(tmp_path: Path) -> None:
+async def test_a_growing_file_is_waited_for_and_links_fifos_and_hidden_names_are_never_taken(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    slow, scan = tmp_path / "drop" / "slow.csv", claimed_files.scan_folder
+    lines = ["id,n\n", *(f"{number},x\n" for number in range(9))]
+
+    def grow_and_scan(*given: Any) -> list[durable_files.FileState]:
+        if lines:
+            with slow.open("a") as file:
+                file.write(lines.pop(0))
+        return scan(*given)
+
+    monkeypatch.setattr(claimed_files, "scan_folder", grow_and_scan)
     (tmp_path / "drop").mkdir()
     (tmp_path / "outside.csv").write_text("id,n\n1,secret\n")
     (tmp_path / "drop" / "link.csv").symlink_to(tmp_path / "outside.csv")
     os.mkfifo(tmp_path / "drop" / "fifo.csv")
     (tmp_path / "drop" / ".hidden.csv").write_text("id,n\n1,x\n")
     (tmp_path / "drop" / "folder.csv").mkdir()
-    async with running(tmp_path, TABLE.replace("50ms", "300ms")):
-        with (tmp_path / "drop" / "slow.csv").open("w") as file:
-            for number in range(10):
-                file.write("id,n\n" if number == 0 else f"{number},x\n")
-                file.flush()
-                await asyncio.sleep(0.05)
-                assert (tmp_path / "drop" / "slow.csv").exists()
+    async with running(tmp_path) as bus:
         await until((tmp_path / "drop" / "done" / "slow.csv").exists)
+        await all_done(bus)
+    assert (tmp_path / "drop" / "done" / "slow.csv").read_text().count("\n") == 10
     left = {path.name for path in (tmp_path / "drop").iterdir()}
     assert {"link.csv", "fifo.csv", ".hidden.csv", "folder.csv"} <= left
     assert len(list((tmp_path / "out").iterdir())) == 9
 
 
-async def test_a_file_that_its_sender_goes_on_writing_when_it_was_taken_comes_back_in_bad_with_its_message(
-    tmp_path: Path,
+@pytest.mark.parametrize("listing_s", [0, 30])
+def test_a_file_is_settled_when_it_was_seen_unchanged_for_that_long(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, listing_s: float
 ) -> None:
-    bad, done = tmp_path / "drop" / "bad", tmp_path / "drop" / "done"
+    """The file may have appeared at the very end of a slow listing."""
+    clock, scan = VirtualClock(), claimed_files.scan_folder
+    options = FileOptions(folder=".", settled=Duration(10))
+    source = FileSource(options, make_context(FakeServices(folder=tmp_path), clock=clock), ActiveFiles())
+    for text in ("1", "12"):
+        (tmp_path / "a").write_text(text)
+        with monkeypatch.context() as patch:
+            patch.setattr(claimed_files, "scan_folder", lambda *given: clock.advance(listing_s) or scan(*given))
+            assert source._scan(tmp_path)[1] == []
+        clock.advance(9)
+        assert source._scan(tmp_path)[1] == []
+    clock.advance(1)
+    assert [item.name for item in source._scan(tmp_path)[1]] == ["a"]
+
+
+async def test_a_file_that_its_sender_goes_on_writing_when_it_was_taken_comes_back_in_bad_with_its_message(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    bad, done, move = tmp_path / "drop" / "bad", tmp_path / "drop" / "done", claimed_files.move_files
+
+    def move_and_write(moves: Any) -> Any:
+        moved = move(moves)
+        if done / "slow.csv" in moved:
+            file.write("2,y\n")
+            file.flush()
+        return moved
+
+    monkeypatch.setattr(claimed_files, "move_files", move_and_write)
     async with running(tmp_path) as bus:
         (tmp_path / "drop" / "whole.csv").write_text("id,n\n1,x\n")
         await until((done / "whole.csv").exists)
         with (tmp_path / "drop" / "slow.csv").open("w") as file:
             file.write("id,n\n1,x\n")
             file.flush()
-            await until((done / "slow.csv").exists)
-            file.write("2,y\n")
-        await until((bad / "slow.csv").exists)
+            await until((bad / "slow.csv").exists)
         message = next(item.uid for item in await bus.store.messages() if item.part is None)  # the newest file
     assert (bad / "slow.csv").read_text() == "id,n\n1,x\n2,y\n"
     reason = (bad / "slow.csv.reason.txt").read_text()
@@ -190,6 +239,7 @@ async def test_the_same_content_twice_changes_nothing_with_once_r3(tmp_path: Pat
         for name in ("a.csv", "b.csv"):
             (tmp_path / "drop" / name).write_text("id,n\n1,x\n")
             await until((tmp_path / "drop" / "done" / name).exists)
+        await all_done(bus)
         account = await bus.store.check_accounting()
         made = next(item for item in account.sums if item.book == "messages").entries
         assert len(list((tmp_path / "out").iterdir())) == 1, made

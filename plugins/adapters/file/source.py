@@ -266,13 +266,14 @@ class FileSource:
     def _scan(self, folder: Path) -> tuple[list[FileState], list[FileState]]:
         """Returns all files of the folder, and those whose size and time did not change for `settled`, measured by the
         clock of the bus. Both lists have the configured order."""
-        now = self._context.clock.now()
+        begun = self._context.clock.now()
         trigger = self._trigger
         present = [
             item
             for item in claimed_files.scan_folder(folder, self._options.match, partial(self._takes, folder))
             if not (trigger and trigger.is_marker(item.name))
         ]
+        now = self._context.clock.now()  # a listing may be slow: only the time between two of them is certain
         unchanged: dict[Path, tuple[FileState, float]] = {}
         for item in present:
             before = self._unchanged_since.get(folder / item.name)
@@ -282,7 +283,8 @@ class FileSource:
         self._unchanged_since = {**others, **unchanged}
         if self._options.order == "mtime":
             present.sort(key=lambda item: (item.mtime, item.name))
-        return present, [item for item in present if now - unchanged[folder / item.name][1] >= self._options.settled]
+        settled = self._options.settled
+        return present, [item for item in present if max(begun - unchanged[folder / item.name][1], 0) >= settled]
 
 
 def explain_unread(folder: Path, sources: Sequence[FileSource], name: str) -> Unread | None:

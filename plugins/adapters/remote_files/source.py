@@ -110,6 +110,7 @@ class RemoteSource:
     async def _poll(self, session: Session, accept: Accept) -> bool:
         """Returns whether files are waiting to settle."""
         self._root = resolve(self._address.folder, session.home)
+        begun = self._context.clock.now()  # a listing may be slow: only the time between two of them is certain
         folders = await self._list(session, self._root, 0)
         present = [file for files in folders for file in files]
         now = self._context.clock.now()
@@ -124,7 +125,7 @@ class RemoteSource:
         is_settling = False
         for files in folders:
             wanted = [file for file in files if self._selection.reads(file.name) and not self._is_stored(file)]
-            unsettled = [file for file in wanted if now - self._since[file] < self._options.settled]
+            unsettled = [file for file in wanted if max(begun - self._since[file], 0) < self._options.settled]
             is_settling = is_settling or bool(unsettled)
             ready = self._selection.in_order(await self._released(session, files, wanted, unsettled))
             for batch in _batches([file for file in ready if self._fits(file) and self._breaks[file] < MAX_BREAKS]):
