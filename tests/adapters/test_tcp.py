@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from contextlib import asynccontextmanager
 
 import pytest
@@ -12,7 +13,7 @@ from esb_plugins.adapters.stream.tcp import TCP_SOURCE, TCP_TARGET
 from nodes import until
 from plugin_context import FakeAccept, FakeServices, make_context, options_of, running
 from ports import free_port
-from socat import client, listening, read, server, socat
+from socat import client, is_listening, listening, read, server, socat
 
 from esb import Busy, Delivery, Invalid, MaybeSent, OptionError, Rejected, Reply, Unavailable
 from esb.testing.harness import open_harness
@@ -88,14 +89,19 @@ async def test_a_print_job_is_captured_whole_or_by_pages(options, expected):
 async def test_pauses_separate_messages_also_while_the_bus_is_slow():
     accept, port = FakeAccept(), free_port()
     accept.hold = asyncio.Event()
-    async with source(accept, port, frame={"quiet": "10ms"}), socat("-", client(port)) as peer:
-        peer.stdin.write(b"one")
-        await accept.arrived.wait()
-        for body in (b"two", b"three"):
-            peer.stdin.write(body)
-            await asyncio.sleep(0.5)
-        accept.hold.set()
-        await until(lambda: b"".join(bodies(accept)) == b"onetwothree")
+    async with source(accept, port, frame={"quiet": "10ms"}):
+        await until(lambda: is_listening(port))
+        # Not socat, which joins two messages when it is late. Each write is read in the next turn of the loop.
+        with socket.create_connection(("127.0.0.1", port)) as peer:
+            peer.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            peer.sendall(b"one")
+            await accept.arrived.wait()
+            for body in (b"two", b"three"):
+                peer.sendall(body)
+                for _ in range(3):
+                    await asyncio.sleep(0.02)
+            accept.hold.set()
+            await until(lambda: b"".join(bodies(accept)) == b"onetwothree")
     assert bodies(accept) == [b"one", b"two", b"three"]
 
 

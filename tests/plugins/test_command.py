@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import itertools
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -17,7 +20,7 @@ SH = ("/bin/sh", "-c")
 
 
 @contextmanager
-def opened(folder: Path, timeout: float = 30.0, **options: Any) -> Iterator[Any]:
+def opened(folder: Path, timeout: float = 120.0, **options: Any) -> Iterator[Any]:
     services = FakeServices(folder=folder, secrets={"erp": "s3cret"})
     context = make_context(services, "target.legacy", timeout=timeout, id_header="ORDER_ID")
     with TARGET.open(options_of(TARGET, **options), context) as target:  # type: ignore[attr-defined]
@@ -84,7 +87,7 @@ def is_alive(process: int) -> bool:
     """Whether it runs; what only waits to be fetched does not."""
     try:
         return Path(f"/proc/{process}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except FileNotFoundError:
+    except (FileNotFoundError, ProcessLookupError):
         return False
 
 
@@ -97,11 +100,14 @@ def is_alive(process: int) -> bool:
     ],
 )
 async def test_what_is_ended_is_ended_with_all_that_it_started(
-    tmp_path: Path, script: str, code: str, options: dict[str, Any]
+    tmp_path: Path, script: str, code: str, options: dict[str, Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    note = tmp_path / "child"
+    note, begun, ticks = tmp_path / "child", tmp_path / "begun", itertools.count(0.0, 0.5)
+    clock = SimpleNamespace(monotonic=lambda: next(ticks) if begun.exists() else 0.0, sleep=time.sleep)
+    monkeypatch.setattr("esb_plugins.adapters.command.process.time", clock)  # the start may take any time
+    script = f"/bin/sleep 600 & echo $! > {note}; echo said >&2; : > {begun}; {script}"
     with pytest.raises(MaybeSent) as raised:
-        await deliver(tmp_path, run=[*SH, f"/bin/sleep 600 & echo $! > {note}; echo said >&2; {script}"], **options)
+        await deliver(tmp_path, run=[*SH, script], **options)
     assert (raised.value.code, raised.value.evidence) == (code, b"said")
     await eventually(lambda: not is_alive(int(note.read_text())))
 

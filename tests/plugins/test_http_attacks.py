@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import json
+import socket
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing, suppress
 from typing import Any
 
 import pytest
@@ -29,22 +30,29 @@ class Door:
         self.port = port
         self.accept = accept
 
-    async def open(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        return await asyncio.open_connection("127.0.0.1", self.port)
+    async def open(self, first: bytes = b"") -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        """`first` is sent before the listener accepts the connection, so that none of its timeouts can end earlier."""
+        line = socket.create_connection(("127.0.0.1", self.port))
+        line.setblocking(False)
+        rest = first[line.send(first) :]
+        reader, writer = await asyncio.open_connection(sock=line)
+        if rest:
+            writer.write(rest)
+        return reader, writer
 
-    async def say(self, *pieces: bytes, pause: float = 0) -> bytes:
+    async def say(self, first: bytes = b"", *pieces: bytes, pause: float = 0) -> bytes:
         """Everything that comes back until the connection is closed."""
-        reader, writer = await self.open()
-        try:
-            for piece in pieces:
-                writer.write(piece)
-                await writer.drain()
-                await asyncio.sleep(pause)
-            return await asyncio.wait_for(_all(reader), 60)
-        except ConnectionError:
-            return b""
-        finally:
-            writer.close()
+        reader, writer = await self.open(first)
+        with closing(writer):
+            said = asyncio.ensure_future(_all(reader))
+            with suppress(ConnectionError):
+                for piece in pieces:
+                    await asyncio.sleep(pause)
+                    if writer.is_closing():
+                        break
+                    writer.write(piece)
+                    await writer.drain()
+            return await asyncio.wait_for(said, 60)
 
     async def serves(self) -> bool:
         """Somebody well-behaved is answered."""
@@ -59,8 +67,9 @@ def status(said: bytes) -> int:
 
 async def _all(reader: asyncio.StreamReader) -> bytes:
     found = b""
-    while data := await reader.read(65_536):
-        found += data
+    with suppress(ConnectionError):
+        while data := await reader.read(65_536):
+            found += data
     return found
 
 
@@ -152,14 +161,14 @@ async def test_ten_thousand_headers_are_431() -> None:
 async def test_a_head_that_comes_a_byte_at_a_time_is_cut_off() -> None:
     """Slowloris: the time counts from the first byte, whatever still trickles in."""
     async with door(header_timeout="1s", max_header="1MB") as there:
-        reader, writer = await there.open()
+        reader, writer = await there.open(HEAD + b"X-Endless: ")
         closed = asyncio.ensure_future(_all(reader))
-        writer.write(HEAD + b"X-Endless: ")
         while not closed.done():
-            writer.write(b"x")
+            if not writer.is_closing():
+                writer.write(b"x")
             await asyncio.wait([closed], timeout=0.03)
         writer.close()
-        said = b"" if isinstance(closed.exception(), ConnectionError) else closed.result()
+        said = closed.result()
         assert said in (b"",) or said.startswith(b"HTTP/1.1 408")
         assert await there.serves()
 
@@ -176,10 +185,12 @@ async def test_a_connection_that_goes_idle_after_a_request_is_closed() -> None:
 
 
 async def test_the_second_head_on_a_connection_has_its_time_too() -> None:
-    async with door(header_timeout="1s") as there:
-        said = await there.say(HEAD + b"Content-Length: 2\r\n\r\nok", b"POST /ord", pause=0.05)
-        assert said.startswith(b"HTTP/1.1 202")
-        assert b"HTTP/1.1 408" in said
+    async with door(header_timeout="300ms") as there:
+        reader, writer = await there.open(HEAD + b"Content-Length: 2\r\n\r\nok")
+        with closing(writer):
+            assert (await reader.readuntil(b"}")).startswith(b"HTTP/1.1 202")
+            writer.write(b"POST /ord")
+            assert b"HTTP/1.1 408" in await _all(reader)
 
 
 async def test_a_body_that_trickles_is_408() -> None:

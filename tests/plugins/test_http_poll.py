@@ -122,14 +122,11 @@ async def test_a_page_says_nothing_of_the_ones_behind_it_nor_of_itself_before_it
     ],
 )
 async def test_a_page_that_cannot_be_taken_is_said_and_taken_when_it_can_be(
-    said: bytes, reason: str, tmp_path: Path
+    said: bytes, reason: str, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async with peer(said, *[page({"n": 7, "at": 1})] * 1) as there:
-        told: list[str] = []
-        async with file_bus(tmp_path, table(there, PAGED)) as bus:
-            bus.services.health, real = (lambda *given: told.append(given[2]) or real(*given)), bus.services.health  # type: ignore[method-assign,func-returns-value]
-            await until(lambda: len(taken(tmp_path)) == 1)
-        assert any(reason in text for text in told), told
+    async with peer(said, page({"n": 7, "at": 1})) as there, file_bus(tmp_path, table(there, PAGED)):
+        await until(lambda: len(taken(tmp_path)) == 1)
+    assert f"route.orders is down: {reason}" in caplog.text
     assert [item["n"] for item in taken(tmp_path)] == [7]
 
 

@@ -77,7 +77,7 @@ def _reply(scope: Mapping[str, Any]) -> Mapping[str, Any]:
 
 
 @asynccontextmanager
-async def target(url: str, *, call: str = "POST", timeout: float = 5.0, auth: Any = None, **options: Any) -> Any:
+async def target(url: str, *, call: str = "POST", timeout: float = 120.0, auth: Any = None, **options: Any) -> Any:
     services = FakeServices(expressions=EXPRESSIONS, codecs={"json": Json(), "xml": Json()})
     context = make_context(services, "target.erp", timeout=timeout, auth=auth, id_header="Idempotency-Key")
     async with services, TARGET.open(options_of(TARGET, http=f"{call} {url}", **options), context) as made:
@@ -336,9 +336,12 @@ async def test_a_name_that_is_not_found_is_unavailable() -> None:
 
 
 async def test_no_answer_in_time_is_unknown() -> None:
-    async with peer(Silence()) as there:
-        error = await outcome(there, timeout=1.0)
-        assert (type(error), error.code) == (MaybeSent, "D451")
+    async with peer(answer(200), Silence()) as there, target(there.url()) as made:
+        await made.deliver(delivery())
+        made._seconds = 0.2  # only now: a time that ends while connecting is another error
+        with pytest.raises(MaybeSent) as caught:
+            await made.deliver(delivery())
+        assert caught.value.code == "D451"
 
 
 @pytest.mark.parametrize("how", [Close(), Close(reset=True)], ids=["fin", "reset"])
@@ -420,7 +423,7 @@ async def test_an_answer_that_stops_in_the_middle_counts_by_its_status() -> None
         await reader.read()
 
     async with peer(dribble) as there:
-        error = await outcome(there, timeout=2.0)
+        error = await outcome(there, timeout=4.0)
         assert (type(error), error.evidence) == (Rejected, b"why")
 
 

@@ -229,10 +229,10 @@ def test_a_certificate_is_called_expiring_thirty_days_before(authority: Authorit
 
 
 def test_the_end_of_a_certificate_is_read_from_its_bytes(authority: Authority) -> None:
-    pair = authority.issue("near", end=1000)
-    assert not_after(pair.cert.read_text()) == pytest.approx(time.time() + 1000, abs=5)
-    far = authority.issue("far", end=40 * 365 * 86_400)
-    assert not_after(far.cert.read_text()) == pytest.approx(time.time() + 40 * 365 * 86_400, abs=5)
+    for name, seconds in (("near", 1000), ("far", 40 * 365 * 86_400)):
+        before = int(time.time())
+        pair = authority.issue(name, end=seconds)
+        assert before <= not_after(pair.cert.read_text()) - seconds <= time.time()
     for text in ("", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"):
         with pytest.raises(OSError, match="certificate"):
             not_after(text)
