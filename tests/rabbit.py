@@ -17,7 +17,7 @@ from ports import free_port
 
 HOME = Path(os.environ.get("ESB_RABBITMQ_HOME", "/usr/lib/rabbitmq"))
 """Where the server is; another version is tested by naming its folder here."""
-PATIENCE = 90.0
+PATIENCE = 200.0
 
 
 def program(name: str) -> str:
