@@ -5,8 +5,10 @@ from __future__ import annotations
 
 import re
 from base64 import b64decode
+from collections.abc import Sequence
 from datetime import UTC, datetime, time
 from decimal import Decimal, InvalidOperation
+from types import NoneType
 from typing import Any, Final, Literal
 
 import msgspec
@@ -38,6 +40,20 @@ class Column(Struct, frozen=True):
     is_unique: bool = False
 
 
+def fit_all(values: Sequence[Any], column: Column) -> Sequence[Any]:
+    """`fit` of each value, with short ways for the most frequent types. An `int` of a JSON body has 64 bits."""
+    types, kind = set(map(type, values)) - {NoneType}, column.kind
+    if types <= {str} and kind in ("text", "any"):
+        return values
+    if types <= {int} and (kind in ("double", "any") or (kind == "exact" and (column.scale or 0) >= 0)):
+        return values
+    if kind == "double":
+        return [None if value is None else _double(value) for value in values]
+    if kind == "exact" and not column.is_array:
+        return [None if value is None else _exact(value, column.scale) for value in values]
+    return [fit(value, column) for value in values]
+
+
 def fit(value: Any, column: Column) -> Any:
     """The parameter for a value of a JSON body. Raises ValueError with the reason, which never repeats the value."""
     if value is None:
@@ -66,8 +82,8 @@ def _exact(value: Any, scale: int | None) -> int | Decimal:
     if isinstance(value, int) and (scale is None or scale >= 0):
         return int(value)
     if isinstance(value, Decimal) and scale:
-        whole, _, fraction = str(value).partition(".")
-        if len(fraction) <= scale and (whole.lstrip("-") + fraction).isdigit():  # it has no exponent
+        fraction = str(value).partition(".")[2]
+        if len(fraction) <= scale and fraction.isdigit():  # it has no exponent
             return value
     is_number = isinstance(value, int | Decimal) or (isinstance(value, str) and _NUMBER.fullmatch(value))
     try:

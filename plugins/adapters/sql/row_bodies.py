@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import json
 from base64 import b64encode
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from datetime import date, time
 from decimal import Decimal
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
+from itertools import repeat
 from math import isfinite
+from types import NoneType
 from typing import Any, Final
 from uuid import UUID
 
@@ -23,9 +25,11 @@ _UNCHANGED: Final = (int, Raw)
 _encode: Final = Encoder().encode
 
 
-def row_body(names: Sequence[str], row: Values) -> bytes:
-    """A JSON object with a field for each column. Raises Unavailable for a type that JSON has no form for."""
-    return _encode({name: _field(value, name) for name, value in zip(names, row, strict=True)})
+def row_bodies(names: Sequence[str], rows: Sequence[Values]) -> list[bytes]:
+    """For each row a JSON object with a field for each column. Raises Unavailable for a type that JSON has no form
+    for."""
+    columns = map(_fields, zip(*rows, strict=True), names)
+    return list(map(_encode, map(dict, map(zip, repeat(names), zip(*columns, strict=True)))))
 
 
 def payload_body(value: Any, name: str) -> bytes:
@@ -45,16 +49,25 @@ def row_text(value: Any, name: str) -> str | int | None:
     return payload_body(field, name).decode(errors="backslashreplace")
 
 
+def _fields(column: Values, name: str) -> Iterable[Any]:
+    """`_field` of each value. A column of simple types needs no look at each."""
+    types = set(map(type, column))
+    if types <= {int, bool, Raw, NoneType} or (types <= {str, NoneType} and "".join(filter(None, column)).isascii()):
+        return column
+    return map(_field, column, repeat(name))
+
+
 def _field(value: Any, name: str) -> Any:
     if value is None or isinstance(value, _UNCHANGED):
         return value
     if isinstance(value, str):  # the most frequent types come before the match, whose class patterns are slow
         return value if value.isascii() else _text(value)
     if isinstance(value, Decimal):
-        return Raw(f"{value:f}") if value.is_finite() else str(value)
+        text = str(value)
+        return Raw(f"{value:f}" if "E" in text else text) if value.is_finite() else text
+    if isinstance(value, float):
+        return value if isfinite(value) else str(Decimal(value))
     match value:
-        case float():
-            return value if isfinite(value) else str(Decimal(value))
         case date() | time():
             return value.isoformat().replace("+00:00", "Z")
         case bytes() | bytearray():

@@ -38,7 +38,9 @@ class Driver(Protocol):
         """The columns of a table, whose name is quoted."""
         ...
 
-    def parameter(self, value: Any, /) -> Any: ...
+    def bind(self, values: Values, /) -> Values:
+        """The values in the types that the driver takes."""
+        ...
 
     def error_of(self, error: Exception, /) -> DeliveryError: ...
 
@@ -53,6 +55,7 @@ class ThreadedDatabase:
         self._thread = ThreadPoolExecutor(1, "esb-sql")
         self._connection: Any = None
         self._cursor: Any = None
+        self._must_begin = False
 
     async def open(self) -> ThreadedDatabase:
         def connect() -> None:
@@ -67,14 +70,14 @@ class ThreadedDatabase:
 
     async def fetch(self, sql: str, values: Values, count: int) -> Rows:
         def read(cursor: Any) -> Rows:
-            cursor.execute(sql.replace(PARAMETER, "?"), self._bound(values))
-            return Rows([column[0] for column in cursor.description], [tuple(row) for row in cursor.fetchmany(count)])
+            cursor.execute(sql.replace(PARAMETER, "?"), self._driver.bind(values))
+            return Rows([column[0] for column in cursor.description], list(map(tuple, cursor.fetchmany(count))))
 
         return await self._with_cursor(read)
 
     async def execute(self, sql: str, values: Values) -> int:
         def run(cursor: Any) -> int:
-            count = int(cursor.execute(sql.replace(PARAMETER, "?"), self._bound(values)).rowcount)
+            count = int(cursor.execute(sql.replace(PARAMETER, "?"), self._driver.bind(values)).rowcount)
             while hasattr(cursor, "nextset") and cursor.nextset():
                 pass  # the error of a procedure may follow its first results
             return count
@@ -82,8 +85,11 @@ class ThreadedDatabase:
         return await self._with_cursor(run)
 
     async def execute_many(self, sql: str, rows: Sequence[Values]) -> None:
-        text = sql.replace(PARAMETER, "?")
-        await self._with_cursor(lambda cursor: cursor.executemany(text, [self._bound(row) for row in rows]))
+        def run(cursor: Any) -> None:
+            columns = map(self._driver.bind, zip(*rows, strict=True))
+            cursor.executemany(sql.replace(PARAMETER, "?"), list(zip(*columns, strict=True)))
+
+        await self._with_cursor(run)
 
     async def columns(self, table: str) -> Sequence[Column]:
         return await self._with_cursor(lambda cursor: self._driver.columns(cursor, self.dialect.path(table)))
@@ -91,8 +97,10 @@ class ThreadedDatabase:
     async def parameters(self, sql: str) -> Sequence[Column]:
         return ()
 
-    async def begin(self) -> None:
-        await self._call(lambda: self._driver.begin(self._connection))
+    async def begin(self, *, lazily: bool = False) -> None:
+        self._must_begin = True
+        if not lazily:
+            await self._call(self._begin)
 
     async def commit(self) -> None:
         await self._call(lambda: self._end(self._connection.commit))
@@ -110,7 +118,13 @@ class ThreadedDatabase:
         if not is_busy:  # a call that ignores the interruption must not hold up the caller
             await asyncio.shield(asyncio.wrap_future(closed))
 
+    def _begin(self) -> None:
+        if self._must_begin:
+            self._driver.begin(self._connection)
+            self._must_begin = False
+
     def _end(self, end: Callable[[], None]) -> None:
+        self._must_begin = False
         end()
         self._driver.end(self._connection)
 
@@ -119,13 +133,11 @@ class ThreadedDatabase:
             with suppress(self._driver.error), closing(self._connection):
                 self._connection.rollback()
 
-    def _bound(self, values: Values) -> list[Any]:
-        return [self._driver.parameter(value) for value in values]
-
     async def _with_cursor(self, use: Callable[[Any], T]) -> T:
         def run() -> T:
             with closing(self._connection.cursor()) as self._cursor:
                 try:
+                    self._begin()
                     return use(self._cursor)
                 finally:
                     self._cursor = None
