@@ -20,6 +20,9 @@ DOCS = ROOT / "docs"
 NIGHT = DOCS / "3am.md"
 PAGES = [ROOT / "README.md", *sorted(path for path in DOCS.rglob("*.md") if path != NIGHT)]
 ENDS = {
+    "esb status --fail-if-any": 1,
+    "esb alerts test CHANNEL": 2,
+    "esb alerts test ops": 2,
     "esb doctor": 1,
     "esb doctor --json": 1,
     "esb probe TARGET": 1,
