@@ -15,7 +15,7 @@ from msgspec.structs import asdict, replace
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import check_name
 from esb.config.locations import decode_companion_files, differs_from_disk, plugins_folder, restore_config
-from esb.config.model import ComponentSpec, RecipientSpec, StepSpec
+from esb.config.model import BusSettings, ComponentSpec, Config, RecipientSpec, StepSpec
 from esb.config.tools import describe
 from esb.config.tools.diff import compare_configs, compare_files
 from esb.config.tools.effective_toml import format_config
@@ -65,10 +65,17 @@ async def show_config_text(control: ControlBus, request: Mapping[str, Any]) -> A
     config, registry, mask = bus.config, bus.registry, _mask_of(bus)
 
     def write() -> list[str]:
-        nodes = effective_config(config, registry)
+        nodes = effective_config(_as_in_files(config), registry)
         return list(format_config({key: _mask_node(key, node, mask) for key, node in nodes.items()}))
 
     return {"hash": config.hash, "lines": await asyncio.to_thread(write)}
+
+
+def _as_in_files(config: Config) -> Config:
+    """Without the folder, the socket and the shared ports of a worker, which would be shown as defaults."""
+    listeners = {name: replace(item, shared=False) for name, item in config.listeners.items()}
+    data = config.raw_values.get("bus", {}).get("data", BusSettings().data)
+    return replace(config, bus=replace(config.bus, data=data, admin=""), listeners=listeners)
 
 
 async def compare_earlier(control: ControlBus, request: Mapping[str, Any]) -> Any:

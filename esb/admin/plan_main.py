@@ -6,9 +6,8 @@ import logging
 import os
 import sys
 from collections.abc import Sequence
-from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 from msgspec import Struct
@@ -18,9 +17,6 @@ from esb.admin.plan_basis import open_plan_basis
 from esb.config.loader import load
 from esb.config.with_plugins import load_config_plugins
 from esb.errors import ConfigError, EsbError
-
-NICENESS: Final = 10
-"""Live messages come first."""
 
 
 class PlanRequest(Struct, frozen=True):
@@ -51,8 +47,6 @@ def answer(request: PlanRequest) -> dict[str, Any]:
 
 def main() -> None:
     """What plugins print goes to standard error."""
-    with suppress(OSError):  # the service unit forbids it
-        os.nice(NICENESS)
     logging.disable(logging.CRITICAL)
     with os.fdopen(os.dup(1), "wb") as output:
         os.dup2(2, 1)

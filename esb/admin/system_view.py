@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
 from importlib.metadata import version
 from typing import Any, Final
@@ -9,8 +10,9 @@ from typing import Any, Final
 from esb.admin.control_bus import ControlBus
 from esb.admin.serializers import format_time
 from esb.config.locations import bus_data_folder
+from esb.config.model import Config
 from esb.config.tools.plugin_usage import describe_plugin, find_plugin_usage
-from esb.runtime.bus import Bus
+from esb.plugin.registry import Registry
 from esb.store.operator import disk_usage
 from esb.store.retention import default_space_bytes
 
@@ -38,10 +40,10 @@ async def show_system(control: ControlBus, request: Mapping[str, Any]) -> Any:
         "shrinkage": found.shrinkage, "full_in_days": found.full_in_days,
         "sizes": [item.used for item in found.samples],
     }  # fmt: skip
-    return {"stores": [store], "plugins": _list_plugins(bus)}
+    return {"stores": [store], "plugins": await asyncio.to_thread(_list_plugins, bus.config, bus.registry)}
 
 
-def _list_plugins(bus: Bus) -> list[dict[str, Any]]:
+def _list_plugins(config: Config, registry: Registry) -> list[dict[str, Any]]:
     """The version of the API is a text here, because numbers are added when responses are merged."""
-    usage = find_plugin_usage(bus.config, bus.registry)
-    return [{**describe_plugin(item, usage[item.name]), "api": str(item.api or "")} for item in bus.registry.plugins]
+    usage = find_plugin_usage(config, registry)
+    return [{**describe_plugin(item, usage[item.name]), "api": str(item.api or "")} for item in registry.plugins]

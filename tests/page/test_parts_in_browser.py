@@ -95,7 +95,9 @@ async def test_an_operator_handles_a_failing_target_and_the_audit_shows_it(brows
         await expect(tab.locator("#journal tbody tr")).to_have_count(1)
 
 
-async def test_a_plan_is_read_signed_applied_and_rolled_back_without_scripts(browser: Browser, tmp_path: Path) -> None:
+async def test_a_plan_is_read_signed_and_applied_and_the_way_back_works_without_scripts(
+    browser: Browser, tmp_path: Path
+) -> None:
     key = f"ann.{'a' * 43}"
     text = PLANT.replace("[defaults]", 'approve = 1\napprovers = "two"\n[auth.two]\napi-key = "file:keys"\n[defaults]')
     (tmp_path / "keys").touch(0o600)

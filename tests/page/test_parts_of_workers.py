@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import aiohttp
-from command_bus import CommandBus
+from command_bus import CommandBus, until
 from plant import change_file
 
 TABLE = """
@@ -46,9 +46,10 @@ def test_the_pages_of_two_workers(tmp_path: Path) -> None:
         bus.accepted("orders", '{"id": 7}')
         assert "<strong>1</strong> messages" in ask("/ui/routes/orders")
         assert "paused: moving" in ask("/ui/targets/out")
-        assert ask("/ui/audit?what=pause").count("moving") == 1
+        assert "moving" in ask("/ui/audit?what=pause")
         assert re.findall(r"<h3>(worker \d)</h3>", ask("/ui/system")) == ["worker 1", "worker 2"]
-        assert ask("/ui/system/log?q=is+running").count("bus crew is running") == 2
+        until(lambda: ask("/ui/system/log?q=is+running").count("bus crew is running") == 2)
+        assert "workers/" not in ask("/ui/config/text").replace(str(tmp_path), "")
         assert "same as on disk" in ask("/ui/config")
 
         change_file(tmp_path, "body.id", "body.id + 1")

@@ -22,7 +22,16 @@ class PluginUsage(Struct, frozen=True):
 def find_plugin_usage(config: Config, registry: Registry) -> Mapping[str, PluginUsage]:
     """The usage of each plugin by its name. A route also uses the plugins of its targets. A plugin that was refused is
     used by the routes and targets that are disabled because it is missing."""
-    return {plugin.name: _find_usage(config, plugin) for plugin in registry.plugins}
+    names = (name for plugin in registry.plugins for name in plugin.components)
+    functions = [name.removeprefix("function ") for name in names if name.startswith("function ")]
+    targets = {name: _components_of_target(target, functions) for name, target in config.targets.items()}
+    routes = {
+        name: _components_of_route(route, functions).union(
+            *(targets.get(to.target or "", ()) for to in route.recipients)
+        )
+        for name, route in config.routes.items()
+    }
+    return {plugin.name: _find_usage(config, plugin, routes, targets) for plugin in registry.plugins}
 
 
 def describe_plugin(item: PluginFile, used: PluginUsage) -> dict[str, Any]:
@@ -35,37 +44,34 @@ def describe_plugin(item: PluginFile, used: PluginUsage) -> dict[str, Any]:
     }  # fmt: skip
 
 
-def _find_usage(config: Config, plugin: PluginFile) -> PluginUsage:
+def _find_usage(
+    config: Config, plugin: PluginFile, routes: Mapping[str, set[str]], targets: Mapping[str, set[str]]
+) -> PluginUsage:
+    """`routes` and `targets` have the components that each one uses."""
     if plugin.refused:
         mark = f"the plugin {plugin.name} was not loaded"
         return PluginUsage(
             _names_with_reason(mark, config.stopped_routes), _names_with_reason(mark, config.absent_targets)
         )
     brought = set(plugin.components)
-    targets = sorted(name for name, target in config.targets.items() if brought & _components_of_target(target, plugin))
-    routes = [
-        name
-        for name, route in config.routes.items()
-        if brought & _components_of_route(route, plugin) or any(to.target in targets for to in route.recipients)
-    ]
-    return PluginUsage(sorted(routes), targets)
+    return PluginUsage(*(sorted(name for name, used in parts.items() if brought & used) for parts in (routes, targets)))
 
 
 def _names_with_reason(reason_text: str, reasons: Mapping[str, str]) -> Sequence[str]:
     return sorted(name for name, why in reasons.items() if reason_text in why)
 
 
-def _components_of_route(route: RouteSpec, plugin: PluginFile) -> set[str]:
+def _components_of_route(route: RouteSpec, functions: Sequence[str]) -> set[str]:
     steps = [*route.do, *(step for case in route.cases for step in case.do)]
     steps += [step for to in route.recipients for step in to.do]
     texts = [route.once, *route.keys.values(), *(case.when for case in route.cases)]
-    return {*_component_names([*route.sources, *steps]), *_function_names([*route.sources, *steps, *texts], plugin)}
+    return {*_component_names([*route.sources, *steps]), *_function_names([*route.sources, *steps, *texts], functions)}
 
 
-def _components_of_target(target: TargetSpec, plugin: PluginFile) -> set[str]:
+def _components_of_target(target: TargetSpec, functions: Sequence[str]) -> set[str]:
     return {
         *_component_names([target, *target.do]),
-        *_function_names([target.options, target.order_by, *target.do], plugin),
+        *_function_names([target.options, target.order_by, *target.do], functions),
     }
 
 
@@ -77,11 +83,10 @@ def _component_names(specs: Iterable[ComponentSpec]) -> Iterator[str]:
             yield f"codec {getattr(spec.options, spec.component.main)}"
 
 
-def _function_names(values: Iterable[object], plugin: PluginFile) -> Iterator[str]:
-    """The plugin's functions that expressions in these values call, as `function xpath`. The repr of a value contains
+def _function_names(values: Iterable[object], functions: Sequence[str]) -> Iterator[str]:
+    """The functions that expressions in these values call, as `function xpath`. The repr of a value contains
     all its texts, so that it is searched instead of the fields."""
-    functions = [name.removeprefix("function ") for name in plugin.components if name.startswith("function ")]
     text = " ".join(map(repr, values)) if functions else ""
     for name in functions:
-        if re.search(rf"\b{name}\(", text):
+        if f"{name}(" in text and re.search(rf"\b{name}\(", text):
             yield f"function {name}"
