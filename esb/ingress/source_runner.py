@@ -72,11 +72,12 @@ class SourceState(msgspec.Struct):
 class SourceRunner(msgspec.Struct, frozen=True, kw_only=True):
     """What running a source needs. `planner` finds that of a route, `make_acceptor` makes the source's `accept`,
     `end_pause` is called when a pause is over. `lease` waits while another worker runs the source, and gives the share
-    that this one runs."""
+    that this one runs. `config` returns the running configuration, which may be newer than that of `services`."""
 
     services: BusServices
     clock: Clock
     watchdog: Watchdog
+    config: Callable[[], Config]
     planner: Callable[[str], Planner | None]
     end_pause: Callable[[SourceState], None]
     make_acceptor: Callable[[SourceState], Acceptor]
@@ -212,12 +213,18 @@ async def _run_leased(state: SourceState, runner: SourceRunner) -> None:
         state.is_local, state.schedule = False, None
 
 
+def _sibling_options(state: SourceState, config: Config) -> list[object]:
+    kind = state.spec.component.name
+    return [spec.options for name, _, spec in sources_of(config) if name != state.name and spec.component.name == kind]
+
+
 async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share, acceptor: Acceptor) -> None:
     encoding = declared_encoding(runner.planner(state.route.name))
     accepted_format = RouteFormat(lambda: runner.planner(state.route.name))
     context = replace(
-        runner.services.context(state.spec, state.name), encoding=encoding, share=share, taken=accepted_format
-    )
+        runner.services.context(state.spec, state.name), encoding=encoding, share=share, taken=accepted_format,
+        siblings=lambda: _sibling_options(state, runner.config()),
+    )  # fmt: skip
     async with AsyncExitStack() as stack:
         opening = threads.open_component(state.spec.component, state.spec.options, context)
         try:

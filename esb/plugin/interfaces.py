@@ -436,6 +436,7 @@ class Context(Struct, frozen=True, kw_only=True):
     `share` divides the work when several processes run the source, `taken` returns the message format of the route in
     the running configuration, and `subscription` is the name of a subscription to topics. `shares_ports`: other workers
     of this bus listen on the same ports. `reply` is that of a source: "202 after stored", "from:erp" and so on.
+    `siblings` returns the options of the other sources of the same kind in the running configuration, open or not.
     """
 
     name: str
@@ -451,6 +452,7 @@ class Context(Struct, frozen=True, kw_only=True):
     encoding: str | None = None
     share: Share = Share()
     taken: Callable[[], AcceptedFormat] = AcceptedFormat
+    siblings: Callable[[], Sequence[Any]] = tuple
     subscription: str = ""
     shares_ports: bool = False
 

@@ -71,6 +71,7 @@ class Inbound:
             services=self._running.services,
             clock=self._context.clock,
             watchdog=self._context.watchdog,
+            config=lambda: self._running.config,
             planner=self._planners.current,
             end_pause=self._end_pause,
             make_acceptor=lambda state: self._make_acceptor(

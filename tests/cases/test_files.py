@@ -148,12 +148,29 @@ async def test_a_file_is_read_whatever_its_capitals_and_its_unicode_form(tmp_pat
         await until((tmp_path / "drop/done" / name).exists)
 
 
-async def test_capitals_can_separate_two_routes(tmp_path: Path) -> None:
-    other = """[route.capitals]
+TWO_ROUTES = (
+    CONFIG.replace('done"', 'done", match = "*.csv"', 1)
+    + """[route.capitals]
 from = { file = "drop", match = "*.CSV", settled = "50ms", every = "20ms", done = "drop/upper" }
 to = ["out"]
 """
-    async with file_bus(tmp_path, CONFIG.replace('done"', 'done", match = "*.csv"', 1) + other):
+)
+
+
+@pytest.mark.parametrize("place", ["B.CSV", f"work/{'0' * 32}.B.CSV"], ids=["new", "claimed"])
+async def test_a_file_in_capitals_waits_for_its_own_route(tmp_path: Path, place: str) -> None:
+    (tmp_path / "drop/work").mkdir(parents=True)
+    (tmp_path / "drop" / place).write_text("b")
+    async with file_bus(tmp_path, TWO_ROUTES + 'paused = "not now"\n') as bus:
+        (tmp_path / "drop/c.csv").write_text("c")
+        await until((tmp_path / "drop/done/c.csv").exists)
+        assert (tmp_path / "drop" / place).exists()
+        await bus.pauses.resume("route", "capitals")
+        await until((tmp_path / "drop/upper/B.CSV").exists)
+
+
+async def test_capitals_can_separate_two_routes(tmp_path: Path) -> None:
+    async with file_bus(tmp_path, TWO_ROUTES):
         for name in ("a.csv", "B.CSV", "c.csv", "D.CSV"):
             (tmp_path / "drop" / name).write_text(name)
         await until(lambda: len(list((tmp_path / "out").glob("[!.]*"))) == 4)

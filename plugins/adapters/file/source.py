@@ -70,6 +70,7 @@ class FileSource:
         self._blocked: dict[str, str] = {}
         self._unread: dict[str, str] = {}
         self._next_search = 0.0
+        self._siblings: Sequence[FileOptions] = ()
         self._trigger = None if options.trigger is None else Trigger(options.trigger)
         zone = ZoneInfo(context.time_zone)
         self._done = OutcomeFolder(context.folder, options.folder, options.done, zone)
@@ -81,6 +82,7 @@ class FileSource:
         while True:
             self._handover.stuck_files.clear()
             self._blocked.clear()
+            self._siblings = self._context.siblings()
             try:
                 folders = await self._context.thread(self._watched_folders)
                 async with self._lock.turn() as may_work:
@@ -182,6 +184,8 @@ class FileSource:
             claim_id, name = claimed_files.split_claimed(path)
             if not self._share.owns(claim_id):
                 continue
+            if self._belongs_to_sibling(folder, name):
+                continue
             if self.accepts(folder, name):
                 own.append(path)
             elif not any(source.accepts(folder, name) for source in self._active.sources):
@@ -191,20 +195,24 @@ class FileSource:
 
     def watches(self, folder: Path) -> bool:
         """Whether this source reads files of this folder."""
-        return folder == self._folder or (self._options.recursive and self._folder in folder.parents)
+        return self._watches(self._options, folder)
 
-    def accepts(self, folder: Path, name: str, *, capitals: bool = False) -> bool:
-        """Whether this source reads a file of this name in this folder. With `capitals` capitals and small letters
-        differ."""
-        patterns = file_names.as_patterns(self._options.match)
-        return self.watches(folder) and any(file_names.fits(name, pattern, capitals=capitals) for pattern in patterns)
+    def _watches(self, options: FileOptions, folder: Path) -> bool:
+        watched = self._context.folder / options.folder
+        return folder == watched or (options.recursive and watched in folder.parents)
+
+    def accepts(self, folder: Path, name: str) -> bool:
+        """Whether this source reads a file of this name in this folder."""
+        return _fits(self._options, name, capitals=False) and self.watches(folder)
 
     def _takes(self, folder: Path, name: str) -> bool:
-        """Whether this source reads this file now. A source whose pattern has the same capitals comes first."""
-        others = [source for source in self._active.sources if source is not self]
-        is_own = self.accepts(folder, name, capitals=True)
-        return self._share.takes(name) and (
-            is_own or not any(source.accepts(folder, name, capitals=True) for source in others)
+        """Whether this source reads this file now."""
+        return self._share.takes(name) and not self._belongs_to_sibling(folder, name)
+
+    def _belongs_to_sibling(self, folder: Path, name: str) -> bool:
+        """Whether only the pattern of another source has the capitals of this name. That source may be paused."""
+        return not _fits(self._options, name, capitals=True) and any(
+            _fits(other, name, capitals=True) and self._watches(other, folder) for other in self._siblings
         )
 
     def _find_unread(self, folders: Sequence[Path]) -> dict[str, str]:
@@ -285,6 +293,10 @@ class FileSource:
             present.sort(key=lambda item: (item.mtime, item.name))
         settled = self._options.settled
         return present, [item for item in present if max(begun - unchanged[folder / item.name][1], 0) >= settled]
+
+
+def _fits(options: FileOptions, name: str, *, capitals: bool) -> bool:
+    return any(file_names.fits(name, pattern, capitals=capitals) for pattern in file_names.as_patterns(options.match))
 
 
 def explain_unread(folder: Path, sources: Sequence[FileSource], name: str) -> Unread | None:
