@@ -41,6 +41,7 @@ def add_pages(app: web.Application, site: Site) -> None:
         for page in importlib.import_module(f"esb.admin.page.{name}").PAGES:
             app.router.add_route(page.method, page.path, _handler(site, page, live))
     app.router.add_get(STATIC_PATH + "{name}", _serve_static)
+    app.router.add_get(r"/{name:style\.css}", _serve_static)  # its address in earlier versions
 
 
 def _handler(site: Site, page: Page, live: LivePages) -> Handler:
