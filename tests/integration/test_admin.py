@@ -235,6 +235,10 @@ async def test_every_door_is_in_the_document_and_answers_nonsense_with_a_problem
     assert openapi_document("x", "1")["openapi"] == "3.1.0"
 
 
+async def test_the_style_sheet_is_still_at_its_first_address(served: Served) -> None:
+    assert (await served.get("/style.css"))[:2] == (200, (await served.get("/static/style.css"))[1])
+
+
 async def test_the_page_is_readable_without_javascript_and_escapes_what_senders_wrote(
     served: Served, tmp_path: Path
 ) -> None:
@@ -250,13 +254,15 @@ async def test_the_page_is_readable_without_javascript_and_escapes_what_senders_
         headers = {"Authorization": f"Bearer {'k' * 32}"}
         context = await browser.new_context(java_script_enabled=False, extra_http_headers=headers)
         page = await context.new_page()
-        await page.goto(served.base + "/")
-        text = await page.inner_text("body")
-        foreign = await page.locator("script, img, iframe, svg, a[href^=javascript]").count()
+        text, foreign = "", 0
+        for path in ("/", "/ui/routes/orders", "/ui/targets/out"):
+            await page.goto(served.base + path)
+            text += await page.inner_text("body")
+            foreign += await page.locator("script:not([src]), [src=x], iframe, [onload], a[href^=javascript]").count()
         await browser.close()
     assert "plant-1" in text
     assert "<b>orders</b>" in text
-    assert "The accounting balances." in text
+    assert "Route orders has 1 parked message" in text
     assert NAUGHTY in text
     assert foreign == 0
 

@@ -41,7 +41,7 @@ def add_pages(app: web.Application, site: Site) -> None:
         for page in importlib.import_module(f"esb.admin.page.{name}").PAGES:
             app.router.add_route(page.method, page.path, _handler(site, page, live))
     app.router.add_get(STATIC_PATH + "{name}", _serve_static)
-    app.router.add_get(r"/{name:style\.css}", _serve_static)  # its address in earlier versions
+    app.router.add_get("/style.css", _serve_static)  # its address in earlier versions
 
 
 def _handler(site: Site, page: Page, live: LivePages) -> Handler:
@@ -73,7 +73,7 @@ async def _respond(page: Page, visit: Visit) -> web.Response:
 
 
 async def _serve_static(request: web.Request) -> web.Response:
-    name = request.match_info["name"]
+    name = request.match_info.get("name", "style.css")
     if name not in read_static_files():
         raise web.HTTPNotFound
     headers = {"Cache-Control": "max-age=31536000, immutable"} if "v" in request.query else {}
