@@ -79,6 +79,8 @@ ENDS = {
     "esb parked release GROUP": 1,
     "esb messages replay --route ROUTE --target TARGET --table HASH --diff": 1,
     "esb waiting replay erp --through now --diff": 1,
+    "esb replays show NAME": 1,
+    "esb replays stop NAME": 1,
     "esb test --live --target TARGET=REPLACEMENT": 2,
 }
 """What does not end with 0 in such a night: something is wrong, a target is away, something is dead, the name that a page

@@ -19,6 +19,7 @@ from page_client import read_page
 from esb import Reply
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import ENDPOINTS
+from esb.admin.replays import show_replay, start_replay
 from esb.admin.store_access import open_read_access, writable_access
 from esb.auth import new_key
 from esb.cli import esb
@@ -115,6 +116,10 @@ def asked_for(door: str, ids: Mapping[str, str]) -> list[dict[str, Any]]:
         return [{"id": name, "body": "1"} for name in ids.values()]
     if "{kind}" in door:
         return [{"kind": kind, "body": "1"} for kind in ("dead", "parked", "quarantine")]
+    if "{scope}" in door:
+        return [{"scope": "route", "name": "orders"}, {"scope": "target", "name": "erp"}]
+    if "{name}" in door:
+        return [{"name": "again"}]
     return [{"ids": [f"{ids['dead']}.erp"]}]
 
 
@@ -124,10 +129,16 @@ async def test_no_answer_page_or_log_line_has_a_hidden_value(
     bus, ids = filled
     control = ControlBus(bus.bus.config, writable_access(bus.bus.store), bus.bus)
     answers: dict[str, str] = {}
+    bus.targets["erp"].answer(f"422 {VALUES[0]} has no card {VALUES[1]}")
+    await start_replay(control, {"name": "again", "kind": "dead", "all": True, "wait": "1000d"})
+    while (await show_replay(control, {"name": "again"}))["phase"] == "running":
+        await bus.advance(0.1)
     for door in (door for door in ENDPOINTS if door.method == "GET"):
         for asked in asked_for(door.path, ids):
             answers[f"{door.path} {asked}"] = json.dumps(await door.handler(control, asked), default=str)
     answers["page"] = await read_page(bus.bus, "/") + await read_page(bus.bus, "/ui/map")
+    for page in (*BOXES, *(f"{kind}/replay" for kind in BOXES), f"dead/item/{ids['dead']}.erp"):
+        answers[page] = await read_page(bus.bus, f"/ui/held/{page}")
     answers["log"] = caplog.text
     assert {name: found for name, text in answers.items() if (found := seen_in(text))} == {}
     assert "pii:" in answers[f"/messages/{{id}} {{'id': '{ids['done']}', 'body': '1'}}"]

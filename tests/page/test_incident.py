@@ -17,7 +17,7 @@ from playwright.async_api import Browser, Page, expect
 from ports import free_port
 from users import PASSWORD, SECTIONS
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(900)]
 
 CONFIG = """
 esb = 1
