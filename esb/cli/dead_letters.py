@@ -178,9 +178,9 @@ def waive_command(kind: str) -> click.Command:
 def replay_command(kind: str) -> click.Command:
     """`esb dead replay`."""
 
-    @click.command(
-        "replay", epilog=f"Example: esb {kind} replay --route orders --rate 5/s; esb {kind} replay --all --diff"
-    )
+    release = "esb dead replay --target erp; " if kind == "dead" else ""
+
+    @click.command("replay", epilog=f"Example: {release}esb {kind} replay --all --diff")
     @selection_options
     @click.option(
         "--delivered", is_flag=True, help="Also send delivered items again, with a new number added to the ID."

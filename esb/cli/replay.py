@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import secrets
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -165,6 +166,7 @@ def run_replay(
         _check_halts(file, ready)
         response |= _send(file, request, ready, options)
         more = " --first-time" if request["kind"] == "delivered" else ""
+        more += "" if options.rate == DEFAULT_RATE else f" --rate {shlex.quote(options.rate)}"
         response["next"] = f"{command} --through {options.through}{more}" if response["left"] else "esb status"
         if response["open"] and response["open"][0]["target"]:
             response["next"] = f"esb waiting --target {response['open'][0]['target']}"

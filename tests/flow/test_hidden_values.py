@@ -120,7 +120,7 @@ def asked_for(door: str, ids: Mapping[str, str]) -> list[dict[str, Any]]:
         return [{"scope": "route", "name": "orders"}, {"scope": "target", "name": "erp"}]
     if "{name}" in door:
         return [{"name": "again"}]
-    return [{"ids": [f"{ids['dead']}.erp"]}]
+    return [{"ids": [f"{ids['dead']}.erp"], "name": "erp" if "target" in door else "orders"}]
 
 
 async def test_no_answer_page_or_log_line_has_a_hidden_value(
@@ -134,8 +134,9 @@ async def test_no_answer_page_or_log_line_has_a_hidden_value(
     while (await show_replay(control, {"name": "again"}))["phase"] == "running":
         await bus.advance(0.1)
     for door in (door for door in ENDPOINTS if door.method == "GET"):
+        table = {item.name: bus.bus.config.hash for item in door.parameters if item.name == "table" and item.required}
         for asked in asked_for(door.path, ids):
-            answers[f"{door.path} {asked}"] = json.dumps(await door.handler(control, asked), default=str)
+            answers[f"{door.path} {asked}"] = json.dumps(await door.handler(control, asked | table), default=str)
     answers["page"] = await read_page(bus.bus, "/") + await read_page(bus.bus, "/ui/map")
     for page in (*BOXES, *(f"{kind}/replay" for kind in BOXES), f"dead/item/{ids['dead']}.erp"):
         answers[page] = await read_page(bus.bus, f"/ui/held/{page}")

@@ -124,8 +124,9 @@ def test_the_first_that_fails_again_ends_a_replay_and_the_others_stay(shop: Shop
     names = shop.dead(11, 12, 13, 14, 15)
     plan = shop.mend()
     shop.erp.dislikes = {11}
-    said = shop.call("dead", "replay", "--all", "--through", plan)
+    said = shop.call("dead", "replay", "--all", "--through", plan, "--rate", "5/s")
     assert (said.exit_code, f"! {names[0]} failed again" in said.output) == (1, True), said.output
+    assert f"next: esb dead replay --all --through {plan} --rate 5/s" in said.output
     assert shop.held() == set(names)
     shop.erp.dislikes = set()
     assert shop.json("dead", "replay", "--all", "--through", plan, "--rate", "100/s")["replayed"] == 5
