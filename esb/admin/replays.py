@@ -122,7 +122,7 @@ async def start_replay(control: ControlBus, request: Mapping[str, Any]) -> Any:
     )  # fmt: skip
     pace = Pace(rate.per_second * _share(bus, len(items), parse_integer(request.get("total"))), float(wait))
     job = ReplayJob(control, run, items, pace)
-    if items and await control.access.commit(partial(replay_runs.begin_run, run=run)):
+    if len(items) > 0 and await control.access.commit(partial(replay_runs.begin_run, run=run)):
         bus.tasks.start(job.run(), name=f"replay {name}")
     return response | {"selected": len(items)}
 

@@ -25,6 +25,7 @@ from esb.auth import new_key
 from esb.cli import esb
 from esb.config.loader import load
 from esb.plugin.registry import load_plugins
+from esb.runtime import config_versions
 from esb.store.operator import message_queries
 from esb.testing.harness import Harness, open_config_harness, open_harness
 
@@ -129,6 +130,7 @@ async def test_no_answer_page_or_log_line_has_a_hidden_value(
     bus, ids = filled
     control = ControlBus(bus.bus.config, writable_access(bus.bus.store), bus.bus)
     answers: dict[str, str] = {}
+    await config_versions.begin(bus.bus)
     bus.targets["erp"].answer(f"422 {VALUES[0]} has no card {VALUES[1]}")
     await start_replay(control, {"name": "again", "kind": "dead", "all": True, "wait": "1000d"})
     while (await show_replay(control, {"name": "again"}))["phase"] == "running":
