@@ -48,9 +48,9 @@ GROUPS: Final = {
         ("backup", "restore"),
     ),
     "Dead letters, parked and quarantined messages": (
-        "Lists also work on a stopped bus. `parked` and `quarantine` have the same subcommands as `dead`, without "
-        "`replay`; `quarantine` also has `waive`.",
-        ("dead", "parked", "quarantine"),
+        "Lists also work on a stopped bus. `parked` and `quarantine` have the same subcommands as `dead`; "
+        "`quarantine` also has `waive`.",
+        ("dead", "parked", "quarantine", "replays"),
     ),
 }
 """For each title: a line about the group, and its commands."""
