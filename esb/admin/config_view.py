@@ -20,6 +20,7 @@ from esb.config.tools import describe
 from esb.config.tools.diff import compare_configs, compare_files
 from esb.config.tools.effective_toml import format_config
 from esb.config.tools.effective_values import Node, Value, effective_config
+from esb.config.tools.graph import list_recipients
 from esb.plugin.registry import is_unchanged
 from esb.redaction import HIDDEN, Mask, is_login_header
 from esb.runtime import config_versions
@@ -152,11 +153,7 @@ async def show_target(control: ControlBus, request: Mapping[str, Any]) -> Any:
         "has_probe": target.component.probe is not None,
         "members": list(target.members),
         "groups": groups,
-        "routes": [
-            name
-            for name, route in bus.config.routes.items()
-            if names & {*(item.target for item in route.recipients), *(to for step in route.do for to in step.callees)}
-        ],
+        "routes": [name for name, route in bus.config.routes.items() if names & list_recipients(route, bus.config)],
         "steps": [_describe_step(step, mask) for step in target.do],
         "settings": _describe_settings(target, _TARGET_SETTINGS, mask),
     }

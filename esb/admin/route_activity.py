@@ -10,6 +10,7 @@ from esb.admin.store_access import Query
 from esb.config.lint.review_days import is_review_overdue
 from esb.config.model import Config
 from esb.config.sections.expressions import bus_time_zone
+from esb.config.tools.graph import list_recipients
 from esb.runtime.bus import Bus
 from esb.store.operator.last_messages import read_last_messages
 
@@ -29,7 +30,7 @@ async def read_activity(config: Config, query: Query, bus: Bus | None, now: floa
             "last_hour": rough.get(name),
             "next_run": next_runs.get(name),
             "review_overdue": is_review_overdue(route, today),
-            "to": sorted({item.name for item in route.recipients}),
+            "to": sorted(list_recipients(route, config)),
         }
         for name, route in config.routes.items()
     }

@@ -149,6 +149,23 @@ async def test_problems_say_what_since_when_whom_and_what_to_do_the_worst_first(
     assert paused.endswith("esb resume target archive")
 
 
+async def test_a_failing_target_of_a_step_affects_its_route(tmp_path: Path) -> None:
+    config = CONFIG.replace('"returns" }', '"returns" }\ndo = [{ tap = "archive" }]')
+    async with open_bus(tmp_path, config) as bus:
+        bus.harness.targets["archive"].answer("500")
+        await send(bus, "returns")
+        assert (await read_row(bus, "route-returns"))["State"] == "target fails"
+        assert json.loads(await bus.text("/config/target?name=archive"))["routes"] == ["returns", "copies"]
+
+
+@pytest.mark.parametrize(("component", "path"), [("clock", "/ui/system"), ("canary", "/ui/config")])
+async def test_the_page_that_a_problem_leads_to_shows_it(tmp_path: Path, component: str, path: str) -> None:
+    async with open_bus(tmp_path) as bus:
+        bus.harness.bus.services.health(component, "down", "it has gone wrong")
+        assert (await read_document(bus)).xpath("//article//a/@href") == [path]
+        assert "it has gone wrong" in await bus.text(path)
+
+
 async def test_the_map_has_sources_cases_and_targets_with_rates_and_states(tmp_path: Path) -> None:
     async with open_bus(tmp_path) as bus:
         await send(bus, "orders", 2)

@@ -10,6 +10,7 @@ from aiohttp import web
 
 from esb.admin.config_plan import IMPACT_WORDS, MAX_SHOWN, describe_impact, describe_warnings
 from esb.admin.page.formats import format_count
+from esb.admin.page.overview import read_problems_of
 from esb.admin.page.rendering import command, url
 from esb.admin.page.visit import Notice, Page, Refused, Visit
 from esb.admin.request_parsing import BadRequest
@@ -21,7 +22,10 @@ async def show_running(visit: Visit) -> web.Response:
     config, history, nodes = await asyncio.gather(
         visit.get("/config"), visit.get("/history", limit=HISTORY_ROWS), visit.get("/nodes")
     )
-    return visit.render("config.html", config=config, changes=history["changes"], nodes=nodes["nodes"])
+    problems = [item for item in await read_problems_of(visit, "/ui/config") if item.component == "canary"]
+    return visit.render(
+        "config.html", config=config, changes=history["changes"], nodes=nodes["nodes"], problems=problems
+    )
 
 
 async def show_text(visit: Visit) -> web.Response:

@@ -11,6 +11,7 @@ from aiohttp import web
 from msgspec import Struct
 
 from esb.admin.page.figures import Overview, build_overview, filter_rows
+from esb.admin.page.problems import Problem
 from esb.admin.page.visit import Page, Visit
 from esb.admin.request_parsing import KINDS
 
@@ -49,6 +50,11 @@ async def read_overview(visit: Visit) -> Overview:
         if has_held(status, kind)
     }
     return build_overview(status, traffic, held, visit.site.now())
+
+
+async def read_problems_of(visit: Visit, address: str) -> list[Problem]:
+    """The problems that lead to the page with this address. Raises Refused."""
+    return [item for item in (await read_overview(visit)).problems if item.page[1] == address]
 
 
 def has_held(status: Mapping[str, Any], kind: str) -> bool:

@@ -7,6 +7,7 @@ from typing import Final
 
 from aiohttp import web
 
+from esb.admin.page.overview import read_problems_of
 from esb.admin.page.visit import Page, Visit
 from esb.admin.recent_log import MAX_LINES
 
@@ -21,6 +22,7 @@ async def show_system(visit: Visit) -> web.Response:
     return visit.render(
         "system.html",
         system=system,
+        problems=await read_problems_of(visit, "/ui/system"),
         nodes=nodes["nodes"],
         running=config["running"],
         own=[item for item in plugins if not item["file"].startswith(SHIPPED_PREFIX)],

@@ -69,6 +69,14 @@ def build_graph(config: Config) -> Graph:
     return Graph(systems, routes, _routes_by(routes, "contracts"), _routes_by(routes, "owner"))
 
 
+def list_recipients(route: RouteSpec, config: Config) -> set[str]:
+    """The names of all that a route sends to, also by its steps."""
+    steps = steps_before_delivery(route, config.targets)
+    return {item.name for item in route.recipients} | {
+        name for step in steps for name in (*step.target_names, *step.callees)
+    }
+
+
 def _route_links(route: RouteSpec, config: Config, topics: Sequence[str]) -> RouteLinks:
     to: dict[str, list[str]] = {item.name: [] for item in route.to}
     for case in route.cases:
