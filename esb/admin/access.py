@@ -75,6 +75,8 @@ def authorize(principal: Principal, endpoint: Endpoint, parameters: Mapping[str,
     """The parameters with which the caller may use an endpoint: a user is the actor of the action, and payloads are
     withheld from a user without the right. Raises Forbidden."""
     require_role(principal, endpoint.needed_role)
+    if parameters.get("disk") or str(parameters.get("through", "")).startswith("plan:"):
+        require_role(principal, "admin")  # the bus would load files and plugins that nobody has applied
     if endpoint.payloads == "always" or "unmask" in parameters:
         require_payloads(principal)
     if "unmask" in parameters and not principal.may_unmask:

@@ -76,7 +76,11 @@ async def reload_config(control: ControlBus, request: Mapping[str, Any]) -> Any:
             'a changed configuration needs a plan: esb plan; with [bus] reload = "watch" it is '
             "applied when the file changes"
         )
-    return await _describe_change(bus, bus.config, await config_versions.reload(bus, dry=bool(request.get("dry"))))
+    before, action = (
+        bus.config,
+        parse_action(request, "reload") if request.get("actor") else config_versions.RELOAD_BY_BUS,
+    )
+    return await _describe_change(bus, before, await config_versions.reload(bus, action, dry=bool(request.get("dry"))))
 
 
 async def roll_back_config(control: ControlBus, request: Mapping[str, Any]) -> Any:

@@ -8,6 +8,7 @@ import base64
 import logging
 import shutil
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from time import time
 from typing import Any, get_args
 
@@ -40,6 +41,7 @@ from esb.admin.waiting_reasons import halt_json, last_error_text
 from esb.config.locations import rejection_reason
 from esb.config.model import Config, RouteSpec, TargetSpec
 from esb.delivery.flow_control import BY_OPENING_HOURS
+from esb.errors import EsbError
 from esb.ingress.source_runner import SourceState
 from esb.plugin.interfaces import Incoming
 from esb.redaction import mask
@@ -521,17 +523,19 @@ class ControlBus:
         return {"target": name, "ok": reachable, "said": text}
 
     async def inject(self, request: Mapping[str, Any]) -> Any:
-        """Hands a message to a route as its source would."""
+        """Hands a message to a route as its source would. With an `actor` it is recorded, and the reply is masked."""
         bus, route = self.require_bus(), check_name("route", request["route"], self.config.routes)
         bus.pauses.refuse_after_restore(route)
         headers = {str(name): str(value) for name, value in dict(request.get("headers") or {}).items()}
         body = base64.b64decode(str(request.get("body", "")))
         about = {"name": str(request.get("name", "")), "path": {}, "query": {}}
+        if request.get("actor"):
+            await self.record_action(parse_action(request, "send"), f"route {route}")
         accepted = await bus.inbound.inject(route, Incoming(body=body, headers=headers, about=about))
         reply = accepted.reply
         answer = None if reply is None else body_json(reply.body)
-        if reply is not None and request.get("withhold"):
-            answer = await masking_redactor(self.config, request).redact_body(reply.body)
+        if reply is not None and (request.get("withhold") or request.get("actor")):
+            answer = await masking_redactor(self.config, request).with_body(body).redact_body(reply.body)
         return {
             "id": accepted.id,
             "duplicate": accepted.duplicate,
@@ -541,7 +545,10 @@ class ControlBus:
 
     async def drain(self, request: Mapping[str, Any]) -> Any:
         """Closes the sources and waits for what is in progress. The process goes on and answers requests."""
-        done = await self.require_bus().drain()
+        bus = self.require_bus()
+        with suppress(EsbError):  # a bus with a full disk can be drained too
+            await self.record_action(parse_action(request, "drain"), "bus")
+        done = await bus.drain()
         return {"drained": done, "next": "esb status"}
 
 

@@ -619,6 +619,7 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
             body=({"type": "string", "format": "byte"}, True),
             headers=(_TEXT_MAP, False),
             name=(_TEXT, False),
+            actor=(_TEXT, False),
         ),
     ),
     Endpoint(
@@ -643,6 +644,7 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
         role="admin",
         about="Closes the sources and finishes deliveries in progress",
         handler=ControlBus.drain,
+        parameters=_body_parameters(**_ACTOR_FIELDS),
         is_local=True,
     ),
     Endpoint(
@@ -686,7 +688,7 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
         role="admin",
         about='Applies the configuration on disk without a plan, where [bus] reload = "watch"',
         handler=reload_config,
-        parameters=_body_parameters(dry=({"type": "boolean"}, False)),
+        parameters=_body_parameters(dry=({"type": "boolean"}, False), **_ACTOR_FIELDS),
         is_local=True,
     ),
     Endpoint(

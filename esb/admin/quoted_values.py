@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from esb.redaction import HIDDEN
 
-_REASON_FIELDS: Final = frozenset({"reason", "failing", "why", "message", "paused", "rule"})
+_REASON_FIELDS: Final = frozenset({"reason", "failing", "message", "paused"})
 _VALUES: Final = re.compile(r"""(?<=; it is ).*|(?<==)\(.*\)|(?<!\w)b?["'](?:.*["'](?!\w)|.*)""", re.DOTALL)
 """The value that broke a rule, a key in an error of a database, and all from the first quote to the last: a value may
 contain quotes, and a reason may be cut before the closing one."""
@@ -19,15 +19,27 @@ def hide_quoted(text: str) -> str:
     return _VALUES.sub(HIDDEN, text)
 
 
-def hide_in_reasons(response: Any, name: str = "") -> Any:
-    """Plain values without what their reasons quote. An entry with an `actor` has the words of a person, and stays."""
+def hide_in_reasons(response: Any, is_reason: bool = False) -> Any:
+    """Plain values without what their reasons quote."""
     if isinstance(response, str):
-        return hide_quoted(response) if name in _REASON_FIELDS else response
+        return hide_quoted(response) if is_reason else response
     if isinstance(response, list):
-        return [hide_in_reasons(item, name) for item in response]
-    if isinstance(response, Mapping) and "actor" not in response:
-        return {key: hide_in_reasons(item, key) for key, item in response.items()}
+        return [hide_in_reasons(item, is_reason) for item in response]
+    if isinstance(response, Mapping):
+        return {key: hide_in_reasons(item, _is_reason(key, response)) for key, item in response.items()}
     return response
+
+
+def _is_reason(field: str, entry: Mapping[str, Any]) -> bool:
+    match field:
+        case "why":
+            return "actor" not in entry  # else it has the words of a person
+        case "text":
+            return "code" in entry  # a failed attempt
+        case "said":
+            return "ok" in entry  # a probe
+        case _:
+            return field in _REASON_FIELDS
 
 
 def hide_in_impact(impact: Mapping[str, Any]) -> dict[str, Any]:

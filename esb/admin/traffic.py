@@ -9,10 +9,13 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any
 
+from msgspec.structs import replace
+
 from esb.admin.control_bus import ControlBus
 from esb.admin.serializers import format_time
 from esb.config.sections.expressions import bus_time_zone
 from esb.config.tools.graph import build_graph
+from esb.redaction import mask
 from esb.runtime.bus import Bus
 from esb.runtime.traffic_meter import TrafficMeter
 from esb.store.operator import route_figures
@@ -73,7 +76,8 @@ def _list_failing(bus: Bus) -> list[dict[str, str]]:
 
 
 async def read_graph(control: ControlBus, request: Mapping[str, Any]) -> Any:
-    """The systems and routes of the running configuration. `endings` are the cases that lead to no recipient."""
+    """The systems and routes of the running configuration, without logins. `endings` are the cases that lead to no
+    recipient."""
     graph = build_graph(control.config)
     endings = [
         {"route": route.name, "case": case.name, "outcome": case.outcome.kind}
@@ -81,4 +85,6 @@ async def read_graph(control: ControlBus, request: Mapping[str, Any]) -> Any:
         for case in route.cases
         if case.outcome is not None
     ]
-    return {"systems": graph.systems, "routes": graph.routes, "endings": endings}
+    systems = [replace(item, name=mask(item.name), about=mask(item.about)) for item in graph.systems]
+    routes = [replace(item, sources=[mask(source) for source in item.sources]) for item in graph.routes]
+    return {"systems": systems, "routes": routes, "endings": endings}

@@ -46,6 +46,7 @@ def send(route: str, body: Any, headers: tuple[str, ...], dry: bool, file: Path 
         "body": data,
         "headers": parse_headers(headers),
         "name": click.format_filename(body.name, shorten=True),
+        "actor": "",  # scripts send many messages: the journal has only those of users
     }
     response = call_api(file, "POST", "/inject", request, local=False, start_timeout=START_TIMEOUT_S)
     print_response(response, as_json, _print_accepted)
