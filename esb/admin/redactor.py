@@ -27,7 +27,7 @@ from esb.store.operator import dead_letters
 
 MAX_HEADER_CHARS: Final = 200
 """Characters of a header that are shown."""
-WITHHELD: Final = "(may repeat hidden values; esb messages show ID --unmask REASON shows it)"
+WITHHELD: Final = "(may repeat hidden values; esb messages show ID --unmask --why REASON shows it)"
 NO_RIGHT: Final = "(not shown: this needs the right to see payloads)"
 _SOURCE_FACTS: Final = frozenset({"name", "topic", "event", "size", "sha256"})
 """Fields of a source that say which message it is, and nothing of its content."""
