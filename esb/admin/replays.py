@@ -48,7 +48,8 @@ MAX_TRIED: Final = 200
 """Items of one store that a dry run plans; the replay plans each of the others before it sends it."""
 MAX_OUTPUTS: Final = 3
 """Outputs of one item that a dry run shows."""
-MAX_KEPT_IDS: Final = 20
+MAX_KEPT_IDS: Final = 50
+"""Ids of a selection that the record of a replay keeps: as many as can be ticked on a page."""
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9-]{0,63}")
 
 

@@ -176,6 +176,28 @@ async def test_quarantined_messages_that_still_fail_stay_and_the_others_go_out(t
         assert (run["phase"], run["skipped"], run["succeeded"], operator.arrived) == ("done", 1, 2, [1, 2])
 
 
+@pytest.mark.parametrize("kind", ["dead", "quarantine"])
+async def test_what_is_discarded_or_released_during_a_replay_is_not_sent_by_it(tmp_path: Path, kind: str) -> None:
+    async with operate(tmp_path) as operator:
+        if kind == "dead":
+            await operator.refuse(4)
+        else:
+            for number in range(4):
+                await operator.harness.send("orders", json.dumps({"nr": number}))
+                await operator.harness.advance(1)
+            await operator.harness.apply_config(CONFIG.replace('"body.id"', '"body.nr"'))
+        await operator.start(kind=kind, rate="1/d")
+        await operator.until(lambda run: run["succeeded"] == 1)
+        commands = operator.control.dead_letters
+        held = await commands.list({"kind": kind})
+        await commands.release({"kind": kind, "ids": [(held["deliveries"] or held["messages"])[0]["id"]]})
+        await commands.discard({"kind": kind, "all": True, "reason": "test orders"})
+        await operator.harness.advance(1)
+        operator.harness.clock.advance(86_400)
+        run = await operator.end()
+        assert (run["phase"], run["had"], run["skipped"], len(operator.arrived)) == ("done", 3, 0, 2)
+
+
 def test_a_replay_of_several_stores_runs_while_any_of_them_does() -> None:
     def merged(*phases: str) -> Any:
         return merge_values([{"replays": [{"name": "one", "phase": phase, "left": 1}]} for phase in phases])["replays"]

@@ -179,6 +179,14 @@ async def test_a_time_range_is_that_of_the_zone_of_the_bus(tmp_path: Path) -> No
         assert (await bus.client.post("/ui/held/dead/discard", data={"reason": "none is named"})).status == 400
 
 
+async def test_the_replay_of_ticked_items_offers_only_these_again(tmp_path: Path) -> None:
+    async with open_plant(tmp_path) as bus:
+        ticked, _ = [await order(bus, number, answer="422") for number in range(2)]
+        await bus.client.post("/ui/held/dead/replay", data={"ids": ticked, "name": "one"})
+        run = await (await bus.client.get("/replays/one")).json()
+        assert (run["selection"], run["command"]) == ({"ids": [ticked]}, f"esb dead replay {ticked} --through now")
+
+
 async def test_a_text_that_was_made_of_a_masked_or_an_older_body_is_refused(tmp_path: Path) -> None:
     async with open_plant(tmp_path) as bus:
         real = '{"iban": "DE0212", "n": 1}'

@@ -45,8 +45,9 @@ async def _render_dry_run(
 async def start(visit: Visit) -> web.Response:
     selection, form = await read_selection(visit), await visit.form()
     fields = {name: form.get(name) for name in ("name", "through", "rate", "wait", "reason", "configuration", "total")}
+    is_filter = bool(selection.fields) and "ids" not in selection.fields
     try:
-        found = await visit.post("/replays", **selection.parameters, **fields, all=bool(selection.fields))
+        found = await visit.post("/replays", **selection.parameters, **fields, all=is_filter)
     except Refused as error:
         return await _render_dry_run(visit, selection, form, error)
     missing = "; ".join(f"{item['name']}: {item['reason'] or item['state']}" for item in found.get("absent", ()))
