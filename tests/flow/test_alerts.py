@@ -259,6 +259,24 @@ async def test_an_alert_notifies_once_while_the_store_cannot_be_written(monkeypa
         assert [item["subject"] for item in (await bus.control.status({}))["alerts"]] == ["store"]
 
 
+async def test_checks_that_fail_for_minutes_are_an_incident_and_resolve_no_other() -> None:
+    async def unreadable(path: str) -> Any:
+        raise StoreError("the store cannot be read")
+
+    async with watched("dead = 1" + AT_ONCE) as bus:
+        await bus.send(422)
+        await bus.check()
+        for _ in range(2):  # the second watcher finds the incident of the first
+            bus.watcher = AlertWatcher(bus.bus, unreadable)
+            for seconds in (0, 5 * MINUTE, MINUTE):
+                with pytest.raises(StoreError):
+                    await bus.check(seconds)
+            titles = [json.loads(item.body)["title"] for item in bus.hook.seen]
+            assert titles == ["Target erp has dead letters: 1", "The alerts cannot be checked"]
+        bus.restart()
+        assert await bus.events() == ["ops resolved alerts"]
+
+
 async def test_a_missing_member_resolves_nothing_until_a_delivery_shows_that_the_target_works() -> None:
     async with watched("dead = 1\ndown = true" + AT_ONCE) as bus:
         await bus.send(422)
@@ -330,6 +348,18 @@ async def test_a_feed_that_never_began_is_silent() -> None:
     async with watched('routes = ["orders"]\nsilent = "1h"' + AT_ONCE) as bus:
         assert await bus.events() + await bus.events(HOUR) == []
         assert await bus.events(1) == ["ops opened source.orders"]
+        bus.restart()
+        assert await bus.events() == [], "a restart is no message"
+        await bus.send()
+        assert await bus.events() == ["ops resolved source.orders"]
+
+
+async def test_a_restart_does_not_resolve_a_silence_of_which_the_store_knows_only_the_hour() -> None:
+    async with watched('routes = ["orders"]\nsilent = "10m"' + AT_ONCE) as bus:
+        await bus.book(("2025-06-16T10:00+02:00", 1))
+        assert await bus.events() + await bus.events(11 * MINUTE) == ["ops opened source.orders"]
+        bus.restart()
+        assert await bus.events() + await bus.events(11 * MINUTE) == []
 
 
 MONDAYS = [("2025-03-10T09:00+01:00", 100), ("2025-03-17T09:00+01:00", 900), ("2025-03-24T09:00+01:00", 110)]

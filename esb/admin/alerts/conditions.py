@@ -206,6 +206,8 @@ def _check_silence(alert: Alert, route: Status, seen: Observation) -> Iterator[R
     name, limit = route["name"], alert.spec.silent
     if limit is None or seen.config.routes[name].off:
         return
+    if not seen.trends.has_heard(name):
+        yield Undecided(f"source.{name}", "silent")  # only a message ends a silence, and a restart does not
     hours, zone = _hours_of(alert, name, seen.config), bus_time_zone(seen.config)
     if route["paused"] or (hours is not None and not hours.is_open(seen.now, zone)):
         if seen.now - seen.trends.last_message(name) > limit:

@@ -29,6 +29,7 @@ class Trends:
         self._absent: list[str] = []
         self._steps: dict[str, deque[tuple[float, Attempts]]] = {}
         self._last: dict[str, tuple[int, float]] = {}
+        self._heard: set[str] = set()
 
     def add(self, status: Status, figures: Mapping[str, Any], now: float, keep_s: float) -> None:
         """Records one check. Totals jump when a member leaves or returns; such a step is not counted."""
@@ -45,7 +46,12 @@ class Trends:
             while steps and steps[0][0] <= now - keep_s:
                 steps.popleft()
         self._totals, self._absent = totals, absent
+        self._heard |= {route["name"] for route in status["routes"] if self._shows_message(route)}
         self._last = {route["name"]: self._find_last(route, now) for route in status["routes"]}
+
+    def _shows_message(self, route: Status) -> bool:
+        before = self._last.get(route["name"])
+        return bool(route.get("last")) or (before is not None and route["accepted"] > before[0])
 
     def _find_last(self, route: Status, now: float) -> tuple[int, float]:
         """The store may know only the hour. The time then counts from the end of it, or from the check that saw the
@@ -67,6 +73,10 @@ class Trends:
     def last_message(self, route: str) -> float:
         """The time since which the route has had no message."""
         return self._last[route][1]
+
+    def has_heard(self, route: str) -> bool:
+        """Whether `last_message` is the time of a message, and not only the latest time that one can have had."""
+        return route in self._heard
 
 
 def latest_message_time(route: Status, now: float) -> float | None:

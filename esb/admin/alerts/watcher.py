@@ -37,6 +37,8 @@ log = logging.getLogger("esb.alerts")
 
 IDLE_S: Final = 5.0
 """Seconds until the first alert of a new configuration is noticed."""
+BLIND_AFTER_S: Final = 300.0
+"""Seconds for which checks must fail until that is an incident. They fail while workers start, too."""
 MAX_SHARED: Final = 10
 """Incidents in one message to the other members."""
 _MESSAGE_KIND: Final = "incidents"
@@ -87,6 +89,7 @@ class AlertWatcher:
         self._trends = Trends()
         self._findings: dict[FindingKey, Finding] = {}
         self._incidents: dict[str, AlertIncident] = {}
+        self._failing_since: float | None = None
 
     async def run(self, released: asyncio.Event) -> None:
         """Checks until another worker takes over, or nothing is left to watch. A failed check is a problem in the
@@ -115,6 +118,30 @@ class AlertWatcher:
 
     async def check(self) -> None:
         """Checks all alerts once, and sends the notifications that are due. Raises EsbError."""
+        try:
+            await self._check_figures()
+        except Exception:
+            await self._report_failure()
+            raise
+        self._failing_since = None
+
+    async def _report_failure(self) -> None:
+        """Tells the channels of every alert that nothing is watched. The other incidents stay as they are."""
+        config, now = self._bus.config, self._bus.clock.now()
+        since = self._failing_since = now if self._failing_since is None else self._failing_since
+        if now - since < BLIND_AFTER_S:
+            return
+        with suppress(EsbError):
+            self._incidents = {item.id: item for item in await read_incidents(self._bus.store.query)} | self._incidents
+        title = "The alerts cannot be checked"
+        found = [
+            Finding(alert=name, subject=_JOB, kind="problem", title=title, command="esb status", since=since)
+            for name in config.alerts
+        ]
+        undecided = {finding.key for item in self._incidents.values() for finding in item.findings}
+        await self._notify(update_incidents(self._incidents.values(), found, undecided, config, now), (), config)
+
+    async def _check_figures(self) -> None:
         status, figures = await self._read("/status"), await self._read("/alerts/figures")
         config, now = self._bus.config, self._bus.clock.now()
         lacking = self._adopt_copies(figures["copies"])
@@ -122,6 +149,9 @@ class AlertWatcher:
         found, undecided = check_conditions(Observation(config, status, figures, self._trends, now))
         self._findings = {item.key: item for item in date_findings(found, self._findings, now)}
         updated = update_incidents(self._incidents.values(), self._findings.values(), undecided, config, now)
+        await self._notify(updated, lacking, config)
+
+    async def _notify(self, updated: Sequence[AlertIncident], lacking: Collection[str], config: Config) -> None:
         await self._save(updated, lacking)
         async with asyncio.TaskGroup() as tasks:
             for channel in {notice.channel for item in updated for notice in item.unsent}:
