@@ -191,7 +191,9 @@ async def test_a_text_that_was_made_of_a_masked_or_an_older_body_is_refused(tmp_
     async with open_plant(tmp_path) as bus:
         real = '{"iban": "DE0212", "n": 1}'
         name = await send(bus, "files", real, "422")
-        (letter,) = (await (await bus.client.get("/held/dead/show")).json())["letters"]
+        plain = await send(bus, "files", "1;Huber", "422")
+        assert "other letters are saved as UTF-8" in await bus.text(f"/ui/held/dead/item/{plain}")
+        (letter, _) = (await (await bus.client.get("/held/dead/show")).json())["letters"]
         masked = letter["failing"]["text"]
 
         async def save(text: str, seen: str) -> int:
