@@ -200,6 +200,9 @@ def replay_command(kind: str) -> click.Command:
         With --through the messages are planned again. With --through or --rate they are sent slowly at first, and
         sending stops when one fails again. --diff only shows the old error and the new output."""
         has_rate = context.get_parameter_source("rate") is not ParameterSource.DEFAULT
+        if delivered and (through or diff or has_rate):
+            unused, used = ("--delivered", "--through or --diff") if through or diff else ("--rate", "--delivered")
+            print_line(f"! {unused} has no effect with {used}; for delivered items: esb messages replay", err=True)
         if through or diff or (has_rate and not delivered):
             require_selection(selection)
             request = {"kind": kind, **selection_fields(**selection)}

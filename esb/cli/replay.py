@@ -149,11 +149,13 @@ def run_replay(
             else ""
         )
         raise CommandError(f"there is nothing to replay{hint}", 1)
+    trials, has_more = trials[:MAX_DELIVERIES], len(trials) > MAX_DELIVERIES
     ready = [item for item in trials if is_sent(item, request["kind"])]
     response: dict[str, Any] = {
         "deliveries": [trial_json(item) for item in trials],
         "counts": count_verdicts(trials),
         "others": others,
+        "has_more": has_more,
     }
     if options.diff:
         response["next"] = f"{command} --through {options.through}" if ready else "esb status"
@@ -167,7 +169,9 @@ def run_replay(
         response |= _send(file, request, ready, options)
         more = " --first-time" if request["kind"] == "delivered" else ""
         more += "" if options.rate == DEFAULT_RATE else f" --rate {shlex.quote(options.rate)}"
-        response["next"] = f"{command} --through {options.through}{more}" if response["left"] else "esb status"
+        response["next"] = (
+            f"{command} --through {options.through}{more}" if response["left"] or has_more else "esb status"
+        )
         if response["open"] and response["open"][0]["target"]:
             response["next"] = f"esb waiting --target {response['open'][0]['target']}"
     print_response(response, as_json, _print_trials if options.diff else _print_outcome)
@@ -228,7 +232,7 @@ def _try_deliveries(
         raise CommandError(str(error), 2) from error
     except StoreError as error:
         raise CommandError(f"{error.code} {error}", 3) from error
-    return sorted(trials, key=lambda item: (item.accepted_at, item.id))[:MAX_DELIVERIES], others
+    return sorted(trials, key=lambda item: (item.accepted_at, item.id)), others
 
 
 async def _read_trials(
@@ -240,7 +244,7 @@ async def _read_trials(
     from esb.routing.dry_run.failed_deliveries import read_stored, try_stored
     from esb.routing.dry_run.replan import open_replanner
 
-    rows = [(item.row, item.is_message) for item in reader.query(select_items, request, MAX_DELIVERIES)]
+    rows = [(item.row, item.is_message) for item in reader.query(select_items, request, MAX_DELIVERIES + 1)]
     stored = (item for row in rows for item in reader.query(read_stored, store, [row]))
     watchdog = Watchdog(float(config.bus.step_timeout))
     with watchdog.watching():
@@ -312,6 +316,8 @@ def _print_counts(response: Any) -> None:
     for verdict, n in response["counts"].items():
         warning = ", and may fail again" if verdict == "same" and may_fail_again else ""
         print_line(f"{n} {VERDICT_WORDS[verdict]}{warning}")
+    if response["has_more"]:
+        print_line(f"! only the oldest {MAX_DELIVERIES:,} are taken by one command; the selection has more")
     print_other_nodes(response["others"], "the same command")
 
 

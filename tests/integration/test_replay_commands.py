@@ -133,6 +133,24 @@ def test_the_first_that_fails_again_ends_a_replay_and_the_others_stay(shop: Shop
     assert shop.json("account")["balanced"]
 
 
+def test_a_replay_of_more_than_one_command_takes_says_so(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("esb.cli.replay.MAX_DELIVERIES", 1)
+    names = shop.dead(16, 17)
+    plan = shop.mend()
+    said = shop.call("dead", "replay", "--all", "--through", plan)
+    assert (said.exit_code, "! only the oldest 1 are taken" in said.output) == (0, True), said.output
+    assert f"next: esb dead replay --all --through {plan}" in said.output
+    assert shop.held() == {names[1]}
+    assert shop.json("dead", "replay", "--all", "--through", plan)["has_more"] is False
+
+
+@pytest.mark.parametrize("option", [("--rate", "1/s"), ("--through", "sent")])
+def test_an_option_that_does_not_go_with_delivered_is_told(shop: Shop, option: tuple[str, str]) -> None:
+    said = shop.call("dead", "replay", "--until", "2001-01-01", "--delivered", *option)
+    assert "has no effect with" in said.stderr
+    assert "esb messages replay" in said.stderr
+
+
 def test_a_slow_target_has_not_failed_and_is_told_as_slow(shop: Shop) -> None:
     names = shop.dead(18, 19)
     plan = shop.mend()
