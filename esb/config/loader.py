@@ -146,6 +146,7 @@ class ConfigBuilder:
         self._check_default_retry(defaults, retry)
         targets = {name: read_target(context, name, value) for name, value in self._subsections("target")}
         routes = {name: read_route(context, name, value) for name, value in self._subsections("route")}
+        channels = read_channels(self._subsections("notify"), secrets, self._diagnostics)
         full_hash, stable_hash, contracts_hash = self._files.compute_hashes(self._registry)
         config = Config(
             file=self._file,
@@ -167,8 +168,8 @@ class ConfigBuilder:
             decisions=self._read_csv_sections("decision", read_decision),
             topics=read_topics(self._subsections("topic"), context),
             routes=routes,
-            alerts=read_alerts(self._subsections("alert"), context),
-            channels=read_channels(self._subsections("notify"), secrets, self._diagnostics),
+            alerts=read_alerts(self._subsections("alert"), channels, context),
+            channels=channels,
             tests=read_tests(self._merged.get("test", []), routes, targets, context),
             probes=read_probes(self._merged.get("probe", []), routes, targets, context),
             waivers=self._read_list("waive", lambda item, place: read_waiver(item, place, self._diagnostics)),

@@ -160,6 +160,18 @@ async def test_repeats_are_folded_until_a_reminder_an_escalation_or_something_wo
         assert await bus.events() == ["ops resolved target.erp", "pager resolved target.erp"]
 
 
+@pytest.mark.parametrize(
+    ("escalation", "notified"), [("", ("ops", "pager")), ('escalate = { after = "1h", notify = ["pager"] }', ("ops",))]
+)
+async def test_an_alert_without_notify_has_all_channels_but_those_of_its_escalation(
+    escalation: str, notified: tuple[str, ...]
+) -> None:
+    async with open_harness(
+        TABLE.format(url="http://127.0.0.1:1", alert=f"dead = 1\n[alert.all]\ndead = 1\n{escalation}")
+    ) as bus:
+        assert bus.bus.config.alerts["all"].spec.notify == notified
+
+
 async def test_a_condition_that_flaps_stays_one_incident() -> None:
     async with watched('quarantined = 1\nfor = "0"') as bus:
         await bus.send(body="{")

@@ -32,7 +32,7 @@ class Escalation(Struct, frozen=True, forbid_unknown_fields=True):
 class AlertSpec(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """One `[alert.NAME]`. Without `routes` and `targets` it watches all of them."""
 
-    notify: tuple[str, ...]
+    notify: tuple[str, ...] = ()
     routes: tuple[str, ...] = ()
     targets: tuple[str, ...] = ()
     down: bool = False

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any, Final
 from urllib.parse import urlsplit
+
+from msgspec.structs import replace
 
 from esb.config.model import Config, Place
 from esb.config.policies.alerts import CHANNEL_KINDS, CONDITIONS, Alert, AlertSpec, Channel, mail_addresses
@@ -34,13 +36,17 @@ Mistake = tuple[Place, str, str]
 """The keys below the section, the message and the hint."""
 
 
-def read_alerts(found: Sections, context: ParseContext) -> dict[str, Alert]:
-    """The alerts whose values have the right types."""
+def read_alerts(found: Sections, channels: Collection[str], context: ParseContext) -> dict[str, Alert]:
+    """The alerts whose values have the right types. One without `notify` gets all channels but those of its
+    escalation."""
     alerts = {}
     for name, value in found:
         place: Place = ("alert", name)
         values.check_name(name, place, context.diagnostics)
         if (spec := values.convert(value, AlertSpec, place, context.diagnostics)) is not None:
+            if "notify" not in value:
+                later = () if spec.escalate is None else spec.escalate.notify
+                spec = replace(spec, notify=tuple(channel for channel in channels if channel not in later))
             hours = read_window(context, SectionReader(value, place, context.diagnostics), place)
             alerts[name] = Alert(name, spec, hours)
             _report(place, _alert_mistakes(spec, value), context.diagnostics)
