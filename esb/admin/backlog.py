@@ -6,6 +6,8 @@ from collections.abc import Mapping, Sequence
 from time import time
 from typing import Any
 
+from msgspec.structs import replace
+
 from esb.admin.redactor import Redactor, masking_redactor
 from esb.admin.request_parsing import parse_limit
 from esb.admin.serializers import delivery_json, format_time, message_json
@@ -17,7 +19,7 @@ from esb.runtime.bus import Bus
 from esb.store.operator import message_queries, waiting_queries
 from esb.store.outbox import engine_queries
 from esb.store.outbox.aggregates import read_open_groups
-from esb.store.records import StoredPause
+from esb.store.records import StoredPause, is_slip
 
 
 class Backlog:
@@ -82,13 +84,16 @@ class Backlog:
         self, row: message_queries.DeliveryRow, halts: Mapping[str, Halt], redactor: Redactor
     ) -> dict[str, Any]:
         """A delivery with the reason why it waits."""
-        ahead = None
+        ahead, spec = None, self._config.targets.get(row.target)
         if row.due is None and row.order_key is not None and row.state == "due":
             ahead = await self._query(waiting_queries.first_in_line, row.target, row.order_key)
+            if not is_slip(row.order_key):
+                order_by = "" if spec is None else str(spec.order_by)
+                row = replace(row, order_key=redactor.redact_order_key(order_by, row.order_key))
         waits = explain_delivery(
             row,
             halts.get(row.target) or self._removed_halt(row.target),
-            self._config.targets.get(row.target),
+            spec,
             None if ahead is None or ahead[0] == row.id else ahead,
             self._now,
             in_progress=self._is_in_progress(row),

@@ -149,6 +149,10 @@ class Redactor:
             for name, value in keys.items()
         }
 
+    def redact_order_key(self, order_by: str, key: str) -> str:
+        """The order key of a delivery. It is hidden when it is made of a hidden field."""
+        return self._redact_key("", order_by, key)
+
     def shows_key(self, route: str, keys: Mapping[str, str], key: str) -> bool:
         """Whether a key that is not hidden has this value, given as `NAME=VALUE` or alone."""
         return any(
@@ -211,6 +215,9 @@ class WithholdingRedactor(Redactor):
 
     def redact_example(self, text: str) -> str:
         return text and NO_RIGHT
+
+    def redact_order_key(self, order_by: str, key: str) -> str:
+        return HIDDEN
 
     def redact_tree(self, value: Any) -> Any:
         return NO_RIGHT

@@ -52,6 +52,19 @@ async def test_failed_attempts_and_replays_quote_values_only_with_the_right(tmp_
         assert "the 'second' try" in await read(bus, "vera", "/replays")
 
 
+@pytest.mark.parametrize(("field", "user"), [("iban", "ada"), ("name", "vera")])
+async def test_an_order_key_is_hidden_like_the_field_that_it_is_made_of(tmp_path: Path, field: str, user: str) -> None:
+    config = CONFIG.replace('memory = "erp"', f'memory = "erp"\norder_by = "{{body.{field}}}"')
+    async with open_page_bus(tmp_path, config + 'do = [{ read = "json" }]\n' + USERS) as bus:
+        bus.harness.targets["erp"].answer("down for 1h")
+        for _ in range(2):
+            await bus.harness.send("orders", json.dumps({field: "Zaunkoenig"}))
+            await bus.harness.settled()
+        for path in ("/waiting", "/ui/targets/erp"):
+            text = await read(bus, user, path)
+            assert ("with the same order key" in text, "Zaunkoenig" in text) == (True, False)
+
+
 async def test_a_probe_quotes_the_last_error_only_with_the_right(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
