@@ -166,6 +166,13 @@ async def test_the_page_that_a_problem_leads_to_shows_it(tmp_path: Path, compone
         assert "it has gone wrong" in await bus.text(path)
 
 
+async def test_no_page_with_states_is_calm_while_the_whole_bus_fails(tmp_path: Path) -> None:
+    async with open_bus(tmp_path) as bus:
+        await bus.client.post("/drain", json={}, raise_for_status=True)
+        for path in ("/ui/map", "/ui/routes/orders", "/ui/targets/erp"):
+            assert "The bus accepts no messages" in await bus.text(path), path
+
+
 async def test_the_map_has_sources_cases_and_targets_with_rates_and_states(tmp_path: Path) -> None:
     async with open_bus(tmp_path) as bus:
         await send(bus, "orders", 2)

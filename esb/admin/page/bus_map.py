@@ -23,8 +23,9 @@ async def show_map(visit: Visit) -> web.Response:
     shown = sorted(routes[paging.start : paging.end], key=lambda row: place[row.name])  # a new state moves no box
     drawing = draw_map(await visit.get("/graph"), overview, shown)
     return visit.render(
-        "map.html", drawing=drawing, width=WIDTH, columns=COLUMNS, text=text, paging=paging, count=len(routes)
-    )
+        "map.html", drawing=drawing, width=WIDTH, columns=COLUMNS, text=text, paging=paging, count=len(routes),
+        problems=[item for item in overview.problems if item.stops_bus], status=overview.status,
+    )  # fmt: skip
 
 
 PAGES = (Page("GET", "/ui/map", show_map, is_live=True),)

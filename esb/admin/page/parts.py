@@ -36,7 +36,8 @@ async def read_part(visit: Visit, scope: Scope) -> dict[str, Any]:
     problems = [
         item
         for item in overview.problems
-        if item.component == f"{scope}.{name}"
+        if item.stops_bus
+        or item.component == f"{scope}.{name}"
         or (scope == "route" and any(route["name"] == name for route in item.routes))
     ]
     return {

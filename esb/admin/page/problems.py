@@ -50,6 +50,11 @@ class Problem(Struct, frozen=True, kw_only=True):
     messages: int = 0
     impact: str = ""
 
+    @property
+    def stops_bus(self) -> bool:
+        """Whether it holds up the messages of all routes and targets."""
+        return self.severity == "failing" and self.component in ("bus", "store")
+
 
 def list_problems(status: Values, traffic: Values, held: Mapping[str, Sequence[Values]]) -> list[Problem]:
     """The worst first: by severity, then by the number of messages. `held` has the groups of each kind."""
