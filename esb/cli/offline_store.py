@@ -8,7 +8,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from esb.admin.backup import back_up_workers
+from esb.admin.backup import back_up_workers, describe_backup, parse_folder
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import ENDPOINTS
 from esb.admin.merge_responses import merge_values
@@ -19,8 +19,11 @@ from esb.cluster.nodes.member_list import Member, MemberList
 from esb.config.model import Config
 from esb.errors import StoreLocked
 from esb.store import open_reader, open_store
+from esb.store.backup import back_up
 from esb.store.cluster import members
+from esb.store.sqlite import migrations
 from esb.store.sqlite.locations import find_stores
+from esb.store.sqlite.open_checks import lock_folder
 
 
 async def call_stores(config: Config, method: str, path: str, request: Mapping[str, Any]) -> Any:
@@ -70,7 +73,21 @@ async def _call_store(config: Config, method: str, path: str, request: Mapping[s
         with open_read_access(config.data_folder) as access:
             return await endpoint.handler(ControlBus(config, access, None), request)
     try:
+        if path == "/backup" and _is_older(config.data_folder):
+            return _back_up_unchanged(config.data_folder, parse_folder(request))
         async with open_store(config.data_folder, clock=SystemClock()) as store:
             return await endpoint.handler(ControlBus(config, writable_access(store), None), request)
     except StoreLocked as error:
         raise ConnectionError(str(error)) from error
+
+
+def _is_older(data: Path) -> bool:
+    with open_reader(data) as reader:
+        return reader.query(migrations.needs_migration)
+
+
+def _back_up_unchanged(data: Path, place: Path) -> dict[str, Any]:
+    """Opening the store would migrate it, and the esb that wrote it could then restore neither it nor the copy."""
+    with lock_folder(data):
+        back_up(data, place, SystemClock().now())
+    return describe_backup(place)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import sqlite3
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -175,6 +177,9 @@ async def test_an_older_store_is_read_while_stopped_and_migrated_at_the_start(tm
     content = file.read_bytes()
     assert await read_all() == before
     assert "delivered by" in await command(tmp_path, "trace", uid)
+    await command(tmp_path, "backup", str(tmp_path / "before-upgrade"))
+    with closing(sqlite3.connect(tmp_path / "before-upgrade" / "esb.db")) as copy:
+        assert copy.execute("PRAGMA user_version").fetchone() == (11,), "the older esb can restore it"
     assert file.read_bytes() == content
     async with open_bus(tmp_path) as bus:
         assert (await delivery_of(bus, uid))["sent"] is None

@@ -126,6 +126,11 @@ def check_version(db: sqlite3.Connection, file: Path) -> None:
         )
 
 
+def needs_migration(db: sqlite3.Connection) -> bool:
+    """Whether an older esb wrote the store."""
+    return bool(db.execute("PRAGMA user_version").fetchone()[0] < schema_version())
+
+
 def add_stand_ins(db: sqlite3.Connection) -> None:
     """Lets a reading connection run today's queries on a store of an older version. The file is not changed."""
     script = ""
