@@ -144,7 +144,7 @@ async def compare_throughput(folder: Path, served: Served, runs: int, seconds: f
 
 async def measure(folder: Path, served: Served, *, is_quick: bool) -> None:
     await send_to_each_route(served.port)
-    for path in ("/", "/ui/map"):
+    for path in ("/", "/ui/map", "/ui/routes/r7", "/ui/targets/t3"):
         await time_page(folder, served.process.pid, path)
     await compare_throughput(folder, served, 1 if is_quick else 4, 10)
 

@@ -7,10 +7,10 @@ import asyncio
 import base64
 import logging
 import shutil
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from time import time
-from typing import Any, get_args
+from typing import Any, TypeVar, get_args
 
 from esb.admin.alerts.records import channel_problems, incident_json, read_incidents
 from esb.admin.backlog import Backlog
@@ -32,7 +32,7 @@ from esb.admin.request_parsing import (
     parse_limit,
     parse_time,
 )
-from esb.admin.route_activity import read_activity
+from esb.admin.route_activity import list_route_recipients, read_activity
 from esb.admin.sent_view import describe_sent
 from esb.admin.serializers import body_json, decode_decision, format_time, message_json, to_plain, with_whole_size
 from esb.admin.store_access import StoreAccess
@@ -52,9 +52,12 @@ from esb.runtime.target_probe import diagnose_target
 from esb.store import DeadLetterRecord, OperatorAction
 from esb.store.operator import dead_letter_queries, dead_letters, message_queries, waiting_queries
 from esb.store.operator.message_queries import MessageRow
+from esb.store.operator.route_figures import AcceptedCounter
 from esb.store.outbox import accounting, engine_queries, repairs, sent_records, shadow_answers
 from esb.store.quality import field_profile
 from esb.store.records import MessageState
+
+T = TypeVar("T")
 
 
 class ControlBus:
@@ -69,7 +72,9 @@ class ControlBus:
         )
         self.access = access
         self.query = access.query
+        self.accepted = AcceptedCounter()
         self._routers: dict[tuple[str, str], Router | None] = {}
+        self._derived: dict[Callable[[Config], Any], tuple[Config, Any]] = {}
 
     @property
     def config(self) -> Config:
@@ -85,6 +90,15 @@ class ControlBus:
     def backlog(self) -> Backlog:
         """The backlog by the current configuration."""
         return Backlog(self.config, self.access, self.bus)
+
+    def derive(self, build: Callable[[Config], T]) -> T:
+        """The result of a pure function of the configuration, kept until that changes. Callers must not change it."""
+        config = self.config
+        if build not in self._derived or self._derived[build][0] is not config:
+            self._derived = {key: item for key, item in self._derived.items() if item[0] is config}
+            self._derived[build] = (config, build(config))
+        result: T = self._derived[build][1]
+        return result
 
     async def redactor(self, request: Mapping[str, Any], object: str) -> Redactor:
         """The redactor for a response about this object."""
@@ -126,9 +140,7 @@ class ControlBus:
 
     async def _drift_problems(self) -> list[dict[str, str]]:
         """Routes whose messages differ from the usual ones. The bus stays ready."""
-        drift = {
-            route: item.news for route, item in (await self.query(field_profile.read_baselines)).items() if item.news
-        }
+        drift = await self.query(field_profile.read_news)
         do = "esb quality"
         return [
             {"component": f"drift.{route}", "state": "degraded", "reason": f"{'; '.join(news)}: {do}"}
@@ -195,6 +207,7 @@ class ControlBus:
                 {
                     **self._route_status(name, totals.get(name), pauses, sources.get(name, ())),
                     **activity.get(name, {}),
+                    "to": list(self.derive(list_route_recipients)[name]),
                     "repaired": repaired.get(name, {}),
                 }
                 for name in self.config.routes
@@ -356,7 +369,7 @@ class ControlBus:
 
     async def check_known(self, kind: str, name: Any) -> None:
         """Raises UnknownName for a route or target that is neither in the configuration nor in the store."""
-        if not name:
+        if not name or str(name) in (self.config.routes if kind == "route" else self.config.targets):
             return
         if kind == "route":
             stored = {item.route for item in await self.query(message_queries.routes)}

@@ -26,7 +26,7 @@ def hide_in_reasons(response: Any, is_reason: bool = False) -> Any:
     if isinstance(response, list):
         return [hide_in_reasons(item, is_reason) for item in response]
     if isinstance(response, Mapping):
-        return {key: hide_in_reasons(item, _is_reason(key, response)) for key, item in response.items()}
+        return {key: item and hide_in_reasons(item, _is_reason(key, response)) for key, item in response.items()}
     return response
 
 

@@ -30,7 +30,11 @@ async def read_activity(config: Config, query: Query, bus: Bus | None, now: floa
             "last_hour": rough.get(name),
             "next_run": next_runs.get(name),
             "review_overdue": is_review_overdue(route, today),
-            "to": sorted(list_recipients(route, config)),
         }
         for name, route in config.routes.items()
     }
+
+
+def list_route_recipients(config: Config) -> dict[str, list[str]]:
+    """The names of all that each route sends to."""
+    return {name: sorted(list_recipients(route, config)) for name, route in config.routes.items()}

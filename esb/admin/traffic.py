@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.serializers import format_time
+from esb.config.model import Config
 from esb.config.sections.expressions import bus_time_zone
 from esb.config.tools.graph import build_graph
 from esb.redaction import mask
@@ -31,7 +32,7 @@ async def read_traffic(control: ControlBus, request: Mapping[str, Any]) -> Any:
         hour=0, minute=0, second=0, microsecond=0
     )
     routes, targets, links = _no_figures(), _no_figures(), _no_figures()
-    today = await control.query(route_figures.count_accepted, math.ceil(midnight.timestamp() / HOUR_S))
+    today = await control.query(control.accepted.count, math.ceil(midnight.timestamp() / HOUR_S))
     for name, count in today.items():
         routes[name]["today"] = count
     for name, item in (await control.query(route_figures.read_oldest_open)).items():
@@ -78,10 +79,14 @@ def _list_failing(bus: Bus) -> list[dict[str, str]]:
 async def read_graph(control: ControlBus, request: Mapping[str, Any]) -> Any:
     """The systems and routes of the running configuration, without logins. `endings` are the cases that lead to no
     recipient."""
-    graph = build_graph(control.config)
+    return control.derive(_describe_graph)
+
+
+def _describe_graph(config: Config) -> dict[str, Any]:
+    graph = build_graph(config)
     endings = [
         {"route": route.name, "case": case.name, "outcome": case.outcome.kind}
-        for route in control.config.routes.values()
+        for route in config.routes.values()
         for case in route.cases
         if case.outcome is not None
     ]

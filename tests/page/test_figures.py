@@ -97,6 +97,23 @@ async def test_a_route_shows_its_figures_and_today_begins_at_local_midnight(tmp_
         assert (returns["State"], returns["Route and owner"]) == ("target paused", "returns <b>Service</b>")
 
 
+async def test_each_request_has_the_counts_of_its_moment(tmp_path: Path) -> None:
+    async with open_bus(tmp_path) as bus:
+
+        async def read_today() -> list[str]:
+            return [(await read_row(bus, f"route-{name}"))["Today"] for name in ("orders", "copies", "returns")]
+
+        assert await read_today() == ["0", "0", "0"]
+        await send(bus, "orders", 2)
+        assert await read_today() == ["2", "2", "0"]
+        await send(bus, "returns")
+        assert await read_today() == ["2", "2", "1"]
+        await bus.harness.advance(15 * 60)
+        assert await read_today() == ["0", "0", "0"]
+        await send(bus, "returns")
+        assert await read_today() == ["0", "0", "1"]
+
+
 async def test_the_curve_has_each_minute_of_half_an_hour_also_for_messages_of_other_routes(tmp_path: Path) -> None:
     async with open_bus(tmp_path) as bus:
 
@@ -184,6 +201,18 @@ async def test_the_map_has_sources_cases_and_targets_with_rates_and_states(tmp_p
         "erp: paused, 2/min · 1 waiting", "archive: ok, 3/min",
     }  # fmt: skip
     assert filtered.xpath("//svg/a/@href") == ["/ui/routes/orders", "/ui/routes/copies", "/ui/targets/archive"]
+
+
+async def test_the_map_and_the_recipients_follow_a_change_of_the_configuration(tmp_path: Path) -> None:
+    async with open_bus(tmp_path) as bus:
+
+        async def read_recipients() -> list[list[str]]:
+            responses = [json.loads(await bus.text(path)) for path in ("/status", "/graph")]
+            return [list(item["to"]) for found in responses for item in found["routes"] if item["name"] == "returns"]
+
+        assert await read_recipients() == [["erp"], ["erp"]]
+        await bus.harness.apply_config(CONFIG.replace('to = ["erp"]', 'to = ["archive"]'))
+        assert await read_recipients() == [["archive"], ["archive"]]
 
 
 async def test_many_routes_are_on_several_pages_with_the_worst_on_the_first(tmp_path: Path) -> None:

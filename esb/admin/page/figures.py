@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from functools import lru_cache
 from typing import Any, Final
 
 from msgspec import Struct
@@ -81,11 +82,12 @@ def build_overview(status: Values, traffic: Values, held: Mapping[str, Sequence[
     problems = list_problems(status, traffic, held)
     states, counts = _find_states(problems), _count_held(held)
     well = State("ok", "ok") if status["running"] else State("idle", "stopped")
+    nothing: Counter[str] = Counter()
 
     def list_rows(kind: str) -> list[Row]:
         figures = {item["name"]: item for item in traffic[f"{kind}s"]}
         rows = [
-            Row(name, states.get(key, well), item, figures.get(name, {}), counts.get(key, Counter()), now)
+            Row(name, states.get(key, well), item, figures.get(name, {}), counts.get(key, nothing), now)
             for item in status[f"{kind}s"]
             for name, key in [(item["name"], f"{kind}.{item['name']}")]
         ]
@@ -99,9 +101,14 @@ def build_overview(status: Values, traffic: Values, held: Mapping[str, Sequence[
 
 def read_rates(entry: Values, now: float) -> Rates:
     """The rates of an entry of `/traffic`."""
-    minutes, present = entry.get("minutes", {}), int(now // 60)
-    series = [minutes.get(str(minute), 0) for minute in range(present - KEPT_MINUTES, present)]
-    return Rates([*series, entry.get("last_minute", 0)], entry.get("attempts", 0), entry.get("failures", 0))
+    minutes = entry.get("minutes", {})
+    series = [minutes.get(name, 0) for name in _name_minutes_before(int(now // 60))]
+    return Rates((*series, entry.get("last_minute", 0)), entry.get("attempts", 0), entry.get("failures", 0))
+
+
+@lru_cache(1)
+def _name_minutes_before(present: int) -> Sequence[str]:
+    return [str(minute) for minute in range(present - KEPT_MINUTES, present)]
 
 
 def _find_states(problems: Sequence[Problem]) -> dict[str, State]:

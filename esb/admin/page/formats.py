@@ -70,7 +70,8 @@ def format_moment(moment: Moment, zone: tzinfo = UTC) -> str:
 def format_curve(values: Sequence[float], height: int) -> str:
     """The points of a line in SVG, one unit apart. The largest value is near the top."""
     scale = (height - 3) / (max(values, default=0) or 1)
-    return " ".join([f"{x},{height - 1 - value * scale:.1f}" for x, value in enumerate(values)])
+    heights = {value: f"{height - 1 - value * scale:.1f}" for value in set(values)}
+    return " ".join([f"{x},{heights[value]}" for x, value in enumerate(values)])
 
 
 def format_count(count: int, singular: str, plural: str = "") -> str:

@@ -93,10 +93,11 @@ def _stack(column: Column, count: int, middle: float) -> list[float]:
 
 def _describe(row: Row, waiting: int) -> str:
     """The rate, and the figure that matters most beside it."""
-    parts = [f"{format_number(row.rates.per_minute)}/min"]
+    rates = row.rates
+    parts = [f"{format_number(rates.per_minute)}/min"]
     parts += [f"{format_number(waiting)} waiting"] if waiting else []
     parts += [f"{format_number(held)} held"] if (held := sum(row.held.values())) else []
-    parts += [f"{format_percent(share)} errors"] if (share := row.rates.error_rate) else []
+    parts += [f"{format_percent(share)} errors"] if (share := rates.error_rate) else []
     return " · ".join(parts[:2])
 
 

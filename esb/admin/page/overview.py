@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 import re
 from collections.abc import Mapping
@@ -43,7 +44,7 @@ def parse_paging(text: str, count: int, size: int) -> Paging:
 
 async def read_overview(visit: Visit) -> Overview:
     """The problems and figures of the whole bus. Raises Refused."""
-    status, traffic = await visit.get("/status"), await visit.get("/traffic")
+    status, traffic = await asyncio.gather(visit.get("/status"), visit.get("/traffic"))
     held: dict[str, Any] = {
         kind: (await visit.get("/held/{kind}", kind=kind, limit=1, withhold="1"))["groups"]
         for kind in KINDS

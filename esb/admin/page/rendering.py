@@ -6,7 +6,7 @@ import hashlib
 import shlex
 from collections.abc import Mapping
 from datetime import tzinfo
-from functools import cache
+from functools import cache, lru_cache
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import quote, urlencode
@@ -71,10 +71,10 @@ def _environment() -> jinja2.Environment:
         auto_reload=False,
     )
     environment.filters["indent_json"] = formats.indent_json
-    environment.globals.update(url=url, command=command, static_url=static_url)
+    environment.globals.update(url=url, command=command, static_url=static_url, remember=lru_cache(None, typed=True))
     environment.filters.update(
         number=formats.format_number, percent=formats.format_percent, size=formats.format_size,
-        curve=formats.format_curve,
+        curve=formats.format_curve, largest=max,
         duration=formats.format_duration, counted=formats.format_count, age=_age, elapsed=_elapsed, moment=_moment,
     )  # fmt: skip
     environment.filters["body_text"] = readable_text

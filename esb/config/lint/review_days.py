@@ -18,7 +18,7 @@ def _review_day(route: RouteSpec) -> date | None:
 
 def is_review_overdue(route: RouteSpec, today: date) -> bool:
     """Whether `review_by` is a day before today."""
-    return (_review_day(route) or today) < today
+    return bool(route.review_by) and (_review_day(route) or today) < today
 
 
 def check_review_days(config: Config, today: date) -> Iterator[Problem]:

@@ -10,13 +10,16 @@ from msgspec import Struct
 
 from esb.store.outbox.accounting import IS_PROBE, PROBED_MESSAGES
 from esb.store.retention import HOUR_S
+from esb.store.sqlite.bulk_select import select_rows
 
 MAX_SEARCHED_ROWS = 2000
 """The newest messages that are searched. An index by route would slow down every commit."""
 
-_NEWEST = f"SELECT route, accepted_at, {IS_PROBE} FROM message ORDER BY id DESC LIMIT ?"
+_NEWEST = f"""SELECT route, max(id), accepted_at FROM (
+SELECT id, route, accepted_at, {IS_PROBE} AS is_probe FROM message ORDER BY id DESC LIMIT ?
+) WHERE NOT is_probe GROUP BY route"""
 _LAST_HOURS = f"""SELECT name, {HOUR_S} * (SELECT hour FROM account a WHERE book = 'messages' AND a.name = t.name
-AND (entry = 'accepted' OR entry LIKE 'made %') AND n > 0 ORDER BY hour DESC LIMIT 1)
+AND (entry = 'accepted' OR entry LIKE 'made %') AND n > 0 ORDER BY hour DESC LIMIT 1) AS at
 FROM account_total t WHERE book = 'messages' GROUP BY name"""
 _PROBED_ROUTES = f"""SELECT route FROM message WHERE {IS_PROBE}
 UNION ALL SELECT name FROM account_total WHERE book = '{PROBED_MESSAGES}'"""
@@ -39,18 +42,12 @@ def read_last_messages(
     db: sqlite3.Connection, routes: Collection[str], max_rows: int = MAX_SEARCHED_ROWS
 ) -> dict[str, LastMessage]:
     """The last message of each of these routes that ever had one. Probe messages are left out."""
-    hours: dict[str, float | None] = dict(db.execute(_LAST_HOURS))
+    hours: dict[str, float | None] = dict(select_rows(db, "name, at", _LAST_HOURS))
     hours.update({route: _read_last_hour(db, route) for (route,) in set(db.execute(_PROBED_ROUTES))})
     found = {route: LastMessage(at, False) for route in routes if (at := hours.get(route)) is not None}
-    missing = set(found)
-    with closing(db.execute(_NEWEST, (max_rows,))) as rows:
-        for route, at, is_probe in rows:
-            if route in missing and not is_probe:
-                missing.remove(route)
-                if at >= found[route].at:  # else later messages are pruned already
-                    found[route] = LastMessage(at, True)
-            if not missing:
-                break
+    for route, digits in select_rows(db, "route, quote(accepted_at)", _NEWEST, (max_rows,)):
+        if route in found and float(digits) >= found[route].at:  # else later messages are pruned already
+            found[route] = LastMessage(float(digits), True)
     return found
 
 

@@ -13,6 +13,7 @@ from esb.store.cluster import broker_sent
 from esb.store.outbox.accounting import ROUTE_FIGURES, TARGET_FIGURES
 from esb.store.outbox.engine_queries import next_due, oldest_accepted
 from esb.store.outbox.rows import HELD_STATES, Row, unpack_keys, unpack_texts, unpack_values
+from esb.store.sqlite.bulk_select import select_rows
 
 HeldQueue = Literal["dead", "parked", "quarantine"]
 """Where things wait for a person: failed deliveries, parked deliveries and messages, invalid data."""
@@ -359,14 +360,19 @@ def targets(db: sqlite3.Connection) -> list[TargetFigures]:
 def routes(db: sqlite3.Connection) -> list[RouteFigures]:
     """The counts of each route, pruned messages included, probe messages left out."""
     counts: dict[str, dict[str, int]] = {}
-    for name, entry, n in db.execute(ROUTE_FIGURES):
-        counts.setdefault(name, {})[entry] = n
+    for name, entry, n in select_rows(db, "name, entry, n", ROUTE_FIGURES):
+        entries = counts.setdefault(name, {})
+        entries[entry] = entries.get(entry, 0) + n
     return [_route_figures(name, found) for name, found in sorted(counts.items())]
 
 
 def _route_figures(name: str, entries: Mapping[str, int]) -> RouteFigures:
-    received = sum(n for entry, n in entries.items() if entry == "accepted" or entry.startswith("made "))
-    closed = {entry: n for entry, n in entries.items() if n and entry != "accepted" and not entry.startswith("made ")}
+    received, closed = 0, {}
+    for entry, n in entries.items():
+        if entry == "accepted" or entry.startswith("made "):
+            received += n
+        elif n:
+            closed[entry] = n
     return RouteFigures(route=name, came=received, open=received - sum(closed.values()), closed=closed)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing
@@ -10,16 +11,18 @@ from msgspec import Struct
 
 from esb.store.outbox.accounting import CLOSED_STATES, IS_PROBE, ORIGIN_ENTRIES, PROBED_MESSAGES
 from esb.store.retention import HOUR_S
+from esb.store.sqlite.bulk_select import select_rows
 
 MAX_SEARCHED_ROWS = 500
 """The rows that are searched at the head of each queue. An index by route would slow down every commit."""
 
 _ORIGINS = tuple(ORIGIN_ENTRIES.values())
-_ACCEPTED = f"""SELECT name, sum(n) FROM (
-SELECT name, (SELECT coalesce(sum(n), 0) FROM account a WHERE (a.book, a.name, a.entry) = (t.book, t.name, t.entry)
-AND hour >= :hour) AS n FROM account_total t WHERE book = 'messages' AND entry IN {_ORIGINS}
-UNION ALL SELECT route, -count(*) FROM message WHERE {IS_PROBE} AND accepted_at >= :hour * {HOUR_S} GROUP BY 1
-UNION ALL SELECT name, -n FROM account WHERE book = '{PROBED_MESSAGES}' AND hour >= :hour) GROUP BY 1"""
+_TOTALS = f"SELECT name, sum(n) AS n FROM account_total WHERE book = 'messages' AND entry IN {_ORIGINS} GROUP BY name"
+_ACCEPTED = f"""SELECT name, (SELECT coalesce(sum(n), 0) FROM account a
+WHERE (a.book, a.name, a.entry) = (t.book, t.name, t.entry) AND hour >= :hour) AS n FROM account_total t
+WHERE book = 'messages' AND entry IN {_ORIGINS} AND name IN (SELECT value FROM json_each(:routes))"""
+_PROBES = f"""SELECT route, count(*) FROM message WHERE {IS_PROBE} AND accepted_at >= :hour * {HOUR_S} GROUP BY 1
+UNION ALL SELECT name, sum(n) FROM account WHERE book = '{PROBED_MESSAGES}' AND hour >= :hour GROUP BY 1"""
 _COUNT_OPEN = f"sum(iif(entry IN {_ORIGINS}, n, iif(entry IN {CLOSED_STATES}, -n, 0)))"
 _OPEN = f"SELECT name, {_COUNT_OPEN} AS open FROM account_total WHERE book = 'messages' GROUP BY name HAVING open > 0"
 _OPEN_BY_HOUR = f"""SELECT hour, {_COUNT_OPEN} FROM account WHERE book = 'messages' AND name = ?
@@ -44,9 +47,34 @@ class OldestOpen(Struct, frozen=True):
     is_exact: bool
 
 
-def count_accepted(db: sqlite3.Connection, hour: int) -> dict[str, int]:
-    """The messages of each route in this hour and later. Probe messages are left out."""
-    return dict(db.execute(_ACCEPTED, {"hour": hour}))
+class AcceptedCounter:
+    """Counts the recent messages of each route of one store. The total of a route grows with each message, so that its
+    hours are added up again only when that has changed. For one thread."""
+
+    def __init__(self) -> None:
+        self._hour = 0
+        self._totals: dict[str, int] = {}
+        self._counts: dict[str, int] = {}
+
+    def count(self, db: sqlite3.Connection, hour: int) -> dict[str, int]:
+        """The messages of each route in this hour and later. Probe messages are left out."""
+        db.execute("SAVEPOINT accepted")  # totals, hours and probes are read as of one moment
+        try:
+            self._update(db, hour)
+            counts = dict(self._counts)
+            for name, n in db.execute(_PROBES, {"hour": hour}):
+                counts[name] = counts.get(name, 0) - n
+            return counts
+        finally:
+            if db.in_transaction:
+                db.execute("RELEASE accepted")
+
+    def _update(self, db: sqlite3.Connection, hour: int) -> None:
+        totals: dict[str, int] = dict(select_rows(db, "name, n", _TOTALS))
+        changed = {name: 0 for name, n in totals.items() if hour != self._hour or n != self._totals.get(name)}
+        for name, n in select_rows(db, "name, n", _ACCEPTED, {"hour": hour, "routes": json.dumps(list(changed))}):
+            changed[name] += n
+        self._hour, self._totals, self._counts = hour, totals, self._counts | changed
 
 
 def read_oldest_open(db: sqlite3.Connection, max_rows: int = MAX_SEARCHED_ROWS) -> dict[str, OldestOpen]:

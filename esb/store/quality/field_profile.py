@@ -34,6 +34,7 @@ VOLUME_FACTOR: Final = 5
 """An hour with this many times more, or fewer, messages is reported."""
 
 _SOURCE: Final = "drift."
+_BASELINES = "SELECT source, value FROM cursor WHERE source >= 'drift.' AND source < 'drift/'"
 _KEEP = """INSERT INTO cursor (source, name, value) VALUES (?, '', ?)
 ON CONFLICT (source, name) DO UPDATE SET value = excluded.value"""
 _VOLUME = """SELECT hour, n FROM account WHERE book = 'messages' AND name = ? AND entry = 'accepted' AND hour >= ?
@@ -163,8 +164,13 @@ _decode = msgspec.msgpack.Decoder(Baseline).decode
 
 def read_baselines(db: sqlite3.Connection) -> dict[str, Baseline]:
     """The baseline of each route."""
-    rows = db.execute("SELECT source, value FROM cursor WHERE source >= 'drift.' AND source < 'drift/'")
-    return {source.removeprefix(_SOURCE): _decode(value) for source, value in rows}
+    return {source.removeprefix(_SOURCE): _decode(value) for source, value in db.execute(_BASELINES)}
+
+
+def read_news(db: sqlite3.Connection) -> dict[str, dict[str, float]]:
+    """What is new, for each route that has anything. Baselines without that field are not decoded."""
+    rows = db.execute(f"{_BASELINES} AND instr(value, CAST('news' AS BLOB))")
+    return {source.removeprefix(_SOURCE): news for source, value in rows if (news := _decode(value).news)}
 
 
 def read_volumes(db: sqlite3.Connection, route: str, hour: int) -> dict[int, int]:
