@@ -57,7 +57,7 @@ class Rabbit:
 
     @property
     def pid(self) -> int:
-        """The process that leads the node's process group."""
+        """The process that leads the node's session."""
         assert self._process is not None
         return self._process.pid
 
@@ -81,12 +81,12 @@ class Rabbit:
         }
 
     def launch(self) -> None:
-        """Begins to start; `ready` waits for it."""
+        """Begins to start; `ready` waits for it. In the session of the tests it would start slowly while they are busy."""
         (self.folder / "pid").unlink(missing_ok=True)
         with (self.folder / "out").open("ab") as out:
             self._process = subprocess.Popen(
                 [program("rabbitmq-server")], env=self.environment, cwd=self.folder, stdin=subprocess.DEVNULL,
-                stdout=out, stderr=out, process_group=0,
+                stdout=out, stderr=out, start_new_session=True,
             )  # fmt: skip
 
     def ready(self) -> None:
