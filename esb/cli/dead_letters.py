@@ -203,6 +203,9 @@ def replay_command(kind: str) -> click.Command:
         if delivered and (through or diff or has_rate):
             unused, used = ("--delivered", "--through or --diff") if through or diff else ("--rate", "--delivered")
             print_line(f"! {unused} has no effect with {used}; for delivered items: esb messages replay", err=True)
+        elif has_rate and not (through or diff) and not call_api(file or context.obj, "GET", "/status")["running"]:
+            print_line("! --rate has no effect while the bus is stopped: all are sent when it starts", err=True)
+            has_rate = False
         if through or diff or (has_rate and not delivered):
             require_selection(selection)
             request = {"kind": kind, **selection_fields(**selection)}

@@ -242,6 +242,8 @@ def test_a_stopped_bus_shows_its_dead_from_the_store(tmp_path: Path) -> None:
     assert (shown["step"], shown["failing"]) == ("check", None)
     said = shop.call("quarantine", "export", quarantined, "--as", "failing")
     assert (said.exit_code, "the bus must run" in said.output) == (1, True)
+    said = shop.call("dead", "replay", "--all", "--rate", "1/s")
+    assert (said.exit_code, said.stdout, "--rate has no effect" in said.stderr) == (0, "1 released\n", True)
 
 
 def test_a_long_body_is_cut_unless_the_whole_is_asked_for(shop: Shop) -> None:
