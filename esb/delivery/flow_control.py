@@ -89,6 +89,7 @@ class FlowControl:
         self._refused_logins: deque[str] = deque(maxlen=REFUSED_LOGINS_LIMIT)
         self._suspects: deque[str] = deque(maxlen=MAX_SUSPECTS)
         self._rejected_in_a_row = self._failed_in_a_row = 0
+        self._owes_recovery_line = False
         self._last_failure = ""
         self._pauses: list[tuple[float, float | None]] = []
 
@@ -210,6 +211,7 @@ class FlowControl:
     def take_over(self, before: FlowControl) -> None:
         """Continues the pause of the lane that this one replaces. A pause with probes probes at once."""
         self._pauses = list(before._pauses)
+        self._owes_recovery_line = before._owes_recovery_line
         pause = before.pause
         if pause is not None and pause.by == BY_OPENING_HOURS:
             self._pauses[-1] = (self._pauses[-1][0], self._clock.now())  # its own window may be another
@@ -242,11 +244,13 @@ class FlowControl:
             log.info("target %s works again: resumed", self._name, extra={"event": "target.recovered"})
             self.resume()
             self._pause_store.clear_pause("target", self._name, by="bus")
-        elif self._refused_logins or self._rejected_in_a_row or self._failed_in_a_row:
-            self._circuit.record_success()
-            if self.failure_summary:
+        else:
+            if self._owes_recovery_line:  # not the count of failures: a resume resets that
                 log.warning("target %s works again", self._name, extra={"event": "target.recovered"})
-            self._reset_counts()
+            if self._refused_logins or self._rejected_in_a_row or self._failed_in_a_row:
+                self._circuit.record_success()
+                self._reset_counts()
+        self._owes_recovery_line = False
 
     @property
     def failure_summary(self) -> str:
@@ -282,6 +286,7 @@ class FlowControl:
             self._failed_in_a_row += 1
             self._last_failure = f"{failure.code} {failure.text[:200]}"
             if self._failed_in_a_row == FAILURES_BEFORE_WARNING:
+                self._owes_recovery_line = True
                 log.warning(
                     "target %s fails: %s; its deliveries wait and are retried",
                     self._name,

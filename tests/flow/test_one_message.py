@@ -161,6 +161,22 @@ async def test_a_target_that_fails_again_and_again_is_told_until_it_answers() ->
         assert len(bus.targets["erp"].taken) == 1
 
 
+async def test_the_log_has_the_recovery_of_a_target_that_was_paused_while_it_failed(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    async with open_harness(ORDERS) as bus:
+        bus.targets["erp"].answer(*["down"] * 3, "ok")
+        for number in range(3):
+            await bus.send("orders", json.dumps({"id": str(number), "total": 1, "country": "AT"}))
+        await bus.settled()
+        await bus.bus.pauses.pause("target", "erp", "maintenance")
+        await bus.bus.pauses.resume("target", "erp")
+        while len(bus.targets["erp"].taken) < 3:
+            await bus.advance(30)
+    events = [getattr(record, "event", "") for record in caplog.records]
+    assert [event for event in events if event.startswith("target.")] == ["target.failing", "target.recovered"]
+
+
 ONCE = (
     HEAD
     + """
