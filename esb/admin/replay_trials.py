@@ -131,6 +131,13 @@ def count_verdicts(trials: Sequence[DeliveryTrial]) -> dict[str, int]:
     return {verdict: n for verdict in VERDICT_WORDS if (n := sum(item.verdict == verdict for item in trials))}
 
 
+def count_replaced_edits(ready: Sequence[DeliveryTrial], through: str) -> int:
+    """The number of deliveries whose edited body a replay would replace."""
+    if through == "sent":
+        return 0
+    return sum(item.is_edited and item.verdict != "same" and bool(item.target) for item in ready)
+
+
 def trial_json(item: DeliveryTrial) -> dict[str, Any]:
     return {
         "id": item.id, "route": item.route, "target": item.target, "accepted": format_time(item.accepted_at),

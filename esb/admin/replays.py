@@ -18,6 +18,7 @@ from esb.admin.redactor import Redactor
 from esb.admin.replay_job import BATCH_ITEMS, Pace, ReplayJob, read_halts
 from esb.admin.replay_trials import (
     SELECTION_OPTIONS,
+    count_replaced_edits,
     count_verdicts,
     is_sent,
     open_planning,
@@ -71,7 +72,7 @@ async def preview_replay(control: ControlBus, request: Mapping[str, Any]) -> Any
         "last": format_time(items[-1].accepted_at) if items else None,
         "tried": len(trials),
         "ready": len(ready),
-        "replaces_edits": sum(item.is_edited and item.verdict != "same" and bool(item.target) for item in ready),
+        "replaces_edits": count_replaced_edits(ready, through),
         "counts": count_verdicts(trials),
         "deliveries": shown,
         "halts": [{"name": name, **halt} for name, halt in (await read_halts(control, ready)).items()],

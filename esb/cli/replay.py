@@ -20,6 +20,7 @@ from esb.admin.replay_trials import (
     VERDICT_WORDS,
     check_runs,
     check_through,
+    count_replaced_edits,
     count_verdicts,
     is_sent,
     select_items,
@@ -158,6 +159,7 @@ def run_replay(
         "has_more": has_more,
     }
     if options.diff:
+        response["replaces_edits"] = count_replaced_edits(ready, options.through)
         response["next"] = f"{command} --through {options.through}" if ready else "esb status"
         if request["kind"] not in ("delivered", "waiting") and all(item.verdict == "same" for item in ready):
             response["next"] = f"esb {request['kind']} show {trials[0].id}"  # the same content meets the same error
@@ -309,6 +311,8 @@ def _print_trials(response: Any) -> None:
     if len(response["deliveries"]) > MAX_SHOWN:
         print_line(f"... and {len(response['deliveries']) - MAX_SHOWN} more; --json shows all")
     _print_counts(response)
+    if count := response["replaces_edits"]:
+        print_line(f"! edited bodies that would be replaced: {count}; the replay starts from the message as it came in")
 
 
 def _print_counts(response: Any) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import json
 from collections import Counter
 from collections.abc import AsyncIterator, Callable
@@ -112,6 +113,24 @@ async def test_the_dry_run_shows_what_the_replay_then_sends(tmp_path: Path) -> N
         await operator.start(configuration=shown["configuration"])
         await operator.end()
         assert operator.erp.bodies == [item["outputs"][0]["body"]["text"].encode() for item in shown["deliveries"]]
+
+
+async def test_a_corrected_body_is_new_content_until_it_has_failed_too(tmp_path: Path) -> None:
+    async with operate(tmp_path) as operator:
+        await operator.refuse(2)
+        as_stored = {"kind": "dead", "through": "sent"}
+        name = (await preview_replay(operator.control, as_stored))["deliveries"][0]["id"]
+        await operator.harness.advance(1)
+        body = base64.b64encode(b'{"id":7}').decode()
+        await operator.control.dead_letters.edit({"kind": "dead", "id": name, "body": body})
+        shown = await preview_replay(operator.control, as_stored)
+        assert (shown["counts"], shown["replaces_edits"]) == ({"changes": 1, "same": 1}, 0)
+        assert (await preview_replay(operator.control, {"kind": "dead"}))["replaces_edits"] == 1
+        await operator.harness.advance(1)
+        operator.erp.answer("422")
+        await operator.start(through="sent", ids=[name], all=False)
+        await operator.end()
+        assert (await preview_replay(operator.control, as_stored))["counts"] == {"same": 2}
 
 
 async def test_a_second_request_and_a_second_replay_send_nothing_twice(tmp_path: Path) -> None:

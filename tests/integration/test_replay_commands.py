@@ -120,6 +120,16 @@ def test_a_group_is_shown_with_what_a_plan_makes_of_it_then_released_with_its_id
     assert shop.json("account")["balanced"]
 
 
+def test_a_comparison_warns_that_a_correction_would_be_replaced(shop: Shop, tmp_path: Path) -> None:
+    (name,) = shop.dead(9)
+    corrected = tmp_path / "corrected.json"
+    corrected.write_text('{"id":9,"currency":"CHF"}')
+    shop.json("dead", "edit", name, str(corrected))
+    assert "would be replaced: 1;" in shop.call("dead", "replay", name, "--diff").output
+    assert "would be replaced" not in shop.call("dead", "replay", name, "--through", "sent", "--diff").output
+    assert shop.json("dead", "replay", name, "--through", "sent")["replayed"] == 1
+
+
 def test_the_first_that_fails_again_ends_a_replay_and_the_others_stay(shop: Shop) -> None:
     names = shop.dead(11, 12, 13, 14, 15)
     plan = shop.mend()

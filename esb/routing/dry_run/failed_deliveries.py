@@ -18,6 +18,7 @@ from esb.routing.dry_run.impact import FAILED_STATES
 from esb.routing.dry_run.replan import PlanResult, Replanner
 from esb.routing.shadow_comparison import planned_values
 from esb.store.operator.dead_letter_queries import DeadLetter, read_by_row
+from esb.store.operator.message_queries import last_action_times
 from esb.store.operator.replay import EncodedOutput
 from esb.store.outbox.engine_queries import messages_with_answers
 from esb.store.outbox.rows import DeliveryParams
@@ -48,12 +49,19 @@ class DeliveryTrial(Struct, frozen=True, kw_only=True):
 
 
 class StoredItem(Struct, frozen=True):
-    """All that a trial needs of a store. `sent` is None for a message that ended in planning."""
+    """All that a trial needs of a store. `sent` is None for a message that ended in planning. `edited_at` is the time
+    of the last edit of a delivery."""
 
     letter: DeadLetter
     message: OpenMessage
     sent: StoredDelivery | None
     store: Path
+    edited_at: float | None = None
+
+    @property
+    def has_unsent_edit(self) -> bool:
+        """Whether the body was edited after the delivery ended."""
+        return self.edited_at is not None and self.letter.ended_at is not None and self.edited_at > self.letter.ended_at
 
 
 def read_stored(db: sqlite3.Connection, store: Path, rows: Sequence[tuple[int, bool]]) -> list[StoredItem]:
@@ -65,7 +73,8 @@ def read_stored(db: sqlite3.Connection, store: Path, rows: Sequence[tuple[int, b
             sent = None if is_message else read_deliveries(db, (row,))[0]
             (message,) = messages_with_answers(db, [sent.message if sent else row], partial(Path, store, "bodies"))
             found.append(StoredItem(letter, message, sent, store))
-    return found
+    edits = last_action_times(db, "edit", [f"delivery {item.letter.id}" for item in found if item.letter.edited])
+    return [replace(item, edited_at=edits.get(f"delivery {item.letter.id}")) for item in found]
 
 
 def try_stored(
@@ -87,7 +96,8 @@ def _try_item(item: StoredItem, replanner: Replanner | None, mask: Mask, as_sent
     letter, message, sent = item.letter, item.message, item.sent
     if sent is not None and as_sent:
         output = EncodedOutput(_sent_body(sent, item.store), sent.media)
-        return replace(_new_trial(letter, mask, "same", ()), outputs=(output,))
+        details = ("the edited body",) if item.has_unsent_edit else ()
+        return replace(_new_trial(letter, mask, "changes" if details else "same", details), outputs=(output,))
     if message.made == "tap":
         return _new_trial(letter, mask, "untried", ("it is a copy made by a tap: esb dead release sends it unchanged",))
     if message.body is None and message.body_file is None:

@@ -3,8 +3,9 @@ writes."""
 
 from __future__ import annotations
 
+import json
 import sqlite3
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Literal
 
 from msgspec import Struct
@@ -406,6 +407,14 @@ def past_pauses(db: sqlite3.Connection, limit: int = 2000) -> dict[str, list[tup
         elif name in begun:
             found.setdefault(name, []).append((begun.pop(name), at))
     return found
+
+
+def last_action_times(db: sqlite3.Connection, what: str, things: Sequence[str]) -> dict[str, float]:
+    """The time of the last action of this kind for each of the things that had one."""
+    query = (
+        "SELECT object, max(at) FROM action WHERE what = ? AND object IN (SELECT value FROM json_each(?)) GROUP BY 1"
+    )
+    return dict(db.execute(query, (what, json.dumps(things)))) if things else {}
 
 
 def last_action(db: sqlite3.Connection, what: str, thing: str) -> ActionRow | None:
