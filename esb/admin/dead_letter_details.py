@@ -156,7 +156,10 @@ async def _redact_versions(
 
 def _describe_edit(edit: message_queries.ActionRow | None) -> Mapping[str, Any]:
     if edit is None:
-        return {"note": ""}
+        return {"note": "", "edit": None}
     why = f" ({edit.why})" if edit.why else ""
     who = f" by {edit.actor}" if edit.actor else ""
-    return {"note": f"edited {format_time(edit.at)}{who}{why}: the edited body is sent; the original is kept"}
+    return {
+        "note": f"edited {format_time(edit.at)}{who}{why}: the edited body is sent; the original is kept",
+        "edit": {"at": format_time(edit.at), "by": edit.actor, "why": edit.why},
+    }

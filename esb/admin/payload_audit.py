@@ -53,7 +53,8 @@ def describe_view(endpoint: Endpoint, parameters: Mapping[str, Any], response: M
     """The object of a record: the path of the request, and the ids of the items that the response lists."""
     subjects = [f"{name} {parameters[name]}" for name in _SUBJECT_PARAMETERS if parameters.get(name)]
     rows = [row for value in response.values() if isinstance(value, list) for row in value if isinstance(row, Mapping)]
-    ids = [] if "id" in parameters else list(dict.fromkeys(str(row["id"]) for row in rows if "id" in row))
+    lists_items = "id" not in parameters and "log" not in response  # the ids of log lines name no message
+    ids = list(dict.fromkeys(str(row["id"]) for row in rows if "id" in row)) if lists_items else []
     more = [f"and {len(ids) - MAX_NAMED_IDS} more"] if len(ids) > MAX_NAMED_IDS else []
     return " ".join([endpoint.path.format_map(parameters), *subjects, *ids[:MAX_NAMED_IDS], *more])
 

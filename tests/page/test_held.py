@@ -187,6 +187,13 @@ async def test_the_replay_of_ticked_items_offers_only_these_again(tmp_path: Path
         assert (run["selection"], run["command"]) == ({"ids": [ticked]}, f"esb dead replay {ticked} --through now")
 
 
+async def test_the_time_of_a_fix_is_in_the_zone_of_the_bus(tmp_path: Path) -> None:
+    async with open_plant(tmp_path) as bus:
+        address = f"/ui/held/dead/item/{await send(bus, 'files', '1;Huber', '422')}"
+        await bus.client.post(f"{address}/fix", data={"text": "2;Huber", "base": fingerprint(b"1;Huber")})
+        assert "Edited 2025-06-15 17:" in await bus.text(address)
+
+
 async def test_a_text_that_was_made_of_a_masked_or_an_older_body_is_refused(tmp_path: Path) -> None:
     async with open_plant(tmp_path) as bus:
         real = '{"iban": "DE0212", "n": 1}'

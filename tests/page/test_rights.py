@@ -23,6 +23,7 @@ from esb.admin.endpoints import ENDPOINTS, Endpoint
 from esb.admin.page.live import LivePages
 from esb.admin.page.site import PAGE_MODULES
 from esb.admin.page.visit import Site
+from esb.admin.payload_audit import describe_view
 from esb.admin.quoted_values import hide_quoted
 from esb.errors import Rejected, StoreError, Unavailable
 
@@ -156,6 +157,11 @@ async def test_a_user_without_the_right_still_sees_what_happened(bus: PageBus) -
     assert not (await read(bus, "vera", f"/search?q={MARK}"))["found"]
     assert (await read(bus, "vera", f"/messages/{letter['id']}?unmask=why"))["code"] == "C403"
     assert (await read(bus, "paula", f"/messages/{letter['id']}?unmask=why"))["code"] == "C710"
+
+
+async def test_a_view_of_the_log_is_recorded_without_its_lines() -> None:
+    (endpoint,) = (item for item in ENDPOINTS if item.path == "/log")
+    assert describe_view(endpoint, {}, {"log": [{"id": "esb 000000000001"}]}) == "/log"
 
 
 async def test_a_view_is_recorded_once_and_is_refused_when_it_cannot_be(

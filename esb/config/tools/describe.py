@@ -114,7 +114,10 @@ def describe_step(step: StepSpec) -> str:
     extras |= {} if step.condition is None else {"if": step.condition}
     extras |= {} if step.bad is None else {"bad": step.bad}
     extras |= {"note": step.note} if step.note else {}
-    options = ", ".join(f"{key} {describe_value(value, key)}" for key, value in extras.items())
+    options = ", ".join(
+        describe_value(value) if key == "codec_options" else f"{key} {describe_value(value, key)}"
+        for key, value in extras.items()
+    )
     return f"{step.component.name} {describe_value(main)}{f' ({options})' if options else ''}"
 
 
