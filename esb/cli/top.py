@@ -15,6 +15,7 @@ from esb.admin.request_parsing import KINDS
 from esb.cli.client import call_api, load_reachable_config
 from esb.cli.options import config_option
 from esb.cli.output import CommandError
+from esb.cli.terminal import print_line
 from esb.config.model import Config
 
 PIPE_COLUMNS = 200
@@ -36,7 +37,8 @@ def top(every: float, once: bool, file: Path | None) -> None:
     console, overview, failure = Console(), _read_overview(config), ""
     if once or not console.is_interactive:
         console.width = console.width if console.is_terminal else PIPE_COLUMNS
-        console.print(draw_overview(overview, console.width))
+        for segments in console.render_lines(draw_overview(overview, console.width), pad=False):
+            print_line("".join(segment.text for segment in segments).rstrip())
         return
     with suppress(KeyboardInterrupt), Live(console=console, screen=True, auto_refresh=False) as live:
         while True:
