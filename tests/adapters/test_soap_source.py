@@ -274,7 +274,8 @@ async def test_routes_share_a_path_and_a_paused_one_keeps_its_operation():
     notices = '[target.log]\nmemory = "log"\n[route.notices]\nto = ["log"]\nfrom = { soap = "contracts/orders.wsdl", operation = "Notify" }\n'
     notice = envelope('<Notice xmlns="urn:orders">late</Notice>')
     async with serving('responses = ["placed.xml"]', notices) as served:
-        assert [(await served.post(body)).status_code for body in (notice, envelope(ORDER))] == [202, 200]
+        responses = [await served.post(body) for body in (notice, envelope(ORDER))]
+        assert [item.status_code for item in responses] == [202, 200], [item.text for item in responses]
         text = served.harness.bus.config.file.read_text()
         await served.harness.apply_config(text + 'paused = "repairs"')
         await until(lambda: "repairs" in str(served.harness.bus.services.healths))

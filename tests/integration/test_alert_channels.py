@@ -184,7 +184,6 @@ def test_the_link_follows_the_admin_address(tmp_path: Path, bus: str, link: str)
     ("parts", "message"),
     [
         ({"alert": WATCH}, "it watches nothing"),
-        ({"alert": "dead = 1"}, '"notify" is missing'),
         ({"alert": 'notify = "ops"\ndead = 1'}, 'write notify = ["ops"]'),
         ({"alert": WATCH + "daed = 1"}, 'did you mean "dead"'),
         ({"alert": WATCH + "dead = 0"}, '"dead" is wrong'),

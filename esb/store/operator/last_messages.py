@@ -14,6 +14,8 @@ from esb.store.sqlite.bulk_select import select_rows
 
 MAX_SEARCHED_ROWS = 2000
 """The newest messages that are searched. An index by route would slow down every commit."""
+FIRST_SEARCHED_ROWS = 50
+"""These are enough when every route has a message among them."""
 
 _NEWEST = f"""SELECT route, max(id), accepted_at FROM (
 SELECT id, route, accepted_at, {IS_PROBE} AS is_probe FROM message ORDER BY id DESC LIMIT ?
@@ -45,7 +47,10 @@ def read_last_messages(
     hours: dict[str, float | None] = dict(select_rows(db, "name, at", _LAST_HOURS))
     hours.update({route: _read_last_hour(db, route) for (route,) in set(db.execute(_PROBED_ROUTES))})
     found = {route: LastMessage(at, False) for route in routes if (at := hours.get(route)) is not None}
-    for route, digits in select_rows(db, "route, quote(accepted_at)", _NEWEST, (max_rows,)):
+    newest = dict(select_rows(db, "route, quote(accepted_at)", _NEWEST, (min(FIRST_SEARCHED_ROWS, max_rows),)))
+    if found.keys() - newest.keys():
+        newest = dict(select_rows(db, "route, quote(accepted_at)", _NEWEST, (max_rows,)))
+    for route, digits in newest.items():
         if route in found and float(digits) >= found[route].at:  # else later messages are pruned already
             found[route] = LastMessage(float(digits), True)
     return found
