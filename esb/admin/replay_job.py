@@ -13,7 +13,8 @@ from typing import Final
 from msgspec import Struct
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.replay_trials import Planning, Selected, is_sent, open_planning, targets_of, try_items
+from esb.admin.replay_planning import Planning, open_planning, try_items
+from esb.admin.replay_trials import Selected, is_sent, targets_of
 from esb.admin.waiting_reasons import halt_json, last_error_text
 from esb.errors import EsbError, describe
 from esb.routing.dry_run.failed_deliveries import DeliveryTrial

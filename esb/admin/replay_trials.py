@@ -1,30 +1,25 @@
-"""What a replay selects, and what it would send now. The dry run and the replay itself use the same functions."""
+"""What a replay selects, and what the trial of an item means. Commands import this module, so it loads no engine."""
 
 from __future__ import annotations
 
-import asyncio
 import shlex
 import sqlite3
-from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager
-from itertools import groupby
-from typing import Any, Final
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.control_bus import ControlBus
-from esb.admin.past_configs import ConfigUnavailable
 from esb.admin.request_parsing import BadRequest, parse_kind, parse_selection
 from esb.admin.serializers import format_time
 from esb.config.model import Config
-from esb.config.pseudonyms import build_mask
-from esb.plugin.registry import Registry
-from esb.routing.dry_run.failed_deliveries import DeliveryTrial, read_stored, try_stored
-from esb.runtime.config_versions import PlanOutdated, load_planned
-from esb.store.operator import config_history, dead_letter_queries
+from esb.store.operator import dead_letter_queries
 from esb.store.operator.replay import read_delivered, read_unsent
 
+if TYPE_CHECKING:
+    from esb.routing.dry_run.failed_deliveries import DeliveryTrial
+
+DEFAULT_RATE, DEFAULT_WAIT = "50/s", "30s"
 SENT_VERDICTS: Final = {"delivered": ("changes", "same"), "waiting": ("changes", "elsewhere")}
 """The verdicts whose deliveries are sent or replaced, for the kinds that are not held."""
 VERDICT_WORDS: Final = {
@@ -46,14 +41,6 @@ class Selected(Struct, frozen=True):
     accepted_at: float = 0.0
 
 
-class Planning(Struct, frozen=True):
-    """The configuration that plans a replay. With `as_sent` deliveries keep their stored content."""
-
-    config: Config
-    registry: Registry
-    as_sent: bool = False
-
-
 def select_items(db: sqlite3.Connection, request: Mapping[str, Any], limit: int) -> list[Selected]:
     """The items of one store that a request selects, the oldest first. Raises BadRequest."""
     selection = parse_selection(request)
@@ -72,37 +59,6 @@ def check_through(through: str) -> str:
     if through not in ("now", "sent") and not through.startswith("plan:"):
         raise BadRequest(f"--through {through:.60}: write plan:HASH, now or sent")
     return through
-
-
-@asynccontextmanager
-async def open_planning(control: ControlBus, through: str) -> AsyncIterator[Planning]:
-    """The configuration that `through` names: the running one, that on disk, or one that a plan has applied. Raises
-    BadRequest, PlanOutdated and ConfigUnavailable."""
-    bus, past, plan = control.require_bus(), control.past_configs, check_through(through).removeprefix("plan:")
-    if plan == through:
-        yield Planning(bus.config, bus.registry, through == "sent")
-    elif applied := await control.query(config_history.find_applied, plan):
-        async with past.open_config(applied) as config:
-            yield Planning(config, bus.registry)
-    elif len(plan) < 8:
-        raise PlanOutdated(f"there is no plan {plan}: esb plan")
-    else:
-        yield Planning(*await load_planned(bus, plan, {}))
-
-
-async def try_items(control: ControlBus, planning: Planning, items: Sequence[Selected]) -> list[DeliveryTrial]:
-    """The trial of each item that still exists, in the same order."""
-    bus, mask = control.require_bus(), build_mask(planning.config)
-    stored = await control.query(read_stored, bus.store.folder, [(item.row, item.is_message) for item in items])
-    trials: list[DeliveryTrial] = []
-    for route, group in groupby(stored, lambda item: item.message.route):
-        some = list(group)
-        try:
-            async with control.past_configs.open_rerun(planning.config, route, planning.registry) as replanner:
-                trials += await asyncio.to_thread(list, try_stored(some, replanner, mask, as_sent=planning.as_sent))
-        except ConfigUnavailable:
-            trials += await asyncio.to_thread(list, try_stored(some, None, mask, as_sent=planning.as_sent))
-    return [check_runs(trial, planning.config, bus.config) for trial in trials]
 
 
 def check_runs(trial: DeliveryTrial, planned_by: Config, running: Config) -> DeliveryTrial:

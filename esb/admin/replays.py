@@ -16,16 +16,17 @@ from esb.admin.dead_letter_commands import MAX_ROWS
 from esb.admin.dead_letter_details import PREVIEW_BYTES
 from esb.admin.redactor import Redactor
 from esb.admin.replay_job import BATCH_ITEMS, Pace, ReplayJob, read_halts
+from esb.admin.replay_planning import open_planning, try_items
 from esb.admin.replay_trials import (
+    DEFAULT_RATE,
+    DEFAULT_WAIT,
     SELECTION_OPTIONS,
     count_replaced_edits,
     count_verdicts,
     is_sent,
-    open_planning,
     select_items,
     selection_command,
     trial_json,
-    try_items,
 )
 from esb.admin.request_parsing import (
     BadRequest,
@@ -44,7 +45,6 @@ from esb.store.operator import replay_runs
 from esb.store.operator.replay_runs import ReplayRun
 
 U = TypeVar("U", Duration, Rate)
-DEFAULT_RATE, DEFAULT_WAIT = "50/s", "30s"
 MAX_TRIED: Final = 200
 """Items of one store that a dry run plans; the replay plans each of the others before it sends it."""
 MAX_OUTPUTS: Final = 3

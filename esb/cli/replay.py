@@ -17,6 +17,8 @@ import msgspec
 from msgspec import Struct
 
 from esb.admin.replay_trials import (
+    DEFAULT_RATE,
+    DEFAULT_WAIT,
     VERDICT_WORDS,
     check_runs,
     check_through,
@@ -27,7 +29,6 @@ from esb.admin.replay_trials import (
     targets_of,
     trial_json,
 )
-from esb.admin.replays import DEFAULT_RATE, DEFAULT_WAIT
 from esb.cli.client import call_api
 from esb.cli.config_files import load_config
 from esb.cli.options import config_option, json_option

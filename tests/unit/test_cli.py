@@ -91,6 +91,12 @@ def test_the_list_of_commands_is_shown_without_loading_what_a_bus_needs() -> Non
     assert said.stdout.strip() == "[]"
 
 
+def test_the_commands_for_messages_and_held_items_do_not_load_the_engine() -> None:
+    look = "import sys, esb.cli.messages, esb.cli.dead_letters; print('esb.runtime.bus' in sys.modules)"
+    said = subprocess.run([sys.executable, "-c", look], capture_output=True, text=True, check=True)
+    assert said.stdout.strip() == "False"
+
+
 def test_a_fresh_project_is_right_and_passes_its_own_test(shop: str) -> None:
     assert call("check", "-f", shop).exit_code == 0
     said = call("test", "-f", shop)
