@@ -29,7 +29,7 @@ from esb.admin.replay_trials import (
     targets_of,
     trial_json,
 )
-from esb.cli.client import call_api
+from esb.cli.client import call_api, load_reachable_config
 from esb.cli.config_files import load_config
 from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError, format_next, print_next, print_other_nodes, print_response
@@ -280,10 +280,11 @@ def _send(
         "total": str(len(items)), "through": options.through, "rate": options.rate, "wait": options.wait,
         "reason": options.why,
     }  # fmt: skip
-    selected = call_api(file, "POST", "/replays", fields, local=False)["selected"] if items else 0
+    config, _ = load_reachable_config(file)
+    selected = call_api(config, "POST", "/replays", fields, local=False)["selected"] if items else 0
     if not selected:
         return {"replayed": 0, "had": len(items), "failed": [], "open": [], "left": 0}
-    run = follow_replay(file, fields["name"])
+    run = follow_replay(config, fields["name"])
     return {**run, "had": run["had"] + len(items) - selected}
 
 

@@ -12,6 +12,7 @@ from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import CommandError, print_next, print_response, print_table
 from esb.cli.terminal import print_line
+from esb.config.model import Config
 from esb.redaction import printable
 
 POLL_S = 0.2
@@ -60,13 +61,13 @@ def stop_replay(context: click.Context, name: str, file: Path | None, as_json: b
     print_next(response)
 
 
-def follow_replay(file: Path | None, name: str) -> dict[str, Any]:
+def follow_replay(config: Config, name: str) -> dict[str, Any]:
     """Reports the progress until the replay ends. Ctrl-C stops it, and so does a failure in any worker."""
     next_report = time.monotonic() + REPORT_S
     try:
-        while (run := _read(file, name))["phase"] == "running":
+        while (run := _read(config, name))["phase"] == "running":
             if run["failed"] or run["open"]:
-                _stop(file, name)
+                _stop(config, name)
             elif time.monotonic() >= next_report:
                 next_report = time.monotonic() + REPORT_S
                 print_line(
@@ -74,19 +75,19 @@ def follow_replay(file: Path | None, name: str) -> dict[str, Any]:
                 )
             time.sleep(POLL_S)
     except KeyboardInterrupt:
-        _stop(file, name)
-        return _read(file, name)
+        _stop(config, name)
+        return _read(config, name)
     return run
 
 
-def _read(file: Path | None, name: str) -> dict[str, Any]:
-    run: dict[str, Any] = call_api(file, "GET", "/replays/{name}", {"name": name})
+def _read(config: Config, name: str) -> dict[str, Any]:
+    run: dict[str, Any] = call_api(config, "GET", "/replays/{name}", {"name": name})
     if any(item["name"].startswith("worker") for item in run.get("absent", ())) and run["phase"] != "running":
         raise CommandError(f"the progress of a worker is not known: esb replays show {name}", 1)
     return run
 
 
-def _stop(file: Path | None, name: str) -> Any:
+def _stop(file: Path | Config | None, name: str) -> Any:
     return call_api(file, "POST", "/replays/{name}/stop", {"name": name})
 
 
