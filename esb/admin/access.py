@@ -40,10 +40,6 @@ class Principal(Struct, frozen=True, kw_only=True):
         """Whether the caller has this role or a higher one."""
         return ROLES.index(self.role) >= ROLES.index(role)
 
-    def may_call(self, endpoint: Endpoint) -> bool:
-        """Whether `authorize` lets the caller use the endpoint."""
-        return self.has_role(endpoint.needed_role) and (self.sees_payloads or endpoint.payloads != "always")
-
 
 SOCKET_OWNER: Final = Principal(role="admin", sees_payloads=True)
 FIND_PRINCIPAL: Final[web.RequestKey[Callable[[], Principal | None]]] = web.RequestKey("find_principal")
@@ -69,6 +65,11 @@ def require_payloads(principal: Principal) -> None:
     """Raises Forbidden for a caller who may not see the content of messages."""
     if not principal.sees_payloads:
         raise Forbidden(f"this needs the right to see payloads: payloads = true in [user.{principal.name}]")
+
+
+def is_from_other_site(request: web.Request) -> bool:
+    """Whether a browser says that a page of another origin made the request."""
+    return request.headers.get("Sec-Fetch-Site", "none") not in ("same-origin", "none")
 
 
 def authorize(principal: Principal, endpoint: Endpoint, parameters: Mapping[str, Any]) -> dict[str, Any]:

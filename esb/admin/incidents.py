@@ -9,7 +9,7 @@ from msgspec import Struct
 
 Severity = Literal["failing", "attention", "paused"]
 """Messages are held up now; something waits for a person; somebody has stopped it on purpose."""
-_ORDER: Final = ("failing", "attention", "paused")
+SEVERITIES: Final = ("failing", "attention", "paused")
 _INTENDED_HALTS: Final = frozenset({"off", "table", "person", "window"})
 _HELD_WORDS: Final = {
     "dead": ("dead letters", "dead messages"),
@@ -62,7 +62,7 @@ def list_incidents(status: Status) -> list[Incident]:
     reported = [item for item in _of_problems(status) if not _is_repeated(item, found)]
     everything = [*_of_bus(status), *_of_group(status), *reported, *found]
     everything += _of_alerts(status, shown={(item.component, item.severity) for item in everything})
-    return sorted(everything, key=lambda item: _ORDER.index(item.severity))
+    return sorted(everything, key=lambda item: SEVERITIES.index(item.severity))
 
 
 def restore_reasons(status: Status) -> set[str]:

@@ -13,6 +13,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.redactor import Redactor
 from esb.admin.request_parsing import BadRequest, check_name, parse_limit, parse_time
 from esb.admin.serializers import message_json
+from esb.message.ids import UID_PATTERN
 from esb.store.operator import message_search
 from esb.store.operator.message_queries import MessageRow
 from esb.store.operator.message_search import KeyMatch, MessageTexts, Position, Search
@@ -24,7 +25,6 @@ PAGE_SIZE: Final = 50
 MAX_QUERY_CHARS: Final = 500
 TIME_LIMIT_S = 3.0
 _CONTEXT_CHARS: Final = 60
-_UID: Final = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _POSITION: Final = re.compile(r"(\d{1,12}(?:\.\d{1,20})?)-(\d{1,18})", re.ASCII)
 _INVISIBLE: Final = dict.fromkeys((0xFEFF, 0x200B, 0x200E, 0x200F))
 """Characters that come along when a number is copied from a mail or a spreadsheet."""
@@ -84,7 +84,7 @@ def _parse_position(text: str) -> Position | None:
 
 def _find_uid(query: str) -> str:
     """The id of a message, also within the id of a delivery, an address or the name of a written file."""
-    found = _UID.search(query.lower())
+    found = UID_PATTERN.search(query.lower())
     return "" if found is None else found[0]
 
 

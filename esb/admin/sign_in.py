@@ -14,7 +14,7 @@ from urllib.parse import parse_qs
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-from esb.admin.access import CSRF_FIELD, FIND_PRINCIPAL, Principal
+from esb.admin.access import CSRF_FIELD, FIND_PRINCIPAL, Principal, is_from_other_site
 from esb.admin.logins import Login, LoginCheck
 from esb.admin.page.rendering import render
 from esb.admin.request_parsing import Forbidden
@@ -89,7 +89,7 @@ class SignIn:
         return _form(200)
 
     async def _sign_in(self, request: web.Request) -> web.Response:
-        if _is_from_other_site(request):
+        if is_from_other_site(request):
             raise web.HTTPUnauthorized
         form = parse_qs((await request.clone(client_max_size=MAX_FORM_BYTES).read()).decode("utf-8", "replace"))
         name, secret, page = (form.get(field, [""])[0] for field in ("user", "key", "next"))
@@ -131,7 +131,7 @@ def _cookie_name(request: web.Request) -> str:
 async def _refuse_forgery(request: web.Request, principal: Principal) -> None:
     """A browser sends its cookie with requests that other sites cause. Those may only open a page."""
     if request.method in ("GET", "HEAD"):
-        if _is_from_other_site(request) and not (_PAGE_ADDRESS.fullmatch(request.raw_path) and _is_link(request)):
+        if is_from_other_site(request) and not (_PAGE_ADDRESS.fullmatch(request.raw_path) and _is_link(request)):
             raise Forbidden("another site may only link to a page")
         return
     try:
@@ -139,12 +139,8 @@ async def _refuse_forgery(request: web.Request, principal: Principal) -> None:
     except (ValueError, LookupError):
         sent = None
     is_right = isinstance(sent, str) and hmac.compare_digest(hash_key(sent), hash_key(principal.csrf_token))
-    if not is_right or _is_from_other_site(request):
+    if not is_right or is_from_other_site(request):
         raise Forbidden("the request lacks the token of this session; load the page again")
-
-
-def _is_from_other_site(request: web.Request) -> bool:
-    return request.headers.get("Sec-Fetch-Site", "none") not in ("same-origin", "none")
 
 
 def _is_link(request: web.Request) -> bool:

@@ -24,7 +24,6 @@ from esb.store.retention import HOUR_S
 
 WEEKS: Final = 4
 """The earlier weeks with which the volume of an hour is compared."""
-_DAY_S: Final = 86400
 
 
 def compared_hours(now: float, zone: tzinfo) -> list[int]:
@@ -55,7 +54,7 @@ async def read_figures(control: ControlBus, request: Mapping[str, Any]) -> Any:
 async def _read_disk_full(control: ControlBus, now: float) -> list[str]:
     """When the disk will be full; nothing when it does not fill within ten years."""
     days = (await control.query(disk_usage.read_forecast, control.config.data_folder, now)).full_in_days
-    return [] if days is None or days > 3650 else [format_time(now + days * _DAY_S)]
+    return [] if days is None else [format_time(now + days * disk_usage.DAY_S)]
 
 
 def list_certificates(config: Config) -> list[dict[str, str]]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
@@ -13,12 +12,12 @@ from esb.admin.page.rendering import command, url
 from esb.admin.page.time_fields import with_offset
 from esb.admin.page.visit import Page, Visit
 from esb.admin.serializers import format_time
+from esb.message.ids import UID_PATTERN
 
 PAGE_ROWS: Final = 100
 SAME_ACTION_S: Final = 5.0
 """Each worker and node records an action at its own moment."""
 _FLAGS: Final = {"who": "--who", "what": "--what", "q": "--text", "since": "--since", "until": "--until"}
-_MESSAGE_ID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 Action = Mapping[str, Any]
 
@@ -44,9 +43,8 @@ def describe_object(text: str) -> tuple[str, str]:
         return text, url("/ui/replays", name)
     if kind in ("route", "target") and name and " " not in name:
         return text, url(f"/ui/{kind}s", name)
-    found = _MESSAGE_ID.findall(text)
-    match = _MESSAGE_ID.search(text)
-    return text, url("/ui/messages", match[0]) if match and len(found) == 1 else ""
+    found = UID_PATTERN.findall(text)
+    return text, url("/ui/messages", found[0]) if len(found) == 1 else ""
 
 
 async def show_audit(visit: Visit) -> web.Response:

@@ -9,7 +9,8 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from esb.admin.page.problems import SEVERITIES, Problem, list_problems
+from esb.admin.incidents import SEVERITIES
+from esb.admin.page.problems import Problem, list_problems
 from esb.runtime.traffic_meter import KEPT_MINUTES
 
 Values = Mapping[str, Any]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from datetime import datetime, tzinfo
 from typing import Any, Literal
 
@@ -69,8 +69,8 @@ def parse_until(text: str, zone: tzinfo, now: float) -> datetime | None:
     return moment
 
 
-async def pause_part(visit: Visit, scope: Scope) -> Notice:
-    """Pauses with the reason and the end of the form. The notice says how it went."""
+async def pause_part(visit: Visit, scope: Scope, show: Callable[..., Awaitable[web.Response]]) -> web.Response:
+    """Pauses with the reason and the end of the form, and goes back to the page. `show` draws it after a refusal."""
     name, form, zone = visit.request.match_info["name"], await visit.form(), visit.site.zone()
     reason = form.get("reason", "").strip()
     try:
@@ -80,9 +80,10 @@ async def pause_part(visit: Visit, scope: Scope) -> Notice:
     except (EsbError, Refused) as error:
         if isinstance(error, Refused) and error.status != 400:
             raise
-        return Notice("failing", f"Not paused: {error}.")
+        return await show(visit, notice=Notice("failing", f"Not paused: {error}."), typed=form, http_status=400)
     text = f"{scope.title()} {name} is paused until {'it is resumed' if end is None else format_moment(end, zone)}."
-    return done(response, text, command("pause", scope, name, "--reason", reason, end and "--until", end))
+    notice = done(response, text, command("pause", scope, name, "--reason", reason, end and "--until", end))
+    return visit.redirect(part_url(scope, name), notice)
 
 
 async def resume_part(visit: Visit, scope: Scope) -> web.Response:

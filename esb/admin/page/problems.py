@@ -8,13 +8,12 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.incidents import Incident, list_incidents
+from esb.admin.incidents import SEVERITIES, Incident, list_incidents
 from esb.admin.page.formats import format_count
 from esb.admin.page.rendering import command, url
 
 Values = Mapping[str, Any]
 
-SEVERITIES: Final = ("failing", "attention", "paused")
 _HELD: Final = {
     "dead": ("dead letter", "Fix the cause, then replay them. They are not sent again until you do."),
     "quarantine": ("quarantined message", "Correct them or the configuration, then release them."),

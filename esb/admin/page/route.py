@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from esb.admin.page.parts import part_url, pause_part, read_part, resume_part
+from esb.admin.page.parts import pause_part, read_part, resume_part
 from esb.admin.page.visit import Page, Visit
 
 RECENT_MESSAGES: Final = 10
@@ -22,10 +22,7 @@ async def show_route(visit: Visit, **more: Any) -> web.Response:
 
 
 async def pause(visit: Visit) -> web.Response:
-    notice = await pause_part(visit, "route")
-    if notice.tone == "failing":
-        return await show_route(visit, notice=notice, typed=await visit.form(), http_status=400)
-    return visit.redirect(part_url("route", visit.request.match_info["name"]), notice)
+    return await pause_part(visit, "route", show_route)
 
 
 async def resume(visit: Visit) -> web.Response:

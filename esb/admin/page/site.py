@@ -9,6 +9,7 @@ from typing import Final
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
+from esb.admin.access import is_from_other_site
 from esb.admin.page.live import LivePages
 from esb.admin.page.rendering import STATIC_PATH, read_static_files
 from esb.admin.page.visit import Page, Refused, Site, Visit
@@ -46,7 +47,7 @@ def add_pages(app: web.Application, site: Site) -> None:
 
 def _handler(site: Site, page: Page, live: LivePages) -> Handler:
     async def handle(request: web.Request) -> web.StreamResponse:
-        if page.method == "POST" and request.headers.get("Sec-Fetch-Site", "none") not in ("same-origin", "none"):
+        if page.method == "POST" and is_from_other_site(request):
             raise web.HTTPForbidden
         if page.is_live and request.headers.get("Accept") == "text/event-stream":
             return await live.stream(page, request)

@@ -47,10 +47,7 @@ async def show_target(visit: Visit, **more: Any) -> web.Response:
 
 
 async def pause(visit: Visit) -> web.Response:
-    notice = await pause_part(visit, "target")
-    if notice.tone == "failing":
-        return await show_target(visit, notice=notice, typed=await visit.form(), http_status=400)
-    return visit.redirect(part_url("target", visit.request.match_info["name"]), notice)
+    return await pause_part(visit, "target", show_target)
 
 
 async def resume(visit: Visit) -> web.Response:
