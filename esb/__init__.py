@@ -41,6 +41,7 @@ from esb.message.scalar_format import read_moment, spell_moment, spell_number
 from esb.message.tree import levels_of, rows_of, spell_tree
 from esb.message.tree_path import TreePath
 from esb.message.xml_doctype import split_doctype
+from esb.message.xml_threads import prepare_lxml
 from esb.network.addresses import split_address
 from esb.network.components import pool_target, port_source
 from esb.network.connection import Connection
@@ -220,6 +221,7 @@ __all__ = [
     "one_line",
     "pool_target",
     "port_source",
+    "prepare_lxml",
     "read_moment",
     "refuse_other_format",
     "rows_of",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 import sys
 from pathlib import Path
 
@@ -96,3 +97,44 @@ def test_only_signatures_need_the_extra(tmp_path, monkeypatch):
     monkeypatch.delitem(sys.modules, "esb_plugins.adapters.soap.signature", raising=False)
     assert errors(tmp_path) == ""
     assert "pip install 'esb[soap]'" in errors(tmp_path, 'operation = "Notify", trust = ["erp.pem"]')
+
+
+BESIDE_A_PARSER = """
+import threading, {module}
+from lxml import etree
+
+reading, may_end = threading.Event(), threading.Event()
+
+class Slow:
+    def read(self, size):
+        if reading.is_set():
+            return b""
+        reading.set()
+        may_end.wait()
+        return b"<a/>"
+
+class Includes(etree.Resolver):
+    def resolve(self, url, public_id, context):
+        may_end.set()
+        other.join()
+        return self.resolve_string(schema(f'<element name="{{url}}"/>'), context)
+
+def schema(content):
+    return f'<schema xmlns="http://www.w3.org/2001/XMLSchema">{{content}}</schema>'
+
+parser = etree.XMLParser()
+parser.resolvers.add(Includes())
+root = etree.fromstring(schema('<include schemaLocation="one"/><include schemaLocation="two"/>'), parser)
+other = threading.Thread(target=etree.parse, args=[Slow()])
+other.start()
+reading.wait()
+etree.XMLSchema(root).assertValid(etree.Element("two"))
+"""
+
+
+@pytest.mark.parametrize("module", ["esb_plugins.adapters.soap.schemas", "esb.config.contracts.xsd_checker"])
+def test_a_schema_gets_all_its_files_when_another_thread_ends_parsing_meanwhile(tmp_path, module):
+    """In a new process, because the state of lxml is that of the process."""
+    command = [sys.executable, "-c", BESIDE_A_PARSER.format(module=module)]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr) == (0, "")

@@ -14,7 +14,10 @@ from esb.config.contracts.schema_files import BASE_URI, SchemaFolder
 from esb.errors import DecodeError, MessageError, OptionError, Problem
 from esb.message.message import Message
 from esb.message.xml_doctype import split_doctype
+from esb.message.xml_threads import prepare_lxml
 from esb.redaction import is_secret, one_line
+
+prepare_lxml()
 
 
 def xsd_contract(name: str, file: Path) -> Contract:

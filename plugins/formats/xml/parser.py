@@ -10,7 +10,9 @@ from typing import Any, Final, TypeAlias
 
 from lxml import etree
 
-from esb import DecodeError, Encoding, as_declared, split_doctype
+from esb import DecodeError, Encoding, as_declared, prepare_lxml, split_doctype
+
+prepare_lxml()
 
 Element: TypeAlias = Any
 """An lxml element. The stubs of lxml are too wide: they declare `str | bytes` where only texts can occur."""
