@@ -25,7 +25,7 @@ from esb_plugins.adapters.http.server import ConnectionLimits, Server
 from esb_plugins.formats.json import JsonCodec
 from esb_plugins.formats.json import Options as JsonOptions
 from esb_plugins.formats.xml import Options as XmlOptions
-from esb_plugins.formats.xml import XmlCodec
+from esb_plugins.formats.xml.codec import XmlCodec
 from group_commit import GroupCommit
 from httpclient import CLIENTS, Post
 

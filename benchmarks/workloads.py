@@ -17,7 +17,7 @@ from esb_plugins.adapters.memory import acceptors
 from esb_plugins.formats.json import JsonCodec
 from esb_plugins.formats.json import Options as JsonOptions
 from esb_plugins.formats.xml import Options as XmlOptions
-from esb_plugins.formats.xml import XmlCodec
+from esb_plugins.formats.xml.codec import XmlCodec
 from group_commit import GroupCommit
 
 from esb.config.loader import load

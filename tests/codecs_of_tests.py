@@ -9,6 +9,7 @@ from typing import Any
 
 import msgspec
 from esb_plugins.formats import csv, json, xml
+from esb_plugins.formats.xml.codec import XmlCodec
 from plugin_context import FakeServices, make_context, options_of
 
 from esb import Component, DecodeError, as_declared
@@ -24,9 +25,9 @@ def csv_codec(**options: Any) -> csv.CsvCodec:
     return csv.CsvCodec(msgspec.convert(options, csv.Options, dec_hook=decode_option), None, {})
 
 
-def xml_codec(known: Mapping[str, str] | None = None, **options: Any) -> xml.XmlCodec:
+def xml_codec(known: Mapping[str, str] | None = None, **options: Any) -> XmlCodec:
     """`known` are the table's `[namespaces]`."""
-    return xml.XmlCodec(msgspec.convert(options, xml.Options, dec_hook=decode_option), known or {})
+    return XmlCodec(msgspec.convert(options, xml.Options, dec_hook=decode_option), known or {})
 
 
 def cut(body: bytes, size: int) -> list[bytes]:

@@ -189,6 +189,10 @@ def esb() -> None:
 def main() -> None:
     """The entry point. Exit codes: 0 success, 1 a check has failed, 2 wrong usage or configuration, 3 the bus cannot be
     reached."""
+    if sys.argv[1:2] == ["run"]:
+        from esb.cli.quick_start import import_engine
+
+        import_engine()
     try:
         esb(prog_name="esb")
     except BrokenPipeError:

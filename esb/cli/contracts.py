@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from xml.etree.ElementTree import ParseError
 
 import click
 
@@ -76,7 +75,7 @@ def diff_contracts(old: str, new: str, hold: str | None, file: Path | None, as_j
             raise CommandError(f'there is no contract "{name}"; {suggest_name(name, stored.names())}', 2)
     try:
         changes = list(find_incompatibilities(stored.folder, old, new))
-    except (ConfigError, ValueError, ParseError) as error:
+    except (ConfigError, ValueError) as error:
         raise CommandError(f"a contract cannot be read: {error}", 2) from error
     rows = [
         {"breaks": way, "field": item.place, "what": item.message, "sure": item.is_certain} for way, item in changes

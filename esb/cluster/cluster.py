@@ -10,10 +10,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from esb.clock import Clock
-from esb.cluster.nodes.group_node import GroupNode
 from esb.cluster.nodes.member_list import local_member
 from esb.cluster.nodes.membership import Membership
-from esb.cluster.nodes.topic_bridge import TopicBridge
 from esb.cluster.rabbitmq.control_messages import Notice
 from esb.cluster.source_placement import SourcePlacement
 from esb.cluster.standalone import (
@@ -67,6 +65,9 @@ class Cluster:
         member = local_member(store.node, config.hash, self.workers.own_folder)
         self.membership: AnyMembership = StandaloneMembership(member, store)
         if config.bus.broker != "embedded":
+            from esb.cluster.nodes.group_node import GroupNode
+            from esb.cluster.nodes.topic_bridge import TopicBridge
+
             node = GroupNode(config, store, services, clock, pending_replies, replies, enqueue)
             self.node = node
             self.membership = Membership(member, node.control_channel, store, clock, on_notice)

@@ -17,17 +17,15 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
 from msgspec import Raw
 
 from esb.clock import Clock
 from esb.cluster.nodes.consumer import DeliveryConsumer
-from esb.cluster.nodes.group_node import GroupNode, StartTask
 from esb.cluster.nodes.lane_source import LaneSource
 from esb.cluster.nodes.member_list import Member, MemberList, MemberState
 from esb.cluster.nodes.membership import Membership, NodeReplies
-from esb.cluster.nodes.topic_bridge import TopicBridge
 from esb.cluster.rabbitmq.control_messages import Notice
 from esb.cluster.workers.ownership import Ownership
 from esb.cluster.workers.worker_group import WorkerGroup
@@ -45,6 +43,10 @@ from esb.store.cluster import broker_sent, cluster_keys, members
 from esb.store.outbox.aggregates import GroupKey
 from esb.store.outbox.topic_events import SubscriptionSpec
 from esb.store.records import NewDelivery
+
+if TYPE_CHECKING:
+    from esb.cluster.nodes.group_node import GroupNode, StartTask
+    from esb.cluster.nodes.topic_bridge import TopicBridge
 
 T = TypeVar("T")
 
@@ -268,7 +270,7 @@ class NoTopicBridge:
         raise EsbError("topics of other buses need a broker, and this bus has none")
 
 
-AnyNode = GroupNode | StandaloneNode
+AnyNode: TypeAlias = "GroupNode | StandaloneNode"
 AnyMembership = Membership | StandaloneMembership
 AnyWorkers = WorkerGroup | SingleWorker
-AnyTopicBridge = TopicBridge | NoTopicBridge
+AnyTopicBridge: TypeAlias = "TopicBridge | NoTopicBridge"

@@ -7,8 +7,6 @@ import binascii
 from functools import lru_cache
 from typing import Any, Final
 
-import re2
-
 from esb.errors import BudgetExceeded, ExpressionError
 from esb.expressions.operators import MAX_LENGTH, TypeMismatch, UnreadableValue
 from esb.expressions.values import describe_value
@@ -178,22 +176,17 @@ def quote(value: Any) -> str:
 @lru_cache(maxsize=1000)
 def compile_pattern(text: str) -> Any:
     """Compiles an RE2 pattern. Raises ExpressionError."""
+    import re2  # here, because it takes 3 MB of memory
+
+    options = re2.Options()
+    options.log_errors = False
     try:
-        return re2.compile(text, _RE2_OPTIONS)
+        return re2.compile(text, options)
     except re2.error as error:
         message = error.args[0].decode("utf-8", "replace") if isinstance(error.args[0], bytes) else str(error)
         raise UnreadableValue(
             text, f"is no regular expression (RE2): {message.rpartition(': ')[0] or message}"
         ) from None
-
-
-def _re2_options() -> Any:
-    options = re2.Options()
-    options.log_errors = False
-    return options
-
-
-_RE2_OPTIONS: Final = _re2_options()
 
 
 def matches(value: Any, pattern: Any) -> bool:

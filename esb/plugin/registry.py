@@ -137,6 +137,14 @@ class Candidate(Struct, frozen=True, kw_only=True):
         return not self.distribution and not self.file.startswith("esb_plugins.")
 
 
+class _PluginManager(pluggy.PluginManager):
+    def parse_hookimpl_opts(self, plugin: object, name: str) -> pluggy.HookimplOpts | None:
+        """pluggy examines every name of a module, slowly. In a shipped one only names with the prefix are hooks."""
+        if not name.startswith("esb_") and getattr(plugin, "__name__", "").startswith("esb_plugins."):
+            return None
+        return super().parse_hookimpl_opts(plugin, name)
+
+
 def load_plugins(folder: Path | None = None, *, extra: Iterable[object] = ()) -> Registry:
     """Finds, checks and loads every plugin once.
 
@@ -145,7 +153,7 @@ def load_plugins(folder: Path | None = None, *, extra: Iterable[object] = ()) ->
     winner would depend on the order of loading. A fault in a shipped plugin, or in one of `extra`, raises ConfigError.
     A shipped component or function whose name is not reserved gives way to that of any other plugin.
     """
-    manager = pluggy.PluginManager("esb")
+    manager = _PluginManager("esb")
     manager.add_hookspecs(esb.plugin.hookspecs)
     candidates = list(_with_unique_names(_candidates(folder, extra)))
     found = {item.name: _register(manager, item) for item in candidates}

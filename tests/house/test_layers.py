@@ -41,6 +41,15 @@ LIBRARY_OWNERS = {
     "pluggy": {"plugin"},
 }
 
+IMPORTED_LATE = (
+    "esb.cluster.nodes.group_node",
+    "esb.cluster.nodes.topic_bridge",
+    "esb.config.contracts.json_checker",
+    "esb.config.contracts.xsd_checker",
+    "esb.config.contracts.xsd_converter",
+)
+"""They load a large library, and so are imported when a configuration needs them."""
+
 
 def module_name(path: Path) -> str:
     """`esb/store/writer.py` is `esb.store.writer`, `plugins/steps/__init__.py` is `esb_plugins.steps`."""
@@ -93,7 +102,7 @@ def inside_functions(module: str, tree: ast.AST) -> list[str]:
         f"{module}:{line} imports {name} inside {function.name}"
         for function in functions
         for name, line in imports(function)
-        if name.split(".")[0] == "esb" and not module.startswith("esb.cli")
+        if name.split(".")[0] == "esb" and not module.startswith("esb.cli") and not name.startswith(IMPORTED_LATE)
     ]
 
 

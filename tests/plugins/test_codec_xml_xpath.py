@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 from esb_plugins.formats.xml import esb_functions
+from esb_plugins.formats.xml.xpath import XPath
 
 from esb import DecodeError, ExpressionError, MissingField
 from esb.expressions import Environment
@@ -63,6 +64,7 @@ def test_it_is_a_function_of_expressions() -> None:
 
 
 def test_the_same_document_is_parsed_once() -> None:
+    xpath = XPath()
     first = xpath._parse_root(RAW)
     assert xpath._parse_root(RAW) is first
     assert xpath._parse_root(bytes(bytearray(RAW))) is not first

@@ -8,14 +8,15 @@ from collections.abc import Mapping
 from datetime import tzinfo
 from functools import cache, lru_cache
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote, urlencode
-
-import jinja2
-from jinja2.runtime import Context
 
 from esb.admin.body_editing import readable_text
 from esb.admin.page import formats
+
+if TYPE_CHECKING:
+    import jinja2
+    from jinja2.runtime import Context
 
 STATIC_PATH: Final = "/static/"
 _FOLDER: Final = Path(__file__).parent
@@ -45,23 +46,22 @@ def static_url(name: str) -> str:
     return f"{STATIC_PATH}{name}?v={hashlib.sha256(read_static_files()[name]).hexdigest()[:10]}"
 
 
-@jinja2.pass_context
 def _age(context: Context, moment: formats.Moment) -> str:
     return formats.format_age(moment, context["now"])
 
 
-@jinja2.pass_context
 def _elapsed(context: Context, moment: formats.Moment) -> str:
     return formats.format_duration(int(context["now"] - formats.to_seconds(moment)))
 
 
-@jinja2.pass_context
 def _moment(context: Context, moment: formats.Moment) -> str:
     return formats.format_moment(moment, context["zone"])
 
 
 @cache
 def _environment() -> jinja2.Environment:
+    import jinja2  # with the first page: most buses never show one
+
     environment = jinja2.Environment(
         loader=jinja2.FileSystemLoader(_FOLDER / "templates"),
         autoescape=True,
@@ -75,7 +75,8 @@ def _environment() -> jinja2.Environment:
     environment.filters.update(
         number=formats.format_number, percent=formats.format_percent, size=formats.format_size,
         curve=formats.format_curve, largest=max,
-        duration=formats.format_duration, counted=formats.format_count, age=_age, elapsed=_elapsed, moment=_moment,
+        duration=formats.format_duration, counted=formats.format_count,
+        age=jinja2.pass_context(_age), elapsed=jinja2.pass_context(_elapsed), moment=jinja2.pass_context(_moment),
     )  # fmt: skip
     environment.filters["body_text"] = readable_text
     return environment

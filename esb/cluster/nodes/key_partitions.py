@@ -16,6 +16,7 @@ from weakref import WeakSet
 
 from esb.cluster.nodes.member_list import Member
 from esb.cluster.nodes.membership import Membership
+from esb.cluster.nodes.order_keys import LOCK_POLL_S, PARTITION_COUNT, order_key
 from esb.cluster.rabbitmq.broker import RabbitMQBroker
 from esb.cluster.rabbitmq.connect import CONNECTION_ERRORS, raise_if_cancelled
 from esb.cluster.rabbitmq.topology import Topology, partition_of
@@ -26,8 +27,6 @@ from esb.store.outbox.aggregates import GroupKey
 
 log = logging.getLogger("esb.cluster")
 
-PARTITION_COUNT = 8
-"""Partitions of the order keys of a group."""
 START_DELAY_S = 0.9
 """Seconds in which nodes that start together learn of each other, so that each takes its part."""
 CHECK_INTERVAL_S = 1.0
@@ -36,13 +35,6 @@ UNOWNED_TIMEOUT_S = 10.0
 """Seconds after which any node may take a partition without an owner."""
 REBALANCE_INTERVAL_S = 10.0
 """Seconds between two checks for partitions that a new node may get, and for those that others have released."""
-LOCK_POLL_S = 0.05
-"""Seconds between two checks of whether the owners are known on the current connection."""
-
-
-def order_key(name: GroupKey) -> str:
-    """The order key of an aggregation group's messages, which also determines their partition."""
-    return f"{name.step} {name.key}"
 
 
 class PartitionConsumer(Protocol):

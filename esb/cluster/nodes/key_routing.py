@@ -9,14 +9,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from contextlib import asynccontextmanager
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.cluster.nodes.consumer import DeliveryConsumer
-from esb.cluster.nodes.key_partitions import LOCK_POLL_S, PARTITION_COUNT, KeyPartitions, order_key
+from esb.cluster.nodes.order_keys import LOCK_POLL_S, PARTITION_COUNT, order_key
 from esb.cluster.rabbitmq.interfaces import ReceivedFrame
 from esb.cluster.rabbitmq.topology import PartitionedQueue
 from esb.config.model import Config, RouteSpec, TargetSpec
@@ -33,6 +33,9 @@ from esb.store import Store
 from esb.store.cluster import key_owner_messages
 from esb.store.cluster.key_owner_messages import KEY_OWNER_PREFIX
 from esb.store.records import MessageOrigin, NewDelivery, NewMessage, StoredDelivery
+
+if TYPE_CHECKING:
+    from esb.cluster.nodes.key_partitions import KeyPartitions
 
 MAX_RELEASE_CHECKS = 40
 """Checks of whether received deliveries have ended, before releasing a partition is given up."""

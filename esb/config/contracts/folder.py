@@ -12,10 +12,8 @@ from esb.config.contracts import openapi
 from esb.config.contracts.contract import Contract
 from esb.config.contracts.field_checker import FieldChecker
 from esb.config.contracts.field_table import RULE_VARIABLES, read_field_table
-from esb.config.contracts.json_checker import avro_contract, json_contract, openapi_contract
 from esb.config.contracts.schema_expander import SUFFIXES
 from esb.config.contracts.versions import VersionedContract, accepted_versions, read_version_policy
-from esb.config.contracts.xsd_checker import xsd_contract
 from esb.errors import OptionError
 from esb.expressions import Environment
 
@@ -54,7 +52,10 @@ class ContractFolder:
         return self._loaded[name]
 
     def _load(self, name: str) -> Contract:
+        """A checker is imported with its first contract, because its library takes megabytes of memory."""
         if openapi.split_name(name) is not None:
+            from esb.config.contracts.json_checker import openapi_contract
+
             return openapi_contract(self.folder, name)
         policy_file = self.folder / f"{name}.toml"
         if "@" not in name and policy_file.is_file():
@@ -73,10 +74,16 @@ class ContractFolder:
             raise OptionError("", message, "keep one", code="E232")
         match files[0].suffix:
             case ".json":
+                from esb.config.contracts.json_checker import json_contract
+
                 return json_contract(name, files[0])
             case ".xsd":
+                from esb.config.contracts.xsd_checker import xsd_contract
+
                 return xsd_contract(name, files[0])
             case ".avsc":
+                from esb.config.contracts.json_checker import avro_contract
+
                 return avro_contract(name, files[0])
         return Contract(
             name, "toml", files, FieldChecker(read_field_table(files[0], self._environment), self._environment)

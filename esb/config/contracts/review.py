@@ -7,7 +7,6 @@ from datetime import date, timedelta
 from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final, Protocol
-from xml.etree.ElementTree import ParseError
 
 from msgspec.structs import replace
 
@@ -123,7 +122,7 @@ def _check_compatibility(policy: VersionPolicy, names: Sequence[str], folder: Pa
     for old, new in pairwise(names) if policy.compat is not None else ():
         try:
             incompatibilities = list(find_incompatibilities(folder, old, new))
-        except (ConfigError, ValueError, OSError, ParseError) as error:
+        except (ConfigError, ValueError, OSError) as error:
             message = f"{new} cannot be compared with {old}: {one_line(str(error), 200)}"
             diagnostics.add(("compat",), "E376", message, "correct the file that cannot be read")
             continue

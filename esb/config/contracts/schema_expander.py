@@ -11,7 +11,6 @@ from esb.config.contracts.avro import AvroSchema
 from esb.config.contracts.field_table import read_field_table
 from esb.config.contracts.openapi import load_schema, split_name
 from esb.config.contracts.schema_files import BASE_URI, SchemaFolder, read_json
-from esb.config.contracts.xsd_converter import XsdConverter
 
 SUFFIXES: Final = (".json", ".xsd", ".toml", ".avsc")
 """JSON Schema, XML Schema, a field table, an Avro schema."""
@@ -44,12 +43,13 @@ def find_schema(folder: Path, name: str) -> tuple[Path, Any]:
 
 
 def read_schema(file: Path) -> Any:
-    """A contract of any kind as JSON Schema. Raises ValueError and OSError, ParseError for an XML Schema, ConfigError
-    for a field table."""
+    """A contract of any kind as JSON Schema. Raises ValueError and OSError, and ConfigError for a field table."""
     match file.suffix:
         case ".json":
             return read_json(file)
         case ".xsd":
+            from esb.config.contracts.xsd_converter import XsdConverter
+
             return XsdConverter(file).convert()
         case ".avsc":
             return AvroSchema(read_json(file)).to_json_schema()

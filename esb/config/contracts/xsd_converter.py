@@ -58,13 +58,13 @@ class XsdConverter:
     def __init__(self, file: Path) -> None:
         self._named: dict[tuple[str, str], ElementTree.Element] = {}
         self._is_complete = True
-        self._namespace = ElementTree.fromstring(file.read_bytes()).get("targetNamespace", "")
+        self._namespace = _parse(file).get("targetNamespace", "")
         self._read(file, set())
         self._substituted = any(item.get("substitutionGroup") for item in self._named.values())
 
     def _read(self, file: Path, visited: set[Path]) -> None:
         visited.add(file)
-        for item in ElementTree.fromstring(file.read_bytes()):
+        for item in _parse(file):
             kind = item.tag.removeprefix(_XS)
             if kind in ("include", "import", "redefine"):
                 other = (file.parent / item.get("schemaLocation", "")).resolve()
@@ -178,6 +178,13 @@ def _builtin_type(name: str) -> Schema:
     if name in _INTEGERS:
         return {"type": ["integer"], **_INTEGERS[name]}
     return {"type": list(_TYPES[name])} if name in _TYPES else {"type": list(_TEXT), "form": name} if name else {}
+
+
+def _parse(file: Path) -> ElementTree.Element:
+    try:
+        return ElementTree.fromstring(file.read_bytes())
+    except ElementTree.ParseError as error:
+        raise ValueError(str(error)) from error
 
 
 def _convert_facets(restriction: ElementTree.Element) -> Schema:

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from typing import Final
-from xml.etree.ElementTree import ParseError
 
 from esb.config.contracts.contract import field_path
 from esb.config.contracts.review import find_incompatibilities
@@ -80,7 +79,7 @@ class ContractFlow:
                 for direction, change in find_incompatibilities(self._folder, given, wanted)
                 if direction == "backward" and change.is_certain
             ]
-        except (ConfigError, ValueError, OSError, ParseError):
+        except (ConfigError, ValueError, OSError):
             return  # reported when the steps are opened
         changes = "; ".join(f"{change.place} {change.message}" for change in found[:MAX_NAMED_FIELDS])
         more = f" and {len(found) - MAX_NAMED_FIELDS} more" if len(found) > MAX_NAMED_FIELDS else ""

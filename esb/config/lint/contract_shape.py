@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
-from xml.etree import ElementTree
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -70,7 +69,7 @@ def read_shape(folder: Path, name: str) -> Shape | None:
     reported when the step is opened."""
     try:
         _, schema = find_schema(folder, name)
-    except (OSError, ValueError, ConfigError, ElementTree.ParseError):
+    except (OSError, ValueError, ConfigError):
         return None
     return SchemaShapes(schema).shape_of(schema, ())
 

@@ -20,7 +20,6 @@ from esb_plugins.formats.hl7.samples import ADMISSION
 from esb_plugins.formats.hl7.separators import separators_of, text_of
 from esb_plugins.formats.hl7.trees import MESSAGES, POSITION, listed, read_segment
 from esb_plugins.formats.hl7.writer import Writer, original_lines, write_segment
-from esb_plugins.formats.hl7.xml_form import read_xml, write_xml
 from msgspec import Struct
 
 from esb import (
@@ -77,6 +76,10 @@ class Hl7Codec:
     def __init__(self, options: Options) -> None:
         self._options = options
         self._is_xml = options.form == "xml"
+        if self._is_xml:
+            from esb_plugins.formats.hl7.xml_form import read_xml, write_xml
+
+            self._read_xml, self._write_xml = read_xml, write_xml
         self._charsets = Charsets(str(options.encoding or "utf-8").removesuffix("-sig"), options.use_msh_18)
         self.media_type = "application/xml" if self._is_xml else Header.MEDIA_TYPE
 
@@ -88,7 +91,7 @@ class Hl7Codec:
         if len(body) > self._options.max_size:
             raise DecodeError(f"a document of over {self._options.max_size} (option max_size)", code="M215", line=1)
         if self._is_xml:
-            return Decoded(read_xml(body, many=many), plain=True)
+            return Decoded(self._read_xml(body, many=many), plain=True)
         batch = BatchReader()
         messages = [read_message(block, self._charsets) for block in self._messages([body], batch)]
         return Decoded(batch.tree(messages, many=many), memory=Original(body, self._charsets), plain=True)
@@ -105,7 +108,7 @@ class Hl7Codec:
     def encode(self, tree: Any, memory: Any = None, /) -> bytes:
         """Writes a message, a list of messages, or a batch. Unchanged fields keep their text."""
         if self._is_xml:
-            return write_xml(tree)
+            return self._write_xml(tree)
         if not isinstance(memory, Original):
             return Writer(self._charsets, self._options.newline).write(tree)
         is_inherited = self._options.encoding is None and self._options.use_msh_18
@@ -122,7 +125,7 @@ class Hl7Codec:
             yield from self._segment_parts(self._decode(b"".join(chunks), many=False).tree, path)
         elif self._is_xml:
             tree = self._decode(b"".join(chunks), many=True).tree
-            yield from (Part(message, write_xml(message), outer=tree) for message in tree[MESSAGES])
+            yield from (Part(message, self._write_xml(message), outer=tree) for message in tree[MESSAGES])
         else:
             yield from self._message_parts(chunks)
 

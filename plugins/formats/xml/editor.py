@@ -11,7 +11,8 @@ from typing import Any, Final
 from esb_plugins.formats.xml.jsonml import JsonmlReader
 from esb_plugins.formats.xml.kept_attributes import keep_attributes
 from esb_plugins.formats.xml.large_document import LARGE_BYTES, NeedsWholeDocument, read_in_chunks
-from esb_plugins.formats.xml.origin import LOSSES, Loss, Origin, detect_losses
+from esb_plugins.formats.xml.options import Loss
+from esb_plugins.formats.xml.origin import LOSSES, Origin, detect_losses
 from esb_plugins.formats.xml.parser import Element, Parser, detect_encoding
 from esb_plugins.formats.xml.patch import CannotPatch, Patch, is_same
 from esb_plugins.formats.xml.reader import Reader

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final, Literal, NamedTuple
+from typing import Final, NamedTuple
 
+from esb_plugins.formats.xml.options import Loss
 from esb_plugins.formats.xml.parser import WHITESPACE, Element
 from esb_plugins.formats.xml.tree_keys import TreeKeys, attribute_keys
 from lxml import etree
 
-Loss = Literal["comments", "pi", "order", "mixed", "namespaces"]
 Path = tuple[str, ...]
 
 LOSSES: Final[Mapping[Loss, str]] = {

@@ -18,9 +18,7 @@ _parser: Final = Parser()
 
 
 class XPath:
-    """Returns one text, a list when there are several matches, or the number or boolean that the path computes."""
-
-    wants_scope = True
+    """Evaluates paths on the raw body."""
 
     def __init__(self) -> None:
         self._cached: tuple[bytes, Element] | None = None

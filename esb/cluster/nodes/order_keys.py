@@ -1,0 +1,15 @@
+"""What `key_routing` and `key_partitions` agree on. Every bus loads the first, only one with a broker the second."""
+
+from __future__ import annotations
+
+from esb.store.outbox.aggregates import GroupKey
+
+PARTITION_COUNT = 8
+"""Partitions of the order keys of a group."""
+LOCK_POLL_S = 0.05
+"""Seconds between two checks of whether the owners are known on the current connection."""
+
+
+def order_key(name: GroupKey) -> str:
+    """The order key of an aggregation group's messages, which also determines their partition."""
+    return f"{name.step} {name.key}"

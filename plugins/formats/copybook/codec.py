@@ -1,0 +1,231 @@
+"""Reads and writes a document of COBOL records."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Any, Final
+
+from esb_plugins.formats.copybook.layout import Item, all_items, check_names, parse_copybook
+from esb_plugins.formats.copybook.lines import line_end_pattern, split_lines
+from esb_plugins.formats.copybook.numbers import NumberFormat
+from esb_plugins.formats.copybook.options import Options
+from esb_plugins.formats.copybook.records import RecordFormat
+from esb_plugins.formats.copybook.statements import InvalidCopybook
+
+from esb import (
+    BadPart,
+    Context,
+    CsvDialect,
+    Decoded,
+    DecodeError,
+    EncodeError,
+    LineEncoding,
+    OptionError,
+    Part,
+    file_of,
+    refuse_other_format,
+    rows_of,
+)
+
+_CHUNK_BYTES: Final = 262_144
+_MAX_RECORD_BYTES: Final = 8_000_000
+"""Bytes that one record may have."""
+
+
+class CopybookCodec:
+    """Reads and writes records of one layout."""
+
+    media_type = "application/octet-stream"
+
+    def __init__(self, options: Options, record: Item, records: RecordFormat) -> None:
+        self._options = options
+        self._record = record
+        self._records = records
+        self._line_end = "\n".encode(options.encoding)
+        self._end_mark = "\x1a".encode(options.encoding)
+        self._line_ends = line_end_pattern(options.encoding)
+        self._is_text = not any(item.kind in ("packed", "binary") for item in all_items(record))
+        self._has_lines = self._is_text and options.ends == "line"
+        self.encoding: str = options.encoding
+
+    def decode(self, body: bytes, /) -> Decoded:
+        """Returns `{"rows": [...]}`. Each record is an object with the names of the copybook."""
+        if len(body) > self._options.max_size:
+            raise DecodeError(f"a document of over {self._options.max_size} (option max_size)", code="M215", offset=0)
+        return Decoded({"rows": [_checked(part).tree for part in self.parts([body], "rows")]})
+
+    def decode_part(self, raw: bytes, /) -> Decoded:
+        """The tree of one record."""
+        parts = self._read_lines([raw], LineEncoding(self.encoding)) if self._has_lines else self._read_records([raw])
+        return Decoded(_checked(next(parts)).tree)
+
+    def encode(self, tree: Any, memory: Any = None, /) -> bytes:
+        """Writes `{"rows": [...]}`, a list of records or one record."""
+        rows = rows_of(tree, "a copybook")
+        return b"".join(self._write_record(row, f"body.rows[{at}]") for at, row in enumerate(rows))
+
+    def _write_record(self, row: Any, place: str) -> bytes:
+        record = self._records.write(row, place)
+        if self._has_lines and (self._line_ends.search(record) or record.endswith(b"\r")):
+            raise EncodeError("a line break in a field", code="M225", place=place)
+        if self._options.ends == "rdw":
+            if len(record) + 4 > 0xFFFF:
+                raise EncodeError(
+                    f"{len(record)} bytes are too many for a record descriptor word", code="M389", place=place
+                )
+            return (len(record) + 4).to_bytes(2, "big") + b"\0\0" + record
+        return record + self._line_end if self._options.ends == "line" else record
+
+    def keeps(self, codec: object) -> bool:
+        """Whether this codec writes the format that `codec` reads, so that unchanged bytes can be sent as they are."""
+        return isinstance(codec, CopybookCodec) and (codec._options, codec._record) == (self._options, self._record)
+
+    def parts(self, chunks: Iterable[bytes], path: str, /) -> Iterator[Part | BadPart]:
+        """Yields each record. An invalid record is a BadPart when its length is known, else it ends the stream."""
+        if path not in ("rows", ""):
+            raise DecodeError(f'there are only "rows" to split, not "{path}"', code="M219", place=f"body.{path}")
+        letters = LineEncoding(self.encoding)
+        yield from self._read_lines(letters.watch(chunks), letters) if self._has_lines else self._read_records(chunks)
+
+    def _read_lines(self, chunks: Iterable[bytes], letters: LineEncoding) -> Iterator[Part | BadPart]:
+        outer: dict[str, Any] = {"rows": []}
+        offset = 0
+        for line, (text, end) in enumerate(split_lines(chunks, self._line_ends, _MAX_RECORD_BYTES + 1), 1):
+            content = text.rstrip(self._end_mark)
+            if len(content) > self._record.size and b"line " in content:  # a rejected line that comes back
+                content = CsvDialect.without_reason(content.decode("latin-1")).encode("latin-1")
+            try:
+                if fault := letters.find_fault(content.decode(self.encoding, "surrogateescape"), line):
+                    yield BadPart(content + end, DecodeError(fault, code="M213", line=line, offset=offset), line)
+                elif content.strip() or len(content) == self._record.size:
+                    tree = self._read_line(content, line, offset, has_end=bool(end))
+                    yield Part(tree=tree, raw=content + end, line=line, outer=outer)
+            except DecodeError as error:
+                yield BadPart(content + end, error, line)
+            offset += len(text) + len(end)
+
+    def _read_line(self, content: bytes, line: int, offset: int, *, has_end: bool) -> dict[str, Any]:
+        """The record of a line. A last line without its end is never filled up: the file can be cut off there."""
+        pad = self._options.short == "pad" and has_end
+        length = self._record.size
+        if pad or len(content) >= length or self._record.has_variable_length:
+            tree, length = self._records.read(content.ljust(length * pad, " ".encode(self.encoding)), offset)
+            if len(content) <= length:
+                return tree
+        hint = '; if blanks at its end can be missing, write short = "pad"' if len(content) < length and has_end else ""
+        message = f"line {line} has {len(content)} bytes, the record {length}{hint}"
+        raise DecodeError(message, code="M387", line=line, offset=offset)
+
+    def _read_records(self, chunks: Iterable[bytes]) -> Iterator[Part | BadPart]:
+        file, max_length = file_of(chunks), self._record.size + 8
+        data, at, offset = file.read(max(_CHUNK_BYTES, max_length)), 0, 0
+        if self._is_text and self._options.ends == "length":
+            refuse_other_format(data)
+        outer: dict[str, Any] = {"rows": []}
+        while at < len(data) and not self._is_rest(data, at, max_length):
+            start, fault = at, None
+            begins, ends = self._frame(data, at, offset)
+            try:
+                tree, length = self._records.read(data[begins : ends or begins + max_length], offset + begins)
+                at = begins + length
+                if ends is not None and at != ends:
+                    message = f"{ends - at} bytes behind the record (byte {offset + at})"
+                    raise DecodeError(message, code="M387", offset=offset + at)
+            except DecodeError as error:
+                if ends is None:
+                    raise
+                at, fault = ends, error
+            at = self._skip_line_end(data, at, offset)
+            raw = data[start:at]
+            yield BadPart(raw, fault) if fault else Part(tree=tree, raw=raw, outer=outer)
+            if len(data) - at < max_length and (more := file.read(max(_CHUNK_BYTES, max_length))):
+                data, at, offset = data[at:] + more, 0, offset + at
+
+    def _is_rest(self, data: bytes, at: int, max_length: int) -> bool:
+        """Whether only line ends are left, which editors add after the last record, or a Ctrl-Z, with which programs of
+        DOS times end a file."""
+        if len(data) - at >= max_length or self._options.ends == "rdw":
+            return False
+        rest = data[at:].strip(self._line_end + self._end_mark + b"\r\n\x15")
+        has_end = self._options.ends == "line" or (self._end_mark in data[at:] and len(data) - at < self._record.size)
+        return has_end and not rest
+
+    def _frame(self, data: bytes, at: int, offset: int) -> tuple[int, int | None]:
+        """The start of the record's content, and its end; None when the end is only known after reading it."""
+        if self._options.ends != "rdw":
+            end = at + self._record.size
+            return at, None if self._record.has_variable_length or end > len(data) else end
+        length = int.from_bytes(data[at : at + 2], "big")
+        if length < 5 or at + length > len(data):
+            message = f"a record descriptor word of {length}, and {len(data) - at} bytes are left (byte {offset + at})"
+            raise DecodeError(message, code="M387", offset=offset + at)
+        return at + 4, at + length
+
+    def _skip_line_end(self, data: bytes, at: int, offset: int) -> int:
+        """The position after the line end, if records have one. Raises DecodeError when it is missing."""
+        if (
+            self._is_text
+            and self._options.ends == "length"
+            and self._line_ends.match(data, at)
+            and not self._is_rest(data, at, self._record.size + 8)
+        ):
+            message = f'a line end behind the record (byte {offset + at}); write ends = "line"'
+            raise DecodeError(message, code="M387", offset=offset + at)
+        if self._options.ends != "line" or at == len(data) or data.startswith(self._end_mark, at):
+            return at
+        for end in (self._line_end, b"\r\n", b"\x15"):
+            if data.startswith(end, at):
+                return at + len(end)
+        raise DecodeError(f"no line end behind the record (byte {offset + at})", code="M387", offset=offset + at)
+
+
+def _checked(part: Part | BadPart) -> Part:
+    if isinstance(part, BadPart):
+        raise part.error
+    return part
+
+
+def _to_snake_case(name: str) -> str:
+    return name.lower().replace("-", "_")
+
+
+def _read_layout(path: Path) -> str:
+    """The text of a copybook. Its comments are often in an old encoding; its names are ASCII then."""
+    raw = path.read_bytes()
+    try:
+        return raw.decode("utf-16" if raw.startswith((b"\xff\xfe", b"\xfe\xff")) else "utf-8-sig")
+    except UnicodeError:
+        return raw.decode("ascii", "replace")
+
+
+def load_codec(options: Options, context: Context) -> CopybookCodec:
+    """Reads the copybook. Raises OptionError."""
+    path = context.resource(options.layout)
+    try:
+        layouts = parse_copybook(_read_layout(path))
+        selected = [item for item in layouts if item.name == (options.record.upper() or item.name)]
+        for record in selected:
+            check_names(record)
+    except InvalidCopybook as error:
+        raise OptionError("layout", f"{path.name}: {error}", code="E385") from error
+    if len(selected) != 1:
+        names = ", ".join(item.name for item in layouts)
+        raise OptionError(
+            "record", f"{path.name} has the records {names}", 'write record = "NAME" with one of them', code="E385"
+        )
+    if selected[0].size > _MAX_RECORD_BYTES:
+        raise OptionError("layout", f"{path.name}: a record of over {_MAX_RECORD_BYTES} bytes", code="E385")
+    if len(" ".encode(options.encoding)) != 1:
+        raise OptionError("encoding", f"{options.encoding} has no character in one byte", 'write for example "cp037"')
+    when = {name.upper(): context.expression(text) for name, text in options.when.items()}
+    redefining = {name for other in all_items(selected[0]) if other.redefines for name in (other.name, *other.names)}
+    if not set(when) <= redefining:
+        known = ", ".join(sorted(redefining)) or "none"
+        raise OptionError(
+            "when", f"{min(set(when) - redefining)} redefines nothing", f"those that do: {known}", code="E385"
+        )
+    numbers = NumberFormat(options.encoding, options.order, options.signs)
+    format_name = _to_snake_case if options.names == "lower" else str
+    records = RecordFormat(selected[0], options.encoding, numbers, when, format_name, options.blanks == "null")
+    return CopybookCodec(options, selected[0], records)

@@ -1,0 +1,116 @@
+"""Reads and writes XML, with the other modules of this package."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
+
+from esb_plugins.formats.xml.editor import Editor, OutputForm, ParsedDocument
+from esb_plugins.formats.xml.element_stream import ElementStream
+from esb_plugins.formats.xml.jsonml import JsonmlReader
+from esb_plugins.formats.xml.large_document import LARGE_BYTES
+from esb_plugins.formats.xml.options import Options
+from esb_plugins.formats.xml.parser import SHARED_PARSER_MAX_BYTES, Element, Parser
+from esb_plugins.formats.xml.path_types import build_path_tree
+from esb_plugins.formats.xml.reader import Reader
+from esb_plugins.formats.xml.tree_keys import BUILT_IN
+from esb_plugins.formats.xml.writer import WriteOptions, Writer
+
+from esb import BadPart, Decoded, DecodeError, Part
+
+
+class XmlCodec:
+    """Reads and writes XML."""
+
+    media_type = "application/xml"
+
+    def __init__(self, options: Options, namespaces: Mapping[str, str]) -> None:
+        self._options = options
+        all_namespaces = {
+            **namespaces,
+            **{prefix: uri for prefix, uri in options.namespaces.items() if prefix != "default"},
+        }
+        prefixes = {uri: prefix for prefix, uri in {**BUILT_IN, **all_namespaces}.items()} if options.prefixes else None
+        self._parser = Parser(encoding=options.encoding, max_attributes=options.max_attributes)
+        self._tree_reader = Reader(
+            prefixes=prefixes,
+            path_tree=build_path_tree(options.arrays, options.types),
+            depth=options.depth,
+            max_attributes=options.max_attributes,
+        )
+        self._reader: Reader | JsonmlReader = self._tree_reader
+        if options.mode == "jsonml":
+            self._reader = JsonmlReader(prefixes=prefixes, depth=options.depth, max_attributes=options.max_attributes)
+        self._writer = Writer(
+            WriteOptions(
+                root=options.root,
+                declaration=options.declaration is not False,
+                encoding=options.encoding or "utf-8",
+                indent=options.indent,
+                namespaces={**all_namespaces, "": options.namespaces.get("default", "")},
+                empty=options.empty,
+                nulls=options.nulls,
+                jsonml=options.mode == "jsonml",
+                depth=options.depth,
+                may_lose_order="mixed" in options.lossy,
+            )
+        )
+        self._editor = Editor(
+            self._writer,
+            OutputForm(
+                encoding=options.encoding,
+                declaration=options.declaration,
+                indent=options.indent,
+                lossy=tuple(options.lossy),
+                has_root_name=options.root is not None,
+                writes_null=options.nulls != "omit",
+            ),
+        )
+
+    def decode(self, body: bytes, /) -> Decoded:
+        """Returns `{root: content}`. `memory` is the parsed document: it has what a tree cannot hold."""
+        self._check_size(body)
+        if len(body) > LARGE_BYTES:
+            memory = self._memory(body)
+            return Decoded(memory.read_tree(), memory=memory, plain=True)
+        root = self._parser.parse(body)
+        return Decoded(self._reader.document(root), memory=self._memory(body, root), plain=True)
+
+    def decode_part(self, raw: bytes, /) -> Decoded:
+        """The content of one part, which is an element, without the name of the element."""
+        self._check_size(raw)
+        root = self._parser.parse(raw)
+        return Decoded(self._reader.content(root), memory=self._memory(raw, root, part=True))
+
+    def parts(self, chunks: Iterable[bytes], path: str, /) -> Iterator[Part | BadPart]:
+        """Yields the elements at a path of names, for example `"Order.Lines.Line"`."""
+        if not path:
+            raise DecodeError("a split of XML names a path, the body itself is one element", code="M219", place="body")
+        stream = ElementStream(
+            self._tree_reader,
+            path,
+            encoding=self._options.encoding,
+            read_content=self._reader.content,
+            make_memory=lambda raw: self._memory(raw, part=True),
+        )
+        return stream.parts(chunks, self._options.max_attributes)
+
+    def encode(self, tree: Any, memory: Any = None, /) -> bytes:
+        """With `memory` the original document is edited. When the changes do not fit into it, a new document is
+        written. Raises EncodeError when that would lose content of the original document (option lossy)."""
+        if isinstance(memory, ParsedDocument):
+            return self._editor.write(tree, memory)
+        return self._writer.write(tree)
+
+    def keeps(self, codec: object) -> bool:
+        """Whether this codec writes the format that `codec` reads, so that unchanged bytes can be sent as they are."""
+        return isinstance(codec, XmlCodec) and codec._options.encoding in (None, self._options.encoding)
+
+    def _check_size(self, body: bytes) -> None:
+        if len(body) > self._options.max_size:
+            raise DecodeError(f"a document of over {self._options.max_size} (option max_size)", code="M215", offset=0)
+
+    def _memory(self, raw: bytes, root: Element | None = None, *, part: bool = False) -> ParsedDocument:
+        return ParsedDocument(
+            raw, self._parser, self._reader, part, root if len(raw) <= SHARED_PARSER_MAX_BYTES else None
+        )

@@ -1,0 +1,78 @@
+"""A bus loads the libraries that its configuration needs, and no others."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import aiohttp
+from aiohttp import web
+from certificates import Authority
+from house_process import House
+from nodes import until
+from ports import free_port
+
+LARGE_LIBRARIES = {
+    "aio_pika", "aioftp", "aiormq", "aiosmtplib", "asyncpg", "asyncssh", "cryptography", "fastavro", "jinja2",
+    "jsonschema_rs", "lxml", "opentelemetry", "re2", "rich", "tomlkit", "watchfiles", "xml", "yaml",
+}  # fmt: skip
+TABLE = """
+esb = 1
+[bus]
+name = "small"
+http = "127.0.0.1:{port}"
+plugins = "plugins"
+[defaults]
+owner = "shop"
+[target.out]
+file = "out"
+name = "{{message.id}}"
+[route.orders]
+from = {{ http = "POST /orders" }}
+do = [{{ read = "json" }}, {{ python = "look:look" }}, {{ write = "json" }}]
+to = ["out"]
+"""
+PLUGIN = """
+import asyncio, sys
+import aiohttp
+from esb import blocking
+
+async def get(url):
+    try:
+        async with aiohttp.ClientSession() as session, session.get(url) as answer:
+            return answer.status
+    except aiohttp.ClientConnectorCertificateError:
+        return "not trusted"
+
+@blocking
+def look(message):
+    store = aiohttp.connector._SSL_CONTEXT_VERIFIED
+    found = {"modules": sorted(sys.modules), "certificates": store.cert_store_stats()["x509"]}
+    return message.with_body(found | {"answers": [asyncio.run(get(url)) for url in message.body]})
+"""
+
+
+async def test_a_small_bus_loads_no_large_library_and_its_plugins_still_check_certificates(tmp_path: Path) -> None:
+    trusted, unknown, port = Authority(tmp_path / "trusted"), Authority(tmp_path / "unknown"), free_port()
+    (tmp_path / "routes.toml").write_text(TABLE.format(port=port))
+    (tmp_path / "plugins").mkdir()
+    (tmp_path / "plugins" / "look.py").write_text(PLUGIN)
+    runner = web.AppRunner(web.Application())
+    await runner.setup()
+    try:
+        urls = []
+        for authority in (trusted, unknown):
+            site = web.TCPSite(runner, "127.0.0.1", free_port(), ssl_context=authority.issue("server").server())
+            await site.start()
+            urls.append(site.name)
+        house = House(tmp_path, env={"SSL_CERT_FILE": str(trusted.cert)})
+        async with house.running(port), aiohttp.ClientSession() as session:
+            async with session.post(f"http://127.0.0.1:{port}/orders", json=urls) as answer:
+                assert answer.status == 202, await answer.text()
+            await until(lambda: list((tmp_path / "out").glob("[!.]*")))
+    finally:
+        await runner.cleanup()
+    found = json.loads(next((tmp_path / "out").glob("[!.]*")).read_text())
+    assert LARGE_LIBRARIES & set(found["modules"]) == set()
+    assert found["certificates"] == 0
+    assert found["answers"] == [404, "not trusted"]
