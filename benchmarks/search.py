@@ -2,7 +2,7 @@
 
     python benchmarks/search.py [--messages 1000000] [--accepted 10000]
 
-The times are CPU times of the whole endpoint, the median of three, with the store in the cache of the system."""
+The times are those of the whole endpoint, the median of three, with the store in the cache of the system."""
 
 from __future__ import annotations
 
@@ -25,6 +25,7 @@ from esb.config.model import Config
 from esb.plugin.registry import load_plugins
 from esb.store.outbox.rows import pack
 from esb.store.sqlite import migrations
+from esb.store.sqlite.open_checks import PAGE_BYTES
 
 BAR_MS = 300
 START = 1_700_000_000
@@ -49,11 +50,17 @@ FILL = (
     """INSERT INTO delivery (id, message, target, state, error) SELECT id, id, iif(id = 11, 'rare', 'erp'),
     iif(id % 100 = 3, 'dead', 'delivered'), iif(id % 100 = 3, 'erp answered 422 for order ' || id, '')
     FROM message WHERE state <> 'dropped'""",
+    "UPDATE delivery SET state = 'expired' WHERE id = 9",
+    "UPDATE delivery SET state = 'due', due = :start WHERE id % 50000 = 1",
+    "UPDATE delivery SET state = 'parked' WHERE id % 50000 = 2",
+    "UPDATE message SET state = 'open', open = 1, closed_at = NULL WHERE id % 50000 IN (1, 2)",
+    "UPDATE message SET state = 'dead' WHERE id % 100 = 3",
     """INSERT INTO attempt (delivery, n, at, class, code, params) SELECT id, 1, :start, 'transient', 'D430',
     packed('evidence', '{"error": "plant P' || id || ' is closed for stocktaking, try again later"}')
     FROM delivery WHERE id % 20 = 3""",
 )
-"""Each message has a key, half of them a file name, a tenth a reason; 5 % have a failed attempt, 1 % are dead."""
+"""Each message has a key, half of them a file name, a tenth a reason; 5 % have a failed attempt, 1 % are dead. A
+few of all ages are open or parked, one has expired."""
 SEARCHES: dict[str, dict[str, str]] = {
     "the newest": {},
     "a business key": {"q": "A4711"},
@@ -69,6 +76,8 @@ SEARCHES: dict[str, dict[str, str]] = {
     "a rare state": {"state": "expired"},
     "dead at a common target": {"target": "erp", "state": "dead"},
     "open at a common target": {"target": "erp", "state": "open"},
+    "dead": {"state": "dead"},
+    "open": {"state": "open"},
     "parked": {"state": "parked"},
     "expired at a common target": {"target": "erp", "state": "expired"},
     "an old hour": {"since": str(START), "until": str(START + 3600)},
@@ -82,6 +91,7 @@ def fill(config: Config, count: int) -> None:
     """Writes the rows with SQL, because accepting a million messages takes minutes."""
     config.data_folder.mkdir()
     with closing(sqlite3.connect(config.data_folder / "esb.db", isolation_level=None)) as db:
+        db.execute(f"PRAGMA page_size = {PAGE_BYTES}")
         db.executescript("PRAGMA synchronous = OFF; PRAGMA journal_mode = OFF; PRAGMA cache_size = -200000")
         migrations.create_schema(db, "bench")
         db.create_function("packed", 2, lambda name, value: pack({name: value}))
@@ -94,16 +104,17 @@ async def measure(config: Config) -> None:
     with open_read_access(config.data_folder) as access:
         control, slowest = ControlBus(config, access, None), 0.0
         for name, request in SEARCHES.items():
-            times = []
+            times, costs = [], []
             for _ in range(3):
-                began = time.process_time()
+                began, cpu = time.perf_counter(), time.process_time()
                 response = await search_messages(control, request)
-                times.append((time.process_time() - began) * 1000)
+                times.append((time.perf_counter() - began) * 1000)
+                costs.append((time.process_time() - cpu) * 1000)
             slowest = max(slowest, took := statistics.median(times))
-            print(
-                f"{name:<28}{took:>6.0f} ms {len(response['found']):>4} found{' INCOMPLETE' * response['incomplete']}"
-            )
-    print(f"the slowest search takes {slowest:.0f} ms (bar {BAR_MS} ms)")
+            verdict = "pass" if took <= BAR_MS and not response["incomplete"] else "MISS"
+            print(f"{verdict} {name:<28}{took:>5.0f} ms{statistics.median(costs):>5.0f} ms of CPU", end=" ")
+            print(f"{len(response['found']):>4} found{', incomplete' * response['incomplete']}")
+    print(f"{'pass' if slowest <= BAR_MS else 'MISS'} the slowest search takes {slowest:.0f} ms (bar {BAR_MS} ms)")
 
 
 def compare_accepting(count: int) -> None:
@@ -111,6 +122,7 @@ def compare_accepting(count: int) -> None:
         3, indexed=lambda: run(WORKLOADS, "bus", str(count)), bare=lambda: run(WORKLOADS, "bus", str(count), "1", "0")
     )
     rate, cpu = (median(found["indexed"], key) / median(found["bare"], key) for key in ("rate", "cpu"))
+    print("pass" if rate >= 0.95 else "MISS", end=" ")
     print(f"with the indexes of the search: {rate:.2f} of the rate without them (bar 0.95), {cpu:.2f} of the CPU time")
 
 

@@ -75,6 +75,27 @@ async def test_each_criterion_finds_its_messages_however_common_it_is(
     assert (hit["targets"], hit["file"]) == ({"erp": "dead", "archive": "delivered"}, "b.json")
 
 
+@pytest.mark.parametrize("listed", [0, 100])
+async def test_old_open_and_held_messages_are_found(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, listed: int
+) -> None:
+    monkeypatch.setattr(message_search, "NEWEST_ROWS", 0)
+    monkeypatch.setattr(message_search, "MAX_LISTED_ROWS", listed)
+    async with open_bus(tmp_path, steps="", route='to = ["erp"]') as bus:
+        await send(bus, "delivered")
+        bad = (await bus.send("orders", "{")).id
+        await bus.bus.pauses.pause("target", "erp", "closed")
+        due, in_line, in_broker, parked = [await send(bus, number, "a.json") for number in "1234"]
+        changes = {in_line: "line = 1", in_broker: "state = 'forwarded'", parked: "state = 'parked'"}
+        change = "UPDATE delivery SET due = NULL, {} WHERE message = (SELECT id FROM message WHERE uid = '{}')"
+        await create_control_bus(bus.bus).access.commit(
+            lambda transaction: [transaction.db.execute(change.format(to, uid)).rowcount for uid, to in changes.items()]
+        )
+        assert await find(bus, target="erp", state="open") == [parked, in_broker, in_line, due]
+        assert await find(bus, state="parked") == await find(bus, state="parked", q="a.js") == [parked]
+        assert (await find(bus, state="quarantined"), await find(bus, state="parked", q="1")) == ([bad], [])
+
+
 async def test_only_one_exact_hit_leads_straight_to_the_message(tmp_path: Path) -> None:
     async with open_bus(tmp_path) as bus:
         one, *_ = [await send(bus, *item) for item in [("1", "eil.csv"), ("7", "a1.csv"), ("7", "b1.csv")]]

@@ -14,9 +14,11 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from esb.plugin.remote_steps import requested_route
 from esb.store.operator.message_queries import MESSAGE, MessageRow, message_row
 from esb.store.outbox.file_names import fold_text
-from esb.store.outbox.rows import unpack_values
+from esb.store.outbox.rows import HELD_STATES, unpack_values
+from esb.store.sqlite.bulk_select import select_rows
 from esb.store.sqlite.open_checks import primary_code
 
 NEWEST_ROWS = 2000
@@ -32,15 +34,22 @@ _DELIVERY_STATES: Final[Mapping[str, str]] = {
 }  # fmt: skip
 """The states of a delivery that a state means beside a target."""
 _ORDER = "ORDER BY m.accepted_at DESC, m.id DESC"
-_HELD = "SELECT message FROM delivery WHERE state IN ('dead', 'parked') AND state = :state"
+_HELD = "d.state IN ('dead', 'parked') AND d.state = :state"
+"""The first term lets SQLite use the index of held deliveries."""
+_OPEN = """SELECT message FROM (
+SELECT message FROM delivery WHERE target = :target AND state = 'due' AND due IS NOT NULL UNION ALL
+SELECT message FROM delivery WHERE target = :target AND line IS NOT NULL AND +state = 'due' AND due IS NULL UNION ALL
+SELECT message FROM delivery WHERE target = :target AND state = 'forwarded' UNION ALL
+SELECT message FROM delivery WHERE target = :target AND state IN ('dead', 'parked') AND state = 'parked'
+) ORDER BY +message DESC"""
+"""The open deliveries of a target, by the indexes of its lane. One without a due time waits in the line of its key."""
 _FILE_NAME = "instr(f.name, :folded)"
 _MESSAGE_REASON = "r.reason <> '' AND r.reason LIKE :pattern ESCAPE '\\'"
 _DELIVERY_REASON = "d.error <> '' AND d.error LIKE :pattern ESCAPE '\\'"
 _ATTEMPT = "(instr(lower(a.params), :ascii) OR a.code = upper(:folded))"
 _TEXTS = """SELECT d.target, d.error, a.code, a.params FROM delivery d LEFT JOIN attempt a ON a.delivery = d.id
 WHERE d.message = ? ORDER BY d.id, a.n DESC"""
-_TARGETS = """SELECT json_group_array(json_array(message, target, state)) FROM
-(SELECT * FROM delivery WHERE message IN (SELECT value FROM json_each(?)) ORDER BY id)"""
+_DELIVERIES = "SELECT * FROM delivery WHERE message IN (SELECT value FROM json_each(?))"
 _ORIGIN = "SELECT m.source, b.data, b.file, b.media FROM message m LEFT JOIN body b ON b.id = m.body WHERE m.id = ?"
 
 Position = tuple[float, int]
@@ -125,7 +134,7 @@ def find_messages(db: sqlite3.Connection, search: Search, limit: int, seconds: f
     listed = json.dumps(numbers)
     query = f"{MESSAGE} WHERE m.id IN (SELECT value FROM json_each(?)) {_ORDER}"
     targets: dict[int, dict[str, str]] = {}
-    for message, target, state in json.loads(db.execute(_TARGETS, (listed,)).fetchone()[0]):
+    for _, message, target, state in sorted(select_rows(db, "id, message, target, state", _DELIVERIES, (listed,))):
         targets.setdefault(message, {})[target] = state
     return Found([message_row(row) for row in db.execute(query, (listed,))], targets, timed_out)
 
@@ -135,7 +144,8 @@ def _select(db: sqlite3.Connection, search: Search, limit: int) -> Iterator[int]
     is_migrated = db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'message_time'").fetchone() is not None
     by_time = "INDEXED BY message_time" if is_migrated else ""
     terms = list(_filter_terms(search))
-    groups = [group for group in (_content_criteria(search), _target_criteria(search)) if group]
+    content, held, target = _content_criteria(search), _held_criteria(search), _target_criteria(search)
+    groups = [group for group in ((held, content, target) if search.text else (content, held, target)) if group]
     if groups and not (search.uid or search.keys):
         newest = _read_list(db, _query(by_time, terms, str(NEWEST_ROWS + 1)), values)
         tests = [_listed(newest, values), *map(_any_test, groups)]
@@ -155,9 +165,7 @@ def _query(index: str, terms: Sequence[str], limit: str) -> str:
 
 
 def _read_list(db: sqlite3.Connection, query: str, values: Mapping[str, Any]) -> list[int]:
-    """All rows of a query in one step: each step has to win the interpreter lock from a busy event loop."""
-    packed = db.execute(f"WITH found (id) AS ({query}) SELECT json_group_array(id) FROM found", values).fetchone()[0]
-    return list(json.loads(packed))
+    return [row for (row,) in select_rows(db, "id", f"WITH found (id) AS ({query}) SELECT id FROM found", values)]
 
 
 def _listed(numbers: Sequence[int], values: dict[str, Any]) -> str:
@@ -212,22 +220,39 @@ def _filter_terms(search: Search) -> Iterator[str]:
         yield "m.route = :route"
     if search.table:
         yield "substr(m.table_hash, 1, length(:table)) = :table"
-    if search.state and not (search.target and search.state in _DELIVERY_STATES):
-        own = "m.state = 'unmatched'" if search.state == "parked" else "m.state = :state"
-        is_held = search.state in ("dead", "parked")
-        yield f"({own} OR (m.state <> 'done' AND +m.id IN ({_HELD})))" if is_held else own
+    if _is_state_of_message(search):
+        yield "m.state <> 'done'" if _held_criteria(search) else "m.state = :state"
+
+
+def _is_state_of_message(search: Search) -> bool:
+    return bool(search.state) and not (search.target and search.state in _DELIVERY_STATES)
+
+
+def _held_criteria(search: Search) -> list[Criterion]:
+    """A message is dead or parked also when one of its deliveries is."""
+    own = "unmatched" if search.state == "parked" else search.state
+    if not _is_state_of_message(search) or own not in HELD_STATES:
+        return []
+    term = f"m.state = '{own}'"
+    criteria = [Criterion(f"SELECT id FROM message m WHERE state IN {HELD_STATES} AND {term} ORDER BY id DESC", term)]
+    if search.state in ("dead", "parked"):
+        rows = f"SELECT d.message FROM delivery d WHERE {_HELD}"
+        criteria.append(Criterion(rows, f"+m.id IN ({rows})"))
+    return criteria
 
 
 def _target_criteria(search: Search) -> list[Criterion]:
     if not search.target:
         return []
     states = _DELIVERY_STATES.get(search.state)
-    term = "d.target = :target" if states is None else f"d.target = :target AND +d.state IN ({states})"
+    term = "d.target = :target" if states is None else f"+d.state IN ({states}) AND d.target = :target"
     rows = f"SELECT d.message FROM delivery d WHERE {term}"
     if states is None:
         rows += " ORDER BY d.message DESC"
     elif search.state in ("dead", "parked"):
-        rows += " AND d.state IN ('dead', 'parked') AND d.state = :state"  # the terms of their index
+        rows += f" AND {_HELD}"
+    elif search.state == "open" and requested_route(search.target) is None:  # a request to a route is in no lane
+        rows = _OPEN
     return [Criterion(rows, f"EXISTS (SELECT 1 FROM delivery d WHERE d.message = m.id AND {term})")]
 
 
