@@ -1,14 +1,18 @@
 """The page of a bus with 500 routes: the time of a response, and what five open browsers take from the throughput.
 
-    python benchmarks/page.py [--quick]
+    python benchmarks/page.py [--quick | --only-pages]
 
-The store has two days of accounting for each route. The browsers are five streams of events: three show the overview,
+The store has two days of accounting for each route. Every page is timed: its first view, then the median of the
+next ones. The plan of a changed file is a computation in a process of its own, and has no bar.
+
+The browsers are five streams of events: three show the overview,
 one the map, one a filtered overview. Runs with and without them take turns."""
 
 from __future__ import annotations
 
 import argparse
 import asyncio
+import importlib
 import os
 import sqlite3
 import statistics
@@ -18,11 +22,15 @@ import time
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, closing
 from pathlib import Path
+from typing import Any
 
 import aiohttp
 from onebox import ESB, HERE, Served, free_port, median, run, wait_ready
 
+from esb.admin.page.site import PAGE_MODULES
+
 ROUTES, TARGETS, HISTORY_HOURS = 500, 20, 48
+BAR_MS, BAR_RATIO = 100, 0.95
 OPEN_PAGES = ("/", "/", "/", "/ui/map", "/?filter=r1")
 
 HEAD = """
@@ -87,19 +95,63 @@ def cpu_seconds(pid: int) -> float:
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-async def time_page(folder: Path, pid: int, path: str, runs: int = 15) -> None:
+def change_config(folder: Path, old: str, new: str) -> None:
+    file = folder / "routes.toml"
+    file.write_text(file.read_text().replace(old, new, 1))
+
+
+async def list_pages(folder: Path) -> list[str]:
+    """An address of each page. Starts a replay and applies a change, so that their pages have something to show."""
+    async with open_admin(folder) as admin:
+
+        async def call(method: str, path: str, **fields: object) -> Any:
+            return await (await admin.request(method, path, json=fields or None)).json()
+
+        await call("POST", "/replays", name="bench", kind="quarantine", all=True, route="r1")
+        change_config(folder, "body.n > 0", "body.n > -1")
+        plan = await call("GET", "/plan")
+        await call("POST", "/apply", plan=plan["hash"])
+        message = (await call("GET", "/messages?route=r7"))["messages"][0]["id"]
+        held = (await call("GET", "/held/quarantine"))["messages"][0]["id"]
+    pages = [page for name in PAGE_MODULES for page in importlib.import_module(f"esb.admin.page.{name}").PAGES]
+    names = {"routes": "r7", "targets": "t3", "replays": "bench"}
+    paths = [
+        page.path.format(
+            kind="quarantine",
+            id=held if "/held/" in page.path else message,
+            table=plan["running"][:12],
+            name=next((name for part, name in names.items() if part in page.path), ""),
+        )
+        for page in pages
+        if page.method == "GET"
+    ]
+    return [*paths, "/ui/config/text?sections=2"]
+
+
+async def time_page(folder: Path, pid: int, path: str, runs: int = 9) -> tuple[float, str]:
+    """The median in milliseconds, and all figures as a line."""
     times = []
     async with open_admin(folder) as admin:
-        await (await admin.get(path)).read()
-        cpu = cpu_seconds(pid)
-        for _ in range(runs):
+        for number in range(runs + 1):
+            if number == 1:
+                cpu = cpu_seconds(pid)
             began = time.perf_counter()
             await (await admin.get(path)).read()
-            times.append(time.perf_counter() - began)
-    cost = (cpu_seconds(pid) - cpu) / runs
-    print(
-        f"{path} with {ROUTES} routes: {statistics.median(times) * 1000:.0f} ms (bar 100), {cost * 1000:.0f} ms of CPU"
-    )
+            times.append((time.perf_counter() - began) * 1000)
+    took, cost = statistics.median(times[1:]), (cpu_seconds(pid) - cpu) / runs * 1000
+    return took, f"{path[:32]:<32}{took:>6.0f} ms{cost:>5.0f} ms of CPU, first view{times[0]:>5.0f} ms"
+
+
+async def time_pages(folder: Path, pid: int) -> None:
+    slowest = 0.0
+    for path in await list_pages(folder):
+        took, line = await time_page(folder, pid, path)
+        print("pass" if took <= BAR_MS else "MISS", line)
+        slowest = max(slowest, took)
+    print(f"{'pass' if slowest <= BAR_MS else 'MISS'} the slowest page takes {slowest:.0f} ms (bar {BAR_MS} ms)")
+    change_config(folder, "body.n > -1", "body.n > -2")
+    print(f"the plan of a changed file takes {(await time_page(folder, pid, '/ui/config/plan', 1))[0]:.0f} ms")
+    change_config(folder, "body.n > -2", "body.n > -1")
 
 
 @asynccontextmanager
@@ -136,23 +188,25 @@ async def compare_throughput(folder: Path, served: Served, runs: int, seconds: f
         for found, paths in [(alone, ()), (watched, OPEN_PAGES)][:: -1 if number % 2 else 1]:
             found.append(await load_bus(folder, served, paths, seconds))
     ratios = sorted(after["rate"] / before["rate"] for before, after in zip(alone, watched, strict=True))
+    print("pass" if statistics.median(ratios) >= BAR_RATIO else "MISS", end=" ")
     print(f"without browsers {median(alone, 'rate'):,.0f}/s, with five {median(watched, 'rate'):,.0f}/s:", end=" ")
-    print(f"{statistics.median(ratios):.3f} ({ratios[0]:.3f} to {ratios[-1]:.3f}; bar 0.95)")
+    print(f"{statistics.median(ratios):.3f} ({ratios[0]:.3f} to {ratios[-1]:.3f}; bar {BAR_RATIO})")
     print(f"    CPU a message: {median(watched, 'cost') / median(alone, 'cost'):.3f} times as much;", end=" ")
     print(f"{median(watched, 'updates'):.0f} updates of pages in {seconds:.0f} s")
 
 
-async def measure(folder: Path, served: Served, *, is_quick: bool) -> None:
+async def measure(folder: Path, served: Served, pairs: int) -> None:
     await send_to_each_route(served.port)
-    for path in ("/", "/ui/map", "/ui/routes/r7", "/ui/targets/t3"):
-        await time_page(folder, served.process.pid, path)
-    await compare_throughput(folder, served, 1 if is_quick else 4, 10)
+    await time_pages(folder, served.process.pid)
+    if pairs:
+        await compare_throughput(folder, served, pairs, 10)
 
 
 def main() -> None:
     options = argparse.ArgumentParser(description=__doc__)
     options.add_argument("--quick", action="store_true", help="one pair of runs")
-    is_quick = options.parse_args().quick
+    options.add_argument("--only-pages", action="store_true", help="no comparison of the throughput")
+    given = options.parse_args()
     print(f"{os.cpu_count()} cores, Python {sys.version.split()[0]}")
     with tempfile.TemporaryDirectory(dir=HERE) as name:
         folder, port = Path(name), free_port()
@@ -161,7 +215,7 @@ def main() -> None:
         try:
             wait_ready(folder)
             add_history(folder)
-            asyncio.run(measure(folder, served, is_quick=is_quick))
+            asyncio.run(measure(folder, served, 0 if given.only_pages else 1 if given.quick else 4))
         finally:
             served.end()
 

@@ -6,6 +6,7 @@ import asyncio
 import re
 import tempfile
 from collections.abc import Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -13,13 +14,13 @@ from msgspec import to_builtins
 from msgspec.structs import asdict, replace
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.request_parsing import check_name
+from esb.admin.request_parsing import check_name, parse_integer, parse_limit
 from esb.config.locations import decode_companion_files, differs_from_disk, plugins_folder, restore_config
 from esb.config.model import BusSettings, ComponentSpec, Config, RecipientSpec, StepSpec
 from esb.config.tools import describe
 from esb.config.tools.diff import compare_configs, compare_files
 from esb.config.tools.effective_toml import format_config
-from esb.config.tools.effective_values import Node, Value, effective_config
+from esb.config.tools.effective_values import Node, Value, effective_config, list_sections
 from esb.config.tools.graph import list_recipients
 from esb.plugin.registry import is_unchanged
 from esb.redaction import HIDDEN, Mask, is_login_header
@@ -45,31 +46,30 @@ def _mask_of(bus: Bus) -> Mask:
 async def show_config(control: ControlBus, request: Mapping[str, Any]) -> Any:
     """`changed` says whether the files on disk differ from those that run; `notice` is what the bus says about them."""
     bus = control.require_bus()
-    config, stored = bus.config, await bus.store.definition(bus.config.hash)
-
-    def is_changed() -> bool:
-        folder = plugins_folder(config.file)
-        return stored is None or differs_from_disk(config, stored) or not is_unchanged(bus.registry, folder)
-
+    config = bus.config
     return {
         "hash": config.hash, "file": str(config.file), "files": list(config.file_texts),
         "environment": config.environment, "reload": config.bus.reload, "approve": config.bus.approve,
         "approvers": config.bus.approvers, "routes": len(config.routes), "targets": len(config.targets),
-        "changed": await asyncio.to_thread(is_changed), "alarm": bus.alarm,
+        "changed": await asyncio.to_thread(differs_from_disk, config, bus.registry), "alarm": bus.alarm,
         "notice": _mask_of(bus).text(await asyncio.to_thread(bus.files_notice.text_for, config.file)),
     }  # fmt: skip
 
 
 async def show_config_text(control: ControlBus, request: Mapping[str, Any]) -> Any:
-    """The lines of `esb render` for the running configuration."""
+    """The lines of `esb render` for the running configuration. `sections` counts the tables that have `filter` in their
+    name; `limit` of them are written, beginning at `offset`."""
     bus = control.require_bus()
-    config, registry, mask = bus.config, bus.registry, _mask_of(bus)
+    config, registry, mask = _as_in_files(bus.config), bus.registry, _mask_of(bus)
+    wanted = str(request.get("filter") or "").strip().strip("[]").casefold()
+    sections = [place for place in list_sections(config) if wanted in ".".join(map(str, place)).casefold()]
+    shown = sections[max(parse_integer(request.get("offset")) or 0, 0) :][: parse_limit(request, len(sections))]
 
     def write() -> list[str]:
-        nodes = effective_config(_as_in_files(config), registry)
+        nodes = effective_config(config, registry, shown)
         return list(format_config({key: _mask_node(key, node, mask) for key, node in nodes.items()}))
 
-    return {"hash": config.hash, "lines": await asyncio.to_thread(write)}
+    return {"hash": config.hash, "sections": len(sections), "lines": await asyncio.to_thread(write)}
 
 
 def _as_in_files(config: Config) -> Config:
@@ -83,6 +83,12 @@ async def compare_earlier(control: ControlBus, request: Mapping[str, Any]) -> An
     """What a rollback to the configuration with this hash would change. Raises UnknownConfig and ConfigError."""
     bus = control.require_bus()
     wanted, definition = await config_versions.find_earlier(bus, str(request["table"]))
+    if not await asyncio.to_thread(lambda: is_unchanged(bus.registry, plugins_folder(bus.config.file))):
+        return await _compare(bus, wanted, definition)
+    return await control.remember(f"earlier {wanted}", partial(_compare, bus, wanted, definition))
+
+
+async def _compare(bus: Bus, wanted: str, definition: bytes) -> dict[str, Any]:
     running = await bus.store.definition(bus.config.hash)
     with tempfile.TemporaryDirectory(prefix="esb-earlier-") as folder:
         snapshot = await asyncio.to_thread(restore_config, definition, Path(folder))

@@ -7,7 +7,7 @@ import asyncio
 import base64
 import logging
 import shutil
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from time import time
 from typing import Any, TypeVar, get_args
@@ -20,7 +20,7 @@ from esb.admin.dead_letter_commands import DeadLetterCommands
 from esb.admin.dead_letter_details import PREVIEW_BYTES, DeadLetterDetails
 from esb.admin.failing_step import replay_to_failure
 from esb.admin.next_steps import journey_next_step
-from esb.admin.past_configs import PastConfigs
+from esb.admin.past_configs import LoadedConfig, PastConfigs
 from esb.admin.redactor import Redactor, masking_redactor, open_redactor
 from esb.admin.request_parsing import (
     BadRequest,
@@ -74,7 +74,8 @@ class ControlBus:
         self.query = access.query
         self.accepted = AcceptedCounter()
         self._routers: dict[tuple[str, str], Router | None] = {}
-        self._derived: dict[Callable[[Config], Any], tuple[Config, Any]] = {}
+        self._loaded: dict[str, LoadedConfig] = {}
+        self._derived: tuple[Config, dict[object, Any]] = (config, {})
 
     @property
     def config(self) -> Config:
@@ -93,12 +94,24 @@ class ControlBus:
 
     def derive(self, build: Callable[[Config], T]) -> T:
         """The result of a pure function of the configuration, kept until that changes. Callers must not change it."""
-        config = self.config
-        if build not in self._derived or self._derived[build][0] is not config:
-            self._derived = {key: item for key, item in self._derived.items() if item[0] is config}
-            self._derived[build] = (config, build(config))
-        result: T = self._derived[build][1]
+        known = self._known_results()
+        if build not in known:
+            known[build] = build(self.config)
+        result: T = known[build]
         return result
+
+    async def remember(self, name: str, build: Callable[[], Awaitable[T]]) -> T:
+        """Like `derive`, for a result that has to be awaited."""
+        known = self._known_results()
+        if name not in known:
+            known[name] = await build()
+        result: T = known[name]
+        return result
+
+    def _known_results(self) -> dict[object, Any]:
+        if self._derived[0] is not self.config:
+            self._derived = (self.config, {})
+        return self._derived[1]
 
     async def redactor(self, request: Mapping[str, Any], object: str) -> Redactor:
         """The redactor for a response about this object."""
@@ -177,7 +190,7 @@ class ControlBus:
         overdue = await overdue_problems(self.config, self.query, self.current_time)
         activity = await read_activity(self.config, self.query, self.bus, self.current_time)
         incidents = await read_incidents(self.query)
-        running, sources = self.bus is not None, self._sources_by_route()
+        running = self.bus is not None
         problems = [*self._problems(), *dead_node_problems(self.bus)] if running else []
         return {
             "bus": self.config.bus.name,
@@ -203,15 +216,7 @@ class ControlBus:
             "disk_free": shutil.disk_usage(self.config.data_folder).free,
             "probes": self._probe_results(),
             "connections": self._connection_figures(),
-            "routes": [
-                {
-                    **self._route_status(name, totals.get(name), pauses, sources.get(name, ())),
-                    **activity.get(name, {}),
-                    "to": list(self.derive(list_route_recipients)[name]),
-                    "repaired": repaired.get(name, {}),
-                }
-                for name in self.config.routes
-            ],
+            "routes": self._list_routes(totals, pauses, activity, repaired),
             "targets": [
                 {
                     **self._target_status(name, figures.get(name), pauses),
@@ -254,28 +259,35 @@ class ControlBus:
         known = [*self.config.targets, *self.config.absent_targets]
         return [*known, *(name for name in figures if name not in known)]
 
-    def _route_status(
+    def _list_routes(
         self,
-        name: str,
-        totals: message_queries.RouteFigures | None,
+        totals: Mapping[str, message_queries.RouteFigures],
         pauses: Mapping[Any, str],
-        sources: Sequence[SourceState],
-    ) -> dict[str, Any]:
-        spec = self.config.routes[name]
-        return {
-            "name": name,
-            "about": spec.about,
-            "owner": spec.owner,
-            "contact": spec.contact,
-            "runbook": spec.runbook,
-            "review_by": spec.review_by,
-            "accepted": 0 if totals is None else totals.came,
-            "open": 0 if totals is None else totals.open,
-            "states": {} if totals is None else dict(totals.closed),
-            "paused": self._pause_reason(spec, pauses.get(("route", name)), sources),
-            "stopped": self.config.stopped_routes.get(name, ""),
-            "polled_by": polling_nodes(self.bus, sources),
-        }
+        activity: Mapping[str, Mapping[str, Any]],
+        repaired: Mapping[str, Any],
+    ) -> list[dict[str, Any]]:
+        config, sources, recipients = self.config, self._sources_by_route(), self.derive(list_route_recipients)
+        is_clustered = self.bus is not None and self.bus.cluster.membership.is_clustered
+        return [
+            {
+                "name": name,
+                "about": spec.about,
+                "owner": spec.owner,
+                "contact": spec.contact,
+                "runbook": spec.runbook,
+                "review_by": spec.review_by,
+                "accepted": totals[name].came if name in totals else 0,
+                "open": totals[name].open if name in totals else 0,
+                "states": dict(totals[name].closed) if name in totals else {},
+                "paused": self._pause_reason(spec, pauses.get(("route", name)), sources.get(name, ())),
+                "stopped": config.stopped_routes.get(name, ""),
+                "polled_by": polling_nodes(self.bus, sources.get(name, ())) if is_clustered else [],
+                **activity.get(name, {}),
+                "to": list(recipients[name]),
+                "repaired": repaired.get(name, {}),
+            }
+            for name, spec in config.routes.items()
+        ]
 
     def _sources_by_route(self) -> Mapping[str, Sequence[SourceState]]:
         found: dict[str, list[SourceState]] = {}
@@ -381,7 +393,7 @@ class ControlBus:
     @property
     def past_configs(self) -> PastConfigs:
         """The configurations that stored messages refer to."""
-        return PastConfigs(self.config, self.access, self.bus, self._routers)
+        return PastConfigs(self.config, self.access, self.bus, self._routers, self._loaded)
 
     async def show_message(self, request: Mapping[str, Any]) -> Any:
         """One message with all its deliveries, by its id or the id of a delivery."""

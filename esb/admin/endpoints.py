@@ -388,6 +388,7 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
         role="admin",
         about="The running configuration with all defaults and the origin of each value, masked",
         handler=show_config_text,
+        parameters=(Parameter("filter", "query", _TEXT), Parameter("offset", "query", {"type": "integer"}), _LIMIT),
         is_local=True,
     ),
     Endpoint(

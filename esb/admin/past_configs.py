@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
+import tempfile
+import weakref
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Any
 from zoneinfo import ZoneInfo
 
@@ -38,6 +40,8 @@ from esb.store.outbox import engine_queries
 
 MAX_ROUTERS = 64
 """Compiled case lists that are cached."""
+KEEP_LOADED_S = 300.0
+"""A person looks at several messages of one configuration, and loading 500 routes takes half a second."""
 
 _decode_decisions = msgspec.msgpack.Decoder(DecisionLog).decode
 
@@ -48,14 +52,25 @@ class ConfigUnavailable(EsbError):
     code = "C425"
 
 
+class LoadedConfig:
+    """A stored configuration. Its companion files lie in a temporary folder as long as this object is in use."""
+
+    def __init__(self, name: str, file: Path, registry: Registry, stored: bytes) -> None:
+        folder = Path(tempfile.mkdtemp(prefix="esb-table-"))
+        weakref.finalize(self, shutil.rmtree, folder, ignore_errors=True)
+        self.registry = registry
+        self.config = replace(load_definition(file, registry, stored, folder / "files"), hash=name)
+
+
 class PastConfigs(Struct, frozen=True):
     """The configurations that one store knows. `config` is the running one, or the one on disk. `routers` caches
-    compiled case lists by the configuration's hash and the route."""
+    compiled case lists by the configuration's hash and the route, `loaded` the configuration that was loaded last."""
 
     config: Config
     access: StoreAccess
     bus: Bus | None
     routers: dict[tuple[str, str], Router | None]
+    loaded: dict[str, LoadedConfig] = {}
 
     @property
     def registry(self) -> Registry:
@@ -96,15 +111,24 @@ class PastConfigs(Struct, frozen=True):
         if name in ("", self.config.hash):
             yield self.config
             return
+        loaded = self.loaded.get(name)
+        if loaded is None or loaded.registry is not self.registry:
+            loaded = await self._load(name)
+        yield loaded.config
+
+    async def _load(self, name: str) -> LoadedConfig:
         stored = await self.access.query(engine_queries.definition, name)
         if stored is None:
             raise ConfigUnavailable(f"configuration {name[:12]} is not stored here")
-        with TemporaryDirectory(prefix="esb-table-") as folder:
-            try:
-                config = await asyncio.to_thread(load_definition, self.config.file, self.registry, stored, Path(folder))
-            except (ConfigError, msgspec.DecodeError) as error:
-                raise ConfigUnavailable(f"configuration {name[:12]} cannot be loaded any more: {error}") from error
-            yield replace(config, hash=name)
+        try:
+            loaded = await asyncio.to_thread(LoadedConfig, name, self.config.file, self.registry, stored)
+        except (ConfigError, msgspec.DecodeError) as error:
+            raise ConfigUnavailable(f"configuration {name[:12]} cannot be loaded any more: {error}") from error
+        if self.bus is not None:
+            self.loaded.clear()
+            self.loaded[name] = loaded
+            asyncio.get_running_loop().call_later(KEEP_LOADED_S, self.loaded.pop, name, None)
+        return loaded
 
     @asynccontextmanager
     async def open_rerun(

@@ -16,12 +16,10 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.plan_main import PlanRequest
 from esb.admin.quoted_values import hide_in_impact
 from esb.admin.request_parsing import BadRequest
-from esb.config.locations import plugins_folder
-from esb.errors import Busy, ConfigError
-from esb.plugin.registry import is_unchanged
+from esb.config.locations import differs_from_disk
+from esb.errors import Busy
 from esb.redaction import Mask
 from esb.runtime.bus import Bus
-from esb.runtime.config_versions import load_config
 from esb.store.operator import config_history
 
 PLAN_TIMEOUT_S: Final = 120.0
@@ -34,7 +32,7 @@ async def show_plan(control: ControlBus, request: Mapping[str, Any]) -> Any:
     last = int(request.get("last", DEFAULT_LAST))
     if not 1 <= last <= 10_000:
         raise BadRequest("last must be 1 to 10000")
-    if await _is_running(bus):
+    if not await asyncio.to_thread(differs_from_disk, bus.config, bus.registry):
         return {"running": bus.config.hash, "wanted": bus.config.hash, "hash": None, "changes": []}
     moves = [item.strip() for item in str(request.get("move") or "").split(",") if item.strip()]
     response = await _run_process(PlanRequest(str(bus.config.file.absolute()), bus.config.hash, last, moves))
@@ -44,16 +42,6 @@ async def show_plan(control: ControlBus, request: Mapping[str, Any]) -> Any:
     if request.get("withhold"):
         response["impact"] = hide_in_impact(response["impact"])
     return {**response, "signed": await _read_signers(bus, response)}
-
-
-async def _is_running(bus: Bus) -> bool:
-    """Whether the files on disk are the running configuration. No changed plugin is loaded for this."""
-    if not await asyncio.to_thread(lambda: is_unchanged(bus.registry, plugins_folder(bus.config.file))):
-        return False
-    try:
-        return (await load_config(bus))[0].hash == bus.config.hash
-    except ConfigError:
-        return False
 
 
 async def _read_signers(bus: Bus, response: dict[str, Any]) -> list[str]:

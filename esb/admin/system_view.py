@@ -40,7 +40,8 @@ async def show_system(control: ControlBus, request: Mapping[str, Any]) -> Any:
         "shrinkage": found.shrinkage, "full_in_days": found.full_in_days,
         "sizes": [item.used for item in found.samples],
     }  # fmt: skip
-    return {"stores": [store], "plugins": await asyncio.to_thread(_list_plugins, bus.config, bus.registry)}
+    plugins = await control.remember("plugins", lambda: asyncio.to_thread(_list_plugins, bus.config, bus.registry))
+    return {"stores": [store], "plugins": plugins}
 
 
 def _list_plugins(config: Config, registry: Registry) -> list[dict[str, Any]]:

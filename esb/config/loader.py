@@ -18,7 +18,7 @@ from esb.config.sections import settings
 from esb.config.sections import short_forms as forms
 from esb.config.sections.alerts import check_alerts, read_alerts, read_channels
 from esb.config.sections.component_options import ComponentReader
-from esb.config.sections.config_files import FORMAT_VERSION, ConfigFiles
+from esb.config.sections.config_files import FORMAT_VERSION, ConfigFiles, compute_hashes
 from esb.config.sections.decisions import read_decision
 from esb.config.sections.error_policies import apply_policies
 from esb.config.sections.logins import read_auth, read_secrets
@@ -147,7 +147,8 @@ class ConfigBuilder:
         targets = {name: read_target(context, name, value) for name, value in self._subsections("target")}
         routes = {name: read_route(context, name, value) for name, value in self._subsections("route")}
         channels = read_channels(self._subsections("notify"), secrets, self._diagnostics)
-        full_hash, stable_hash, contracts_hash = self._files.compute_hashes(self._registry)
+        files = self._files
+        full_hash, stable_hash, contracts_hash = compute_hashes(self._file, files.folder, files.texts, self._registry)
         config = Config(
             file=self._file,
             hash=full_hash,

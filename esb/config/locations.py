@@ -7,6 +7,7 @@ import hashlib
 import re
 import shutil
 from collections.abc import Callable, Mapping
+from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final
 
@@ -14,11 +15,18 @@ import msgspec
 from msgspec import Struct
 
 from esb.config.model import BusSettings, Config
-from esb.config.sections.config_files import COMPANION_FOLDERS, companion_files, files_matching, relative_name
+from esb.config.sections.config_files import (
+    COMPANION_FOLDERS,
+    companion_files,
+    compute_hashes,
+    files_matching,
+    relative_name,
+)
 from esb.config.sections.environments import ENVIRONMENT_FILE, current_environment, overlay_path
 from esb.config.toml import syntax
 from esb.errors import ConfigError, Problem
 from esb.plugin.local_files import folder_files
+from esb.plugin.registry import Registry, is_unchanged
 
 SYSTEM_WIDE: Final = Path("/etc/esb/routes.toml")
 _LAST_GOOD_FOLDER: Final = "last-good"
@@ -66,12 +74,22 @@ def library_folders(file: Path) -> list[Path]:
 
 def _read_bus_section(file: Path, text: str | None = None) -> Mapping[str, Any]:
     """The table `[bus]`; {} when the file cannot be read."""
+    found = _read_head(file, text).get("bus", {})
+    return found if isinstance(found, Mapping) else {}
+
+
+def _read_head(file: Path, text: str | None = None) -> Mapping[str, Any]:
+    """The keys `bus` and `include`; {} when the file cannot be read."""
     try:
-        text = syntax.decode(file.read_bytes(), str(file)) if text is None else text
-        found = syntax.parse(text, str(file)).get("bus", {})
+        return _parse_head(syntax.decode(file.read_bytes(), str(file)) if text is None else text)
     except (OSError, ConfigError):
         return {}
-    return found if isinstance(found, Mapping) else {}
+
+
+@lru_cache(4)
+def _parse_head(text: str) -> Mapping[str, Any]:
+    """Each status asks for these keys, and a large file takes longer to parse than all the rest of a status."""
+    return {key: value for key, value in syntax.parse(text, "").items() if key in ("bus", "include")}
 
 
 def data_folder(file: Path) -> Path:
@@ -110,26 +128,22 @@ def _hash_files(file: Path, name_of: Callable[[Path], str]) -> str:
 
 def _included_files(file: Path) -> list[Path]:
     """The included files; [] when the main file cannot be parsed."""
-    try:
-        patterns = syntax.parse(syntax.decode(file.read_bytes(), str(file)), str(file)).get("include", [])
-    except (OSError, ConfigError):
-        return []
+    patterns = _read_head(file).get("include", [])
     named = [str(item) for item in patterns] if isinstance(patterns, list) else [str(patterns)]
     return [path for pattern in named for path in files_matching(file.parent, pattern)]
 
 
-def differs_from_disk(config: Config, stored: bytes) -> bool:
-    """Whether the texts or companion files on disk are others than those of a stored configuration. Nothing is loaded,
-    and plugins are not compared."""
-    folder, definition = config.folder, msgspec.msgpack.decode(stored, type=StoredConfig)
-    known = {(folder / name).resolve() for name in definition.texts}
+def differs_from_disk(config: Config, registry: Registry) -> bool:
+    """Whether the files on disk would give another configuration or other plugins than these. Nothing is loaded."""
+    folder, known = config.folder, {(config.folder / name).resolve() for name in config.file_texts}
+    if config.environment != current_environment() or not is_unchanged(registry, plugins_folder(config.file)):
+        return True
     try:
-        texts = {name: syntax.decode((folder / name).read_bytes(), name) for name in definition.texts}
-        beside = {str(path.relative_to(folder)): path.read_bytes() for path in companion_files(folder)}
+        texts = {name: syntax.decode((folder / name).read_bytes(), name) for name in config.file_texts}
+        found, _, _ = compute_hashes(config.file, folder, texts, registry)
     except (OSError, ConfigError):
         return True
-    has_new = any(path.resolve() not in known for path in _included_files(config.file))
-    return has_new or (texts, beside) != (definition.texts, definition.beside)
+    return found != config.hash or any(path.resolve() not in known for path in _included_files(config.file))
 
 
 class FilesNotice(Struct, frozen=True):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import html
+import json
 import re
 from functools import partial
 from pathlib import Path
@@ -14,7 +15,9 @@ from plant import FILES, PLANT, SECRET, change_file, send_orders
 from users import USERS, bearer, user_section
 
 from esb.admin.page.audit import PAGE_ROWS, fold_repeats
+from esb.admin.page.configuration import SECTIONS_OF_PAGE
 from esb.admin.page.target import estimate_end
+from esb.config.sections.config_files import ConfigFiles
 from esb.store import OperatorAction
 from esb.store.operator.dead_letters import log_action
 from esb.testing.pytest_plugin import Peer
@@ -168,3 +171,40 @@ def test_one_action_that_each_worker_has_recorded_is_one_row() -> None:
     pause = {"actor": "ann", "what": "pause", "object": "target erp", "why": "update"}
     rows = fold_repeats([{**pause, "at": at} for at in (100.02, 100.01, 100.0, 40.0)])
     assert [row["records"] for row in rows] == [3, 1]
+
+
+async def test_a_changed_contract_beside_an_included_file_differs_from_what_runs(tmp_path: Path) -> None:
+    (tmp_path / "team" / "contracts").mkdir(parents=True)
+    (tmp_path / "team" / "more.toml").write_text("")
+    async with open_page_bus(tmp_path, 'include = ["team/*.toml"]\n' + PLANT, FILES) as bus:
+        assert "same as on disk" in await bus.text("/ui/config")
+        (tmp_path / "team" / "contracts" / "note.json").write_text("{}")
+        assert "differ from what runs" in await bus.text("/ui/config")
+        assert "Nothing changes" not in await bus.text("/ui/config/plan")
+
+
+async def test_the_pages_of_all_values_add_up_to_the_whole_text(tmp_path: Path) -> None:
+    targets = "".join(f'[target.extra{number}]\nmemory = "extra{number}"\n' for number in range(SECTIONS_OF_PAGE))
+    async with open_page_bus(tmp_path, PLANT + targets, FILES) as bus:
+        whole = re.findall(r'"(\[[\w.]+\])"', await bus.text("/config/text"))
+        pages = [await bus.text(f"/ui/config/text?{query}") for query in ("", "sections=2", "filter=EXTRA7")]
+        assert "No section matches" in await bus.text("/ui/config/text?filter=nothing")
+    first, second, filtered = (re.findall(r"<strong>(\[.*?\])</strong>", page) for page in pages)
+    assert (first + second, bool(second), filtered) == (whole, True, ["[target.extra7]"])
+    assert "?sections=2" in pages[0]
+
+
+async def test_an_earlier_configuration_is_loaded_once_for_its_pages(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with open_page_bus(tmp_path, PLANT, FILES) as bus:
+        await send_orders(bus.harness, 1, total=987)
+        [message], before = await bus.harness.bus.store.messages(), bus.harness.bus.config.hash
+        change_file(tmp_path, '"body.total"', '"body.total * 2"')
+        await post(bus, "/ui/config/apply", plan=json.loads(await bus.text("/plan"))["hash"])
+        paths = (f"/ui/messages/{message.uid}", f"/ui/config/rollback/{before}", "/ui/config/plan")
+        for path in paths:
+            await bus.text(path)
+        monkeypatch.setattr(ConfigFiles, "merge", None)  # a load would fail
+        pages = [await bus.text(path) for path in paths]
+    assert ["1974" in pages[0], "cannot run again" in pages[0], "body.total * 2" in pages[1]] == [False, False, True]

@@ -10,12 +10,13 @@ from aiohttp import web
 
 from esb.admin.config_plan import IMPACT_WORDS, MAX_SHOWN, describe_impact, describe_warnings
 from esb.admin.page.formats import format_count
-from esb.admin.page.overview import read_problems_of
+from esb.admin.page.overview import parse_paging, read_problems_of
 from esb.admin.page.rendering import command, url
 from esb.admin.page.visit import Notice, Page, Refused, Visit
 from esb.admin.request_parsing import BadRequest
 
 HISTORY_ROWS: Final = 50
+SECTIONS_OF_PAGE: Final = 25
 
 
 async def show_running(visit: Visit) -> web.Response:
@@ -29,7 +30,11 @@ async def show_running(visit: Visit) -> web.Response:
 
 
 async def show_text(visit: Visit) -> web.Response:
-    return visit.render("config_text.html", text=await visit.get("/config/text"))
+    wanted = visit.request.query.get("filter", "")
+    count = (await visit.get("/config/text", filter=wanted, limit=1))["sections"]
+    paging = parse_paging(visit.request.query.get("sections", ""), count, SECTIONS_OF_PAGE)
+    text = await visit.get("/config/text", filter=wanted, offset=paging.start, limit=paging.size)
+    return visit.render("config_text.html", text=text, wanted=wanted, paging=paging)
 
 
 def _move_words(moves: Iterable[str]) -> list[str]:

@@ -19,12 +19,14 @@ MAX_SHOWN: Final = 50
 
 async def show_held(visit: Visit) -> web.Response:
     selection = await read_selection(visit)
+    others = [kind for kind in TITLES if selection.fields or kind != selection.kind]
     found, replays, *queues = await asyncio.gather(
         visit.get("/held/{kind}", **selection.parameters, limit=MAX_SHOWN, answers="1"),
         visit.get("/replays"),
-        *(visit.get("/held/{kind}", kind=kind, limit=1) for kind in TITLES),
+        *(visit.get("/held/{kind}", kind=kind, limit=1) for kind in others),
     )
-    all_groups = dict(zip(TITLES, (queue["groups"] for queue in queues), strict=True))
+    responses = dict(zip(others, queues, strict=True))
+    all_groups = {kind: responses.get(kind, found)["groups"] for kind in TITLES}
     groups = sorted(found["groups"], key=lambda group: -group["count"])
     items = sorted([*found["deliveries"], *found["messages"]], key=lambda item: item["accepted"])[:MAX_SHOWN]
     return visit.render(

@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 import math
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from aiohttp import web
 from msgspec import Struct
 
 from esb.admin.page.figures import Overview, build_overview, filter_rows
-from esb.admin.page.problems import Problem
+from esb.admin.page.problems import Problem, list_problems
 from esb.admin.page.visit import Page, Visit
 from esb.admin.request_parsing import KINDS
 
@@ -54,8 +54,13 @@ async def read_overview(visit: Visit) -> Overview:
 
 
 async def read_problems_of(visit: Visit, address: str) -> list[Problem]:
-    """The problems that lead to the page with this address. Raises Refused."""
-    return [item for item in (await read_overview(visit)).problems if item.page[1] == address]
+    """The problems that lead to the page with this address, which is none of held items. Raises Refused."""
+    status = {**await visit.get("/status"), "held": []}
+
+    def select(failing: Sequence[Any]) -> list[Problem]:
+        return [item for item in list_problems(status, {"failing": failing}, {}) if item.page[1] == address]
+
+    return select((await visit.get("/traffic"))["failing"]) if select(()) else []
 
 
 def has_held(status: Mapping[str, Any], kind: str) -> bool:

@@ -194,31 +194,28 @@ class ConfigFiles:
         hint = f"the first definition is in {first.file}:{first.line}:{first.column}"
         self._diagnostics.add(again, "E105", f'{place[0]} "{place[1]}" is defined twice', hint, key=True)
 
-    def compute_hashes(self, registry: Registry) -> tuple[str, str, str]:
-        """The SHA-256 of every file that shapes the configuration (the files themselves, local plugins, companion
-        files), the same without the rows that came from databases, and that of the contracts alone."""
-        digest = hashlib.sha256()
-        for name, text in sorted(self.texts.items()):
-            digest.update(f"{name}\0{len(text)}\0{text}\0".encode())
-        for plugin in registry.plugins:
-            if plugin.hash:
-                digest.update(f"{plugin.name}\0{plugin.hash}\0".encode())
-        stable_digest, contracts_digest = digest.copy(), hashlib.sha256()
-        for path in self._companion_files():
-            content = path.read_bytes()
-            file = f"{relative_name(path, self.folder)}\0{len(content)}\0".encode() + content
-            digest.update(file)
-            if not path.name.endswith(QUERY_RESULT_SUFFIX):
-                stable_digest.update(file)
-            if "contracts" in Path(relative_name(path, self.folder)).parts:
-                contracts_digest.update(file)
-        return digest.hexdigest(), stable_digest.hexdigest(), contracts_digest.hexdigest()
 
-    def _companion_files(self) -> Iterator[Path]:
-        """The companion files of the main file and of each included one."""
-        others = {self.path_of(name).parent for name in self.texts} - {self._file.parent}
-        for folder in (self.folder, *sorted(others)):
-            yield from companion_files(folder)
+def compute_hashes(file: Path, folder: Path, texts: Mapping[str, str], registry: Registry) -> tuple[str, str, str]:
+    """The SHA-256 of every file that shapes the configuration (the files themselves, local plugins, companion files),
+    the same without the rows that came from databases, and that of the contracts alone. `folder` has the companion
+    files of the main file; those of an included one lie beside it."""
+    digest = hashlib.sha256()
+    for name, text in sorted(texts.items()):
+        digest.update(f"{name}\0{len(text)}\0{text}\0".encode())
+    for plugin in registry.plugins:
+        if plugin.hash:
+            digest.update(f"{plugin.name}\0{plugin.hash}\0".encode())
+    stable_digest, contracts_digest = digest.copy(), hashlib.sha256()
+    others = {(file.parent / name).parent for name in texts} - {file.parent}
+    for path in (path for place in (folder, *sorted(others)) for path in companion_files(place)):
+        content, name = path.read_bytes(), relative_name(path, folder)
+        named = f"{name}\0{len(content)}\0".encode() + content
+        digest.update(named)
+        if not path.name.endswith(QUERY_RESULT_SUFFIX):
+            stable_digest.update(named)
+        if "contracts" in Path(name).parts:
+            contracts_digest.update(named)
+    return digest.hexdigest(), stable_digest.hexdigest(), contracts_digest.hexdigest()
 
 
 def files_matching(folder: Path, pattern: str) -> list[Path]:

@@ -6,11 +6,10 @@ from collections.abc import Iterator
 from typing import Final
 
 from esb.config.toml.writer import format_key, format_value
-from esb.config.tools.effective_values import Node, Value
+from esb.config.tools.effective_values import SINGLE_TABLES, Node, Value
 
 _ORIGIN_COLUMN: Final = 56
 """The column of the origins, unless a value is longer."""
-_SINGLE_TABLES: Final = ("esb", "bus", "defaults", "secrets", "namespaces", "var")
 
 
 def format_config(found: dict[str, Node]) -> Iterator[str]:
@@ -22,7 +21,7 @@ def format_config(found: dict[str, Node]) -> Iterator[str]:
         if isinstance(node, list):
             for item in node:
                 yield from _format_table(f"[[{format_key(key)}]]", item)
-        elif isinstance(node, dict) and key in _SINGLE_TABLES:
+        elif isinstance(node, dict) and key in SINGLE_TABLES:
             yield from _format_table(f"[{format_key(key)}]", node)
         elif isinstance(node, dict):
             for name, inner in node.items():

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final
 
 from msgspec import NODEFAULT, Struct
-from msgspec.structs import fields, replace
+from msgspec.structs import FieldInfo, fields, replace
 
 from esb.config.model import ComponentSpec, Config, OutcomeSpec, Place, RouteSpec, SourceSpec, StepSpec, TargetSpec
 from esb.config.sections.component_options import OPPOSITE_USE
@@ -17,12 +18,16 @@ from esb.plugin.option_types import Duration, Percent, Rate, Size
 from esb.plugin.registry import Registry
 
 DEFAULT: Final = "default"
+SINGLE_TABLES: Final = ("esb", "bus", "defaults", "secrets", "namespaces", "var")
+"""Keys whose table has values. The tables of other keys have a table for each name."""
 _ROUTE_KEYS: Final = ("owner", "bad", "unmatched", "match", "once_for", "duplicate", "retain")
 _TARGET_KEYS: Final = ("owner", "concurrency", "when_stuck", "retry", "timeout")
 """Keys of a route and of a target that are always shown, even with their default."""
 _RESOLVED_KEYS: Final = ("include", "template", "policy")
 """Keys that the loader has resolved, so that they are not shown."""
 _CODEC_OPTIONS: Final = "codec_options"
+_fields_of: Final[Callable[[type[Struct]], Sequence[FieldInfo]]] = lru_cache(256)(fields)
+"""msgspec evaluates the annotations of a class again for each call."""
 
 
 class Value(Struct, frozen=True):
@@ -36,9 +41,24 @@ class Value(Struct, frozen=True):
 Node = Value | dict[str, "Node"] | list["Node"]
 
 
-def effective_config(config: Config, registry: Registry) -> dict[str, Node]:
-    """The whole configuration by its keys, merged from all files. Values that no file has come last."""
-    return EffectiveConfigBuilder(config, registry).build()
+def effective_config(config: Config, registry: Registry, sections: Sequence[Place] | None = None) -> dict[str, Node]:
+    """The configuration by its keys, merged from all files: the whole, or some of `list_sections`. Values that no file
+    has come last."""
+    return EffectiveConfigBuilder(config, registry).build(list_sections(config) if sections is None else sections)
+
+
+def list_sections(config: Config) -> list[Place]:
+    """The places of all tables in their order, such as `("bus",)` and `("route", "orders")`."""
+    values = {"esb": {}, "bus": {}, "defaults": {}, **config.raw_values, **_named_settings(config)}
+    places: list[Place] = []
+    for key, value in values.items():
+        is_named = isinstance(value, Mapping) and key not in SINGLE_TABLES
+        places += [(key, name) for name in value] if is_named else [(key,)]
+    return [place for place in places if place[0] not in _RESOLVED_KEYS]
+
+
+def _named_settings(config: Config) -> Mapping[str, Mapping[str, Struct]]:
+    return {"listener": config.listeners, "retry": config.retry}
 
 
 def flatten(node: Node, path: str = "") -> Iterator[tuple[str, Value]]:
@@ -61,21 +81,29 @@ class EffectiveConfigBuilder:
         self._config = config
         self._registry = registry
         self._specs = {spec.place: spec for spec in _all_components(config)}
+        self._names: dict[str, str] = {}
 
-    def build(self) -> dict[str, Node]:
-        config = self._config
-        nodes: dict[str, Node] = {"esb": {}, "bus": {}, "defaults": {}}  # shown first
-        nodes |= {
-            key: self._annotate(value, (key,)) for key, value in config.raw_values.items() if key not in _RESOLVED_KEYS
-        }
-        bus = replace(config.bus, admin=config.bus.admin or f"unix:{config.bus.data}/admin.sock")
-        for key, settings in (("bus", bus), ("defaults", config.defaults)):
-            nodes[key] = self._fill_in(nodes.get(key, {}), settings)
-        for key, named in (("listener", config.listeners), ("retry", config.retry)):
-            file_values = nodes.get(key, {})
-            assert isinstance(file_values, dict)
-            nodes[key] = {name: self._fill_in(file_values.get(name, {}), item) for name, item in named.items()}
+    def build(self, sections: Sequence[Place]) -> dict[str, Node]:
+        nodes: dict[str, Any] = {}
+        for key, *name in sections:
+            if name:
+                nodes.setdefault(str(key), {})[name[0]] = self._build_named(str(key), str(name[0]))
+            else:
+                nodes[str(key)] = self._build_single(str(key))
         return nodes
+
+    def _build_single(self, key: str) -> Node:
+        config = self._config
+        node = self._annotate(config.raw_values.get(key, {}), (key,))
+        if key == "bus":
+            admin = config.bus.admin or f"unix:{config.bus.data}/admin.sock"
+            return self._fill_in(node, replace(config.bus, admin=admin))
+        return self._fill_in(node, config.defaults) if key == "defaults" else node
+
+    def _build_named(self, key: str, name: str) -> Node:
+        node = self._annotate(self._config.raw_values.get(key, {}).get(name, {}), (key, name))
+        settings = _named_settings(self._config).get(key)
+        return node if settings is None else self._fill_in(node, settings[name])
 
     def _annotate(self, value: Any, place: Place) -> Node:
         if isinstance(value, Mapping):
@@ -95,7 +123,9 @@ class EffectiveConfigBuilder:
         if location is None:
             return ""
         file, _, line = str(location).rpartition(":")
-        return f"{relative_name(Path(file), self._config.folder)}:{line}"
+        if file not in self._names:
+            self._names[file] = relative_name(Path(file), self._config.folder)
+        return f"{self._names[file]}:{line}"
 
     def _add_defaults(self, nodes: dict[str, Node], place: Place) -> dict[str, Node]:
         """Adds the defaults of a route, a target, a source or a step."""
@@ -124,7 +154,7 @@ class EffectiveConfigBuilder:
         return {
             field.encode_name: node
             for kind in components
-            for field in fields(kind.options)
+            for field in _fields_of(kind.options)
             if field.name not in (kind.main, _CODEC_OPTIONS) and field.encode_name not in hidden
             if (node := _default_node(field.default)) is not None
         }
@@ -150,7 +180,7 @@ class EffectiveConfigBuilder:
         if not isinstance(node, dict):
             return node
         result = dict(node)
-        for field in fields(settings):
+        for field in _fields_of(type(settings)):
             key, value = field.encode_name, getattr(settings, field.name)
             if isinstance(result.get(key), dict) and _is_nested(value):
                 result[key] = self._fill_in(result[key], value)
@@ -184,7 +214,7 @@ def _default_node(value: Any) -> Node | None:
         case Duration() | Size() | Rate() | Percent():
             return Value(str(value))
         case Struct():
-            nodes = {field.encode_name: _default_node(getattr(value, field.name)) for field in fields(value)}
+            nodes = {field.encode_name: _default_node(getattr(value, field.name)) for field in _fields_of(type(value))}
             return {key: node for key, node in nodes.items() if node is not None}
         case tuple() | frozenset():
             return Value(sorted(value) if isinstance(value, frozenset) else list(value))
