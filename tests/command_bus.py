@@ -30,7 +30,7 @@ class CommandBus:
         house = House(self.folder, [*ESB, "run", "-f", str(self.folder / "routes.toml"), *words])
         house.start()
         try:
-            until(self.runs)
+            until(self._runs_after_waiting)
             yield house
         finally:
             code = house.stop()
@@ -51,6 +51,14 @@ class CommandBus:
         said = self.call("status", "--json")
         found = json.loads(said.stdout) if said.exit_code == 0 else {"running": False}
         return bool(found["running"]) and not found.get("absent")
+
+    def _runs_after_waiting(self) -> bool:
+        """Each question loads the table, and takes the processor from the bus that starts. So it is asked seldom while
+        the usual admin socket is not there; the table may name another one."""
+        end = time.monotonic() + 2
+        while not (self.folder / "var" / "admin.sock").exists() and time.monotonic() < end:
+            time.sleep(0.02)
+        return self.runs()
 
     def call(self, *words: str) -> Result:
         return CliRunner().invoke(esb, [*words, "-f", str(self.folder / "routes.toml")], prog_name="esb")

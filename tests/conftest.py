@@ -1,10 +1,16 @@
-"""What every test may use: where the corpora lie, and which tests are left out where they are absent."""
+"""What every test may use, which tests are left out, and what keeps the whole run short."""
 
 from __future__ import annotations
 
 import gc
 import os
+import ssl
+import sys
+from collections import Counter
 from collections.abc import Iterator
+from functools import cache
+from importlib.metadata import EntryPoints, entry_points
+from itertools import chain
 from pathlib import Path
 
 import pytest
@@ -14,6 +20,7 @@ from rabbit import Rabbit, rabbit
 
 ROOT = Path(__file__).resolve().parent.parent
 CORPORA = Path(os.environ.get("ESB_CORPORA", ROOT.parent / "shared" / "corpora"))
+SLOWEST_FILES = 25
 
 # Property tests are seeded, and neither an example nor its making has a time limit: the machine may be busy.
 # `--hypothesis-profile default` tries other examples with each run.
@@ -23,6 +30,15 @@ settings.load_profile("seeded")
 
 def pytest_configure(config: pytest.Config) -> None:
     os.environ.setdefault("ESB_CORPORA", str(CORPORA))
+    # The file of all authorities takes 0.1 s to read, for each TLS context, and aiohttp makes two when it is imported.
+    # OpenSSL finds the same authorities in their folder when it needs one.
+    if ssl.get_default_verify_paths().capath:
+        os.environ["SSL_CERT_FILE"] = os.devnull
+
+
+def pytest_collection() -> None:
+    """Nearly all that the collection of the tests makes stays to the end."""
+    gc.disable()
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
@@ -50,6 +66,33 @@ def pytest_collection_finish() -> None:
     """A garbage collection through all modules and tests would hold the event loop of some test for a second."""
     gc.collect()
     gc.freeze()
+    gc.enable()
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    """Lists the slowest files of a large run, with the time of their fixtures."""
+    seconds: Counter[str] = Counter()
+    for report in chain.from_iterable(terminalreporter.stats.values()):
+        if isinstance(report, pytest.TestReport):
+            seconds[report.nodeid.partition("::")[0]] += report.duration
+    if len(seconds) > SLOWEST_FILES:
+        terminalreporter.section(f"slowest {SLOWEST_FILES} of {len(seconds)} files, all {seconds.total():.0f}s")
+        for file, spent in seconds.most_common(SLOWEST_FILES):
+            terminalreporter.line(f"{spent:6.0f}s {file}")
+
+
+@pytest.fixture(scope="session", autouse=True)
+def entry_points_read_once() -> Iterator[None]:
+    """Each load of the plugins would read the metadata of all installed packages. They are read again only for another
+    `sys.path`."""
+
+    @cache
+    def read(group: str, path: tuple[str, ...]) -> EntryPoints:
+        return entry_points(group=group)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("esb.plugin.registry.entry_points", lambda group: read(group, tuple(sys.path)))
+        yield
 
 
 @pytest.fixture(scope="session")

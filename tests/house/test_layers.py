@@ -5,6 +5,7 @@
 
 import ast
 import re
+from functools import cache
 from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 
@@ -66,6 +67,7 @@ TREES = {
 CORE = {name: tree for name, tree in TREES.items() if name.startswith("esb.")}
 
 
+@cache
 def imports(tree: ast.AST) -> list[tuple[str, int]]:
     """Every imported module of ours, or name in it, with its line."""
     found = []
