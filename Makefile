@@ -7,7 +7,7 @@ TYPES   := .build/types/esb_plugins
 PYTEST  := $(PY) -m pytest
 SPREAD  := -q -n 3 --dist loadfile --no-loadscope-reorder
 
-.PHONY: demo demo-rabbit test test-rabbitmq-4 check fix bench docs soak wheel wheelhouse lock clean
+.PHONY: demo demo-rabbit test test-debian test-rabbitmq-4 test-bytecode servers check fix bench docs soak wheel wheelhouse lock clean
 
 demo: $(RUN)
 	$(PY) examples/demo/demo.py $(if $(KEEP),--keep)
@@ -16,13 +16,22 @@ demo-rabbit: $(RUN)
 	.ci/packages rabbitmq-server
 	$(PY) examples/demo/demo.py --rabbit $(if $(KEEP),--keep)
 
-test: $(DEV)
+test: servers
+	$(MAKE) --no-print-directory test-debian
+	$(MAKE) --no-print-directory test-rabbitmq-4
+
+servers:
 	.ci/packages chromium curl strace openssl socat postgresql mariadb-server unixodbc libsqliteodbc rabbitmq-server \
 		openssh-server vsftpd dovecot-imapd prometheus
 	@# Installing syslog-ng would remove rsyslog. Without syslog-ng the tests of deploy/logs are skipped.
 	[ -e /usr/sbin/rsyslogd ] || .ci/packages syslog-ng-core syslog-ng-mod-http
+
+# Where Python may not write bytecode, each process of pytest would compile all tests again.
+test-bytecode: $(DEV)
+	said=$$(PYTHONDONTWRITEBYTECODE= $(PYTEST) --collect-only -qq -p no:cacheprovider) || { echo "$$said"; exit 1; }
+
+test-debian: $(DEV)
 	$(PYTEST) $(SPREAD)
-	$(MAKE) --no-print-directory test-rabbitmq-4
 
 # The long crash tests run on RabbitMQ 4 in `make soak`.
 test-rabbitmq-4: $(DEV)
@@ -67,7 +76,7 @@ soak: $(DEV)
 	.ci/rabbitmq-4 $(PYTEST) -q -m rabbitmq tests/acceptance
 
 wheel: $(DEV)
-	$(PY) -m build --no-isolation --wheel --outdir dist .
+	$(PY) -m build --no-isolation --wheel --outdir dist . --quiet
 
 # Everything that an installation without a network needs: docs/install-offline.md.
 wheelhouse: $(RUN)
