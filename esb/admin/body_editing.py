@@ -46,17 +46,18 @@ def fingerprint(body: bytes) -> str:
     return hashlib.sha256(body).hexdigest()
 
 
-def decode_body(body: bytes, media: str = "") -> EditableText:
-    """The text from which exactly these bytes can be made again. Raises BadRequest when there is none."""
+def decode_body(body: bytes, media: str = "", named: str = "") -> EditableText:
+    """The text from which exactly these bytes can be made again. `named` is the encoding that the configuration names
+    for them. Raises BadRequest when there is none."""
     if len(body) > MAX_EDITED_BYTES:
         raise BadRequest(f"a body of more than {MAX_EDITED_BYTES} bytes is edited as a file")
-    return _decode(body, media)
+    return _decode(body, media, named)
 
 
-def _decode(body: bytes, media: str) -> EditableText:
+def _decode(body: bytes, media: str, named: str = "") -> EditableText:
     mark = next((mark for mark in _MARKS if body.startswith(mark)), b"")
     content = body[len(mark) :]
-    for encoding in [_MARKS[mark]] if mark else _likely_encodings(content, media):
+    for encoding in [_MARKS[mark]] if mark else _likely_encodings(content, media, named):
         try:
             text = content.decode(encoding)
             if text.encode(encoding) == content and not _NOT_TEXT.search(text):
@@ -76,19 +77,20 @@ def readable_text(body: Mapping[str, Any]) -> str:
         return str(body["base64"])
 
 
-def _likely_encodings(body: bytes, media: str) -> Iterator[str]:
+def _likely_encodings(body: bytes, media: str, named: str) -> Iterator[str]:
     if not body.isascii():
         yield "utf-8"  # a text in another encoding is hardly ever valid UTF-8, whatever is declared
-    if charset := ContentType.parse(media).encoding:
-        yield charset
+    for declaration in (ContentType.parse(f"; charset={named}"), ContentType.parse(media)):
+        if declaration.encoding and (b"\0" in body or not declaration.is_wide):
+            yield declaration.encoding
     if declared := _XML_ENCODING.match(body):
         yield declared[1].decode()
     yield from ("utf-8", "cp1252", "latin-1")
 
 
-def apply_edit(body: bytes, media: str, edited: str) -> bytes:
+def apply_edit(body: bytes, media: str, edited: str, named: str = "") -> bytes:
     """The body with the changes of the edited text; all else keeps its bytes. Raises BadRequest."""
-    before = decode_body(body, media)
+    before = decode_body(body, media, named)
     pieces = _LINE_END.split(before.text)
     old, ends, new = pieces[::2], pieces[1::2], _LINE_END.split(edited)[::2]
     kept = {position: ends[number] for number, position in _match_lines(old, new) if number < len(ends)}

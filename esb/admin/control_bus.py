@@ -40,6 +40,7 @@ from esb.admin.subscription_lag import list_lag, overdue_problems
 from esb.admin.waiting_reasons import halt_json, last_error_text
 from esb.config.locations import rejection_reason
 from esb.config.model import Config, RouteSpec, TargetSpec
+from esb.config.tools.body_encoding import named_encoding
 from esb.delivery.flow_control import BY_OPENING_HOURS
 from esb.errors import EsbError
 from esb.ingress.source_runner import SourceState
@@ -68,7 +69,10 @@ class ControlBus:
         self._offline_config = config
         self.bus = bus
         self.dead_letters = DeadLetterCommands(
-            access, DeadLetterDetails(access, self._bytes_at_failure), self._wake_lanes, self.redactor
+            access,
+            DeadLetterDetails(access, self._bytes_at_failure, self._named_encoding),
+            self._wake_lanes,
+            self.redactor,
         )
         self.access = access
         self.query = access.query
@@ -120,6 +124,9 @@ class ControlBus:
     def _wake_lanes(self, targets: Iterable[str] | None) -> None:
         if self.bus is not None:
             self.bus.outbound.wake(targets)
+
+    def _named_encoding(self, route: str, target: str) -> str:
+        return named_encoding(self.config, route, target)
 
     async def _bytes_at_failure(self, record: DeadLetterRecord, data: bytes) -> bytes | None:
         return None if self.bus is None else await replay_to_failure(self.bus, record, data)
@@ -415,6 +422,7 @@ class ControlBus:
             "parts": dict(journey.parts),
             "handed": [message_json(row, redactor) for row in journey.handed],
             "edited": journey.edited is not None,
+            "edits": await self._list_edits(journey),
             "media": journey.media,
             "deliveries": [
                 await self.backlog.describe_delivery(row, halts, redactor)
@@ -429,6 +437,18 @@ class ControlBus:
                 await redactor.redact_body(body, journey.media, cut), journey.message.size
             )
         return response
+
+    async def _list_edits(self, journey: message_queries.Journey) -> list[dict[str, str]]:
+        """Who has edited the message, or its delivery to a `target`, the oldest edit first."""
+        if journey.edited is None and not any(row.edited for row in journey.deliveries):
+            return []  # the journal has no index
+        uid = journey.message.uid
+        targets = {f"message {uid}": "", **{f"delivery {row.id}": row.target for row in journey.deliveries}}
+        return [
+            {"at": format_time(row.at), "by": row.actor, "why": row.why, "target": targets[row.object]}
+            for row in reversed(await self.query(message_queries.actions, what="edit", text=uid))
+            if row.object in targets
+        ]
 
     async def list_waiting(self, request: Mapping[str, Any]) -> Any:
         """The backlog, the oldest first: why, since when, until when, and what to do."""

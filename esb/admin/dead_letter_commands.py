@@ -244,8 +244,8 @@ class DeadLetterCommands:
             found = await self._details.read_current(name) if len(deliveries) + len(messages) == 1 else None
             if found is None:
                 raise NotFound(f"{name!r:.60} is not a dead, parked or quarantined item with a body")
-            body, media = found
-            edited = await asyncio.to_thread(apply_edit, body, media, text)
+            body, media, encoding = found
+            edited = await asyncio.to_thread(apply_edit, body, media, text, encoding)
             if edited == body:
                 return {"edited": 0, "next": f"esb {kind} release {name}"}
             if request["base"] != fingerprint(body):

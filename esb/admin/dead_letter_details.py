@@ -23,6 +23,8 @@ MAX_ANSWER_CHARS = 200
 ReplayToFailure = Callable[[DeadLetterRecord, bytes], Awaitable[bytes | None]]
 """Gives the body of a message where its planning failed, from the body that it was planned with; None when that cannot
 be found out."""
+NamedEncoding = Callable[[str, str], str]
+"""Gives the encoding that the configuration names for the bodies of a route, or for those that it gives to a target."""
 
 
 class BodyVersions(Struct, frozen=True):
@@ -37,9 +39,15 @@ class BodyVersions(Struct, frozen=True):
 class DeadLetterDetails:
     """Reads the details of dead letters."""
 
-    def __init__(self, access: StoreAccess, replay_to_failure: ReplayToFailure) -> None:
+    def __init__(
+        self,
+        access: StoreAccess,
+        replay_to_failure: ReplayToFailure,
+        named_encoding: NamedEncoding = lambda route, target: "",
+    ) -> None:
         self._access = access
         self._replay_to_failure = replay_to_failure
+        self._named_encoding = named_encoding
 
     async def describe(
         self, item: dead_letter_queries.DeadLetter, cut: int | None, redactor: Redactor
@@ -55,6 +63,7 @@ class DeadLetterDetails:
             **self._describe_failure(record, redactor, edited=edited),
             **await _redact_versions(content, record, cut, redactor),
             **_describe_edit(edit),
+            "encoding": self._named_encoding(item.route, item.target),
         }
 
     async def read_answer(self, name: str, redactor: Redactor) -> str:
@@ -76,12 +85,12 @@ class DeadLetterDetails:
         content = await self._read_versions(record, edit)
         return content.original, content.failing, content.edited
 
-    async def read_current(self, name: str) -> tuple[bytes, str] | None:
-        """The body that a release sends, with its media type; None when there is none."""
+    async def read_current(self, name: str) -> tuple[bytes, str, str] | None:
+        """The body that a release sends, with its media type and its named encoding; None when there is none."""
         record = await self._access.query(dead_letter_queries.read_details, name)
         if record is None or (body := await self._read_body(record.edited or record.sent)) is None:
             return None
-        return body, _sent_media(record)
+        return body, _sent_media(record), self._named_encoding(record.letter.route, record.letter.target)
 
     async def _read_last_edit(self, item: dead_letter_queries.DeadLetter) -> message_queries.ActionRow | None:
         object = f"message {item.uid}" if item.kind == "message" else f"delivery {item.id}"

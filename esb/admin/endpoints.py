@@ -314,7 +314,14 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
         handler=ControlBus.list_waiting,
         parameters=(Parameter("target", "query", _TEXT), Parameter("route", "query", _TEXT), _LIMIT),
     ),
-    Endpoint(method="GET", path="/sources", about="The positions of sources that poll", handler=list_sources),
+    Endpoint(
+        method="GET",
+        path="/sources",
+        payloads="partly",
+        payload_field="position",
+        about="The positions of sources that poll",
+        handler=list_sources,
+    ),
     Endpoint(
         method="POST",
         path="/sources/reset",

@@ -13,6 +13,7 @@ from typing import Final
 from msgspec import Struct
 
 from esb.admin.control_bus import ControlBus
+from esb.admin.replay_members import has_failed_elsewhere, has_other_members
 from esb.admin.replay_planning import Planning, open_planning, try_items
 from esb.admin.replay_trials import Selected, is_sent, targets_of
 from esb.admin.waiting_reasons import halt_json, last_error_text
@@ -27,6 +28,7 @@ log = logging.getLogger("esb.admin")
 BATCH_ITEMS: Final = 50
 """Items that are planned and committed together."""
 POLL_S: Final = 0.1
+ASK_OTHERS_S: Final = 2.0
 SAVE_RETRY_S: Final = 5.0
 MAX_SETBACKS: Final = 20
 """Failures that the record of a replay names."""
@@ -91,11 +93,24 @@ class ReplayJob:
         clock, position, size, next_step = self._bus.clock, 0, 1, 0.0
         async with open_planning(self._control, self._run.through) as planning:
             while position < len(self._items):
-                await clock.sleep(next_step - clock.now())
+                await self._wait_for_turn(next_step)
                 began, step = clock.now(), self._items[position : position + size]
                 position += len(step)
                 if sent := await self._send_step(planning, step):
                     next_step, size = began + self._pace.duration_s(sent), self._pace.next_size(size)
+
+    async def _wait_for_turn(self, moment: float) -> None:
+        """Waits for the time of the next step. Raises _Ended when the replay has failed in another store, whose record
+        has the reason."""
+        clock, name = self._bus.clock, self._run.name
+        while has_other_members(self._bus):
+            await clock.sleep(min(moment - clock.now(), ASK_OTHERS_S))
+            own = await self._control.query(replay_runs.read_run, name)
+            if own is None or own.phase != "running" or await has_failed_elsewhere(self._bus, name):
+                raise _Ended("stopped")
+            if clock.now() >= moment:
+                return
+        await clock.sleep(moment - clock.now())
 
     async def _send_step(self, planning: Planning, items: Sequence[Selected]) -> int:
         """Sends the items and counts their outcomes. Returns how many were sent."""

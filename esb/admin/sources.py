@@ -9,6 +9,7 @@ from uuid import uuid4
 import msgspec
 
 from esb.admin.control_bus import ControlBus
+from esb.admin.redactor import NO_RIGHT
 from esb.admin.request_parsing import BadRequest, check_name, parse_action
 from esb.cluster.workers.worker_group import WorkerGroup
 from esb.config.locations import bus_data_folder
@@ -22,7 +23,8 @@ from esb.store.sqlite.locations import read_worker_count
 
 
 async def list_sources(control: ControlBus, request: Mapping[str, Any]) -> Any:
-    """The sources that have a position. Of several nodes, the one that runs a source gives it in `running_at`."""
+    """The sources that have a position. Of several nodes, the one that runs a source gives it in `running_at`.
+    A position is a payload, because it is made of the values of messages."""
     running = () if control.bus is None else [state.name for state in control.bus.inbound.sources if state.is_local]
     sources = []
     for name, spec in _with_position(control.config).items():
@@ -31,6 +33,7 @@ async def list_sources(control: ControlBus, request: Mapping[str, Any]) -> Any:
             position = await _describe(control, name, spec, reset)
         except BadRequest as error:
             position = f"its reset does not fit any more: {error}"
+        position = NO_RIGHT if request.get("withhold") else position
         running_at = position if f"route.{name}" in running else ""
         sources.append({"name": name, "kind": spec.component.name, "position": position, "running_at": running_at})
     return {"sources": sources}

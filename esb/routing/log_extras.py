@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from esb.message.message import Message
-from esb.store.records import OpenMessage, StoredDelivery
+from esb.store.records import NewMessage, OpenMessage, StoredDelivery
 
 
-def about_message(message: Message | OpenMessage | StoredDelivery, event: str, code: str = "") -> dict[str, str]:
+def about_message(
+    message: Message | NewMessage | OpenMessage | StoredDelivery, event: str, code: str = ""
+) -> dict[str, str]:
     """`event` is the event code of the line, `code` that of its error."""
     trace = message.headers.get("traceparent", "")
     return {"route": message.route, "message_id": message.uid, "traceparent": trace, "event": event, "code": code}

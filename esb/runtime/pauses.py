@@ -170,6 +170,8 @@ class Pauses:
             self._lanes[name].flow.stop(Pause(reason, until, None, by))
         else:
             self._set_route_pause(name, reason, until)
+        extra = {"component": f"{scope}.{name}", "event": "operator.paused"}
+        log.info("%s %s is paused by %s: %s", scope, name, by or "an operator", reason, extra=extra)
         await _wait_for_commit([write], "paused")
 
     async def resume(self, scope: str, name: str, *, by: str = "") -> None:
@@ -183,6 +185,8 @@ class Pauses:
                     self.apply_notice(notice)
         else:
             writes.append(self._resume(scope, name, by=by, pause_store=self.store))
+        extra = {"component": f"{scope}.{name}", "event": "operator.resumed"}
+        log.info("%s is resumed by %s", f"{scope} {name}".rstrip(), by or "an operator", extra=extra)
         await _wait_for_commit(writes, "resumed")
 
     def refuse_after_restore(self, route: str) -> None:

@@ -13,6 +13,7 @@ from fault_proxy import Proxy
 from nodes import PLAIN, Node, controlled, group, until
 from rabbit import Rabbit
 
+from esb.admin.replay_members import has_failed_elsewhere
 from esb.cluster.rabbitmq.interfaces import ControlMessage
 
 
@@ -112,6 +113,14 @@ async def test_one_node_replays_the_dead_letters_of_the_group_once(broker: Rabbi
         await until(is_done)
         taken = [item.id for node in (one, two) for item in node.targets["erp"].taken]
         assert sorted(taken) == sorted(f"{item.id}.erp" for item in sent)
+
+        for node in (one, two):
+            node.targets["erp"].answer("422", "422")
+        again = await one.send("{}")
+        await until(lambda: _is_dead(one, again.id))
+        await one.ask("/replays", name="fails", kind="dead", all=True, wait="1h")
+        await until(lambda: has_failed_elsewhere(two.bus, "fails"))
+        assert not await has_failed_elsewhere(two.bus, "both")
 
 
 async def _is_dead(node: Node, uid: str) -> bool:

@@ -55,6 +55,37 @@ async def test_the_lines_about_a_message_have_its_route_target_id_and_codes(capl
     assert lines["health.down"]["esb.route"] == "orders"
 
 
+async def test_quarantined_rows_have_lines_without_their_values(caplog: pytest.LogCaptureFixture):
+    steps = '[{ read = "csv" }, { split = "body" }, { set = { "body.n" = "int(body.n)" } }, { write = "json" }]'
+    async with open_harness(re.sub(r"do = .*", f"do = {steps}", TABLE)) as bus:
+        await bus.send("orders", "n\n1\n" + "Huber\n" * 12)
+        await bus.settled()
+        bad = {item.uid for item in await bus.bus.store.messages(state="quarantined")}
+    lines = [json.loads(JsonFormatter().format(item)) for item in caplog.records]
+    *named, rest = [item for item in lines if item["event.code"] == "message.quarantined"]
+    assert (len(bad), len({item["esb.message_id"] for item in named} & bad)) == (12, 10)
+    assert (rest["esb.route"], rest["message"].startswith("2 more parts")) == ("orders", True)
+    assert "Huber" not in str(lines)
+
+
+async def test_a_pause_and_its_end_have_lines_with_the_person(caplog: pytest.LogCaptureFixture):
+    caplog.set_level(logging.INFO, "esb")
+    async with open_harness(TABLE) as bus:
+        await bus.bus.pauses.pause("target", "erp", "stocktaking", by="paula")
+        await bus.bus.pauses.pause("route", "orders", "moving")
+        await bus.bus.pauses.resume("target", "erp", by="otto")
+    lines = [json.loads(JsonFormatter().format(item)) for item in caplog.records]
+    assert [
+        (item["event.code"], item.get("esb.target") or item["esb.route"], item["message"])
+        for item in lines
+        if item["event.code"].startswith("operator.")
+    ] == [
+        ("operator.paused", "erp", "target erp is paused by paula: stocktaking"),
+        ("operator.paused", "orders", "route orders is paused by an operator: moving"),
+        ("operator.resumed", "erp", "target erp is resumed by otto"),
+    ]
+
+
 def test_a_line_keeps_its_earlier_fields_and_takes_its_subjects_from_its_format():
     found = json.loads(line("100%% of %d for target %s, route %s: %s", 3, "erp", "orders", Rejected("no", code="D422")))
     assert list(found)[:5] == ["@timestamp", "log.level", "log.logger", "message", "process.pid"]

@@ -69,3 +69,28 @@ async def test_a_replay_of_the_page_is_stopped_by_a_command_that_then_sends_the_
             assert (rest["replayed"], rest["through"]) == (2, "sent")
             assert sorted(item.body for item in erp.seen[4:]) == [b"0", b"1", b"2", b"3"]
             assert (await get("/account"))["balanced"]
+
+
+async def test_a_failure_in_one_worker_ends_the_replay_in_all(tmp_path: Path) -> None:
+    async with peer(*[answer(422)] * 5) as erp:
+        bus = CommandBus(tmp_path, CONFIG.format(erp=erp.url()))
+        workers = WorkersClient({str(n): worker_folder(tmp_path / "var", n) / "admin.sock" for n in (1, 2)})
+
+        async def call(method: str, path: str, **fields: Any) -> Any:
+            return (await workers.request(method, path, json.dumps(fields).encode() if fields else b""))[1]
+
+        async def are_dead() -> bool:
+            return len((await call("GET", "/held/dead"))["deliveries"]) == 4
+
+        async def has_ended() -> bool:
+            return (await call("GET", "/replays/slow"))["phase"] != "running"
+
+        async with bus.running_beside("--workers", "2"):
+            for worker in "1122":
+                await workers.request_worker(worker, "POST", "/inject", b'{"route": "orders", "body": "MQ=="}')
+            await until(are_dead)
+            await call("POST", "/replays", name="slow", kind="dead", all=True, rate="1/d", wait="1h")
+            await until(has_ended)
+            run = await call("GET", "/replays/slow")
+    assert (run["phase"], len(run["failed"])) == ("failed", 1)
+    assert run["left"] >= 2

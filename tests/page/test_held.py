@@ -16,6 +16,7 @@ from playwright.async_api import Browser, Page, expect
 from users import USERS, bearer
 
 from esb.admin.body_editing import fingerprint
+from esb.admin.serializers import body_bytes
 from esb.errors import Rejected
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -225,3 +226,35 @@ async def test_content_and_actions_need_their_rights(tmp_path: Path) -> None:
         for page in ("release", "discard", "replay"):
             form = {"ids": name, "name": "one", "reason": "none"}
             assert (await bus.client.post(f"/ui/held/dead/{page}", data=form, headers=bearer("vera"))).status == 403
+
+
+async def test_the_timeline_says_who_fixed_a_message(tmp_path: Path) -> None:
+    async with open_plant(tmp_path) as bus:
+        dead, bad = await send(bus, "files", "1", "422"), await send(bus, "orders", "1")
+        for kind, name, actor in (("dead", dead, "paula"), ("quarantine", bad, "otto")):
+            fields = {"id": name, "text": "2", "base": fingerprint(b"1"), "actor": actor, "reason": "a <typo>"}
+            assert (await bus.client.post(f"/held/{kind}/fix", json=fields)).status == 200
+        pages = [await bus.text(f"/ui/messages/{name[:36]}") for name in (dead, bad)]
+    assert [re.findall(r"Edited by (\w+)", page) for page in pages] == [["paula"], ["otto"]]
+    assert "a &lt;typo&gt;" in pages[0]
+
+
+@pytest.mark.parametrize(
+    ("steps", "body", "kind"),
+    [
+        ('{ read = "csv", encoding = "cp1252" }, { check = "order@1" }', b"id\nMuller\n", "quarantine"),
+        ('{ read = "csv" }, { write = "csv", encoding = "cp1252" }', b"id\nMuller\n", "dead"),
+    ],
+    ids=["read", "written"],
+)
+async def test_new_letters_in_an_ascii_body_get_the_encoding_of_its_route(
+    tmp_path: Path, steps: str, body: bytes, kind: str
+) -> None:
+    async with open_plant(tmp_path, f"{CONFIG}do = [{steps}]\n") as bus:
+        name = await send(bus, "files", body, "422" if kind == "dead" else None)
+        page = await bus.text(f"/ui/held/{kind}/item/{name}")
+        base = re.findall(r'name="base" value="(\w+)"', page)[0]
+        await bus.client.post(f"/ui/held/{kind}/item/{name}/fix", data={"text": "id\r\nMüller\r\n", "base": base})
+        (letter,) = (await (await bus.client.get(f"/held/{kind}/show")).json())["letters"]
+    assert "Body (cp1252)" in page
+    assert body_bytes(letter["edited"]).split() == [b"id", b"M\xfcller"]

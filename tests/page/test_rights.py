@@ -10,11 +10,13 @@ import re
 from collections.abc import AsyncIterator, Iterator
 from datetime import UTC
 from itertools import product
+from pathlib import Path
 from typing import Any
 
 import pytest
 import pytest_asyncio
 from page_bus import PageBus, open_page_bus
+from ports import free_port
 from users import USERS, bearer, sign_in, user_section
 
 from esb import Reply
@@ -107,6 +109,16 @@ async def test_every_endpoint_refuses_the_roles_below_its_own(bus: PageBus) -> N
             path, headers = next(fill(endpoint.path, ["x"])), bearer(USER_OF_ROLE[role])
             response = await bus.client.request(endpoint.method, path, json={}, headers=headers)
             assert (response.status, (await response.json())["code"]) == (403, "C403"), (role, path)
+
+
+async def test_the_position_of_a_source_is_a_payload(tmp_path: Path) -> None:
+    source = f'{{ poll = "GET http://127.0.0.1:{free_port()}/?n={{state.n}}", every = "1h", state = {{ n = "item.n" }}, start = {{ n = "{MARK}" }} }}'
+    async with open_page_bus(
+        tmp_path, CONFIG.replace('{ memory = "orders" }', source) + USERS, {"contracts/order@1.json": CONTRACT}
+    ) as own:
+        shown, withheld = await read(own, "ada", "/sources"), await read(own, "vera", "/sources")
+        assert "/sources" in await list_views(own, "ada")
+    assert (MARK in str(shown), MARK in str(withheld), len(withheld["sources"])) == (True, False, 1)
 
 
 async def test_every_form_needs_the_token_and_a_viewer_changes_nothing(bus: PageBus) -> None:

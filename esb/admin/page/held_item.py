@@ -65,7 +65,9 @@ async def _render(
 ) -> web.Response:
     kind, name = _item_of(visit)
     letter = await _read_letter(visit, unmasking)
-    editor = _open_editor(None if letter is None else release_body(letter))
+    editor = (
+        _open_editor(None, "") if letter is None else _open_editor(release_body(letter), letter.get("encoding", ""))
+    )
     return visit.render(
         "held_item.html",
         http_status=refusal.status if refusal else 200 if letter else 404,
@@ -88,7 +90,7 @@ async def _read_letter(visit: Visit, unmasking: Mapping[str, str | None]) -> Any
     return letters[0] if letters else None
 
 
-def _open_editor(body: Mapping[str, Any] | None) -> Editor:
+def _open_editor(body: Mapping[str, Any] | None, encoding: str) -> Editor:
     if body is None:
         return Editor(obstacle="its body is deleted")
     if body.get("masked"):
@@ -97,7 +99,7 @@ def _open_editor(body: Mapping[str, Any] | None) -> Editor:
         return Editor(obstacle=f"a body of more than {MAX_EDITED_BYTES:,} bytes is edited as a file")
     content = body_bytes(body)
     try:
-        editable = decode_body(content, body.get("media", ""))
+        editable = decode_body(content, body.get("media", ""), encoding)
     except BadRequest as error:
         return Editor(obstacle=str(error))
     return Editor(editable.text, fingerprint(content), editable.encoding)

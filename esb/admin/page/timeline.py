@@ -47,6 +47,11 @@ def _message_events(item: Mapping[str, Any]) -> Iterator[Event]:
         yield Event(at=to_seconds(item["closed"]), tone=tone, title=item["state"].capitalize(), detail=detail, **place)
     for delivery in item["deliveries"]:
         yield from _delivery_events(delivery, place)
+    for edit in item.get("edits", ()):  # a node of an earlier version has none
+        title = f"Edited by {edit['by']}" if edit["by"] else "Edited"
+        yield Event(
+            at=to_seconds(edit["at"]), tone="info", title=title, detail=edit["why"], target=edit["target"], **place
+        )
 
 
 def _origin(item: Mapping[str, Any]) -> str:

@@ -17,6 +17,7 @@ from esb.routing.log_extras import about_message
 from esb.routing.planner import Planner
 from esb.routing.stateful.corrected_files import Correction, find_correction
 from esb.routing.stateful.part_reader import PartReader
+from esb.routing.stateful.quarantine_log import log_quarantined
 from esb.routing.stateful.resume import replan, stored_message, to_progress
 from esb.routing.stateful.stage_context import StageContext, config_lost, failure_reason, is_poison
 from esb.routing.stateful.stage_loop import RETRY_DELAY_S, StageLoop
@@ -267,6 +268,7 @@ class Splitter:
         if has_keys and self._has_shared_keys(progress.message.route):
             progress = replace(progress, shares_keys=True)
         rows = await asyncio.shield(self._context.store.save_progress(progress))
+        log_quarantined(progress)
         if progress.shares_keys:
             self._request_keys()
         if rows:

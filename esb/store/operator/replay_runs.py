@@ -21,7 +21,8 @@ from esb.store.outbox.transaction import Transaction
 
 Phase = Literal["running", "failed", "slow", "halted", "interrupted", "stopped", "done"]
 """failed: an item failed again. slow: outcomes did not come in time. halted: a target is paused, or the configuration
-has changed. interrupted: the bus stopped. stopped: a person stopped it. Of several stores the first one counts."""
+has changed. interrupted: the bus stopped. stopped: a person stopped it, or it failed in another store. Of several
+stores the first one counts."""
 
 MAX_RECORDS: Final = 100
 """Replays that a store remembers."""
