@@ -1,4 +1,5 @@
-"""Returns free memory to the system. The C library keeps the small blocks of a large XML document for ever."""
+"""Returns free memory to the system. The C library keeps small blocks for ever: those of a large XML document, and
+SQLite's cache."""
 
 from __future__ import annotations
 
@@ -8,7 +9,7 @@ import mmap
 from pathlib import Path
 from typing import Final
 
-MIN_RESIDENT_BYTES: Final = 150_000_000
+MIN_RESIDENT_BYTES: Final = 75_000_000
 """A smaller process has little to return."""
 
 

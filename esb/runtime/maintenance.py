@@ -29,17 +29,21 @@ class Maintenance:
         self._wake = wake
 
     async def run(self) -> None:
-        """Runs until cancelled. A job that fails is logged and holds up no other."""
+        """Runs until cancelled."""
         while True:
             await self._clock.sleep(self.interval_s)
-            for name, job in self._jobs.items():
-                try:
-                    await job()
-                except Exception as error:
-                    self._log_once(name, error)
-                else:
-                    self.errors.pop(name, None)
-            self._wake()
+            await self.run_once()
+
+    async def run_once(self) -> None:
+        """A job that fails is logged and holds up no other."""
+        for name, job in self._jobs.items():
+            try:
+                await job()
+            except Exception as error:
+                self._log_once(name, error)
+            else:
+                self.errors.pop(name, None)
+        self._wake()
 
     def _log_once(self, name: str, error: Exception) -> None:
         """Status shows the error for as long as it lasts. The log has it once."""

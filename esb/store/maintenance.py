@@ -73,15 +73,17 @@ class StoreMaintenance:
 
         The WAL is emptied also when pruning fails: on a full disk that is what gives room again.
         """
-        limit = MAX_WAL_BYTES
+        is_idle = False
         try:
             before, self._last_rows = self._last_rows, await self._readers.read(last_row_numbers)
-            if before == self._last_rows:
-                limit = IDLE_WAL_BYTES
-            return await self._prune(retains, now, space or retention.default_space_bytes(self._folder))
+            is_idle = before == self._last_rows
+            pruned = await self._prune(retains, now, space or retention.default_space_bytes(self._folder))
+            if is_idle:
+                await self._run_outside(retention.release_cache)
+            return pruned
         finally:
             wal = self._folder / f"{DATABASE_NAME}-wal"
-            if wal.exists() and wal.stat().st_size > limit:
+            if wal.exists() and wal.stat().st_size > (IDLE_WAL_BYTES if is_idle else MAX_WAL_BYTES):
                 await self._run_outside(retention.checkpoint_wal)
 
     async def _prune(self, retains: Mapping[str, RetentionRule], now: float, space: int) -> Pruned:

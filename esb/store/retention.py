@@ -322,6 +322,11 @@ def release_free_pages(db: sqlite3.Connection) -> None:
         db.executescript(f"PRAGMA incremental_vacuum({MAX_FREE_PAGES})")
 
 
+def release_cache(db: sqlite3.Connection) -> None:
+    """Frees the pages that the connection keeps in memory."""
+    db.execute("PRAGMA shrink_memory")
+
+
 def checkpoint_wal(db: sqlite3.Connection) -> None:
     """Copies the WAL into the file and empties it, unless a reader still uses it."""
     db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()

@@ -5,6 +5,8 @@ from __future__ import annotations
 
 import asyncio
 import sqlite3
+import subprocess
+import sys
 from collections.abc import Awaitable, Callable
 from itertools import count
 from pathlib import Path
@@ -100,3 +102,28 @@ async def test_an_idle_store_empties_its_write_ahead_log(tmp_path: Path) -> None
         assert (store.folder / "esb.db-wal").stat().st_size > 3_000_000
         await store.run_maintenance({})
         assert (store.folder / "esb.db-wal").stat().st_size < 100_000
+
+
+MEASURE = """
+import asyncio, sys
+from esb.runtime.free_memory import resident_bytes
+from esb.testing.harness import open_harness
+
+async def main():
+    async with open_harness(sys.argv[1]) as bus:
+        before = resident_bytes()
+        for _ in range(60):
+            await asyncio.gather(*(bus.send("orders", '{"known": false}' + " " * 50_000) for _ in range(10)))
+        busy = resident_bytes()
+        for _ in range(2):
+            await bus.bus.maintenance.run_once()
+        print(busy - before, resident_bytes() - before)
+
+asyncio.run(main())
+"""
+
+
+def test_an_idle_bus_gives_the_memory_of_its_store_back() -> None:
+    busy, idle = map(int, subprocess.check_output([sys.executable, "-c", MEASURE, CONFIG]).split())
+    assert busy > 25_000_000
+    assert idle < busy / 3
