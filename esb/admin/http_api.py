@@ -24,7 +24,8 @@ from esb.admin.addresses import Address, admin_addresses, format_address, short_
 from esb.admin.alerts.gauges import read_details
 from esb.admin.cluster_query import SCOPE_HEADER, ClusterQuery
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints import ENDPOINTS, Endpoint, openapi_document
+from esb.admin.endpoints import ENDPOINTS, Endpoint
+from esb.admin.endpoints.openapi import openapi_document
 from esb.admin.logins import LoginCheck, Users
 from esb.admin.metrics import Metrics
 from esb.admin.page.site import add_pages

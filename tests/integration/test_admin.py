@@ -15,7 +15,8 @@ import pytest
 from aiohttp import web
 from playwright.async_api import async_playwright
 
-from esb.admin.endpoints import ENDPOINTS, openapi_document
+from esb.admin.endpoints import ENDPOINTS
+from esb.admin.endpoints.openapi import openapi_document
 from esb.admin.http_api import AdminApi
 from esb.admin.metrics import Metrics
 from esb.config.loader import load

@@ -1,0 +1,96 @@
+"""What an endpoint is, and how the parameters of a request are checked."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any, Literal
+
+from msgspec import Struct
+from msgspec.structs import force_setattr
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.request_parsing import BadRequest, NotFound, check_unicode
+from esb.config.model import Role
+
+Handler = Callable[[ControlBus, Mapping[str, Any]], Awaitable[Any]]
+
+
+class Parameter(Struct, frozen=True):
+    """One parameter of a request: its place (path, query or body), its type in JSON Schema, and whether it is
+    required."""
+
+    name: str
+    place: str
+    schema: Mapping[str, Any]
+    required: bool = False
+
+
+class Endpoint(Struct, frozen=True, kw_only=True):
+    """One endpoint. A local one (`is_local`) is answered by the node that gets the request, never by the whole group.
+    `rejection` says when the response may have another status of 400 or more. `payloads` says whether the content of
+    messages comes out: "partly" is withheld from a user without the right, "always" refuses that user. A
+    response in which only `payload_field` can have content is recorded as a view only when it does."""
+
+    method: str
+    path: str
+    about: str
+    handler: Handler
+    parameters: tuple[Parameter, ...] = ()
+    is_local: bool = False
+    rejection: str = ""
+    role: Role | None = None
+    payloads: Literal["never", "partly", "always"] = "never"
+    payload_field: str = ""
+
+    def __post_init__(self) -> None:
+        if self.payloads == "partly":
+            withhold = Parameter("withhold", "query", {"type": "string", "enum": ["1"]})
+            force_setattr(self, "parameters", (*self.parameters, withhold))
+
+    @property
+    def needed_role(self) -> Role:
+        """The lowest role that may call it: `role`, or else viewer to read and operator to act."""
+        return self.role or ("viewer" if self.method == "GET" else "operator")
+
+    def parse(self, places: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
+        """The parameters of a request by name, from path, query and body. Raises BadRequest for a value that does not
+        match its schema."""
+        request = {
+            item.name: _check_value(item, places[item.place][item.name])
+            for item in self.parameters
+            if item.name in places[item.place] or _require(item)
+        }
+        check_unicode(request)
+        return request
+
+
+def _require(item: Parameter) -> bool:
+    if item.required:
+        raise BadRequest(f"{item.name} is missing")
+    return False
+
+
+_TYPES: Mapping[str, type] = {"string": str, "boolean": bool, "array": list, "object": dict}
+_BASE64 = re.compile(r"(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?")
+
+
+def _check_value(item: Parameter, value: Any) -> Any:
+    """Checks a value against the parts of JSON Schema that are used here."""
+    kind = str(item.schema["type"])
+    if kind == "integer" and item.place == "query":
+        if not re.fullmatch(r"-?\d{1,18}", str(value), re.ASCII):
+            raise BadRequest(f"{item.name} must be a whole number")
+        return int(value)
+    if not isinstance(value, _TYPES.get(kind, object)):
+        raise BadRequest(f"{item.name} must be a {kind}")
+    content: Any = value
+    inner = item.schema.get("items") or item.schema.get("additionalProperties")
+    parts = content if kind == "array" else content.values() if kind == "object" else ()
+    if inner and not all(isinstance(part, str) for part in parts):
+        raise BadRequest(f"{item.name} must contain only texts")
+    if "enum" in item.schema and value not in item.schema["enum"]:
+        raise NotFound(f"{item.name} must be one of {', '.join(item.schema['enum'])}")
+    if item.schema.get("format") == "byte" and not _BASE64.fullmatch(content):
+        raise BadRequest(f"{item.name} must be base64")
+    return value

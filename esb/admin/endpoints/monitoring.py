@@ -1,0 +1,119 @@
+"""Endpoints for the state and the figures of a bus, its alerts, its journal and its log."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from esb.admin.alerts.api import list_alerts, send_test
+from esb.admin.alerts.figures import read_figures
+from esb.admin.control_bus import ControlBus
+from esb.admin.data_quality import accept_drift, score_routes
+from esb.admin.endpoints.endpoint import Endpoint, Parameter
+from esb.admin.endpoints.parameters import (
+    ACTOR_FIELDS,
+    COUNT,
+    LIMIT,
+    NAME,
+    PAUSE_FIELDS,
+    TEXT,
+    WITH_BODY,
+    body_parameters,
+)
+from esb.admin.part_activity import show_activity
+from esb.admin.period_report import report_period
+from esb.admin.recent_log import LEVELS, list_log_lines
+from esb.admin.system_view import show_system
+from esb.admin.traffic import read_graph, read_traffic
+
+MONITORING_ENDPOINTS: Final = (
+    Endpoint(
+        method="GET", path="/health", about="Whether the process is alive", handler=ControlBus.health, is_local=True
+    ),
+    Endpoint(
+        method="GET",
+        path="/ready",
+        about="Whether all parts of the configuration are running",
+        handler=ControlBus.ready,
+        is_local=True,
+    ),
+    Endpoint(
+        method="GET",
+        path="/status",
+        about="Routes, targets, waiting deliveries and problems",
+        handler=ControlBus.status,
+    ),
+    Endpoint(
+        method="GET",
+        path="/traffic",
+        about="Messages of today and of each of the last 30 minutes, failed attempts, and the oldest open messages",
+        handler=read_traffic,
+    ),
+    Endpoint(method="GET", path="/graph", about="Which systems the routes connect", handler=read_graph, is_local=True),
+    Endpoint(method="GET", path="/account", about="Checks the accounting", handler=ControlBus.check_accounting),
+    Endpoint(
+        method="GET",
+        path="/quality",
+        about="The data quality of each route, by rule and by day",
+        handler=score_routes,
+        parameters=(Parameter("days", "query", COUNT),),
+    ),
+    Endpoint(
+        method="GET",
+        path="/report",
+        about="Volume, failures, causes, delays and cases since a time or a duration",
+        handler=report_period,
+        parameters=(Parameter("since", "query", TEXT),),
+    ),
+    Endpoint(
+        method="POST",
+        path="/quality/agree",
+        about="Accepts the reported changes in the messages of a route as normal",
+        handler=accept_drift,
+        parameters=body_parameters(route=(TEXT, True), **ACTOR_FIELDS),
+    ),
+    Endpoint(
+        method="GET",
+        path="/alerts",
+        about="The open incidents of the alerts; with all the resolved ones too",
+        handler=list_alerts,
+        parameters=(Parameter("all", "query", WITH_BODY.schema),),
+    ),
+    Endpoint(method="GET", path="/alerts/figures", about="The figures that alerts check", handler=read_figures),
+    Endpoint(
+        method="POST",
+        path="/alerts/test",
+        about="Sends a test notification to a channel",
+        handler=send_test,
+        parameters=body_parameters(channel=(TEXT, True), **ACTOR_FIELDS),
+        is_local=True,
+    ),
+    Endpoint(
+        method="GET",
+        path="/actions",
+        about="The journal of operator actions",
+        handler=ControlBus.list_actions,
+        parameters=(LIMIT, *(Parameter(name, "query", TEXT) for name in ("who", "what", "q", "since", "until"))),
+    ),
+    Endpoint(
+        method="GET",
+        path="/activity/{scope}",
+        about="One route or target: its figures by hour and its pause; of a target also failed attempts and circuit",
+        handler=show_activity,
+        parameters=(Parameter("scope", "path", PAUSE_FIELDS["scope"][0], True), NAME),
+    ),
+    Endpoint(
+        method="GET",
+        path="/system",
+        about="Each store with its size and the forecast for its disk, and the plugins",
+        handler=show_system,
+    ),
+    Endpoint(
+        method="GET",
+        path="/log",
+        role="admin",
+        payloads="always",
+        about="The newest lines of the log, masked",
+        handler=list_log_lines,
+        parameters=(LIMIT, Parameter("level", "query", {"type": "string", "enum": list(LEVELS)})),
+    ),
+)
