@@ -224,7 +224,7 @@ def part_d() -> None:
             began = time.perf_counter()
             subprocess.run([ESB, "check"], cwd=folder, check=True, capture_output=True)
             took.append(time.perf_counter() - began)
-    print(f"(d) idle {memory:.0f} MB (bar 100), ready after {ready:.2f} s (bar 1)", end="; ")
+    print(f"(d) idle {memory:.0f} MB (bar 70), ready after {ready:.2f} s (bar 0.5)", end="; ")
     print(f"check of 500 routes {statistics.median(took):.2f} s (bar 1)")
     by_routes = {count: run(WORKLOADS, "routes", str(count))["cost"] for count in (10, 100, 1000)}
     said = ", ".join(f"{count} routes {cost:.0f} us" for count, cost in by_routes.items())

@@ -1,9 +1,10 @@
-"""Imports the engine for `esb run` without two costs that Python and aiohttp add to every start."""
+"""Imports the engine for `esb run` without the costs that Python and aiohttp add to every start."""
 
 from __future__ import annotations
 
 import gc
 import importlib
+import os
 import ssl
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -11,13 +12,14 @@ from functools import partial
 from typing import Any, Final
 
 _CONNECTING_METHODS: Final = ("wrap_bio", "wrap_socket")
+_FROZENLIST_VARIABLE: Final = "FROZENLIST_NO_EXTENSIONS"
 
 
 def import_engine() -> None:
     """Call it before any thread is started. Modules stay for good, so the garbage collector skips them."""
     gc.disable()
     try:
-        with _certificates_at_first_use():
+        with _certificates_at_first_use(), _frozenlist_in_python():
             importlib.import_module("esb.cli.run")
         gc.freeze()
     finally:
@@ -33,6 +35,18 @@ def _certificates_at_first_use() -> Iterator[None]:
         yield
     finally:
         del ssl.SSLContext.set_default_verify_paths  # the inherited method applies again
+
+
+@contextmanager
+def _frozenlist_in_python() -> Iterator[None]:
+    """The compiled form of aiohttp's `frozenlist` loads the C++ library, 1 MB, for a few short lists."""
+    before = os.environ.get(_FROZENLIST_VARIABLE)
+    os.environ[_FROZENLIST_VARIABLE] = before or "1"
+    try:
+        yield
+    finally:
+        if before is None:
+            del os.environ[_FROZENLIST_VARIABLE]
 
 
 def _defer_certificates(context: ssl.SSLContext) -> None:

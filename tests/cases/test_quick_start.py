@@ -15,6 +15,7 @@ from ports import free_port
 LARGE_LIBRARIES = {
     "aio_pika", "aioftp", "aiormq", "aiosmtplib", "asyncpg", "asyncssh", "cryptography", "fastavro", "jinja2",
     "jsonschema_rs", "lxml", "opentelemetry", "re2", "rich", "tomlkit", "watchfiles", "xml", "yaml",
+    "frozenlist._frozenlist",
 }  # fmt: skip
 TABLE = """
 esb = 1

@@ -6,6 +6,7 @@ from decimal import Decimal
 from typing import Any, Final, Literal
 
 from esb_plugins.formats.copybook.layout import Item
+from esb_plugins.formats.copybook.options import Signs
 
 _POSITIVE: Final = "{ABCDEFGHI"
 _NEGATIVE: Final = "}JKLMNOPQR"
@@ -13,7 +14,6 @@ _MICRO_FOCUS: Final = "pqrstuvwxy"
 _MINUS: Final = frozenset((0xB, 0xD))
 
 ByteOrder = Literal["big", "little"]
-Signs = Literal["letters", "ascii"]
 
 
 class InvalidNumber(ValueError):

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from typing import Literal
 
-from esb_plugins.formats.copybook.numbers import Signs
 from msgspec import Struct
 
 from esb import Encoding, Expression, Size
+
+Signs = Literal["letters", "ascii"]
 
 
 class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
