@@ -6,8 +6,6 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
-from msgspec.structs import fields
-
 from esb.config.lint.body_state import BodyFlow
 from esb.config.lint.conflict_status import check_conflict_status
 from esb.config.lint.dead_cases import CaseReachability
@@ -32,6 +30,7 @@ from esb.config.sections.target_references import check_slip_stops, check_target
 from esb.config.sections.topics import check_topics
 from esb.config.toml import keys
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
+from esb.config.toml.structs import fields_of
 from esb.errors import OptionError, Problem
 from esb.plugin.interfaces import Component
 from esb.plugin.option_types import Expression, Secret, Template
@@ -293,7 +292,7 @@ class Linter:
 
 def _is_optional_listener(spec: ComponentSpec) -> bool:
     """Whether the option `listener` of a component has the default "", which names none."""
-    return any(item.name == "listener" and item.default == "" for item in fields(spec.options))
+    return any(item.name == "listener" and item.default == "" for item in fields_of(type(spec.options)))
 
 
 def _requested_targets(step: ComponentSpec) -> Iterator[tuple[str, Place]]:

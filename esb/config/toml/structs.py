@@ -5,13 +5,15 @@ from __future__ import annotations
 import re
 import types
 import typing
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
+from functools import lru_cache
 from typing import Any, Final, TypeVar, Union
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import FieldInfo
 
 from esb.config.model import Place
 from esb.config.toml import keys
@@ -37,6 +39,9 @@ _REFERENCE_KEYS: Final = ("auth", "retry", "policy", "listener")
 _SYNONYMS: Final = {"query": "statement", "body": "text"}
 """Keys that other products use, with ours."""
 _USER_IN_ADDRESS: Final = frozenset({"sql", "sftp", "ftp"})
+
+fields_of: Final[Callable[[type[Struct]], Sequence[FieldInfo]]] = lru_cache(256)(msgspec.structs.fields)
+"""msgspec evaluates the annotations of a class again for each call, which would be half of the time of a load."""
 
 
 def convert(
@@ -66,7 +71,7 @@ def convert(
 def _check_time_limits(options: Struct, place: Place, diagnostics: Diagnostics) -> bool:
     """Reports time limits of 0 in a Struct and in the Structs in it. Returns whether there are none."""
     is_valid = True
-    for field in msgspec.structs.fields(type(options)):
+    for field in fields_of(type(options)):
         value = getattr(options, field.name)
         if isinstance(value, Struct):
             is_valid = _check_time_limits(value, (*place, field.encode_name), diagnostics) and is_valid

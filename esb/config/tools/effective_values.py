@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from functools import lru_cache
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
 from msgspec import NODEFAULT, Struct
-from msgspec.structs import FieldInfo, fields, replace
+from msgspec.structs import replace
 
 from esb.config.model import ComponentSpec, Config, OutcomeSpec, Place, RouteSpec, SourceSpec, StepSpec, TargetSpec
 from esb.config.sections.component_options import OPPOSITE_USE
 from esb.config.sections.config_files import relative_name
 from esb.config.toml.diagnostics import Location
+from esb.config.toml.structs import fields_of
 from esb.plugin.option_types import Duration, Percent, Rate, Size
 from esb.plugin.registry import Registry
 
@@ -26,8 +26,6 @@ _TARGET_KEYS: Final = ("owner", "concurrency", "when_stuck", "retry", "timeout")
 _RESOLVED_KEYS: Final = ("include", "template", "policy")
 """Keys that the loader has resolved, so that they are not shown."""
 _CODEC_OPTIONS: Final = "codec_options"
-_fields_of: Final[Callable[[type[Struct]], Sequence[FieldInfo]]] = lru_cache(256)(fields)
-"""msgspec evaluates the annotations of a class again for each call."""
 
 
 class Value(Struct, frozen=True):
@@ -154,7 +152,7 @@ class EffectiveConfigBuilder:
         return {
             field.encode_name: node
             for kind in components
-            for field in _fields_of(kind.options)
+            for field in fields_of(kind.options)
             if field.name not in (kind.main, _CODEC_OPTIONS) and field.encode_name not in hidden
             if (node := _default_node(field.default)) is not None
         }
@@ -180,7 +178,7 @@ class EffectiveConfigBuilder:
         if not isinstance(node, dict):
             return node
         result = dict(node)
-        for field in _fields_of(type(settings)):
+        for field in fields_of(type(settings)):
             key, value = field.encode_name, getattr(settings, field.name)
             if isinstance(result.get(key), dict) and _is_nested(value):
                 result[key] = self._fill_in(result[key], value)
@@ -214,7 +212,7 @@ def _default_node(value: Any) -> Node | None:
         case Duration() | Size() | Rate() | Percent():
             return Value(str(value))
         case Struct():
-            nodes = {field.encode_name: _default_node(getattr(value, field.name)) for field in _fields_of(type(value))}
+            nodes = {field.encode_name: _default_node(getattr(value, field.name)) for field in fields_of(type(value))}
             return {key: node for key, node in nodes.items() if node is not None}
         case tuple() | frozenset():
             return Value(sorted(value) if isinstance(value, frozenset) else list(value))
