@@ -33,9 +33,9 @@ test-bytecode: $(DEV)
 test-debian: $(DEV)
 	$(PYTEST) $(SPREAD)
 
-# The long crash tests run on RabbitMQ 4 in `make soak`.
+# The long crash tests run on RabbitMQ 4 in `make soak`. tests/broker comes last: it leaves hundreds of queues.
 test-rabbitmq-4: $(DEV)
-	.ci/rabbitmq-4 $(PYTEST) $(SPREAD) -m rabbitmq tests/broker tests/plugins tests/cases tests/acceptance/test_amqp_crash.py
+	.ci/rabbitmq-4 $(PYTEST) $(SPREAD) -m rabbitmq tests/acceptance/test_amqp_crash.py tests/plugins tests/cases tests/broker
 
 check: $(DEV) $(TYPES)
 	$(VENV)/bin/ruff check .
