@@ -50,15 +50,15 @@ class Mark:
     count: int
 
 
-def cpu_seconds(session: int) -> float:
-    """Of all processes of a session."""
+def cpu_seconds(group: int) -> float:
+    """Of all processes of a process group."""
     ticks = 0
     for entry in Path("/proc").glob("[0-9]*/stat"):
         try:
             fields = entry.read_text().rpartition(")")[2].split()
         except OSError:
             continue
-        if int(fields[3]) == session:
+        if int(fields[2]) == group:
             ticks += int(fields[11]) + int(fields[12])
     return ticks / TICKS
 
