@@ -23,6 +23,7 @@ from esb.store.outbox.accounting import (
 )
 from esb.store.outbox.rows import keyed_rows, unpack_keys
 from esb.store.outbox.transaction import Transaction
+from esb.store.sqlite.bulk_select import select_rows
 
 _ids = msgspec.json.Encoder().encode
 
@@ -62,11 +63,15 @@ OR body IS NOT NULL)
 LIMIT 1"""
 _PARTS = "SELECT 1 FROM message WHERE parent = ? AND made = 'part' LIMIT 1"
 _IN_IDS = "(SELECT value FROM json_each(:ids))"
-_BODIES = f"""SELECT id, file FROM body WHERE id IN (SELECT body FROM message WHERE id IN {_IN_IDS} UNION
-SELECT edited FROM message WHERE id IN {_IN_IDS} UNION SELECT body FROM delivery WHERE message IN {_IN_IDS} UNION
-SELECT edited FROM delivery WHERE message IN {_IN_IDS})"""
+_BODIES = f"""SELECT body, edited FROM message WHERE id IN {_IN_IDS}
+UNION ALL SELECT body, edited FROM delivery WHERE message IN {_IN_IDS}"""
+_BODY_FILES = f"SELECT file FROM body INDEXED BY body_file WHERE id IN {_IN_IDS} AND file IS NOT NULL"
+_MESSAGE_COUNTS = f"""SELECT route, CAST(accepted_at AS INTEGER) / 3600, state, {IS_PROBE}, count(*)
+FROM message WHERE id IN {_IN_IDS} GROUP BY 1, 2, 3, 4"""
+_DELIVERY_COUNTS = f"""SELECT target, CAST(accepted_at AS INTEGER) / 3600, d.state, {IS_PROBE}, count(*)
+FROM message m CROSS JOIN delivery d ON d.message = m.id WHERE m.id IN {_IN_IDS} GROUP BY 1, 2, 3, 4"""
 _SENT_OF = f"FROM sent WHERE delivery IN (SELECT id FROM delivery WHERE message IN {_IN_IDS})"
-_OLD_SENT = """SELECT s.delivery, m.id, m.body IS NULL AND m.open = 0 AND m.state <> 'dead' FROM sent s
+_OLD_SENT = """SELECT s.delivery, m.id, m.body IS NULL AND m.open = 0 AND m.state <> 'dead' AS is_bare FROM sent s
 LEFT JOIN delivery d ON d.id = s.delivery LEFT JOIN message m ON m.id = d.message
 WHERE s.route = ? AND s.delivered_at <= ? ORDER BY s.delivered_at LIMIT ?"""
 """Records of what was sent, each with its message and whether that needs none of its bodies any more."""
@@ -123,7 +128,7 @@ class WaitingParents:
 
 def prune_sent(transaction: Transaction, route: str, before: float, parents: WaitingParents) -> Pruned:
     """Deletes the records of what a route delivered before this time, and bodies that were kept only for them."""
-    found = transaction.db.execute(_OLD_SENT, (route, before, CHUNK_MESSAGES)).fetchall()
+    found = select_rows(transaction.db, "delivery, id, is_bare", _OLD_SENT, (route, before, CHUNK_MESSAGES))
     transaction.db.execute(f"DELETE FROM sent WHERE delivery IN {_IN_IDS}", {"ids": _ids([row[0] for row in found])})
     _delete_bodies(transaction, [message for _, message, is_bare in found if is_bare], keep_sent=True)
     return Pruned(more=len(found) == CHUNK_MESSAGES)
@@ -139,7 +144,7 @@ def prune_bodies(
         _delete_bodies(transaction, consumed)
         return Pruned(bodies=len(consumed), more=len(consumed) == CHUNK_MESSAGES)
     limit = parents.chunk_size
-    found = transaction.db.execute(_WITH_BODY, {"route": route, "before": before, "limit": limit}).fetchall()
+    found = select_rows(transaction.db, "id, parts", _WITH_BODY, {"route": route, "before": before, "limit": limit})
     ready = [
         row
         for row, parts in found
@@ -152,7 +157,7 @@ def prune_bodies(
 def prune_journeys(transaction: Transaction, route: str, before: float, parents: WaitingParents) -> Pruned:
     """Deletes all rows of a route's messages that ended before this time and have no body any more."""
     limit = parents.chunk_size
-    found = transaction.db.execute(_WITHOUT_BODY, (route, before, limit)).fetchall()
+    found = select_rows(transaction.db, "id, parts", _WITHOUT_BODY, (route, before, limit))
     ready = [
         row for row, parts in found if not parts or not parents.has_parts(transaction.db, row, _PARTS, transaction.now)
     ]
@@ -188,13 +193,13 @@ def _delete_bodies(transaction: Transaction, messages: Sequence[int], *, keep_se
     if not messages:
         return
     given = {"ids": _ids(messages)}
-    bodies = transaction.db.execute(_BODIES, given).fetchall()
+    bodies = {number for row in select_rows(transaction.db, "body, edited", _BODIES, given) for number in row} - {None}
     transaction.db.execute(f"DELETE {_SENT_OF}{' AND delivered_at IS NULL' if keep_sent else ''}", given)
     if keep_sent:
-        sent = {number for (number,) in transaction.db.execute(f"SELECT body {_SENT_OF}", given)}
-        bodies = [body for body in bodies if body[0] not in sent]
-    transaction.removed_files += [file for _, file in bodies if file is not None]
-    transaction.db.execute(f"DELETE FROM body WHERE id IN {_IN_IDS}", {"ids": _ids([number for number, _ in bodies])})
+        bodies -= {number for (number,) in select_rows(transaction.db, "body", f"SELECT body {_SENT_OF}", given)}
+    numbers = {"ids": _ids(sorted(bodies))}
+    transaction.removed_files += [file for (file,) in transaction.db.execute(_BODY_FILES, numbers)]
+    transaction.db.execute(f"DELETE FROM body WHERE id IN {_IN_IDS}", numbers)
     transaction.db.execute(f"DELETE FROM answer WHERE message IN {_IN_IDS}", given)
     transaction.db.execute(f"DELETE FROM event WHERE message IN {_IN_IDS}", given)
     transaction.db.execute(f"UPDATE message SET body = NULL, edited = NULL WHERE id IN {_IN_IDS}", given)
@@ -206,28 +211,16 @@ def _delete_messages(transaction: Transaction, messages: Sequence[int]) -> None:
     if not messages:
         return
     db, given = transaction.db, {"ids": _ids(messages)}
-    hours: dict[int, int] = {}
-    end_states: list[tuple[str, str]] = []
-    marked: set[int] = set()
-    rows = db.execute(
-        f"SELECT id, uid, route, accepted_at, state, {IS_PROBE} FROM message WHERE id IN {_IN_IDS}", given
-    )
-    for row, uid, route, accepted_at, state, probe in rows.fetchall():
-        hours[row] = hour_of(accepted_at)
-        if probe:
-            marked.add(row)
-            add_pruned_probe(transaction.entries, PROBED_MESSAGES, route, hours[row], state)
-        end_states.append((state, uid))
-        transaction.entries.add_message(route, accepted_at, PRUNED_PREFIX + state)
-    rows = db.execute(
-        f"SELECT message, target, state, count(*) FROM delivery WHERE message IN {_IN_IDS} GROUP BY 1, 2, 3", given
-    )
-    for row, target, state, n in rows.fetchall():
-        transaction.entries.add_delivery(target, hours[row] * HOUR_S, PRUNED_PREFIX + state, n)
-        if row in marked:
-            add_pruned_probe(transaction.entries, PROBED_DELIVERIES, target, hours[row], state, n)
+    for route, hour, state, is_probe, n in db.execute(_MESSAGE_COUNTS, given).fetchall():
+        transaction.entries.add_message(route, hour * HOUR_S, PRUNED_PREFIX + state, n)
+        if is_probe:
+            add_pruned_probe(transaction.entries, PROBED_MESSAGES, route, hour, state, n)
+    for target, hour, state, is_probe, n in db.execute(_DELIVERY_COUNTS, given).fetchall():
+        transaction.entries.add_delivery(target, hour * HOUR_S, PRUNED_PREFIX + state, n)
+        if is_probe:
+            add_pruned_probe(transaction.entries, PROBED_DELIVERIES, target, hour, state, n)
     part_keys.save_unsent(transaction, given["ids"])
-    idempotency.save_end_states(transaction, end_states)
+    idempotency.save_end_states(transaction, given["ids"])
     tried = f"SELECT id FROM delivery WHERE message IN {_IN_IDS} AND attempts > 0"
     db.execute(f"DELETE FROM attempt WHERE delivery IN ({tried})", given)
     db.execute(f"DELETE FROM delivery WHERE message IN {_IN_IDS}", given)

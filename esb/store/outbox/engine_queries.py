@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Callable, Container, Mapping, Sequence, Sized
+from contextlib import closing
 from pathlib import Path
 from typing import Protocol
 
@@ -14,11 +15,12 @@ from esb.plugin.remote_steps import Answer
 from esb.store.outbox.accounting import IS_PROBE
 from esb.store.outbox.rows import HAS_RECIPIENTS, Row, unpack_texts, unpack_values
 from esb.store.outbox.step_requests import read_answers, read_recorded_answers, read_sender_answer
-from esb.store.outbox.transaction import read_deliveries
+from esb.store.outbox.transaction import iter_deliveries
 from esb.store.records import MessageStatus, OpenMessage, SenderStatus, StoredDelivery, StoredPause
+from esb.store.sqlite.bulk_select import select_rows
 
-_DUE = """SELECT id FROM delivery WHERE target = ? AND state = 'due' AND due IS NOT NULL AND due <= ?
-ORDER BY due, id LIMIT ?"""
+_DUE = """SELECT row_number() OVER (ORDER BY due, id) AS place, id FROM (SELECT id, due FROM delivery WHERE target = ?
+AND state = 'due' AND due IS NOT NULL AND due <= ? ORDER BY due, id LIMIT ?)"""
 _NEXT_DUE = "SELECT min(due) FROM delivery WHERE target = ? AND state = 'due' AND due IS NOT NULL AND due > ?"
 _PLANNED = """SELECT m.id, m.uid, m.made, m.route, m.caller, m.accepted_at, m.stage, m.headers, m.source,
 CASE m.stage WHEN 'release' THEN '' ELSE m.table_hash END, b.data, b.file, b.media, b.size, m.parts, p.uid, m.part,
@@ -58,18 +60,17 @@ def read_due(
 ) -> tuple[list[StoredDelivery], bool]:
     """Reads rows that are due and not in `in_hand`, in due order, `limit` at most, and whether more are left. The
     bodies read are no more than `size` bytes and one row."""
-    found = db.execute(_DUE, (target, now, limit + len(in_hand) + 1)).fetchall()
-    fresh = [number for (number,) in found if number not in in_hand]
+    found = sorted(select_rows(db, "place, id", _DUE, (target, now, limit + len(in_hand) + 1)))
+    fresh = [number for _, number in found if number not in in_hand]
     rows: list[StoredDelivery] = []
-    bytes_read = count_read = 0
-    for number in fresh[:limit]:
-        count_read += 1
-        for row in read_deliveries(db, (number,)):
+    bytes_read = 0
+    with closing(iter_deliveries(db, fresh[:limit])) as deliveries:
+        for row in deliveries:
             rows.append(row)
             bytes_read += 0 if row.content is None else row.size
-        if size is not None and bytes_read >= size:
-            break
-    return rows, len(fresh) > count_read
+            if size is not None and bytes_read >= size:
+                return rows, row.row != fresh[-1]
+    return rows, len(fresh) > limit
 
 
 def next_due(db: sqlite3.Connection, target: str, after: float) -> float | None:

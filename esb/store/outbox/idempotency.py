@@ -10,6 +10,7 @@ from esb.message.ids import derived_uid
 from esb.store.outbox.rows import HELD_STATES, Draft, fingerprint
 from esb.store.outbox.transaction import Transaction
 from esb.store.records import Acceptance, MessageState, Stored
+from esb.store.sqlite.bulk_insert import MAX_STATEMENT_ROWS, BulkInsert, padded_values, values_clause
 
 SOURCE_ID_SCOPE = "claim"
 SOURCE_ID_LIFETIME_S = 90 * 86400.0
@@ -20,9 +21,14 @@ DUPLICATE_STATES: Mapping[str, MessageState] = {"drop": "dropped", "park": "unma
 
 _FIND = """SELECT l.sha256, l.message, coalesce(m.state, l.state), l.answer_body, l.expires, coalesce(m.id, 0)
 FROM ledger l LEFT JOIN message m ON m.uid = l.message WHERE l.scope = ? AND l.key = ?"""
-_WRITE = """INSERT INTO ledger (scope, key, sha256, message, state, expires) VALUES (?, ?, ?, ?, 'open', ?)
-ON CONFLICT (scope, key) DO UPDATE SET sha256 = excluded.sha256, message = excluded.message, state = excluded.state,
-answer_body = NULL, expires = excluded.expires"""
+_KNOWN = "SELECT l.scope, l.key FROM {} CROSS JOIN ledger l ON l.scope = column1 AND l.key = column2"
+_WRITE = BulkInsert(
+    "ledger (scope, key, sha256, message, expires)",
+    """ON CONFLICT (scope, key) DO UPDATE SET sha256 = excluded.sha256, message = excluded.message, state = 'open',
+answer_body = NULL, expires = excluded.expires""",
+)
+_END_STATES = """UPDATE ledger SET state = m.state FROM message m WHERE m.id IN (SELECT value FROM json_each(?))
+AND ledger.message = m.uid AND ledger.state <> 'unsent'"""
 _CURSOR = """INSERT INTO cursor (source, name, value) VALUES (?, '', ?)
 ON CONFLICT (source, name) DO UPDATE SET value = excluded.value"""
 
@@ -57,13 +63,14 @@ def register(transaction: Transaction, drafts: Sequence[Draft]) -> list[Draft]:
     fresh: list[Draft] = []
     inside: dict[ScopedKey, Draft] = {}
     rows: list[tuple[str, str, bytes, str, float]] = []
-    for item in drafts:
+    all_keys = [[] if item.acceptance is None else keys_of(item.acceptance) for item in drafts]
+    known = _known_keys(transaction, [name for keys in all_keys for name in keys])
+    for item, keys in zip(drafts, all_keys, strict=True):
         acceptance = item.acceptance
         if acceptance is None or (acceptance.key is None and acceptance.claim is None):
             fresh.append(item)
             continue
-        keys = keys_of(acceptance)
-        first = _find_first(transaction, acceptance, keys, inside)
+        first = None if known.isdisjoint(keys) else _find_first(transaction, acceptance, keys, inside)
         item.outcome = item.outcome if first is None else first
         if isinstance(first, Conflict):
             continue
@@ -73,10 +80,19 @@ def register(transaction: Transaction, drafts: Sequence[Draft]) -> list[Draft]:
         if first is None:
             fresh.append(item)
             inside.update(dict.fromkeys(keys, item))
+            known.update(keys)
         rows += _entries(item, keys, first, transaction.now)
-    if rows:
-        transaction.db.executemany(_WRITE, rows)
+    _WRITE.insert(transaction.db, rows)
     return fresh
+
+
+def _known_keys(transaction: Transaction, keys: Sequence[ScopedKey]) -> set[ScopedKey]:
+    """Those of the keys that are on disk, expired ones included. Most are new, and need no query of their own."""
+    known: set[ScopedKey] = set()
+    for at in range(0, len(keys), MAX_STATEMENT_ROWS):
+        size, values = padded_values(list(zip(*keys[at : at + MAX_STATEMENT_ROWS], strict=True)))
+        known.update(transaction.db.execute(_KNOWN.format(values_clause(2, size)), values))
+    return known
 
 
 def save_checkpoints(transaction: Transaction, drafts: Sequence[Draft]) -> None:
@@ -267,7 +283,7 @@ def _set_uid(item: Draft, place: int, uid: str) -> None:
 
 def save_key(transaction: Transaction, name: ScopedKey, payload: bytes, uid: str, lifetime_s: float) -> None:
     """Gives a key to the message with this uid."""
-    transaction.db.execute(_WRITE, (*name, payload, uid, transaction.now + lifetime_s))
+    _WRITE.insert(transaction.db, [(*name, payload, uid, transaction.now + lifetime_s)])
 
 
 def save_reply(transaction: Transaction, uid: str, data: bytes) -> None:
@@ -275,9 +291,9 @@ def save_reply(transaction: Transaction, uid: str, data: bytes) -> None:
     transaction.db.execute("UPDATE ledger SET answer_body = ? WHERE message = ?", (data, uid))
 
 
-def save_end_states(transaction: Transaction, uids: Sequence[tuple[str, str]]) -> None:
-    """Saves the end of messages that are pruned: (state, uid) each."""
-    transaction.db.executemany("UPDATE ledger SET state = ? WHERE message = ? AND state <> 'unsent'", uids)
+def save_end_states(transaction: Transaction, rows: bytes) -> None:
+    """Saves the end of messages, before their rows (a JSON array) are pruned."""
+    transaction.db.execute(_END_STATES, (rows,))
 
 
 def delete_expired(transaction: Transaction, limit: int) -> int:

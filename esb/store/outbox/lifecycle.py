@@ -18,9 +18,9 @@ _ids = msgspec.json.Encoder().encode
 FIRST_ATTEMPTS, LAST_ATTEMPTS = 10, 40
 """Failed attempts of one delivery that are stored in full: the first ones and the last ones. All are counted."""
 
-_DELIVERED = """UPDATE delivery SET state = 'delivered', due = NULL, attempts = attempts + 1, error = '', ended_at = ?
-WHERE id IN (SELECT value FROM json_each(?)) AND state IN ('due', 'forwarded') AND line IS NULL"""
-_NOTE = "UPDATE delivery SET note = ?, crashes = 0 WHERE id = ?"
+_DELIVERED = """UPDATE delivery SET state = 'delivered', due = NULL, attempts = attempts + 1, error = '', ended_at = ?,
+note = ?, crashes = 0 WHERE id IN (SELECT value FROM json_each(?)) AND state IN ('due', 'forwarded') AND line IS NULL"""
+_NOTES = "UPDATE delivery SET note = notes.value FROM json_each(?) notes WHERE delivery.id = CAST(notes.key AS INTEGER)"
 _BROUGHT = "UPDATE delivery SET holder = ? WHERE id IN (SELECT value FROM json_each(?))"
 _DONE = """UPDATE message SET state = 'done', open = 0, worst = 3, closed_at = ?
 WHERE id IN (SELECT value FROM json_each(?)) AND open = 1 AND worst = 0 AND stage = '' AND state = 'open'"""
@@ -71,6 +71,7 @@ def is_plain(item: Settlement) -> bool:
         and not item.late
         and item.delivery.order_key is None
         and not item.delivery.is_slip_stop
+        and "\0" not in item.note  # SQLite cuts a JSON text there
     )
 
 
@@ -78,11 +79,12 @@ def settle_delivered(transaction: Transaction, items: Sequence[Settlement]) -> l
     """Settles many plain deliveries at once. Raises ConcurrentChange when one of them has ended otherwise meanwhile."""
     db, rows = transaction.db, [item.delivery for item in items]
     ids = _ids([row.row for row in rows])
-    if db.execute(_DELIVERED, (transaction.now, ids)).rowcount != len(rows):
+    usual = items[0].note
+    if db.execute(_DELIVERED, (transaction.now, usual, ids)).rowcount != len(rows):
         raise ConcurrentChange
     record_nodes(transaction, rows)
-    if notes := [(item.note, item.delivery.row) for item in items if item.note]:
-        db.executemany(_NOTE, notes)
+    if notes := {item.delivery.row: item.note for item in items if item.note != usual}:
+        db.execute(_NOTES, (_ids(notes).decode(),))
     sent_records.save_records(transaction, items)
     alone = [row.message for row in rows if row.is_only]
     if alone and db.execute(_DONE, (transaction.now, _ids(alone))).rowcount != len(alone):
@@ -100,7 +102,8 @@ def record_nodes(transaction: Transaction, rows: Sequence[StoredDelivery]) -> No
     for row in rows:
         if row.delivered_by:
             nodes.setdefault(row.delivered_by, []).append(row.row)
-    transaction.db.executemany(_BROUGHT, [(node, _ids(numbers)) for node, numbers in nodes.items()])
+    for node, numbers in nodes.items():
+        transaction.db.execute(_BROUGHT, (node, _ids(numbers)))
 
 
 def _close_messages(transaction: Transaction, rows: Sequence[StoredDelivery]) -> dict[int, str]:

@@ -11,9 +11,9 @@ from msgspec import Struct
 
 from esb.store.outbox.transaction import Transaction
 from esb.store.records import SentRecord, Settlement
-from esb.store.sqlite.bulk_insert import insert_rows, insert_statements
+from esb.store.sqlite.bulk_insert import BulkInsert
 
-_SAVE = insert_statements("sent (delivery, route, delivered_at, body, record)")
+_SAVE = BulkInsert("sent (delivery, route, delivered_at, body, record)")
 _READ = """SELECT s.delivery, s.record, s.body FROM delivery d JOIN sent s ON s.delivery = d.id WHERE d.message = ?"""
 _decode = msgspec.msgpack.Decoder(SentRecord).decode
 
@@ -34,7 +34,7 @@ def save_records(transaction: Transaction, outcomes: Sequence[Settlement]) -> No
         if item.sent is not None
         for row in (item.delivery,)
     ]
-    insert_rows(transaction.db, _SAVE, rows)
+    _SAVE.insert(transaction.db, rows)
 
 
 def read_records(db: sqlite3.Connection, message: int) -> dict[int, StoredSent]:

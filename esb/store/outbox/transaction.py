@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Generator, Iterable, Mapping, Sequence
+from contextlib import closing
+
+import msgspec
 
 from esb.message.topic_names import TOPIC_PREFIX
 from esb.store.outbox import repairs
@@ -19,20 +22,22 @@ from esb.store.outbox.rows import (
     unpack_texts,
 )
 from esb.store.records import StoredDelivery, is_slip
-from esb.store.sqlite.bulk_insert import insert_rows, insert_statements
+from esb.store.sqlite.bulk_insert import BulkInsert
 
-_BODY = insert_statements("body (id, sha256, size, media, data, file)")
-_MESSAGE = insert_statements("""message (id, uid, made, parent, part, last, root, caller, route, table_hash,
+_BODY = BulkInsert("body (id, sha256, size, media, data, file)")
+_MESSAGE = BulkInsert("""message (id, uid, made, parent, part, last, root, caller, route, table_hash,
 accepted_at, stage, state, reason, open, worst, body, headers, source, keys, trace, expires, fingerprint, closed_at)""")
-_DELIVERY = insert_statements("""delivery (id, message, target, nr, state, due, order_key, seq, line, body, size,
+_DELIVERY = BulkInsert("""delivery (id, message, target, nr, state, due, order_key, seq, line, body, size,
 params, expires, error, fingerprint, ended_at, since)""")
-_FILE_NAME = insert_statements("file_name (message, name)")
+_FILE_NAME = BulkInsert("file_name (message, name)")
 _EVENT = "INSERT INTO event (topic, message, at) VALUES (?, ?, ?)"
-_KEYED = "INSERT OR IGNORE INTO keyed (value, name, message) VALUES (?, ?, ?)"
+_KEYED = BulkInsert("keyed (value, name, message)", "ON CONFLICT DO NOTHING")
 _READ = """SELECT d.id, d.message, m.uid, m.route, d.target, d.nr, d.round, m.made, m.accepted_at, d.due, d.order_key,
 d.attempts, d.crashes, d.maybe_sent, d.expires, m.headers, d.params, coalesce(d.edited, d.body), b.media, d.size,
-b.data, b.file, m.open = 1 AND m.worst = 0 AND m.stage = '' AND d.line IS NULL, d.since, d.batch, d.note FROM delivery d
-JOIN message m ON m.id = d.message LEFT JOIN body b ON b.id = coalesce(d.edited, d.body) WHERE d.id = ?"""
+b.data, b.file, m.open = 1 AND m.worst = 0 AND m.stage = '' AND d.line IS NULL, d.since, d.batch, d.note
+FROM json_each(?) wanted CROSS JOIN delivery d ON d.id = wanted.value CROSS JOIN message m ON m.id = d.message
+LEFT JOIN body b ON b.id = coalesce(d.edited, d.body)"""
+"""CROSS JOIN keeps the order of the wanted rows."""
 
 
 class Transaction:
@@ -96,16 +101,13 @@ class Transaction:
         hours = {row: hour_of(at) for row, at in created.items()}
         for item in drafts:
             self._count_draft(item, hours)
-        if len(drafts) == 1:
-            self._insert(drafts[0].bodies, drafts[0].messages, drafts[0].deliveries)
-        elif drafts:
-            self._insert(
-                [row for item in drafts for row in item.bodies],
-                [row for item in drafts for row in item.messages],
-                [row for item in drafts for row in item.deliveries],
-            )
-        if names := [row for item in drafts for row in item.file_names]:
-            insert_rows(self.db, _FILE_NAME, names)
+        self._insert(
+            [row for item in drafts for row in item.bodies],
+            [row for item in drafts for row in item.messages],
+            [row for item in drafts for row in item.deliveries],
+        )
+        _FILE_NAME.insert(self.db, [row for item in drafts for row in item.file_names])
+        _KEYED.insert(self.db, [row for item in drafts for row in item.business_keys or ()])
 
     def _count_draft(self, item: Draft, hours: dict[int, int]) -> None:
         """Adds one draft to the accounting and the backlog. `hours` are those of the messages; new ones are added."""
@@ -137,8 +139,6 @@ class Transaction:
             self.named_files += item.body_files
         if item.reply_notices is not None:
             self.reply_notices += item.reply_notices
-        if item.business_keys is not None:
-            self.db.executemany(_KEYED, item.business_keys)
 
     def _publish(self, message: int, route: str) -> None:
         """Numbers the event: subscribers get events in the order of the commits."""
@@ -146,13 +146,13 @@ class Transaction:
         self.has_new_events = True
 
     def _insert(self, bodies: list[Row], messages: list[Row], deliveries: list[Row]) -> None:
-        insert_rows(self.db, _BODY, bodies)
+        _BODY.insert(self.db, bodies)
         message, delivery = self.last_rows
         if messages:
-            insert_rows(self.db, _MESSAGE, messages)
+            _MESSAGE.insert(self.db, messages)
             message = max(message, messages[-1][0])
         if deliveries:
-            insert_rows(self.db, _DELIVERY, deliveries)
+            _DELIVERY.insert(self.db, deliveries)
             delivery = max(delivery, deliveries[-1][0])
         self.last_rows = (message, delivery)
 
@@ -163,8 +163,13 @@ class Transaction:
 
 def read_deliveries(db: sqlite3.Connection, numbers: Iterable[int]) -> list[StoredDelivery]:
     """Delivery rows with their bytes, in the given order. Rows that are gone are left out."""
-    found = (db.execute(_READ, (number,)).fetchone() for number in numbers)
-    return [_delivery(row) for row in found if row is not None]
+    return list(iter_deliveries(db, numbers))
+
+
+def iter_deliveries(db: sqlite3.Connection, numbers: Iterable[int]) -> Generator[StoredDelivery, None, None]:
+    """The same, row by row. Close it when it is not read to its end: it holds a read transaction."""
+    with closing(db.execute(_READ, (msgspec.json.encode(list(numbers)),))) as cursor:
+        yield from map(_delivery, cursor)
 
 
 def _delivery(row: Row) -> StoredDelivery:
