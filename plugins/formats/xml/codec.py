@@ -13,6 +13,7 @@ from esb_plugins.formats.xml.options import Options
 from esb_plugins.formats.xml.parser import SHARED_PARSER_MAX_BYTES, Element, Parser
 from esb_plugins.formats.xml.path_types import build_path_tree
 from esb_plugins.formats.xml.reader import Reader
+from esb_plugins.formats.xml.simple_reader import NotSimple, SimpleReader
 from esb_plugins.formats.xml.tree_keys import BUILT_IN
 from esb_plugins.formats.xml.writer import WriteOptions, Writer
 
@@ -41,6 +42,9 @@ class XmlCodec:
         self._reader: Reader | JsonmlReader = self._tree_reader
         if options.mode == "jsonml":
             self._reader = JsonmlReader(prefixes=prefixes, depth=options.depth, max_attributes=options.max_attributes)
+        self._simple_reader = None
+        if options.mode == "tree" and not (options.prefixes or options.types):
+            self._simple_reader = SimpleReader(self._tree_reader.path_tree, options.depth, options.max_attributes)
         self._writer = Writer(
             WriteOptions(
                 root=options.root,
@@ -73,6 +77,12 @@ class XmlCodec:
         if len(body) > LARGE_BYTES:
             memory = self._memory(body)
             return Decoded(memory.read_tree(), memory=memory, plain=True)
+        if self._simple_reader is not None and len(body) <= SHARED_PARSER_MAX_BYTES:
+            try:
+                tree = self._simple_reader.document(self._parser.checked_utf8(body))
+                return Decoded(tree, memory=self._memory(body), plain=True)
+            except NotSimple:
+                pass
         root = self._parser.parse(body)
         return Decoded(self._reader.document(root), memory=self._memory(body, root), plain=True)
 
