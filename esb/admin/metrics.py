@@ -7,16 +7,16 @@ from datetime import datetime
 from time import time
 from typing import Any
 
-from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, Summary, generate_latest
+from prometheus_client import CollectorRegistry, Counter, Gauge, Summary, generate_latest
 
 from esb.admin.alerts.gauges import Details, Scrape
+from esb.admin.fast_metrics import DurationMetric
 from esb.admin.incidents import find_incidents
 from esb.redaction import printable
 
 _PROBLEM_HELP = "1 for each component with a problem, as in esb status"
 SILENT_WORKER = f'# HELP esb_problem {_PROBLEM_HELP}\n# TYPE esb_problem gauge\nesb_problem{{component="worker"}} 1.0\n'
 """Stands for the metrics of a worker that does not respond."""
-_BUCKETS_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 300, 3600)
 
 
 def count_failed_logins(registry: CollectorRegistry) -> Counter:
@@ -25,32 +25,28 @@ def count_failed_logins(registry: CollectorRegistry) -> Counter:
 
 
 class Metrics:
-    """Implements the counters that the bus updates, with cached label children. Each bus has a registry of its own."""
+    """Implements the counters that the bus updates. Each bus has a registry of its own."""
 
     def __init__(self) -> None:
         registry = CollectorRegistry()
         self._registry = registry
         by_route, by_both = ["route"], ["route", "target"]
-        self._accepted = Counter("esb_accepted", "Messages accepted", by_route, registry=registry)
         self._duplicates = Counter(
             "esb_duplicates", "Duplicates recognised by key or source message id", by_route, registry=registry
         )
         self._refused = Counter("esb_refused", "Messages refused, by code", ["route", "code"], registry=registry)
-        self._delivered = Counter("esb_delivered", "Deliveries accepted by their target", by_both, registry=registry)
         self._failed = Counter("esb_failed", "Failed attempts, by class", [*by_both, "class"], registry=registry)
         self._retries = Counter("esb_retries", "Attempts after the first", by_both, registry=registry)
         self._ended = Counter(
             "esb_ended", "Deliveries that became dead letters or were parked", [*by_both, "state"], registry=registry
         )
-        self._accepting = Histogram(
-            "esb_accept_seconds", "From a message to its commit", by_route, registry=registry, buckets=_BUCKETS_S
-        )
-        self._delivering = Histogram(
-            "esb_deliver_seconds", "One attempt that succeeded", by_both, registry=registry, buckets=_BUCKETS_S
-        )
-        self._waiting = Histogram(
-            "esb_waited_seconds", "From acceptance to delivery", by_both, registry=registry, buckets=_BUCKETS_S
-        )
+        accepted = ("esb_accepted", "Messages accepted")
+        delivered = ("esb_delivered", "Deliveries accepted by their target")
+        self._accepting = DurationMetric("esb_accept_seconds", "From a message to its commit", by_route, accepted)
+        self._delivering = DurationMetric("esb_deliver_seconds", "One attempt that succeeded", by_both, delivered)
+        self._waiting = DurationMetric("esb_waited_seconds", "From acceptance to delivery", by_both)
+        for metric in (self._accepting, self._delivering, self._waiting):
+            registry.register(metric)
         self._stalls = Summary(
             "esb_loop_stall_seconds", "Code that blocked the event loop", ["what"], registry=registry
         )
@@ -91,15 +87,9 @@ class Metrics:
             "esb_open_connections", "Open connections of a source or target", ["component"], registry=registry
         )
         self.failed_logins = count_failed_logins(registry)
-        self._routes: dict[str, tuple[Any, Any]] = {}
-        self._pairs: dict[tuple[str, str], tuple[Any, Any, Any]] = {}
 
     def accepted(self, route: str, seconds: float, /) -> None:
-        children = self._routes.get(route)
-        if children is None:
-            children = self._routes[route] = (self._accepted.labels(route), self._accepting.labels(route))
-        children[0].inc()
-        children[1].observe(seconds)
+        self._accepting.series[route,].add(seconds)
 
     def duplicate(self, route: str, /) -> None:
         self._duplicates.labels(route).inc()
@@ -108,17 +98,8 @@ class Metrics:
         self._refused.labels(route, code).inc()
 
     def delivered(self, route: str, target: str, seconds: float, waited: float, /) -> None:
-        pair = (route, target)
-        children = self._pairs.get(pair)
-        if children is None:
-            children = self._pairs[pair] = (
-                self._delivered.labels(*pair),
-                self._delivering.labels(*pair),
-                self._waiting.labels(*pair),
-            )
-        children[0].inc()
-        children[1].observe(seconds)
-        children[2].observe(waited)
+        self._delivering.series[route, target].add(seconds)
+        self._waiting.series[route, target].add(waited)
 
     def failed(self, route: str, target: str, kind: str, /) -> None:
         self._failed.labels(route, target, kind).inc()
