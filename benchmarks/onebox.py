@@ -2,10 +2,10 @@
 
     python benchmarks/onebox.py [--quick] [--only a,b,c,d,e]
 
-(a) XML in, content route, JSON out, durable, delivered to a memory target and settled; (b) HTTP in to HTTP out over 64
-connections with nginx as the sink; (c) a backlog draining; (d) memory when idle, time to ready, `esb check` of 500
-routes, cost by number of routes; (e) the cost of keeping what was sent, for the work of (a) and of (b). Each figure is
-taken in a process of its own; medians of interleaved runs."""
+(a) XML in, content route, JSON out, durable, delivered to a memory target that gives a note, and settled; (b) HTTP
+in to HTTP out over 64 connections with nginx as the sink; (c) a backlog draining; (d) memory when idle, time to
+ready, `esb check` of 500 routes, cost by number of routes; (e) the cost of keeping what was sent, for the work of
+(a) and of (b). Each figure is taken in a process of its own; medians of interleaved runs."""
 
 from __future__ import annotations
 
@@ -187,7 +187,7 @@ def part_b(runs: int, seconds: float) -> None:
         half = http_run("bus", sink, seconds, rate=max(bus / 2, 1))
     print(f"(b) bare loop {ours:,.0f}/s, bare loop on aiohttp's client {other:,.0f}/s, bus {bus:,.0f}/s settled")
     print(f"    bus / bare loop {bus / ours:.2f} (bar 0.6), bus / aiohttp's {bus / other:.2f} (aim 1), aim 1,400/s")
-    print(f"    at half of that load p50 {half['p50']:.1f} ms, p99 {half['p99']:.1f} ms (bar 60 ms)")
+    print(f"    at half of that load p50 {half['p50']:.1f} ms, p99 {half['p99']:.1f} ms (bar 20 ms)")
 
 
 def part_c(backlog: int, count: int) -> None:

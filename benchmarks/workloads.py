@@ -41,6 +41,7 @@ owner = "bench"
 retain = {{ body = "2s", journey = "4s" }}
 [target.out]
 memory = "out"
+note = "accepted"
 {paused}
 {routes}
 """

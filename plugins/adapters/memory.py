@@ -19,10 +19,11 @@ acceptors: dict[str, Accept] = {}
 
 
 class MemoryOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`keep` is the number of deliveries that are kept."""
+    """`keep` is the number of deliveries that are kept. `note` is stored with each, as that of a real target is."""
 
     name: str
     keep: int = 10_000
+    note: str = ""
 
 
 class MemoryTarget:
@@ -30,10 +31,11 @@ class MemoryTarget:
 
     def __init__(self, options: MemoryOptions) -> None:
         self._deliveries = delivered.setdefault(options.name, deque(maxlen=options.keep))
+        self._receipt = Receipt(note=options.note) if options.note else None
 
     async def deliver(self, delivery: Delivery) -> Receipt | None:
         self._deliveries.append((delivery.id, await delivery.body()))
-        return None
+        return self._receipt
 
 
 class MemorySource:
