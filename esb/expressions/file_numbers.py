@@ -9,7 +9,7 @@ from typing import Any, Final, Literal
 
 from esb.errors import ExpressionError
 from esb.expressions.cleansing import decimal
-from esb.expressions.conversions import to_decimal, to_double
+from esb.expressions.conversions import read_decimal, to_double
 from esb.expressions.operators import UnreadableValue
 
 Mark = Literal["", ".", ","]
@@ -55,7 +55,12 @@ def _plain_number(text: str) -> Decimal | None:
 
 def decimal_of_file(scope: Any, value: Any, mark: Any = None) -> Decimal:
     """`decimal(x)` and `decimal(text, ",")`. The scope knows the decimal mark of the file that was read."""
-    return decimal(value, mark) if mark is not None or type(value) is not str else _read(scope, value, to_decimal)
+    if mark is not None or type(value) is not str:
+        return decimal(value, mark)
+    if value[-4:-3] != "." and not getattr(scope, "decimal_mark", ""):
+        return read_decimal(value)  # the usual case: no file, and nothing that looks like thousands
+    number: Decimal = _read(scope, value, read_decimal)
+    return number
 
 
 def double_of_file(scope: Any, value: Any) -> float:

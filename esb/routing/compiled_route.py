@@ -141,7 +141,10 @@ class CompiledRoute(Struct, frozen=True, kw_only=True):
 
     def next_stop(self, begin: int = 0) -> int | None:
         """The first staged step from `begin` on; None when planning reaches the deliveries."""
-        return next((index for index in self.stops if index >= begin), None)
+        for index in self.stops:
+            if index >= begin:
+                return index
+        return None
 
     def stage_of(self, stop: int) -> str:
         """The stage under which a message in front of this step is stored."""

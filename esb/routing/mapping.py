@@ -16,7 +16,7 @@ from esb.expressions.codegen import ExpressionCompiler
 from esb.expressions.error_mapping import LazyMissingField
 from esb.expressions.functions import Function
 from esb.expressions.program import EvaluateFunction, build_function
-from esb.expressions.syntax_tree import Call, Constant, Index, MapLiteral, Name, Select
+from esb.expressions.syntax_tree import Call, Constant, Index, Macro, MapLiteral, Name, Select
 from esb.expressions.values import Uint
 from esb.message.element_text import element_text, is_attribute
 from esb.routing.absent_list import find_similar_name
@@ -59,6 +59,16 @@ class Field(Struct, frozen=True):
         mapping = self.inner()
         return [mapping.apply_by_field(_ElementScope(scope, element)) for element in value]
 
+    @property
+    def may_be_element(self) -> bool:
+        """Whether the value, or its items, can come from the message as they are."""
+        match None if self.program is None else self.program.tree:
+            case None | MapLiteral():
+                return False
+            case Macro(name="map", arguments=(*_, MapLiteral())):
+                return self.inner is not None
+        return True
+
     def without_attributes(self, value: Any, *, warn: bool) -> Any:
         """The value of this field with texts in the place of XML elements."""
         if self.inner is None:
@@ -81,7 +91,8 @@ class CompiledMap:
         self.name = name
         self.programs = tuple(field.program for field in fields)
         self._fields = fields
-        self._parents = {field.path[:end] for field in fields for end in range(1, len(field.path))}
+        parents = {field.path[:end] for field in fields for end in range(1, len(field.path))}
+        self._taken_whole = [field for field in fields if field.may_be_element and field.path not in parents]
         self._warned: set[str] = set()
         self._functions = functions
         self._budget = budget
@@ -128,12 +139,12 @@ class CompiledMap:
 
     def drop_attributes(self, tree: dict[str, Any], *, warn: bool) -> None:
         """Replaces the XML elements that fields have taken by their texts. Changes `tree`, a new result of `apply`."""
-        for field in self._fields:
+        for field in self._taken_whole:
             owner: Any = tree
             for key in field.path[:-1]:
                 owner = owner.get(key) if type(owner) is dict else None
             value = owner.get(field.path[-1]) if type(owner) is dict else None
-            if type(value) not in (dict, list) or not self._is_taken_whole(field):
+            if type(value) not in (dict, list):
                 continue
             if warn and field.inner is None and field.place not in self._warned:
                 self._warn_of_attributes(field, value if type(value) is list else [value])
@@ -147,12 +158,6 @@ class CompiledMap:
                 hint = "write attributes = true or false in the map step"
                 log.warning("%s leaves out the attribute %.80s; %s", field.place, key, hint)
                 return
-
-    def _is_taken_whole(self, field: Field) -> bool:
-        """Whether the value comes from the message, and no other field adds to it."""
-        if field.program is None or isinstance(field.program.tree, MapLiteral):
-            return False
-        return field.path not in self._parents
 
     def prepare(self) -> EvaluateFunction:
         """The function that makes the whole tree at once; its errors name no field. It is generated at the first
@@ -214,18 +219,27 @@ def _write_each(inner: InnerMap, writer: ExpressionCompiler, elements: str, with
     return result
 
 
-def _is_plain(node: Any) -> bool:
-    """Whether an expression returns a field of the body unchanged, or certainly a text or an exact number."""
+def _is_plain(node: Any, names: frozenset[str] = frozenset({"body", "item"})) -> bool:
+    """Whether an expression returns a field of the body unchanged, certainly a text or an exact number, or lists and
+    objects of such values. `names` are the variables that are plain."""
     match node:
         case Constant(value=value):
             return value is None or type(value) in (str, int, bool)
         case Name(name=name):
-            return name in ("body", "item")
+            return name in names
         case Select(operand=operand, optional=False) | Index(operand=operand, optional=False):
-            return _is_plain(operand) or (isinstance(operand, Name) and operand.name == "header")
+            return _is_plain(operand, names) or (isinstance(operand, Name) and operand.name == "header")
         case Call(name=name, operand=None):
             return name in _PLAIN_FUNCTIONS
+        case MapLiteral(entries=entries, optional=()):
+            return all(_is_text(key) and _is_plain(value, names) for key, value in entries)
+        case Macro(name="map", operand=operand, variables=(variable,), arguments=(*_, result)):
+            return _is_plain(operand, names) and _is_plain(result, names | {variable})
     return False
+
+
+def _is_text(node: Any) -> bool:
+    return isinstance(node, Constant) and type(node.value) is str
 
 
 def _require_list(elements: Any) -> list[Any]:

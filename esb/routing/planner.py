@@ -190,7 +190,8 @@ class Planner:
         assert self.route.split_index is not None and decisions.part is not None
         place: dict[str, Any] = {"parent": uid, "part": decisions.part[0], "last": last}
         try:
-            self._add_part_keys(message, place)
+            if self.route.part_keys or self.route.part_once is not None:
+                self._add_part_keys(message, place)
         except MessageError as error:
             ending = self._steps.bad_data_error(error, None)
             return self.end_with_error(message, body, "part", decisions, ending, **place)
@@ -364,18 +365,22 @@ class Planner:
         except MessageError as error:
             raise self._steps.bad_data_error(error, None) from error
 
-    def _run_remaining_steps(self, message: Message, context: PlanContext) -> list[Message]:
+    def _run_remaining_steps(self, message: Message, context: PlanContext) -> Sequence[Message]:
         if self.route.prefix_length == len(self.route.steps):
             return [message]
         return self._steps.run(self.route.steps[self.route.prefix_length :], [message], context)
 
     def _route_messages(
-        self, messages: list[Message], whole: Message, context: PlanContext
+        self, messages: Sequence[Message], whole: Message, context: PlanContext
     ) -> tuple[MessageState, str]:
         """Routes the messages that the steps made of a `whole` message. Returns "open" or "done", or the state and
         reason of a message that has no deliveries or lacks some."""
-        states = [self._route_message(message, context) for message in messages]
-        state = _worst_state([*states, self._partial_failure(whole, context)] if context.failed_recipients else states)
+        if len(messages) == 1:
+            state = self._route_message(messages[0], context)
+        else:
+            state = _worst_state([self._route_message(message, context) for message in messages])
+        if context.failed_recipients:
+            state = _worst_state([state, self._partial_failure(whole, context)])
         if state is None:
             return ("open", "") if context.deliveries else ("done", "")
         if state[0] not in HELD_STATES and (context.deliveries or context.handed_over):
@@ -400,12 +405,15 @@ class Planner:
         """Adds the recipients of the route and of the true cases. Returns the state that a case without `to`, or the
         route's `unmatched`, sets."""
         route = self.route
-        self._recipients.add(route.always, message, context, self._hand_over)
+        if route.always:
+            self._recipients.add(route.always, message, context, self._hand_over)
         if not route.cases:
             return None
         matched = self._match_cases(message, context)
         if not matched:
             return self._case_outcome(self.spec.unmatched, "no case is true")
+        if len(matched) == 1:
+            return self._run_case(matched[0], message, context)
         return _worst_state([self._run_case(case, message, context) for case in matched])
 
     def _match_cases(self, message: Message, context: PlanContext) -> list[CompiledCase]:

@@ -61,12 +61,7 @@ class RecipientList:
         """Adds the deliveries for all of these recipients, or for none after a failure. Later messages for a failed
         recipient are held back too, so that each delivery gets the same number when the message is planned again.
         Raises Invalid when the sender gets the error."""
-        names = [to.name for to in recipients] if context.failed_recipients else ()
-        earlier_failure = next(
-            (context.failed_recipients[name] for name in names if name in context.failed_recipients), None
-        )
-        if earlier_failure is not None:
-            context.failed_recipients = {**dict.fromkeys(names, earlier_failure), **context.failed_recipients}
+        if context.failed_recipients and _holds_back(recipients, context):
             return
         before = len(context.deliveries), len(context.handed_over), len(context.copies)
         try:
@@ -144,8 +139,10 @@ class RecipientList:
             values, order_key = self._placeholder_values(receiver, after)
             number = context.counters.get(receiver.name, 0) + 1
             context.counters[receiver.name] = number
-            limits = [after.accepted_at + life for life in (self._spec.expires, target.expires) if life is not None]
-            limits += [] if after.expires is None else [after.expires]
+            expires = after.expires
+            for lifetime_s in (self._spec.expires, target.expires):
+                if lifetime_s is not None and (expires is None or after.accepted_at + lifetime_s < expires):
+                    expires = after.accepted_at + lifetime_s
             delivery = NewDelivery(
                 target=receiver.name,
                 nr=number,
@@ -156,7 +153,7 @@ class RecipientList:
                 headers=None if after.headers is context.headers else after.headers,
                 media=media,
                 head=after.head,
-                expires=min(limits) if limits else None,
+                expires=expires,
             )
             delivery = mark_delivery(delivery, target.name, context.headers) if probe else delivery
             for rival in () if target.rivals is None or probe else target.rivals(values):
@@ -255,6 +252,15 @@ class RecipientList:
             return message.written()
         except MessageError as error:
             raise self._steps.bad_data_error(error, None) from error
+
+
+def _holds_back(recipients: Sequence[CompiledRecipients], context: PlanContext) -> bool:
+    """Whether one of the recipients has failed before. Then its failure is that of all."""
+    names, failed = [to.name for to in recipients], context.failed_recipients
+    earlier = next((failed[name] for name in names if name in failed), None)
+    if earlier is not None:
+        context.failed_recipients = {**dict.fromkeys(names, earlier), **failed}
+    return earlier is not None
 
 
 def requested_names(value: Any, text: str, allowed: Collection[str]) -> Sequence[str]:

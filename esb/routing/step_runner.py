@@ -215,9 +215,14 @@ class StepRunner:
         self._scope = scope
         self._logged_faults: set[tuple[str, type[BaseException]]] = set()
 
-    def run(self, steps: Sequence[CompiledStep], messages: list[Message], context: PlanContext) -> list[Message]:
+    def run(
+        self, steps: Sequence[CompiledStep], messages: Sequence[Message], context: PlanContext
+    ) -> Sequence[Message]:
         for step in steps:
-            messages = [after for message in messages for after in self._run_step(step, message, context)]
+            if len(messages) == 1:
+                messages = self._run_step(step, messages[0], context)
+            else:
+                messages = [after for message in messages for after in self._run_step(step, message, context)]
         return messages
 
     def _run_step(self, step: CompiledStep, message: Message, context: PlanContext) -> Sequence[Message]:
@@ -258,6 +263,10 @@ class StepRunner:
         except PLUGIN_ERRORS as error:
             self._notify_error(context, step, message, error)
             raise self._step_fault(step, message, error) from error
+        if type(result) is tuple and len(result) == 1 and context.listener is None and not step.foreign:
+            after = result[0]
+            if type(after) is Message and (type(after.body) is not bytes or after.tree is not None):
+                return result  # the usual result, to which none of the following applies
         if type(result) in (list, tuple) and len(result) > 1:
             result = _separate_copies(result, context)
         if context.listener is not None:

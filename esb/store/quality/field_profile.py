@@ -84,6 +84,7 @@ class Baseline(Struct, omit_defaults=True):
         there = [value for value in values if value is not None]
         field.full += bool(there)
         field.late += bool(there)
+        seen: set[str] = set()
         for value in there:
             kind = _KINDS.get(type(value), "a text")
             if kind not in field.types:
@@ -91,9 +92,10 @@ class Baseline(Struct, omit_defaults=True):
                     known and bool(field.types), f"{place} is {kind}, was {' or '.join(sorted(field.types))}", now
                 )
                 field.types.add(kind)
-            if field.values is None or type(value) in (dict, list):
+            if field.values is None or type(value) in (dict, list) or (text := str(value)) in seen:
                 continue
-            mark = hmac.new(key, str(value).encode(), hashlib.sha256).digest()[:8]
+            seen.add(text)
+            mark = hmac.new(key, text.encode(), hashlib.sha256).digest()[:8]
             if mark not in field.values:
                 few = known and field.full > LEARNING_MESSAGES // 2
                 self._add_news(few, f"{place} has a value that is new", now)
