@@ -22,7 +22,7 @@ class TracedGrouping:
         self._tracer = tracer
         self.queue, self.sender = grouping.queue, grouping.sender
         self.next, self.regroup = grouping.next, grouping.regroup
-        self.failed, self.close = grouping.failed, grouping.close
+        self.open, self.failed, self.close = grouping.open, grouping.failed, grouping.close
 
     @property
     def waiting(self) -> int:

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from esb.clock import Clock
-from esb.config.model import BatchSpec
+from esb.config.model import BatchSpec, TargetSpec
 from esb.config.policies.retry import Failure, classify
 from esb.delivery.batch_body import BodyJoiner, batch_id, join_deliveries
 from esb.delivery.batch_collector import BatchCollector
@@ -76,7 +76,7 @@ class BatchDeliveries:
         *,
         spec: BatchSpec,
         joiner: BodyJoiner,
-        target: str,
+        target: TargetSpec,
         flow: FlowControl,
         clock: Clock,
         store: Store,
@@ -87,7 +87,8 @@ class BatchDeliveries:
         self._builder = builder
         self._results = results
         self._joiner = joiner
-        self._target = target
+        self._target = target.name
+        self._concurrency = target.concurrency
         self._clock = clock
         self._store = store
         self._closing = False
@@ -98,6 +99,10 @@ class BatchDeliveries:
     def waiting(self) -> int:
         """Deliveries in memory that wait for others to fill their batch."""
         return self._collector.waiting
+
+    def open(self) -> int:
+        """A worker for each batch that may be under way."""
+        return self._concurrency
 
     async def next(self) -> Batch:
         """A batch that is full, or has waited long enough."""

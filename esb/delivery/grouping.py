@@ -1,4 +1,5 @@
-"""Which deliveries of a target are tried together: one at a time here, several in `batch_deliveries`."""
+"""Which deliveries of a target are tried together: one at a time here, several in `batch_deliveries` and in
+`pipelining`."""
 
 from __future__ import annotations
 
@@ -18,7 +19,7 @@ Result = Receipt | Exception | None
 
 
 class Batch(Struct, frozen=True):
-    """Deliveries that are tried together, in the order of their rows. `id` is "" for a single delivery."""
+    """Deliveries that are tried together, in the order of their rows. `id` is "" when each is a request of its own."""
 
     id: str
     rows: Sequence[StoredDelivery]
@@ -36,6 +37,9 @@ class Grouping(Protocol):
     @property
     def waiting(self) -> int:
         """Deliveries in memory that wait for others to fill their batch."""
+
+    def open(self) -> int:
+        """The target has been opened. Returns the number of workers for it."""
 
     async def next(self) -> Batch:
         """The next batch. Waits until there is one."""
@@ -58,9 +62,13 @@ class SingleDeliveries:
 
     waiting = 0
 
-    def __init__(self, queue: DeliveryQueue, sender: Sender) -> None:
+    def __init__(self, queue: DeliveryQueue, sender: Sender, concurrency: int) -> None:
         self.queue = queue
         self.sender = sender
+        self._concurrency = concurrency
+
+    def open(self) -> int:
+        return self._concurrency
 
     async def next(self) -> Batch:
         return Batch("", (await self.queue.next(),))

@@ -18,7 +18,7 @@ from esb.delivery.failure_policy import LaneSettings
 from esb.delivery.flow_control import FlowControl, TokenBucket
 from esb.delivery.grouping import Batch, Grouping
 from esb.delivery.lane_context import DeliveryQueue, LaneContext
-from esb.delivery.outcomes import REJECTED_APART, OutcomeWriter
+from esb.delivery.outcomes import OutcomeWriter
 from esb.errors import DeliveryError, MaybeSent, Unavailable, describe
 from esb.plugin.interfaces import Receipt
 from esb.store.records import StoredDelivery
@@ -97,7 +97,7 @@ class Lane:
                 await self._context.clock.sleep(float(self.settings.policy.transient.first))
 
     async def _run_workers(self) -> None:
-        workers = 1 if self.spec.order_by is None and self.spec.concurrency < 2 else self.spec.concurrency
+        workers = max(1, self._grouping.open())
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self.queue.run(), name=f"window {self.name}")
             tasks.create_task(self._apply_opening_hours(), name=f"hours {self.name}")
@@ -124,8 +124,9 @@ class Lane:
                 await self._try_in_turn(batch, task)
             else:
                 await self._try_alone(batch, task)
-            count += 1
-            if count % YIELD_AFTER == 0:
+            count += len(batch.rows)
+            if count >= YIELD_AFTER:
+                count = 0
                 await asyncio.sleep(0)
 
     async def _wait_until_open(self) -> None:
@@ -183,8 +184,7 @@ class Lane:
         batch = self._without_ended(batch, started)
         if not batch.rows:
             return
-        for row in batch.rows:
-            outcomes.begin(row)
+        outcomes.begin(batch.rows)
         try:
             results = await self._grouping.send(batch, task)
         except asyncio.CancelledError:
@@ -197,17 +197,11 @@ class Lane:
         except FAULTS as error:
             self._grouping.failed(batch, error, started, outcomes)
         else:
-            for row, result in zip(batch.rows, results, strict=True):
-                if isinstance(result, Exception):
-                    outcomes.failed(row, result, started, REJECTED_APART)
-                else:
-                    outcomes.succeeded(row, result, started)
+            outcomes.answered(batch.rows, results, started)
 
     def _without_ended(self, batch: Batch, now: float) -> Batch:
         """The deliveries that may be sent. A batch that its target may have already does not expire."""
-        if not batch.id:
-            return batch if self.outcomes.may_send(batch.rows[0], now) else self._grouping.regroup(())
-        may_expire = not any(row.maybe_sent or row.crashes or row.maybe_received for row in batch.rows)
+        may_expire = not batch.id or not any(row.maybe_sent or row.crashes or row.maybe_received for row in batch.rows)
         rows = [row for row in batch.rows if self.outcomes.may_send(row, now, may_expire=may_expire)]
         return batch if len(rows) == len(batch.rows) else self._grouping.regroup(rows)
 

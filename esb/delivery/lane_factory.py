@@ -18,9 +18,12 @@ from esb.delivery.lane import Lane
 from esb.delivery.lane_context import DeliveryQueue, LaneContext
 from esb.delivery.outage import OutageMonitor
 from esb.delivery.outcomes import OutcomeWriter
+from esb.delivery.pipelining import MIN_CONCURRENCY, PipelinedDeliveries
 from esb.delivery.sender import DirectSender, Sender
 from esb.delivery.target_group import TargetGroup
+from esb.delivery.target_limits import LocalLimits
 from esb.plugin import blocking_adapter
+from esb.plugin.registry import is_own
 from esb.routing.component_services import BusServices
 from esb.routing.shadow_comparison import answer_reader
 
@@ -51,16 +54,28 @@ def make_lane(
         sender = policy = TargetGroup(
             settings, flow, connection, builder, context.store, lanes=lanes, has_journal=has_journal
         )
-    grouping: Grouping = SingleDeliveries(queue, sender)
+    grouping: Grouping = SingleDeliveries(queue, sender, spec.concurrency)
+    if key_owner is None and _may_pipeline(spec, context):
+        grouping = PipelinedDeliveries(
+            queue, sender, connection, builder, concurrency=spec.concurrency,
+            is_careful=lambda: flow.pause is not None or settings.expiry_suspended,
+        )  # fmt: skip
     if spec.batch is not None and not spec.members:
         each = None if spec.batch.each is None else services.expression(spec.batch.each)
         results = BatchResults(each, answer_reader(services.codec))
         grouping = BatchDeliveries(
             queue, sender, connection, builder, results, joiner=joiner_for(spec.batch.form, spec, services.codec),
-            spec=spec.batch, target=spec.name, flow=flow, clock=context.clock, store=context.store,
+            spec=spec.batch, target=spec, flow=flow, clock=context.clock, store=context.store,
         )  # fmt: skip
     if context.tracer is not None and key_owner is None:
         grouping = TracedGrouping(grouping, context.tracer)
     outage = OutageMonitor(settings, queue, context, may_defer=has_journal and key_owner is None)
     outcomes = OutcomeWriter(settings, policy, flow, queue, context, outage)
     return Lane(settings, connection, flow, grouping, outcomes, context)
+
+
+def _may_pipeline(spec: TargetSpec, context: LaneContext) -> bool:
+    """Whether nothing has to count or to follow the deliveries of a target one by one."""
+    is_limited = spec.limit is not None or not isinstance(context.limits, LocalLimits)
+    is_plain = is_own(spec.component) and not spec.members and context.tracer is None
+    return is_plain and not is_limited and spec.concurrency >= MIN_CONCURRENCY

@@ -7,6 +7,9 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from itertools import groupby
+from operator import attrgetter
 
 from esb.clock import Clock, sleep_or_event
 from esb.errors import StoreError
@@ -17,17 +20,22 @@ from esb.store.records import NewMessage, Stored, StoredDelivery, has_unplanned
 
 log = logging.getLogger("esb.delivery")
 
-MAX_ROWS = 1000
+MAX_ROWS = 2000
 """Rows of one target in memory, including those that are under way or not committed yet."""
 
 MAX_BYTES = 8_000_000
 """The size of their bodies. One row may always be in memory."""
+
+ROOM_WAIT_S = 0.1
+"""How long a split waits for a crowded window. A target that needs longer gets its rows from the store."""
 
 BATCH_POLL_S = 0.005
 """Between two checks whether all deliveries of a batch are back."""
 
 READ_RETRY_S = 1.0
 """Before a failed read of the store is repeated."""
+
+_target_of = attrgetter("target")
 
 
 class ReadyRows:
@@ -101,6 +109,17 @@ class PrefetchWindow:
         self._to_read_again: set[int] = set()
         self._removed_while_collecting: set[int] | None = None
         self._changed = asyncio.Event()
+        self._half_empty = asyncio.Event()
+
+    async def wait_for_room(self) -> bool:
+        """Waits a moment until half of the window is free. Returns False when the target is too slow for that."""
+        if len(self._sizes) > self._max_rows // 2 and not self._more_in_store:
+            self._half_empty.clear()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(ROOM_WAIT_S):
+                    await self._half_empty.wait()
+            return self._half_empty.is_set()
+        return True
 
     def enqueue(self, rows: Iterable[StoredDelivery]) -> None:
         """Adds as many rows as there is room for. The others wait in the store."""
@@ -108,7 +127,8 @@ class PrefetchWindow:
             if self._more_in_store or not self._has_room(_bytes_in_memory(row)):
                 self._more_in_store = True
                 self._changed.set()
-            elif row.row not in self._sizes:
+                return
+            if row.row not in self._sizes:
                 self._add(row)
 
     def _has_room(self, size: int) -> bool:
@@ -137,6 +157,8 @@ class PrefetchWindow:
         """Frees the place of a row whose outcome is on disk, or which returns to the store."""
         self._remove(row.row)
         self._to_read_again.discard(row.row)
+        if len(self._sizes) == self._max_rows // 2:
+            self._half_empty.set()
         if self._more_in_store and len(self._ready.rows) < self._max_rows // 2:
             self._changed.set()
 
@@ -285,15 +307,19 @@ class OutboxRelay:
 
     def enqueue(self, rows: Sequence[StoredDelivery]) -> None:
         """Passes on the rows of one commit in order. A row without a window stays in the store."""
-        if len(rows) == 1:
-            window = self.windows.get(rows[0].target)
+        for target, some in groupby(rows, _target_of):
+            window = self.windows.get(target)
             if window is not None:
-                window.enqueue(rows)
-            return
-        for row in rows:
-            window = self.windows.get(row.target)
-            if window is not None:
-                window.enqueue((row,))
+                window.enqueue(some)
+
+    async def wait_for_room(self, targets: Iterable[str]) -> bool:
+        """Lets fast targets catch up, so that their next rows need not be read from the store again. Returns False when
+        one of them is too slow for that."""
+        for target in targets:
+            window = self.windows.get(target)
+            if window is not None and not await window.wait_for_room():
+                return False
+        return True
 
     def schedule(self, target: str) -> None:
         """A new row is due later."""

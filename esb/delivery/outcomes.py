@@ -5,7 +5,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any, Literal
 
 from msgspec import Struct
@@ -20,6 +21,7 @@ from esb.delivery.outage import OutageMonitor
 from esb.delivery.sender import NotAttempted
 from esb.delivery.sent_record import SentRecorder
 from esb.errors import DeliveryError, Rejected, StoreError, describe
+from esb.message.exchange import Exchange
 from esb.metrics import NullCounters
 from esb.plugin.interfaces import Receipt, Reply
 from esb.plugin.remote_steps import Answer
@@ -41,6 +43,9 @@ WRITE_RETRY_S = 1.0
 ENDED_DURING_ATTEMPT = "outcome unknown: the process ended during the delivery"
 
 _UNCOUNTED = NullCounters()
+
+Write = tuple[Settlement, Reply | None, "asyncio.Future[SettlementResult]"]
+"""An outcome on its way to the disk, with the reply for a sender that waits."""
 
 
 class BatchFailure(Struct, frozen=True):
@@ -80,6 +85,7 @@ class OutcomeWriter:
         self._context = context
         self._inflight_slots: dict[int, int] = {}
         self._uncommitted = 0
+        self._recorder = SentRecorder(Exchange(), frozenset())
 
     @property
     def is_idle(self) -> bool:
@@ -93,12 +99,15 @@ class OutcomeWriter:
     def end_write(self) -> None:
         """The write is over, whether it succeeded or not."""
         self._uncommitted -= 1
-        self.on_idle()
+        if not self._uncommitted:
+            self.on_idle()
 
-    def begin(self, row: StoredDelivery) -> None:
-        """Records that the delivery is under way. The record stands until the outcome is on disk: after a crash the
+    def begin(self, rows: Sequence[StoredDelivery]) -> None:
+        """Records that the deliveries are under way. A record stands until the outcome is on disk: after a crash the
         next start knows by it that the target may have the delivery."""
-        self._inflight_slots[row.row] = self._context.outcomes.begin(row)
+        slots, begin = self._inflight_slots, self._context.outcomes.begin
+        for row in rows:
+            slots[row.row] = begin(row)
 
     def may_send(self, row: StoredDelivery, now: float, *, may_expire: bool = True) -> bool:
         """Whether a delivery may be sent. One that has expired ends here. One that was under way when a process ended
@@ -111,29 +120,45 @@ class OutcomeWriter:
             return False
         return True
 
-    def succeeded(self, row: StoredDelivery, receipt: Receipt | None, started: float) -> None:
-        """The target has the delivery."""
+    def answered(
+        self, rows: Sequence[StoredDelivery], results: Sequence[Receipt | Exception | None], started: float
+    ) -> None:
+        """The target has each of the deliveries, except those whose result is an error."""
+        ended = self._context.clock.now()
+        writes: list[Write] = []
+        is_working = False
+        for row, result in zip(rows, results, strict=True):
+            if isinstance(result, Exception):
+                is_working = False
+                self.failed(row, result, started, REJECTED_APART)
+                continue
+            if not is_working:
+                is_working = True
+                self._flow.record_success()
+                self.outage.record_answer(ended)
+            writes.append(self._write_success(row, result, started, ended))
+        if writes:
+            writes[-1][2].add_done_callback(lambda _: self._all_committed(writes))
+
+    def _write_success(self, row: StoredDelivery, receipt: Receipt | None, started: float, ended: float) -> Write:
         context = self._context
-        self._flow.record_success()
-        ended = context.clock.now()
-        self.outage.record_answer(ended)
         self._counters(row).delivered(row.route, row.target, ended - started, ended - row.accepted_at)
-        spec = None if row.is_request else reply_spec_for(context.replies, row)
+        is_request = row.is_request
+        spec = reply_spec_for(context.replies, row) if context.replies and not is_request else None
         reply = None if spec is None else delivered_reply(spec, row.uid, receipt)
-        recorder = self._take_exchange(row)
+        exchange, recorder = self._take_exchange(row)
+        keeps_sent = context.keeps_sent(row.route)
         settlement = Settlement(
             delivery=row,
             state="delivered",
             note="" if receipt is None else recorder.note(receipt.note),
-            sent=recorder.record(started, receipt.reply if receipt else None)
-            if context.keeps_sent(row.route)
-            else None,
+            sent=recorder.record(row, exchange, started, receipt.reply if receipt else None) if keeps_sent else None,
             reply=None if reply is None else encode_reply(reply),
             decides=spec is None or spec.target is not None,
-            answer=_answer_of(receipt) if row.is_request else None,
-            shadow_answer=answer_to_compare(row, "delivered", receipt),
+            answer=_answer_of(receipt) if is_request else None,
+            shadow_answer=answer_to_compare(row, "delivered", receipt) if row.values else None,
         )
-        self.settle(settlement, reply)
+        return settlement, reply, self._write(settlement)
 
     def failed(self, row: StoredDelivery, error: BaseException, started: float, batch: BatchFailure = ALONE) -> None:
         """Decides what follows from a failure, and writes down both."""
@@ -144,7 +169,7 @@ class OutcomeWriter:
             self._postpone(row, error)
             return
         now = self._context.clock.now()
-        recorder, fields = self._take_exchange(row), batch.mask or self.mask_for(row)
+        (exchange, recorder), fields = self._take_exchange(row), batch.mask or self.mask_for(row)
 
         def mask(text: str) -> str:
             return fields.text(recorder.without_secrets(text))
@@ -173,18 +198,18 @@ class OutcomeWriter:
         elif failure.after is not None:
             attempt = replace(attempt, params={**attempt.params, RETRY_AFTER: True})
         evidence = error.evidence if isinstance(error, DeliveryError) else b""
-        sent = recorder.record(started, None, evidence) if self._context.keeps_sent(row.route) else None
+        sent = recorder.record(row, exchange, started, None, evidence) if self._context.keeps_sent(row.route) else None
         refusal = None
         if isinstance(error, Rejected) and error.answer_type and not batch.id:
             refusal = Reply(status=502, body=recorder.answer(evidence), media_type=error.answer_type)
         outcome, reply = self._decide(row, failure, disposition, self.policy.complete(row, attempt), batch, refusal)
         self.settle(replace(outcome, leaves_batch=batch.apart, sent=sent), reply)
 
-    def _take_exchange(self, row: StoredDelivery) -> SentRecorder:
-        """The recorder of the attempt that has ended. The row lets go of the response."""
-        recorder = SentRecorder(row, self._context.mask.secret_values())
-        row.exchange = None
-        return recorder
+    def _take_exchange(self, row: StoredDelivery) -> tuple[Exchange | None, SentRecorder]:
+        """The exchange of the attempt that has ended, and its recorder. The row lets go of the response."""
+        exchange, row.exchange = row.exchange, None
+        self._recorder = recorder = self._recorder.for_exchange(exchange, self._context.mask.secret_values())
+        return exchange, recorder
 
     def interrupted(self, row: StoredDelivery) -> None:
         """An attempt was cut off from outside: the target may have the delivery."""
@@ -277,9 +302,20 @@ class OutcomeWriter:
 
     def settle(self, settlement: Settlement, reply: Reply | None = None) -> None:
         """Hands an outcome to the store's next commit. One that cannot be written is written again until it can be."""
+        self._write(settlement).add_done_callback(partial(self._committed, settlement, reply))
+
+    def _write(self, settlement: Settlement) -> asyncio.Future[SettlementResult]:
         self._uncommitted += 1
-        self.last = self._context.outcomes.settle(settlement)
-        self.last.add_done_callback(lambda done: self._committed(settlement, reply, done))
+        self.last = written = self._context.outcomes.settle(settlement)
+        return written
+
+    def _all_committed(self, writes: Sequence[Write]) -> None:
+        """The last of several outcomes is on disk. Usually they all are, so that one callback serves them."""
+        for settlement, reply, written in writes:
+            if written.done():
+                self._committed(settlement, reply, written)
+            else:
+                written.add_done_callback(partial(self._committed, settlement, reply))
 
     def _committed(self, settlement: Settlement, reply: Reply | None, done: asyncio.Future[SettlementResult]) -> None:
         self.end_write()

@@ -3,7 +3,6 @@ stay, as they do in bodies, and are masked when they are shown."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from functools import lru_cache
 from typing import Final
 
@@ -20,21 +19,27 @@ MAX_ANSWER_BYTES: Final = 16_000
 MAX_NOTE_CHARS: Final = 1024
 
 _pack = msgspec.msgpack.Encoder(enc_hook=str).encode
+_NO_EXCHANGE: Final = Exchange()
 
 
 class SentRecorder:
-    """Makes the record and the note of one attempt. `secrets` are the values of `[secrets]`."""
+    """Makes the records and the notes of attempts with the headers of this exchange. `secrets` are the values of
+    `[secrets]`."""
 
-    __slots__ = ("_exchange", "_headers", "_row", "_secrets")
+    __slots__ = ("_configured", "_headers", "_last_note", "_logins", "_secrets", "_sent_headers")
 
-    def __init__(self, row: StoredDelivery, secrets: frozenset[str]) -> None:
-        self._row = row
-        self._exchange = exchange = row.exchange
-        self._headers: Mapping[str, str] = {}
-        if exchange is not None and exchange.headers:
-            self._headers, logins = _split_headers(exchange)
-            secrets = secrets.union(logins)
-        self._secrets = _search_terms(secrets) if secrets else ()
+    def __init__(self, exchange: Exchange, secrets: frozenset[str]) -> None:
+        self._sent_headers, self._logins, self._configured = exchange.headers, exchange.logins, secrets
+        self._headers, logins = _split_headers(exchange)
+        self._secrets = _search_terms(secrets.union(logins)) if secrets or logins else ()
+        self._last_note = ("", "")
+
+    def for_exchange(self, exchange: Exchange | None, secrets: frozenset[str]) -> SentRecorder:
+        """The recorder for another attempt: this one, when its headers and the secrets are the same."""
+        exchange = exchange or _NO_EXCHANGE
+        if exchange.headers == self._sent_headers and exchange.logins == self._logins and secrets == self._configured:
+            return self
+        return SentRecorder(exchange, secrets)
 
     def without_secrets(self, text: str) -> str:
         """The text with `***` for each secret, and with escapes for characters that cannot be stored."""
@@ -50,6 +55,11 @@ class SentRecorder:
 
     def note(self, text: str) -> str:
         """The note of a receipt. An adapter may have cut it in the middle of a secret."""
+        if text != self._last_note[0]:
+            self._last_note = (text, self._clean_note(text))
+        return self._last_note[1]
+
+    def _clean_note(self, text: str) -> str:
         text = self.without_secrets(text)
         for secret in self._secrets:
             at = text.rfind(secret[:MIN_SECRET_CHARS])
@@ -57,9 +67,10 @@ class SentRecorder:
                 text = text[:at] + HIDDEN
         return mask_login(text[:MAX_NOTE_CHARS])
 
-    def record(self, at: float, reply: Reply | None, evidence: bytes = b"") -> bytes | None:
+    def record(
+        self, row: StoredDelivery, exchange: Exchange | None, at: float, reply: Reply | None, evidence: bytes = b""
+    ) -> bytes | None:
         """The SentRecord in MessagePack; None when no adapter got the delivery."""
-        row, exchange = self._row, self._exchange
         if exchange is None:
             return None
         status, answer = exchange.status, exchange.answer

@@ -10,7 +10,7 @@ import hashlib
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from functools import partial
-from typing import Any, Protocol
+from typing import Any, Protocol, cast
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -24,7 +24,7 @@ from esb.ingress.reply_waiter import ReplyWaiter
 from esb.message.ids import new_uid, uid_of_source_id
 from esb.message.message import HOPS_HEADER, Headers, Message
 from esb.message.source_names import SOURCE_KEY, source_name, source_number
-from esb.plugin.interfaces import Accepted, Incoming, Outcome
+from esb.plugin.interfaces import Accepted, Incoming, Outcome, Reply
 from esb.plugin.watchdog import Watchdog
 from esb.routing.planner import Plan, Planner
 from esb.routing.probe_mark import ProbeMark
@@ -35,6 +35,7 @@ from esb.store import Store
 from esb.store.cluster.cluster_keys import KEY_PENDING
 from esb.store.records import Acceptance, NewBody, NewMessage, Stored
 from esb.store.sqlite.body_files import MAX_INLINE_BYTES
+from esb.store.store import has_large_bodies
 
 THREAD_DECODE_BYTES = 262_144
 """Larger bodies are decoded in a thread, so that the event loop goes on."""
@@ -228,12 +229,22 @@ class Acceptor:
             return await self._forward_planned(worker, message, acceptance)
         if self._reply_waiter is None:
             commit = self._store.accept(acceptance)
-            stored, reply = await (commit if spans is None else spans.stage("commit", message, commit)), None
-            if message.on_stored is not None:
-                message.on_stored()
-        else:
-            waiting = self._reply_waiter.commit(acceptance, message.on_stored)
-            stored, reply = await (waiting if spans is None else spans.stage("reply", message, waiting))
+            stored = await (commit if spans is None else spans.stage("commit", message, commit))
+            return self._on_stored(message, acceptance, stored, started)
+        waiting = self._reply_waiter.commit(acceptance, message.on_stored)
+        stored, reply = await (waiting if spans is None else spans.stage("reply", message, waiting))
+        return self._result(message, acceptance, stored, started, reply)
+
+    def _on_stored(self, message: Incoming, acceptance: Acceptance, stored: Stored, started: float) -> Accepted:
+        if message.on_stored is not None:
+            message.on_stored()
+        return self._result(message, acceptance, stored, started, None)
+
+    def _result(
+        self, message: Incoming, acceptance: Acceptance, stored: Stored, started: float, reply: Reply | None
+    ) -> Accepted:
+        """Counts a message that is on disk. Returns what its source gets."""
+        context = self._context
         context.forwarding.save_checkpoint(self._name, message)
         if stored.duplicate:
             context.counters.duplicate(self._route)
@@ -256,6 +267,22 @@ class Acceptor:
         in order."""
         return await (self._many(messages) if self._spans is None else self._spans.accept_many(messages, self._many))
 
+    async def many_after(
+        self, messages: Sequence[Incoming], earlier: Awaitable[object], /
+    ) -> Sequence[Accepted | Exception]:
+        """Like `many`, but commits only when `earlier` has returned, and raises what that raises. Small messages are
+        planned meanwhile, so that a source can plan one batch while the store writes the one before."""
+        planner, is_alone = self._find_planner(self._route), isinstance(self._context.forwarding, NoForwarding)
+        if not is_alone or self._spans is not None or not _plans_at_once(planner, messages):
+            await earlier
+            return await self.many(messages)
+        started = self._context.clock.now()
+        prepared = await self._prepare_all(messages, started)
+        await earlier
+        if self._is_closed or self._store.is_draining or self._find_planner(self._route) is not planner:
+            return await self.many(messages)
+        return await self._commit_all(messages, prepared, started)
+
     async def _many(self, messages: Sequence[Incoming]) -> Sequence[Accepted | Exception]:
         indexes: dict[int | None, list[int]] = defaultdict(list)
         for index, message in enumerate(messages):
@@ -277,7 +304,13 @@ class Acceptor:
 
     async def _accept_all(self, messages: Sequence[Incoming]) -> Sequence[Accepted | Exception]:
         started = self._context.clock.now()
-        prepared = await asyncio.gather(*(self._prepare(item, started) for item in messages), return_exceptions=True)
+        return await self._commit_all(messages, await self._prepare_all(messages, started), started)
+
+    async def _commit_all(
+        self, messages: Sequence[Incoming], prepared: Sequence[Acceptance | BaseException], started: float
+    ) -> Sequence[Accepted | Exception]:
+        if all(map(self._is_plain, messages, prepared)):
+            return await self._commit_plain(messages, cast(Sequence[Acceptance], prepared), started)
         # Large bodies are written before the first commit: a later message must not overtake one that still writes.
         prepared = await asyncio.gather(
             *(self._write_bodies(*pair) for pair in zip(messages, prepared, strict=True)), return_exceptions=True
@@ -287,6 +320,46 @@ class Acceptor:
             return_exceptions=True,
         )
         return [self._count_refusal(result) for result in results]
+
+    async def _prepare_all(self, messages: Sequence[Incoming], now: float) -> list[Acceptance | BaseException]:
+        """Plans the messages: concurrently where that needs threads or files, else without a task for each."""
+        if not _plans_at_once(self._find_planner(self._route), messages):
+            return await asyncio.gather(*(self._prepare(item, now) for item in messages), return_exceptions=True)
+        prepared: list[Acceptance | BaseException] = []
+        for message in messages:
+            try:
+                prepared.append(await self._prepare(message, now))
+            except Exception as error:
+                prepared.append(error)
+        return prepared
+
+    def _is_plain(self, message: Incoming, prepared: Acceptance | BaseException) -> bool:
+        """Whether one commit of this store is all that a message needs."""
+        if isinstance(prepared, BaseException) or self._reply_waiter is not None or self._spans is not None:
+            return False
+        if prepared.message.body.file is not None or has_large_bodies(prepared.message):
+            return False
+        return self._context.forwarding.owner_after_planning(self._route, message, prepared.key) is None
+
+    async def _commit_plain(
+        self, messages: Sequence[Incoming], prepared: Sequence[Acceptance], started: float
+    ) -> list[Accepted | Exception]:
+        """Commits messages without a task for each."""
+        commits = [self._store.enqueue(acceptance) for acceptance in prepared]
+        results: list[Accepted | Exception] = []
+        try:
+            for message, acceptance, commit in zip(messages, prepared, commits, strict=True):
+                try:
+                    try:
+                        results.append(self._on_stored(message, acceptance, await commit, started))
+                    except (Conflict, MessageError) as error:
+                        results.append(await self._commit_or_quarantine(message, error, started))
+                except Exception as error:
+                    results.append(self._count_refusal(error))
+        finally:
+            for commit in commits[len(results) :]:
+                commit.add_done_callback(lambda done: done.cancelled() or done.exception())  # nobody waits any more
+        return results
 
     async def _write_bodies(self, message: Incoming, prepared: Acceptance | BaseException) -> Acceptance:
         """Writes the large bodies of a planned message to files, unless another worker commits it."""
@@ -351,6 +424,13 @@ class Acceptor:
         finally:
             if body.file is not None:
                 bodies.remove([body.file])
+
+
+def _plans_at_once(planner: Planner | None, messages: Sequence[Incoming]) -> bool:
+    """Whether the messages are planned without a thread and without a file."""
+    if planner is None or planner.route.blocking:
+        return False
+    return all(type(message.body) is bytes and len(message.body) <= MAX_INLINE_BYTES for message in messages)
 
 
 def _result_or_raise(result: Accepted | Exception) -> Accepted:

@@ -6,9 +6,11 @@ from __future__ import annotations
 import hashlib
 import os
 import re
+from collections.abc import Iterable
 from typing import Final
 
 UID_PATTERN: Final = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+_VARIANTS: Final = {f"{digit:x}": "89ab"[digit & 3] for digit in range(16)}
 _REFILL_COUNT = 4096
 _random_bits: list[int] = []
 
@@ -37,10 +39,31 @@ os.register_at_fork(after_in_child=_random_bits.clear)
 def derived_uid(*parts: str) -> str:
     """A UUIDv8 that is the same for the same parts. The lengths are hashed too, so that two lists of parts never give
     the same text."""
-    written = [part.encode("utf-8", "surrogatepass") for part in parts]
-    digits = hashlib.sha256(b"".join([b"%d:%b" % (len(data), data) for data in written])).hexdigest()
-    variant = "89ab"[int(digits[16], 16) & 3]
-    return f"{digits[:8]}-{digits[8:12]}-8{digits[13:16]}-{variant}{digits[17:20]}-{digits[20:32]}"
+    return _uid_of(_joined(parts))
+
+
+class NumberedUids:
+    """`derived_uid(*parts, str(number))` for many numbers."""
+
+    def __init__(self, *parts: str) -> None:
+        self._start = _joined(parts)
+
+    def uid(self, number: int) -> str:
+        digits = b"%d" % number
+        return _uid_of(b"%b%d:%b" % (self._start, len(digits), digits))
+
+
+def _joined(parts: Iterable[str]) -> bytes:
+    joined = b""
+    for part in parts:
+        data = part.encode("utf-8", "surrogatepass")
+        joined += b"%d:%b" % (len(data), data)
+    return joined
+
+
+def _uid_of(joined: bytes) -> str:
+    digits = hashlib.sha256(joined).hexdigest()
+    return f"{digits[:8]}-{digits[8:12]}-8{digits[13:16]}-{_VARIANTS[digits[16]]}{digits[17:20]}-{digits[20:32]}"
 
 
 def uid_of_source_id(route: str, source_id: str) -> str:

@@ -72,6 +72,11 @@ class GuardedCall:
         self.kill_at = self.deadline + KILL_AFTER_S
         self.is_interrupted = False
 
+    def renew(self, seconds: float) -> None:
+        """Sets the limit anew, counted from now: for the next of several pieces of work in one call."""
+        self.deadline = self.meter.used_s + seconds
+        self.kill_at = self.deadline + KILL_AFTER_S
+
     def extend(self, seconds: float) -> None:
         """Moves both limits by that many seconds, which may be negative."""
         self.deadline += seconds
@@ -181,6 +186,10 @@ class Watchdog:
                 if guarded.is_interrupted:
                     # An exception that has not arrived yet must not interrupt the thread's next work.
                     ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), None)
+
+    def renew_limit(self, size: int) -> None:
+        """Gives the call that this thread runs the time for a new piece of work of `size` bytes."""
+        _thread_state.call.renew(self._timeout + size * EXTRA_S_PER_BYTE)
 
     @contextmanager
     def watching(self) -> Iterator[None]:

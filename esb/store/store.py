@@ -61,11 +61,12 @@ ROWS_PER_CHUNK = 5000
 """Rows that one statement over a whole backlog changes. The rest follows in the next transactions."""
 
 
-def _has_large_bodies(message: NewMessage) -> bool:
+def has_large_bodies(message: NewMessage) -> bool:
     """Whether bodies may have to be written to files: of deliveries, or of messages for other routes."""
-    return bool(message.made_messages) or any(
-        item.body is not None and item.body.size > MAX_INLINE_BYTES for item in message.deliveries
-    )
+    for item in message.deliveries:
+        if item.body is not None and item.body.size > MAX_INLINE_BYTES:
+            return True
+    return bool(message.made_messages)
 
 
 class StoreParts:
@@ -199,11 +200,20 @@ class Store:
 
         Returns when it is on disk. Raises Conflict, Busy, StoreFull, OutcomeUnknown, StoreError.
         """
-        if _has_large_bodies(acceptance.message):
+        if has_large_bodies(acceptance.message):
             acceptance = replace(acceptance, message=await self.write_bodies(acceptance.message))
         future: asyncio.Future[Stored] = asyncio.get_running_loop().create_future()
         files = self._enqueue_acceptance(acceptance, future)
         return await future if files is None else await self._await_with_files(files, future)
+
+    def enqueue(self, acceptance: Acceptance) -> asyncio.Future[Stored]:
+        """Like `accept`, for a message without large bodies. The future is resolved when it is on disk."""
+        future: asyncio.Future[Stored] = asyncio.get_running_loop().create_future()
+        try:
+            self._enqueue_acceptance(acceptance, future)
+        except EsbError as error:
+            future.set_exception(error)
+        return future
 
     def _enqueue_acceptance(self, acceptance: Acceptance, future: asyncio.Future[Stored]) -> Sequence[str] | None:
         """Queues the rows of an acceptance; returns the body files that they will name."""
@@ -231,7 +241,7 @@ class Store:
 
     async def write_bodies(self, message: NewMessage) -> NewMessage:
         """Writes the large bodies of a planned message to files. Those that are written already stay as they are."""
-        if not _has_large_bodies(message):
+        if not has_large_bodies(message):
             return message
         try:
             return await self._write_bodies(message)
@@ -405,7 +415,7 @@ class Store:
     async def _prepare_progress(self, progress: Progress) -> Progress:
         """Returns the progress with its large bodies written to files."""
         if any(
-            len(item.body.data or b"") > MAX_INLINE_BYTES or item.deliveries or item.made_messages
+            len(item.body.data or b"") > MAX_INLINE_BYTES or item.made == "tap" or has_large_bodies(item)
             for item in progress.made
         ):
             progress = replace(progress, made=[await self._write_bodies(item) for item in progress.made])

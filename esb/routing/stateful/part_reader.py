@@ -9,9 +9,11 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
+from msgspec.structs import replace
+
 from esb.errors import MessageError
 from esb.message.content_type import ContentType
-from esb.message.ids import derived_uid
+from esb.message.ids import NumberedUids
 from esb.message.message import PROBE_HEADER, BadPart, Message, Part
 from esb.plugin.interfaces import Codec
 from esb.plugin.watchdog import Watchdog
@@ -52,6 +54,7 @@ class PartReader:
         self._message = stored_message(row, row.body or b"")
         self._split: Any = None
         self._index = 0
+        self._uids = NumberedUids(row.uid, "part")
         self._parts: Iterator[tuple[Part | BadPart, bool]] = iter(())
         self._carry_cache: tuple[Any, Mapping[str, Any], bytes] | None = None
         self._raw_json = False
@@ -181,49 +184,56 @@ class PartReader:
     def next_chunk(self) -> tuple[list[NewMessage], MessageError | None, bool]:
         """Plans the next parts. Returns them, the error that ends the input, and whether the input is finished."""
         made: list[NewMessage] = []
-        size = 0
-        within, owner = self._watchdog.guard_in_thread, f"route {self._row.route}"
         try:
-            while (found := within(owner, self._row.size, next, self._parts, None)) is not None:
-                part, last = found
-                self._count(part)
-                made.append(within(owner, len(part.raw), self._plan, part, last))
-                size += len(part.raw)
-                if len(made) >= MAX_CHUNK_PARTS or size >= MAX_CHUNK_BYTES:
-                    return made, None, last
-            if not self._index:
-                within(owner, self._row.size, self._require_list)
+            finished = self._watchdog.guard_in_thread(f"route {self._row.route}", self._row.size, self._fill, made)
         except MessageError as error:
             return made, error, False
-        return made, None, True
+        return made, None, finished
+
+    def _fill(self, made: list[NewMessage]) -> bool:
+        """Adds the parts of a chunk; returns whether the input is finished. Reading a part and planning it have a time
+        limit each."""
+        renew_limit, whole_size, size = self._watchdog.renew_limit, self._row.size, 0
+        for part, last in self._parts:
+            self._count(part)
+            renew_limit(len(part.raw))
+            made.append(self._plan(part, last))
+            size += len(part.raw)
+            if len(made) >= MAX_CHUNK_PARTS or size >= MAX_CHUNK_BYTES:
+                return last
+            renew_limit(whole_size)
+        if not self._index:
+            self._require_list()
+        return True
 
     def _plan(self, part: Part | BadPart, last: bool) -> NewMessage:
-        uid = derived_uid(self._row.uid, "part", str(self._index))
+        uid, whole = self._uids.uid(self._index), self._message
         count = part.count if isinstance(part, Part) else None
         decisions = DecisionLog(part=(self._index, count, last, part.line))
         if self._raw_json:
-            decisions.raw_json, decisions.format = True, self._message.format
-            decisions.marks = marks_of(self._message)
-        body = NewBody(data=part.raw, size=len(part.raw), media=self._message.media_type)
-        fields = part.raw if part.tree is None else part.tree
-        message = self._message.with_(uid=uid, body=fields, raw=part.raw, changed=False, memory=None, tree=None)
+            decisions.raw_json, decisions.format = True, whole.format
+            decisions.marks = marks_of(whole)
+        body = NewBody(data=part.raw, size=len(part.raw), media=whole.media_type)
         if isinstance(part, BadPart):
-            return self._planner.plan_bad_part(message, body, self._row.uid, decisions, last, part.error)
+            return self._plan_bad(part, uid, body, decisions, last, part.error)
         try:
             carried, decisions.carry = self._carried_values(part)
         except MessageError as error:
-            return self._planner.plan_bad_part(message, body, self._row.uid, decisions, last, error)
-        codec = self._json if self._raw_json and message.codec is None else message.codec
-        message = message.with_(
-            body=part.tree,
-            codec=codec,
-            raw_is_json=self._raw_json,
-            part=part_variables(decisions),
-            parent=carried,
-            memory=part.memory,
-            source={**message.source, **part.about} if part.about else message.source,
-        )
+            return self._plan_bad(part, uid, body, decisions, last, error)
+        message = replace(
+            whole, uid=uid, body=part.tree, raw=part.raw, changed=False, tree=None, head=0, plain=False,
+            codec=self._json if self._raw_json and whole.codec is None else whole.codec, raw_is_json=self._raw_json,
+            part=part_variables(decisions), parent=carried, memory=part.memory,
+            source={**whole.source, **part.about} if part.about else whole.source,
+        )  # fmt: skip
         return self._planner.plan_part(message, body, self._row.uid, decisions, last, self._listener)
+
+    def _plan_bad(
+        self, part: Part | BadPart, uid: str, body: NewBody, decisions: DecisionLog, last: bool, error: Exception
+    ) -> NewMessage:
+        fields = part.raw if part.tree is None else part.tree
+        message = self._message.with_(uid=uid, body=fields, raw=part.raw, changed=False, memory=None, tree=None)
+        return self._planner.plan_bad_part(message, body, self._row.uid, decisions, last, error)
 
     def _carried_values(self, part: Part) -> tuple[Mapping[str, Any], bytes]:
         """The values that the parts carry from the whole message, cached for the same `outer`."""

@@ -5,8 +5,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable
+from contextlib import nullcontext
 from functools import partial
 
 from msgspec.structs import replace
@@ -52,6 +53,8 @@ class Splitter:
         self._running: set[int] = set()
         self._ended: set[int] = set()
         self._blocked: Counter[str] = Counter()
+        # Threads that only compute take the interpreter lock from each other, and from the store's thread.
+        self._turns: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
 
     @property
     def is_idle(self) -> bool:
@@ -208,9 +211,12 @@ class Splitter:
         except MessageError as unreadable:
             await self._commit_end(planner, _end_split(Progress(message=row, next_index=done), unreadable))
             return
+        is_paced = True
         while True:
-            with self._context.track(row, done):
-                made, error, finished = await asyncio.to_thread(_next_chunk, reader, row, done)
+            async with nullcontext() if planner.route.blocking else self._turns[row.route]:
+                is_paced = is_paced and await self._context.wait_for_lanes(planner.route.targets)
+                with self._context.track(row, done):
+                    made, error, finished = await asyncio.to_thread(_next_chunk, reader, row, done)
             done += len(made)
             made = correction.hold_repeats(made, planner.spec.duplicate)
             chunk = Progress(message=row, made=made, next_index=done, has_part_keys=planner.route.part_once is not None)

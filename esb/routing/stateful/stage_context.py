@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from typing import Protocol
 
@@ -36,7 +36,8 @@ class StageContext(Struct, frozen=True, kw_only=True):
 
     `is_stopped`: whether only this machine cannot run a route, so that its messages wait. `current_planners`: the
     planners that a route's new messages are planned with, of the running configuration and of a canary. `json`: the
-    codec for stored parts and items. `enqueue`: passes new deliveries to their lanes. The events wake the tasks:
+    codec for stored parts and items. `enqueue`: passes new deliveries to their lanes. `wait_for_lanes`: lets
+    the lanes of these targets catch up; False when they are too slow for that. The events wake the tasks:
     `planning_wakeup` the splitter, `aggregation_wakeup` the aggregator, `request_wakeup` the steps with requests."""
 
     store: Store
@@ -46,6 +47,7 @@ class StageContext(Struct, frozen=True, kw_only=True):
     current_planners: Callable[[str], Sequence[Planner]]
     json: Codec
     enqueue: Callable[[Sequence[StoredDelivery]], None]
+    wait_for_lanes: Callable[[Iterable[str]], Awaitable[bool]]
     planning_wakeup: asyncio.Event
     aggregation_wakeup: asyncio.Event
     request_wakeup: asyncio.Event

@@ -14,6 +14,7 @@ import asyncio
 import ssl
 import struct
 from collections.abc import Callable
+from itertools import takewhile
 from typing import Any, Final, TypeVar, cast
 
 from esb_plugins.adapters.amqp.properties import Properties, parse_content_header, parse_short_string
@@ -227,12 +228,12 @@ class Client(asyncio.Protocol):
         Unroutable or PublishRefused when the broker did not accept the message, and ConnectionEnded when that is
         unknown. `exchange` and `key` are encoded short strings."""
         method = b"".join((_PUBLISH, exchange, key, _MANDATORY_FLAG))
-        frames = [_FRAME_HEADER.pack(METHOD, 1, len(method)), method, FRAME_END]
-        frames += (_FRAME_HEADER.pack(HEADER, 1, len(header)), header, FRAME_END)
+        pack = _FRAME_HEADER.pack
+        frames = [pack(METHOD, 1, len(method)), method, FRAME_END, pack(HEADER, 1, len(header)), header, FRAME_END]
         max_chunk = self._max_frame_bytes - 8
         for at in range(0, len(body), max_chunk):
             chunk = body[at : at + max_chunk]
-            frames += (_FRAME_HEADER.pack(BODY, 1, len(chunk)), chunk, FRAME_END)
+            frames += (pack(BODY, 1, len(chunk)), chunk, FRAME_END)
         self._write(b"".join(frames))
         self._last_publish += 1
         confirmed: asyncio.Future[None] = self._loop.create_future()
@@ -365,8 +366,8 @@ class Client(asyncio.Protocol):
             self._resolve_confirm(tag, accepted)
             return
         # The delivery tag 0 with `multiple` means all outstanding messages (AMQP 0-9-1, basic.ack).
-        while self._unconfirmed and (first := next(iter(self._unconfirmed))) <= (tag or first):
-            self._resolve_confirm(first, accepted)
+        for number in list(takewhile((tag or self._last_publish).__ge__, self._unconfirmed)):
+            self._resolve_confirm(number, accepted)
 
     def _resolve_confirm(self, number: int, accepted: bool) -> None:
         pending = self._unconfirmed.pop(number, None)

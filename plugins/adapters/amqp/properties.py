@@ -12,6 +12,7 @@ from decimal import Decimal
 from typing import Any, Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 MAX_DEPTH: Final = 32
 """Maximum nesting of tables and lists; a header that is nested deeper is dropped."""
@@ -49,6 +50,7 @@ class Properties(Struct, frozen=True):
 
 _FIELDS: Final = [(0x8000 >> place, name) for place, name in enumerate(Properties.__struct_fields__[:-1])]
 """The flag of each property, in the order in which they are encoded."""
+_FLAGS: Final = {name: flag for flag, name in _FIELDS}
 
 
 class TooLong(ValueError):
@@ -158,12 +160,29 @@ def encode_content_header(size: int, properties: Properties) -> bytes:
     return _HEADER_PREFIX.pack(_BASIC_CLASS, 0, size, flags) + b"".join(parts)
 
 
+class HeaderPattern:
+    """The content header of messages that differ only in size, id and time. Raises TooLong."""
+
+    def __init__(self, properties: Properties) -> None:
+        before = encode_content_header(0, replace(properties, message_id="", timestamp=None, type=""))
+        flags = _HEADER_PREFIX.unpack_from(before)[3] | _FLAGS["message_id"] | _FLAGS["timestamp"]
+        self._flags = flags | (_FLAGS["type"] if properties.type else 0)
+        self._before = before[_HEADER_PREFIX.size :]
+        self._after = encode_short_string("type", properties.type) if properties.type else b""
+
+    def encode(self, size: int, message_id: str, timestamp: int) -> bytes:
+        """Encodes the header of one message. Raises TooLong."""
+        prefix = _HEADER_PREFIX.pack(_BASIC_CLASS, 0, size, self._flags)
+        encoded_id = encode_short_string("message_id", message_id)
+        return b"".join((prefix, self._before, encoded_id, _LONG.pack(timestamp), self._after))
+
+
 def encode_short_string(name: str, value: str) -> bytes:
     """Encodes a short string with its length. Raises TooLong, with `name` in the text."""
     data = value.encode("utf-8", "backslashreplace")
     if len(data) > MAX_SHORT_BYTES:
         raise TooLong(f'{name} "{value[:60]}..." has over {MAX_SHORT_BYTES} bytes')
-    return bytes((len(data),)) + data
+    return len(data).to_bytes() + data
 
 
 def _encode_headers(headers: Mapping[str, str]) -> bytes:

@@ -7,9 +7,9 @@ import logging
 import random
 import sys
 from collections import deque
-from collections.abc import AsyncIterator, Collection, Coroutine, Sequence
+from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import asynccontextmanager
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal
 
 from esb_plugins.adapters.amqp.client import Client, ConnectionEnded, ReceivedMessage
 from esb_plugins.adapters.amqp.connection import check_address, check_short_strings, open_client, translate_setup_errors
@@ -36,7 +36,10 @@ from esb import (
 )
 
 log = logging.getLogger("esb.amqp")
-T = TypeVar("T")
+
+Refused = tuple[list[ReceivedMessage], float]
+"""Messages to submit again, and the seconds to wait before."""
+Commit = asyncio.Future[Refused]
 
 RETRY_DELAY_S: Final = 1.0
 """Minimum wait before messages that could not be stored are submitted again."""
@@ -74,31 +77,37 @@ class AmqpSource(Struct, frozen=True, forbid_unknown_fields=True):
     key: str | None = None
 
 
+class EarlierRefused(Exception):
+    """Earlier messages of the queue are not stored yet, so these must wait too."""
+
+
 class ReceiveBuffer:
     """Received messages that were not read yet."""
 
     def __init__(self) -> None:
         self._messages: deque[ReceivedMessage] = deque()
-        self._available = asyncio.Event()
+        self._changed = asyncio.Event()
 
     def put(self, message: ReceivedMessage) -> None:
         self._messages.append(message)
-        self._available.set()
+        self._changed.set()
 
-    def on_connection_end(self, _: object) -> None:
-        self._available.set()
+    def wake(self, _: object) -> None:
+        """Ends `wait`: the connection or a commit has ended."""
+        self._changed.set()
 
     @property
     def unread(self) -> Sequence[ReceivedMessage]:
         return self._messages
 
-    async def next_batch(self, limit: int) -> list[ReceivedMessage]:
-        """Waits for messages and returns at most `limit`. Returns an empty list when the connection has ended."""
-        await self._available.wait()
-        batch = [self._messages.popleft() for _ in range(min(limit, len(self._messages)))]
-        if batch and not self._messages:
-            self._available.clear()
-        return batch
+    async def wait(self) -> None:
+        """Waits for the next message, or for `wake`."""
+        self._changed.clear()
+        await self._changed.wait()
+
+    def take(self, limit: int) -> list[ReceivedMessage]:
+        """The oldest messages, `limit` at most."""
+        return [self._messages.popleft() for _ in range(min(limit, len(self._messages)))]
 
 
 class AmqpConsumer:
@@ -132,7 +141,7 @@ class AmqpConsumer:
         create = options.declare and await self._is_queue_missing()
         async with open_client(options, self._context) as client:
             client.on_message = buffer.put
-            client.ended.add_done_callback(buffer.on_connection_end)
+            client.ended.add_done_callback(buffer.wake)
             self._refused_tags = []
             async with translate_setup_errors(f"queue {options.queue} at {options.url}", self._context):
                 await client.call(commands.Basic.Qos(0, options.prefetch, False), commands.Basic.QosOk)
@@ -164,22 +173,42 @@ class AmqpConsumer:
     async def _consume(self, client: Client, buffer: ReceiveBuffer, accept: Accept) -> None:
         """Stores batches of half the prefetch, so that the broker sends the other half meanwhile. Returns when the
         connection has ended; the broker then redelivers unacknowledged messages."""
-        batch_limit = min(MAX_BATCH, max(1, self._options.prefetch // 2))
         pending: list[ReceivedMessage] = []
         while not client.ended.done():
-            pending = self._skip_stored(client, await buffer.next_batch(batch_limit))
+            pending, wait = await self._store_until_refused(client, buffer, accept)
             while pending and not client.ended.done():
-                pending, wait = await run_to_completion(self._store(client, pending, accept))
-                if pending:
-                    log.info(
-                        "%d messages of queue %s wait for room",
-                        len(pending),
-                        self._options.queue,
-                        extra={"component": self._context.name},
-                    )
-                    await self._context.clock.sleep(wait)
+                log.info(
+                    "%d messages of queue %s wait for room",
+                    len(pending),
+                    self._options.queue,
+                    extra={"component": self._context.name},
+                )
+                await self._context.clock.sleep(wait)
+                if not client.ended.done():
+                    async with finishing([asyncio.ensure_future(self._store(client, pending, accept))]) as [commit]:
+                        pending, wait = await asyncio.shield(commit)
         if pending:
             await self._store_at_risk(self._skip_stored(client, [*pending, *buffer.unread]), accept)
+
+    async def _store_until_refused(self, client: Client, buffer: ReceiveBuffer, accept: Accept) -> Refused:
+        """Stores batch after batch, until some messages must wait or the connection ends. A second batch is planned
+        while the first is written, where `accept` can keep their order."""
+        limit = min(MAX_BATCH, max(1, self._options.prefetch // 2))
+        at_once = 2 if hasattr(accept, "many_after") else 1
+        refused: list[ReceivedMessage] = []
+        wait = RETRY_DELAY_S
+        async with finishing([]) as commits:
+            while (may_go_on := not (refused or client.ended.done())) or commits:
+                is_worth_it = len(buffer.unread) > (limit // 2 if commits else 0)
+                if commits and commits[0].done():
+                    more, longer = commits.pop(0).result()
+                    refused, wait = refused + more, max(wait, longer)
+                elif not (may_go_on and is_worth_it and len(commits) < at_once):
+                    await buffer.wait()
+                elif batch := self._skip_stored(client, buffer.take(limit)):
+                    commits.append(asyncio.ensure_future(self._store(client, batch, accept, *commits)))
+                    commits[-1].add_done_callback(buffer.wake)
+        return refused, wait
 
     def _skip_stored(self, client: Client, messages: Sequence[ReceivedMessage]) -> list[ReceivedMessage]:
         """Acknowledges the messages that `_store_at_risk` has stored, and returns the others."""
@@ -210,11 +239,15 @@ class AmqpConsumer:
         return to_incoming(self._options.queue, message, can_reject=can_reject)
 
     async def _store(
-        self, client: Client, messages: list[ReceivedMessage], accept: Accept
-    ) -> tuple[list[ReceivedMessage], float]:
-        """Stores the messages in one commit and acknowledges them. Returns those to submit again, and the wait in
-        seconds."""
-        outcomes = await accept.many([self._to_incoming(message) for message in messages])
+        self, client: Client, messages: list[ReceivedMessage], accept: Any, earlier: Commit | None = None
+    ) -> Refused:
+        """Stores the messages in one commit and acknowledges them. They never overtake messages of the `earlier`
+        commit."""
+        incoming = [self._to_incoming(message) for message in messages]
+        try:
+            outcomes = await (accept.many_after(incoming, _all_stored(earlier)) if earlier else accept.many(incoming))
+        except EarlierRefused:
+            return messages, RETRY_DELAY_S
         stored: list[int] = []
         to_retry: list[ReceivedMessage] = []
         faults: list[Exception] = []
@@ -262,19 +295,27 @@ def acknowledge(client: Client, stored: Sequence[int], others: Collection[int]) 
         client.acknowledge(tag)
 
 
-async def run_to_completion(coroutine: Coroutine[Any, Any, T]) -> T:
-    """Runs a coroutine to its end even when the caller is cancelled, for at most FINAL_COMMIT_TIMEOUT_S. Otherwise a
-    message that was stored but not acknowledged would be redelivered after each restart."""
-    task = asyncio.ensure_future(coroutine)
+async def _all_stored(commit: Commit) -> None:
+    """Returns when the commit has left no message to submit again. Raises EarlierRefused otherwise."""
+    await asyncio.wait([commit])
+    if commit.cancelled() or commit.exception() is not None or commit.result()[0]:
+        raise EarlierRefused
+
+
+@asynccontextmanager
+async def finishing(commits: list[Commit]) -> AsyncIterator[list[Commit]]:
+    """Lets the commits of the list end even when the block is cancelled, for at most FINAL_COMMIT_TIMEOUT_S. Otherwise
+    a message that was stored but not acknowledged would be redelivered after each restart."""
     try:
-        return await asyncio.shield(task)
-    except asyncio.CancelledError:
-        try:
-            await asyncio.wait({task}, timeout=FINAL_COMMIT_TIMEOUT_S)
-        finally:
-            task.cancel()
-            await asyncio.gather(task, return_exceptions=True)
-        raise
+        yield commits
+    finally:
+        if running := [commit for commit in commits if not commit.done()]:
+            try:
+                await asyncio.wait(running, timeout=FINAL_COMMIT_TIMEOUT_S)
+            finally:
+                for commit in running:
+                    commit.cancel()
+        await asyncio.gather(*commits, return_exceptions=True)
 
 
 def check_options(options: AmqpSource) -> None:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
 from typing import Final
 
 from esb_plugins.adapters.amqp.client import Client, ConnectionEnded, PublishRefused, Unroutable
@@ -17,7 +17,7 @@ from esb_plugins.adapters.amqp.connection import (
     translate_setup_errors,
 )
 from esb_plugins.adapters.amqp.methods import DeclareExchange
-from esb_plugins.adapters.amqp.properties import Properties, TooLong, encode_content_header, encode_short_string
+from esb_plugins.adapters.amqp.properties import HeaderPattern, Properties, TooLong, encode_short_string
 from msgspec import Struct
 from pamqp import commands
 
@@ -25,6 +25,7 @@ from esb import (
     Component,
     Context,
     Delivery,
+    DeliveryError,
     Duration,
     HeaderTemplate,
     MaybeSent,
@@ -42,6 +43,7 @@ MAX_EXPIRATION_S: Final = 315_360_000.0
 """The broker refuses a message with a longer expiration."""
 MESSAGE_ERROR_CODES: Final = (403, 404, 406)
 """Reply codes with which a broker closes the channel because of a single message."""
+PUBLISH_ERRORS: Final = (Unroutable, PublishRefused, ConnectionEnded)
 
 
 class AmqpTarget(Struct, frozen=True, forbid_unknown_fields=True):
@@ -65,6 +67,19 @@ class AmqpTarget(Struct, frozen=True, forbid_unknown_fields=True):
     key: str | None = None
 
 
+class Envelope(Struct, frozen=True):
+    """Everything about a published message but its body, id and time. `made_of` are the values of the delivery that it
+    depends on."""
+
+    made_of: tuple[object, ...]
+    header: HeaderPattern
+    key: bytes
+    address: str
+    shown_headers: Mapping[str, str]
+    where: str
+    receipt: Receipt
+
+
 class AmqpPublisher:
     """Publishes deliveries over a shared connection. A broker closes the connection when it refuses one message; the
     outcome of all other unconfirmed messages is then unknown. Deliveries that may have been sent are therefore repeated
@@ -77,6 +92,7 @@ class AmqpPublisher:
         self._shared_connection = SharedConnection(self._open_client)
         self._retry_connection = SharedConnection(self._open_client)
         self._retry_lock = asyncio.Lock()
+        self._last_envelope: Envelope | None = None
 
     async def deliver(self, delivery: Delivery) -> Receipt:
         """Returns when the broker has confirmed the message. Raises Unavailable, Unauthorized, Rejected or
@@ -87,47 +103,84 @@ class AmqpPublisher:
         async with self._retry_lock:
             return await self._publish(await self._retry_connection.client(), delivery)
 
+    async def deliver_pipelined(self, deliveries: Sequence[Delivery], results: dict[int, Receipt | Exception]) -> None:
+        """Publishes all deliveries, then waits for their confirms. Each gets its result in `results`."""
+        for delivery in deliveries:
+            delivery.exchange.is_unsent = True
+        client = await self._shared_connection.client()
+        await self._wait_ready(client)
+        sent: list[tuple[int, Envelope, asyncio.Future[None]]] = []
+        try:
+            for index, delivery in enumerate(deliveries):
+                try:
+                    sent.append((index, *self._send(client, delivery, delivery.content or b"")))
+                except Rejected as error:
+                    results[index] = error
+            for _, _, confirmed in reversed(sent):  # the last one is usually confirmed last
+                if not confirmed.done():
+                    with suppress(*PUBLISH_ERRORS):
+                        await confirmed
+        finally:
+            for index, envelope, confirmed in sent:
+                if not confirmed.cancel() and not confirmed.cancelled():
+                    failure = confirmed.exception()
+                    results[index] = envelope.receipt if failure is None else _publish_error(failure, envelope.where)
+
     async def _publish(self, client: Client, delivery: Delivery) -> Receipt:
-        key = delivery.values.get("routing_key", self._options.routing_key)
-        where = f'exchange "{self._options.exchange}" with routing key "{key}"'
         body = await delivery.body()
-        header, encoded_key = self._encode(delivery, key, len(body), client.max_header_bytes)
+        await self._wait_ready(client)
+        envelope, confirmed = self._send(client, delivery, body)
+        try:
+            await confirmed
+        except PUBLISH_ERRORS as error:
+            raise _publish_error(error, envelope.where) from error
+        return envelope.receipt
+
+    async def _wait_ready(self, client: Client) -> None:
+        """Waits until the broker takes messages. Raises Unavailable; then nothing was sent."""
         if client.blocked_reason:
             raise Unavailable(f"the broker takes no messages now: {client.blocked_reason}", code="D487")
         try:
             await client.wait_writable()
         except ConnectionEnded as end:
-            raise Unavailable(f"{where}: {end}", code="D481") from end
-        delivery.exchange.is_unsent = False
-        try:
-            await client.publish(self._exchange, encoded_key, header, body, delivery.id)
-        except Unroutable as error:
-            raise Unavailable(f"no queue takes what goes to {where}", code="D482") from error
-        except PublishRefused as error:
-            raise Unavailable(f"a queue behind {where} refuses: it is full", code="D483") from error
-        except ConnectionEnded as end:
-            if end.unconfirmed == 1 and end.code in MESSAGE_ERROR_CODES:
-                raise delivery_error(end, where) from end
-            raise MaybeSent(f"{where}: {end}, before the confirm", code="D484") from end
-        return Receipt(note=f"confirmed by {where}")
+            raise Unavailable(f"{self._options.url}: {end}", code="D481") from end
 
-    def _encode(self, delivery: Delivery, key: str, size: int, max_header: int) -> tuple[bytes, bytes]:
-        """Returns the encoded content header and routing key. Raises Rejected for values that AMQP cannot carry,
+    def _send(self, client: Client, delivery: Delivery, body: bytes) -> tuple[Envelope, asyncio.Future[None]]:
+        """Publishes one delivery; returns the future of its confirm. Raises Rejected for values that AMQP cannot carry,
         because the broker would close the connection."""
-        properties = self._properties(delivery)
-        address = f'{self._options.url} exchange "{self._options.exchange}" routing key "{key}"'
-        named = {"content_type": properties.content_type, "correlation_id": properties.correlation_id}
-        delivery.exchange.request(
-            address, {**{name: text for name, text in named.items() if text}, **properties.headers}
-        )
         try:
-            header = encode_content_header(size, properties)
-            encoded_key = encode_short_string("the routing key", key)
+            envelope = self._envelope(delivery)
+            header = envelope.header.encode(len(body), delivery.id, int(delivery.created))
         except TooLong as error:
             raise Rejected(str(error), code="D486") from error
-        if len(header) > max_header:
-            raise Rejected(f"the headers have {len(header)} bytes, the broker takes {max_header}", code="D486")
-        return header, encoded_key
+        if len(header) > client.max_header_bytes:
+            text = f"the headers have {len(header)} bytes, the broker takes {client.max_header_bytes}"
+            raise Rejected(text, code="D486")
+        delivery.exchange.is_unsent = False
+        return envelope, client.publish(self._exchange, envelope.key, header, body, delivery.id)
+
+    def _envelope(self, delivery: Delivery) -> Envelope:
+        """The envelope of a delivery; it also records the request. Deliveries in a row usually share one."""
+        exchange, last = delivery.exchange, self._last_envelope
+        made_of = (
+            delivery.values, delivery.hops, delivery.probe, delivery.trace_headers, delivery.media_type,
+            delivery.replayed, self._context.id_header and delivery.id,
+        )  # fmt: skip
+        if last is not None and last.made_of == made_of:
+            exchange.address, exchange.headers = last.address, last.shown_headers
+            return last
+        key, properties = delivery.values.get("routing_key", self._options.routing_key), self._properties(delivery)
+        named = {"content_type": properties.content_type, "correlation_id": properties.correlation_id}
+        exchange.request(
+            f'{self._options.url} exchange "{self._options.exchange}" routing key "{key}"',
+            {**{name: text for name, text in named.items() if text}, **properties.headers},
+        )
+        where = f'exchange "{self._options.exchange}" with routing key "{key}"'
+        self._last_envelope = Envelope(
+            made_of, HeaderPattern(properties), encode_short_string("the routing key", key), exchange.address,
+            exchange.headers, where, Receipt(note=f"confirmed by {where}"),
+        )  # fmt: skip
+        return self._last_envelope
 
     def _properties(self, delivery: Delivery) -> Properties:
         options, values = self._options, delivery.values
@@ -149,8 +202,6 @@ class AmqpPublisher:
             correlation_id=values.get("correlation_id", options.correlation_id or ""),
             reply_to=options.reply_to or "",
             expiration="" if options.expiration is None else str(int(options.expiration * 1000)),
-            message_id=delivery.id,
-            timestamp=int(delivery.created),
             type=options.type or "",
         )
 
@@ -175,6 +226,17 @@ class AmqpPublisher:
     async def close(self) -> None:
         await self._shared_connection.close()
         await self._retry_connection.close()
+
+
+def _publish_error(error: BaseException, where: str) -> DeliveryError:
+    """The meaning of one of PUBLISH_ERRORS."""
+    if isinstance(error, Unroutable):
+        return Unavailable(f"no queue takes what goes to {where}", code="D482")
+    if isinstance(error, PublishRefused):
+        return Unavailable(f"a queue behind {where} refuses: it is full", code="D483")
+    if isinstance(error, ConnectionEnded) and error.unconfirmed == 1 and error.code in MESSAGE_ERROR_CODES:
+        return delivery_error(error, where)
+    return MaybeSent(f"{where}: {error}, before the confirm", code="D484")
 
 
 def check_options(options: AmqpTarget) -> None:

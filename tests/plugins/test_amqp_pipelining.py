@@ -1,0 +1,173 @@
+"""Many messages under way at once: each delivery keeps its own outcome, and no message of a queue overtakes another."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from pathlib import Path
+from typing import Any
+from uuid import uuid4
+
+import aio_pika
+import pytest
+from amqp_bus import channel, publish, running, source, target, waiting
+from esb_plugins.adapters.amqp.properties import HeaderPattern, Properties, encode_content_header
+from esb_plugins.adapters.amqp.target import AmqpPublisher
+from fault_proxy import Proxy
+from msgspec.structs import replace
+from nodes import until
+from rabbit import Rabbit
+
+from esb.errors import Busy
+from esb.plugin.interfaces import Incoming
+from esb.runtime.bus import Bus
+from esb.store import Store
+
+SPLIT = 'do = [{ read = "json" }, { split = "rows" }, { write = "json" }]\n'
+
+
+@pytest.fixture
+def queue() -> str:
+    return f"q{uuid4().hex[:10]}"
+
+
+@pytest.fixture
+def groups(monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """The number of deliveries in each pipelined call."""
+    sizes, deliver = [], AmqpPublisher.deliver_pipelined
+
+    def counting(self: AmqpPublisher, deliveries: Any, results: Any) -> Any:
+        sizes.append(len(deliveries))
+        return deliver(self, deliveries, results)
+
+    monkeypatch.setattr(AmqpPublisher, "deliver_pipelined", counting)
+    return sizes
+
+
+async def send_rows(bus: Bus, keys: list[str]) -> None:
+    """The parts of one message become due together."""
+    rows = [{"n": number, "to": key} for number, key in enumerate(keys)]
+    await bus.inbound.inject("go", Incoming(body=json.dumps({"rows": rows}).encode()))
+
+
+async def deliveries(bus: Bus) -> list[tuple[str, str | None, int]]:
+    """The state of each delivery, the code of its first failure, and whether the target may have had it twice."""
+    query = """SELECT state, (SELECT code FROM attempt WHERE delivery = d.id AND n = 1), maybe_sent
+    FROM delivery d ORDER BY id"""
+    return await bus.store.query(lambda db: db.execute(query).fetchall())
+
+
+async def received(broker: Rabbit, queue: str) -> list[tuple[int, str]]:
+    found = []
+    async with channel(broker) as made:
+        theirs = await made.get_queue(queue)
+        while (message := await theirs.get(fail=False, no_ack=True, timeout=60)) is not None:
+            found.append((json.loads(message.body)["n"], message.message_id))
+    return found
+
+
+async def test_each_of_the_deliveries_that_go_out_together_has_its_own_outcome(
+    broker: Rabbit, queue: str, groups: list[int], tmp_path: Path
+) -> None:
+    await publish(broker, queue)
+    outcomes = {queue: ("delivered", None, 0), f"{queue}-none": ("due", "D482", 0), "k" * 300: ("dead", "D486", 0)}
+    keys = [queue, queue, f"{queue}-none", queue, "k" * 300, queue] * 3
+    async with running(tmp_path, target(broker, "{body.to}", "concurrency = 32") + SPLIT) as (bus, _):
+        await send_rows(bus, keys)
+
+        async def all_tried() -> bool:
+            return await deliveries(bus) == [outcomes[key] for key in keys]
+
+        await until(all_tried)
+        assert (await bus.store.check_accounting()).balanced
+    assert max(groups) == 8, "four workers share the concurrency"
+    found = await received(broker, queue)
+    assert sorted(number for number, _ in found) == [number for number, key in enumerate(keys) if key == queue]
+    assert len({name for _, name in found}) == len(found)
+
+
+async def test_deliveries_without_a_confirm_are_unknown_and_go_out_again_with_their_ids_r16(
+    broker: Rabbit, queue: str, groups: list[int], tmp_path: Path
+) -> None:
+    proxy = Proxy(broker.port)
+    await publish(broker, queue)
+    async with proxy.serving():
+        text = target(broker, queue, "concurrency = 32").replace(f":{broker.port}/", f":{proxy.port}/")
+        async with running(tmp_path, text + SPLIT) as (bus, _):
+
+            async def are(*wanted: tuple[str, str | None, int]) -> bool:
+                return await deliveries(bus) == list(wanted)
+
+            async def all_published() -> bool:
+                return await waiting(broker, queue) == 21
+
+            await send_rows(bus, [queue])
+            await until(lambda: are(("delivered", None, 0)))
+            proxy.deaf = True
+            await send_rows(bus, [queue] * 20)
+            await until(all_published)
+            proxy.deaf = False
+            proxy.cut()
+            await until(lambda: are(("delivered", None, 0), *[("delivered", "D484", 1)] * 20))
+    assert groups
+    found = await received(broker, queue)
+    assert len(found) == 41
+    assert len(set(found)) == 21
+
+
+async def test_a_target_with_a_rate_limit_gets_its_deliveries_one_by_one(
+    broker: Rabbit, queue: str, groups: list[int], tmp_path: Path
+) -> None:
+    await publish(broker, queue)
+    async with running(tmp_path, target(broker, queue, 'concurrency = 32\nlimit = "1000/s"') + SPLIT) as (bus, _):
+        await send_rows(bus, [queue] * 20)
+
+        async def all_there() -> bool:
+            return await waiting(broker, queue) == 20
+
+        await until(all_there)
+    assert not groups
+
+
+async def test_a_batch_that_was_planned_ahead_waits_for_the_refused_one_before_it(
+    broker: Rabbit, queue: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The first commit is refused only when the next batch is planned."""
+    enqueue, admit, admitted, first, sizes = Store.enqueue, Store.admit, [], [], []
+
+    def refusing(store: Store, acceptance: Any) -> Any:
+        sizes.append(len(admitted))
+        if len(first) < min(sizes[0], 10):
+            first.append(asyncio.get_running_loop().create_future())
+            return first[-1]
+        return enqueue(store, acceptance)
+
+    def counting(store: Store, targets: Any) -> None:
+        admitted.append(targets)
+        admit(store, targets)
+
+    monkeypatch.setattr(Store, "enqueue", refusing)
+    monkeypatch.setattr(Store, "admit", counting)
+    bodies = [b"%d" % number for number in range(40)]
+    await publish(broker, queue, *map(aio_pika.Message, bodies))
+    async with running(tmp_path, source(broker, queue, ", prefetch = 20")) as (bus, _):
+        await until(lambda: first and len(admitted) > len(first))
+        for commit in first:
+            commit.set_exception(Busy("the store is locked"))
+        query = "SELECT data FROM message m JOIN body b ON b.id = m.body ORDER BY m.id"
+
+        async def stored() -> list[bytes]:
+            return [data for (data,) in await bus.store.query(lambda db: db.execute(query).fetchall())]
+
+        async def all_stored() -> bool:
+            return len(await stored()) >= len(bodies)
+
+        await until(all_stored)
+        assert await stored() == bodies
+    assert await waiting(broker, queue) == 0
+
+
+@pytest.mark.parametrize("properties", [Properties(), Properties("a/b", "", {"h": "é"}, 2, 0, "c", "r", "9", type="t")])
+def test_a_header_from_a_pattern_is_the_header_of_its_properties(properties: Properties) -> None:
+    whole = encode_content_header(7, replace(properties, message_id="m-1", timestamp=5))
+    assert HeaderPattern(properties).encode(7, "m-1", 5) == whole
