@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import shutil
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from nodes import until
+
 from esb.store.operator.restored_copy import save_file_numbers
+from esb.store.outbox.accounting import Entry
 from esb.testing.harness import Harness
 
 
@@ -20,12 +23,18 @@ async def deaths(
     bus: Harness, folder: Path, sending: asyncio.Future[None], targets: Sequence[str]
 ) -> list[tuple[Path, dict[str, bytes]]]:
     """What a process leaves that is killed after a commit, for each one; and what its targets had by then."""
-    wal, left, size = bus.bus.store.folder / "esb.db-wal", [], 0
-    while not (sending.done() and bus.is_idle):
-        await asyncio.sleep(0)
-        if bus.bus.store.is_idle and wal.stat().st_size != size:
-            size, place = wal.stat().st_size, folder / str(len(left))
-            shutil.copytree(bus.bus.store.folder, place / "var", ignore=shutil.ignore_patterns("*-shm", "lock"))
-            save_file_numbers(place / "var")
-            left.append((place, taken(bus, targets)))
+    store, left = bus.bus.store, []
+    on_counted = store.on_counted
+
+    def copy_store(entries: Mapping[Entry, int]) -> None:
+        """The writer calls this after a commit, before it begins the next."""
+        on_counted(entries)
+        place = folder / str(len(left))
+        shutil.copytree(store.folder, place / "var", ignore=shutil.ignore_patterns("*-shm", "lock"))
+        save_file_numbers(place / "var")
+        left.append((place, taken(bus, targets)))
+
+    store.on_counted = copy_store
+    await until(lambda: sending.done() and bus.is_idle, pause=0)
+    store.on_counted = on_counted
     return left
