@@ -83,6 +83,7 @@ class TopicBridge(Struct, frozen=True):
                                 await self._report_refused()
                             await reader.taken()
                             self.health("topics", "up", "")
+                            raise_if_cancelled()
                             events = await reader.events()
             except asyncio.CancelledError:
                 if is_cancelled():
@@ -90,6 +91,7 @@ class TopicBridge(Struct, frozen=True):
                 reason = "the connection was lost"
             except (*CONNECTION_ERRORS, TimeoutError, StoreError) as error:
                 reason = describe(error).replace(self.server.password, "***")
+            raise_if_cancelled()
             self.health("topics", "degraded", f"{reason}: events for other buses wait in the store")
             await asyncio.sleep(RETRY_DELAY_S)
 
@@ -138,12 +140,14 @@ class TopicBridge(Struct, frozen=True):
                     while counts := {name: await count_events(name) for name in names()}:
                         self.waiting.clear()
                         self.waiting.update(counts)
+                        raise_if_cancelled()
                         await asyncio.sleep(RETRY_DELAY_S)
             except asyncio.CancelledError:
                 if is_cancelled():
                     raise
             except (*CONNECTION_ERRORS, TimeoutError) as error:
                 log.debug("the backlog of subscriptions cannot be read: %s", describe(error))
+            raise_if_cancelled()
             self.waiting.clear()
             await asyncio.sleep(RETRY_DELAY_S)
 
