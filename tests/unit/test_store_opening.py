@@ -494,3 +494,13 @@ async def test_both_reading_connections_are_closed_when_closing_is_cancelled(tmp
         left = [item for item in connections if item._connection is not None]
         await asyncio.gather(*(item.close() for item in left))
         assert left == []
+
+
+def test_statements_are_split_where_sqlite_wants_the_end_of_the_line_after_a_comment(monkeypatch):
+    """As SQLite 3.54 does."""
+    is_complete = sqlite3.complete_statement
+    monkeypatch.setattr(
+        sqlite3, "complete_statement", lambda text: "--" not in text.rpartition("\n")[2] and is_complete(text)
+    )
+    lines = ["CREATE TABLE a (x); -- first", "CREATE TABLE b (x); -- last"]
+    assert list(migrations.split_statements("\n".join(lines))) == lines

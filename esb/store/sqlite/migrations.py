@@ -183,7 +183,8 @@ def split_statements(script: str) -> Iterator[str]:
     lines: list[str] = []
     for line in script.splitlines():
         lines.append(line)
-        if sqlite3.complete_statement("\n".join(lines)):
+        # For SQLite 3.54 a comment behind the semicolon is not complete without the end of its line.
+        if sqlite3.complete_statement("\n".join(lines) + "\n"):
             yield "\n".join(lines)
             lines = []
 
