@@ -76,6 +76,12 @@ def test_no_changed_document_is_read_differently_or_passes_although_it_is_broken
     assert taken > 300
 
 
+@pytest.mark.parametrize("body", [b"<b/>", b"<b>1</b>", b"<b><c>1</c></b>"])
+def test_a_root_that_is_named_in_arrays_is_no_list(body: bytes) -> None:
+    short, whole = outcomes(body)
+    assert short == whole
+
+
 def test_the_trees_of_two_documents_share_nothing() -> None:
     codec, body = xml_codec(), b'<a><b k="v"/><c k="v"><d/></c></a>'
     first = codec.decode(body).tree

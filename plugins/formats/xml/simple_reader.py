@@ -84,7 +84,7 @@ class SimpleReader:
             else:
                 value = {**attributes} if end or attributes else ""
             node = declared.get(name) if declared else None
-            if node is None and name not in tree:
+            if (node is None and name not in tree) or not above:  # the root is never a list
                 tree[name] = value
             else:
                 add_value(tree, name, value, node)
