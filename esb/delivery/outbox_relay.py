@@ -110,16 +110,20 @@ class PrefetchWindow:
         self._removed_while_collecting: set[int] | None = None
         self._changed = asyncio.Event()
         self._half_empty = asyncio.Event()
+        self._is_too_slow = False
 
     async def wait_for_room(self) -> bool:
-        """Waits a moment until half of the window is free. Returns False when the target is too slow for that."""
-        if len(self._sizes) > self._max_rows // 2 and not self._more_in_store:
+        """Waits a moment until half of the window is free. Returns False when the target is too slow for that; nobody
+        waits for it again until it has caught up."""
+        if len(self._sizes) <= self._max_rows // 2 or self._more_in_store:
+            return True
+        if not self._is_too_slow:
             self._half_empty.clear()
             with suppress(TimeoutError):
                 async with asyncio.timeout(ROOM_WAIT_S):
                     await self._half_empty.wait()
-            return self._half_empty.is_set()
-        return True
+            self._is_too_slow = not self._half_empty.is_set()
+        return not self._is_too_slow
 
     def enqueue(self, rows: Iterable[StoredDelivery]) -> None:
         """Adds as many rows as there is room for. The others wait in the store."""
@@ -158,6 +162,7 @@ class PrefetchWindow:
         self._remove(row.row)
         self._to_read_again.discard(row.row)
         if len(self._sizes) == self._max_rows // 2:
+            self._is_too_slow = False
             self._half_empty.set()
         if self._more_in_store and len(self._ready.rows) < self._max_rows // 2:
             self._changed.set()

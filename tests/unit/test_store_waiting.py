@@ -269,3 +269,21 @@ async def test_a_retry_has_its_turn_in_a_lane_that_is_never_idle() -> None:
         await turn()
     running.cancel()
     assert failed.row in taken
+
+
+async def test_splits_wait_only_once_for_a_target_that_does_not_catch_up() -> None:
+    store = Rows()
+    store.rows = [row_of(number, 1000.0) for number in range(1, 7)]
+    window = PrefetchWindow("t", store, VirtualClock(1000.0), rows=10)  # type: ignore[arg-type]
+    await window._read_due()
+    assert not await window.wait_for_room()
+
+    async def waits() -> bool:
+        asking = asyncio.ensure_future(window.wait_for_room())
+        await asyncio.sleep(0)
+        return asking.cancel()
+
+    assert not await waits(), "each message of a route would wait, also one for its other targets"
+    window.release(await window.next())
+    window.enqueue([row_of(7, 1000.0)])
+    assert await waits(), "it has caught up in between"
