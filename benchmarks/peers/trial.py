@@ -117,9 +117,9 @@ class Trial:
     def standing_still(self) -> Iterator[None]:
         """The product does nothing, so that what is laid down for it costs the figures nothing."""
         assert self.house.process is not None
-        self.house.process.send_signal(signal.SIGSTOP)
+        os.killpg(self.house.process.pid, signal.SIGSTOP)
         yield
-        self.house.process.send_signal(signal.SIGCONT)
+        os.killpg(self.house.process.pid, signal.SIGCONT)
 
     async def count(self) -> int:
         """Messages that have come out."""
