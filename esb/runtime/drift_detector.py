@@ -10,7 +10,7 @@ from typing import Any, Final
 from esb.clock import Clock
 from esb.message.message import Headers, Message
 from esb.routing.planner import Planner
-from esb.store.outbox import engine_queries
+from esb.store.outbox import engine_queries, step_requests
 from esb.store.outbox.accounting import hour_of
 from esb.store.quality import field_profile
 from esb.store.records import OpenMessage
@@ -37,6 +37,7 @@ class DriftDetector:
         self._clock = clock
         self._planner = planner
         self._key = key
+        self._checked_row = 0
 
     async def check(self) -> None:
         """Updates the baselines, and records what is new."""
@@ -53,7 +54,8 @@ class DriftDetector:
 
     async def _learn(self, known: dict[str, field_profile.Baseline], now: float) -> dict[str, field_profile.Baseline]:
         """Adds new messages to the baselines, and returns those that have changed."""
-        rows = _choose_rows(await self._store.query(engine_queries.read_newest, MAX_MESSAGES), known)
+        last_row = await self._store.query(step_requests.read_newest)
+        rows = _choose_rows(await self._store.query(engine_queries.read_newest, MAX_MESSAGES, self._checked_row), known)
         changed, size = {}, 0
         while rows and size < MAX_CHECK_BYTES:
             page, rows = rows[:PAGE_MESSAGES], rows[PAGE_MESSAGES:]
@@ -63,6 +65,8 @@ class DriftDetector:
                 baseline.row = max(baseline.row, message.row)
                 size += min(message.size, MAX_BODY_BYTES)
                 self._add(baseline, message, now)
+        if not changed:
+            self._checked_row = last_row  # a large file leaves millions of parts, which need not be skipped again
         return changed
 
     def _add(self, baseline: field_profile.Baseline, message: OpenMessage, now: float) -> None:

@@ -279,6 +279,8 @@ class Splitter:
             self._request_keys()
         if rows:
             self._context.enqueue(rows)
+        if progress.stage.startswith("split:") and not any(new.stage or new.made_messages for new in progress.made):
+            return  # the split goes on, and these parts are fully planned
         self._context.aggregation_wakeup.set()
         self._context.request_wakeup.set()
         if has_unplanned(

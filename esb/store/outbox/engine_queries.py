@@ -31,7 +31,7 @@ AND m.stage NOT GLOB 'parts*' AND m.stage NOT GLOB 'remote*' AND m.id > ? ORDER 
 _STAGED = f"{_PLANNED} WHERE m.stage <> '' AND m.stage GLOB ? AND m.id > ? ORDER BY m.id LIMIT ?"
 _SOME = f"{_PLANNED} WHERE m.id IN (SELECT value FROM json_each(?)) ORDER BY m.id DESC"
 _NEWEST = f"""SELECT id, route, accepted_at FROM message WHERE made = 'source'
-AND NOT ({IS_PROBE}) ORDER BY id DESC LIMIT ?"""
+AND NOT ({IS_PROBE}) AND id > ? ORDER BY id DESC LIMIT ?"""
 _REJECTED = f"""SELECT m.id, m.trace, b.data, b.file, m.reason FROM message p JOIN message m ON m.parent = p.id
 LEFT JOIN body b ON b.id = m.body WHERE p.uid = ? AND m.made = 'part' AND m.state = 'quarantined'
 AND NOT {HAS_RECIPIENTS}
@@ -97,9 +97,9 @@ def read_staged(
     return _open_messages(db, db.execute(_STAGED, (f"{kind}:*", after, limit)).fetchall(), path)
 
 
-def read_newest(db: sqlite3.Connection, limit: int) -> list[tuple[int, str, float]]:
-    """Row, route and time of the messages that sources brought last, the newest first."""
-    return db.execute(_NEWEST, (limit,)).fetchall()
+def read_newest(db: sqlite3.Connection, limit: int, after: int = 0) -> list[tuple[int, str, float]]:
+    """Row, route and time of the messages that sources brought last, behind the row `after`, the newest first."""
+    return db.execute(_NEWEST, (after, limit)).fetchall()
 
 
 def stored_messages(db: sqlite3.Connection, rows: Sequence[int], path: Callable[[str], Path]) -> list[OpenMessage]:
