@@ -40,6 +40,9 @@ from esb.store.store import has_large_bodies
 THREAD_DECODE_BYTES = 262_144
 """Larger bodies are decoded in a thread, so that the event loop goes on."""
 
+PLANNED_IN_A_ROW = 4
+"""Messages of a batch after which other tasks run: the store's writer needs the event loop between two commits."""
+
 _GIVEN_UP = "the source was given up, because it went on after its cancellation"
 
 FindPlanner = Callable[[str], Planner | None]
@@ -268,17 +271,17 @@ class Acceptor:
         return await (self._many(messages) if self._spans is None else self._spans.accept_many(messages, self._many))
 
     async def many_after(
-        self, messages: Sequence[Incoming], earlier: Awaitable[object], /
+        self, messages: Sequence[Incoming], earlier: Callable[[], Awaitable[object]], /
     ) -> Sequence[Accepted | Exception]:
         """Like `many`, but commits only when `earlier` has returned, and raises what that raises. Small messages are
         planned meanwhile, so that a source can plan one batch while the store writes the one before."""
         planner, is_alone = self._find_planner(self._route), isinstance(self._context.forwarding, NoForwarding)
         if not is_alone or self._spans is not None or not _plans_at_once(planner, messages):
-            await earlier
+            await earlier()
             return await self.many(messages)
         started = self._context.clock.now()
         prepared = await self._prepare_all(messages, started)
-        await earlier
+        await earlier()
         if self._is_closed or self._store.is_draining or self._find_planner(self._route) is not planner:
             return await self.many(messages)
         return await self._commit_all(messages, prepared, started)
@@ -327,6 +330,8 @@ class Acceptor:
             return await asyncio.gather(*(self._prepare(item, now) for item in messages), return_exceptions=True)
         prepared: list[Acceptance | BaseException] = []
         for message in messages:
+            if len(prepared) % PLANNED_IN_A_ROW == PLANNED_IN_A_ROW - 1:
+                await asyncio.sleep(0)
             try:
                 prepared.append(await self._prepare(message, now))
             except Exception as error:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from functools import partial
 from pathlib import Path
 from typing import Any
 from uuid import uuid4
@@ -11,6 +12,7 @@ from uuid import uuid4
 import aio_pika
 import pytest
 from amqp_bus import channel, publish, running, source, target, waiting
+from esb_plugins.adapters.amqp.client import Client
 from esb_plugins.adapters.amqp.properties import HeaderPattern, Properties, encode_content_header
 from esb_plugins.adapters.amqp.target import AmqpPublisher
 from fault_proxy import Proxy
@@ -19,6 +21,7 @@ from nodes import until
 from rabbit import Rabbit
 
 from esb.errors import Busy
+from esb.ingress.acceptor import Acceptor
 from esb.plugin.interfaces import Incoming
 from esb.runtime.bus import Bus
 from esb.store import Store
@@ -129,42 +132,117 @@ async def test_a_target_with_a_rate_limit_gets_its_deliveries_one_by_one(
     assert not groups
 
 
+async def test_a_timeout_is_the_outcome_only_of_the_deliveries_that_have_none(
+    broker: Rabbit, queue: str, groups: list[int], tmp_path: Path
+) -> None:
+    proxy = Proxy(broker.port)
+    await publish(broker, queue)
+    async with proxy.serving():
+        text = target(broker, "{body.to}", 'concurrency = 32\ntimeout = "2s"')
+        async with running(tmp_path, text.replace(f":{broker.port}/", f":{proxy.port}/") + SPLIT) as (bus, _):
+
+            async def is_connected() -> bool:
+                return [state for state, _, _ in await deliveries(bus)] == ["delivered"]
+
+            async def all_tried() -> bool:
+                return (await deliveries(bus))[1:] == [("due", "D451", 1), ("dead", "D486", 0), ("due", "D451", 1)]
+
+            await send_rows(bus, [queue])
+            await until(is_connected)
+            proxy.black_hole = True
+            await send_rows(bus, [queue, "k" * 300, queue])
+            await until(all_tried)
+            proxy.black_hole = False
+            proxy.cut()
+    assert groups == [3]
+
+
+class HeldBatch:
+    """Holds back the commit of the first batch of a source, which has `prefetch = 20`."""
+
+    def __init__(self, patch: pytest.MonkeyPatch) -> None:
+        self.held: list[tuple[Any, asyncio.Future[Any]]] = []
+        self.is_followed = False
+        self._is_first = True
+        enqueue, many, many_after = Store.enqueue, Acceptor.many, Acceptor.many_after
+
+        def hold(store: Store, acceptance: Any) -> Any:
+            if not self._is_first:
+                return enqueue(store, acceptance)
+            self.held.append((partial(enqueue, store, acceptance), asyncio.get_running_loop().create_future()))
+            return self.held[-1][1]
+
+        async def first(acceptor: Acceptor, messages: Any) -> Any:
+            try:
+                return await many(acceptor, messages)
+            finally:
+                self._is_first = False
+
+        async def second(acceptor: Acceptor, messages: Any, earlier: Any) -> Any:
+            async def planned() -> None:
+                self.is_followed = True
+                await earlier()
+
+            return await many_after(acceptor, messages, planned)
+
+        patch.setattr(Store, "enqueue", hold)
+        patch.setattr(Acceptor, "many", first)
+        patch.setattr(Acceptor, "many_after", second)
+
+    async def followed(self) -> None:
+        """Returns when the second batch is planned."""
+        await until(lambda: self.held and self.is_followed)
+
+
+BODIES = [b"%d" % number for number in range(40)]
+
+
+async def stored_bodies(bus: Bus) -> list[bytes]:
+    """In their order, once the last one is there."""
+    query = "SELECT data FROM message m JOIN body b ON b.id = m.body ORDER BY m.id"
+    found: list[bytes] = []
+
+    async def has_last() -> bool:
+        found[:] = [data for (data,) in await bus.store.query(lambda db: db.execute(query).fetchall())]
+        return BODIES[-1] in found
+
+    await until(has_last)
+    return found
+
+
 async def test_a_batch_that_was_planned_ahead_waits_for_the_refused_one_before_it(
     broker: Rabbit, queue: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The first commit is refused only when the next batch is planned."""
-    enqueue, admit, admitted, first, sizes = Store.enqueue, Store.admit, [], [], []
-
-    def refusing(store: Store, acceptance: Any) -> Any:
-        sizes.append(len(admitted))
-        if len(first) < min(sizes[0], 10):
-            first.append(asyncio.get_running_loop().create_future())
-            return first[-1]
-        return enqueue(store, acceptance)
-
-    def counting(store: Store, targets: Any) -> None:
-        admitted.append(targets)
-        admit(store, targets)
-
-    monkeypatch.setattr(Store, "enqueue", refusing)
-    monkeypatch.setattr(Store, "admit", counting)
-    bodies = [b"%d" % number for number in range(40)]
-    await publish(broker, queue, *map(aio_pika.Message, bodies))
+    batch = HeldBatch(monkeypatch)
+    await publish(broker, queue, *map(aio_pika.Message, BODIES))
     async with running(tmp_path, source(broker, queue, ", prefetch = 20")) as (bus, _):
-        await until(lambda: first and len(admitted) > len(first))
-        for commit in first:
+        await batch.followed()
+        for _, commit in batch.held:
             commit.set_exception(Busy("the store is locked"))
-        query = "SELECT data FROM message m JOIN body b ON b.id = m.body ORDER BY m.id"
-
-        async def stored() -> list[bytes]:
-            return [data for (data,) in await bus.store.query(lambda db: db.execute(query).fetchall())]
-
-        async def all_stored() -> bool:
-            return len(await stored()) >= len(bodies)
-
-        await until(all_stored)
-        assert await stored() == bodies
+        assert await stored_bodies(bus) == BODIES
     assert await waiting(broker, queue) == 0
+
+
+async def test_a_batch_that_was_planned_ahead_is_left_to_the_queue_when_the_connection_ends(
+    broker: Rabbit, queue: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It could not be acknowledged, so that messages without an id would come twice."""
+    batch, proxy, ends, end = HeldBatch(monkeypatch), Proxy(broker.port), [], Client.connection_lost
+    monkeypatch.setattr(Client, "connection_lost", lambda client, error: ends.append(end(client, error)))
+    await publish(broker, queue, *map(aio_pika.Message, BODIES))
+    async with proxy.serving():
+        text = source(broker, queue, ", prefetch = 20").replace(f":{broker.port}/", f":{proxy.port}/")
+        async with running(tmp_path, text) as (bus, _):
+            await batch.followed()
+            proxy.refuse(True)
+            proxy.cut()
+            await until(lambda: ends)
+            for write, commit in batch.held:
+                commit.set_result(await write())
+            await until(lambda: bus.services.healths["route.in"].state == "down")
+            assert len(await bus.store.messages()) == len(batch.held)
+            proxy.refuse(False)
+            assert await stored_bodies(bus) == BODIES
 
 
 @pytest.mark.parametrize("properties", [Properties(), Properties("a/b", "", {"h": "é"}, 2, 0, "c", "r", "9", type="t")])

@@ -78,7 +78,7 @@ class AmqpSource(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class EarlierRefused(Exception):
-    """Earlier messages of the queue are not stored yet, so these must wait too."""
+    """Earlier messages of the queue are not stored or not acknowledged, so these must wait too."""
 
 
 class ReceiveBuffer:
@@ -245,7 +245,10 @@ class AmqpConsumer:
         commit."""
         incoming = [self._to_incoming(message) for message in messages]
         try:
-            outcomes = await (accept.many_after(incoming, _all_stored(earlier)) if earlier else accept.many(incoming))
+            if earlier is None:
+                outcomes = await accept.many(incoming)
+            else:
+                outcomes = await accept.many_after(incoming, lambda: _may_follow(earlier, client))
         except EarlierRefused:
             return messages, RETRY_DELAY_S
         stored: list[int] = []
@@ -295,10 +298,11 @@ def acknowledge(client: Client, stored: Sequence[int], others: Collection[int]) 
         client.acknowledge(tag)
 
 
-async def _all_stored(commit: Commit) -> None:
-    """Returns when the commit has left no message to submit again. Raises EarlierRefused otherwise."""
+async def _may_follow(commit: Commit, client: Client) -> None:
+    """Returns when the commit has left no message to submit again, and the next ones can still be acknowledged. Raises
+    EarlierRefused otherwise."""
     await asyncio.wait([commit])
-    if commit.cancelled() or commit.exception() is not None or commit.result()[0]:
+    if client.ended.done() or commit.cancelled() or commit.exception() is not None or commit.result()[0]:
         raise EarlierRefused
 
 
