@@ -1,4 +1,4 @@
-"""Reads simple documents without building elements, which takes a third of the time.
+"""Reads simple documents without building elements, which takes about half of the time.
 
 A simple document has only elements and attributes with ASCII names without a prefix, texts only in elements without
 children, and namespaces only on its root. Everything else, and everything that is not well-formed, is left to `parser`
