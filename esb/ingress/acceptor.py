@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from esb.clock import Clock
 from esb.config.model import ReplySpec
-from esb.errors import Closing, Conflict, EsbError, MessageError
+from esb.errors import Closing, Conflict, EsbError, MessageError, Refusal, StoreError
 from esb.ingress.accept_spans import AcceptSpans
 from esb.ingress.forwarding import Forwarding, KnownOutcome, NoForwarding
 from esb.ingress.reply_waiter import ReplyWaiter
@@ -334,6 +334,9 @@ class Acceptor:
                 await asyncio.sleep(0)
             try:
                 prepared.append(await self._prepare(message, now))
+            except (Refusal, StoreError) as error:
+                # There may be room again for the next message, which must not overtake this one.
+                return prepared + [error] * (len(messages) - len(prepared))
             except Exception as error:
                 prepared.append(error)
         return prepared

@@ -1,0 +1,36 @@
+"""A batch of a source keeps its order when the bus has no room for a moment."""
+
+from __future__ import annotations
+
+import pytest
+
+from esb import Accepted, Busy, Incoming
+from esb.store import Store
+from esb.testing.harness import open_harness
+
+TABLE = """
+esb = 1
+[defaults]
+owner = "tests@example.org"
+[target.erp]
+memory = "erp"
+[route.orders]
+from = { memory = "batch" }
+to = ["erp"]
+"""
+
+
+async def test_no_message_of_a_batch_overtakes_one_for_which_there_was_no_room(monkeypatch: pytest.MonkeyPatch) -> None:
+    answers = iter([None, None, Busy("the backlog is full")])
+
+    def admit(store: Store, targets: object) -> None:
+        if (error := next(answers, None)) is not None:
+            raise error
+
+    async with open_harness(TABLE) as bus:
+        accept = bus.bus.inbound.acceptor_for_worker("orders", "orders")
+        monkeypatch.setattr(Store, "admit", admit)
+        results = await accept.many([Incoming(body=b"%d" % number) for number in range(10)])
+        await bus.settled()
+        assert [type(result) for result in results] == [Accepted] * 2 + [Busy] * 8
+        assert sorted(bus.targets["erp"].bodies) == [b"0", b"1"]
