@@ -54,7 +54,7 @@ class DriftDetector:
 
     async def _learn(self, known: dict[str, field_profile.Baseline], now: float) -> dict[str, field_profile.Baseline]:
         """Adds new messages to the baselines, and returns those that have changed."""
-        last_row = await self._store.query(step_requests.read_newest)
+        last_row = await self._store.query(step_requests.last_message_row)
         rows = _choose_rows(await self._store.query(engine_queries.read_newest, MAX_MESSAGES, self._checked_row), known)
         changed, size = {}, 0
         while rows and size < MAX_CHECK_BYTES:

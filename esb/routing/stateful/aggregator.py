@@ -97,7 +97,7 @@ class Aggregator:
         not late because the bus was down. Messages that arrive meanwhile wait for the next run. Returns the time of the
         next run, None when only a new message needs one."""
         await self._end_removed_steps()
-        last = await self._store.read(step_requests.read_newest)
+        last = await self._store.read(step_requests.last_message_row)
         for kind in ("fold", OWNED_FOLD):
             await self._context.process_staged(kind, last, PAGE_MESSAGES, self._aggregate_page)
         await self._end_split_groups()

@@ -100,7 +100,7 @@ class RequestReply:
     async def _resume(self) -> None:
         """Processes all stored messages once, since replies may have come just before the last shutdown. Later replies
         are reported by `on_outcome` and `wake`."""
-        last = await self._store.read(step_requests.read_newest)
+        last = await self._store.read(step_requests.last_message_row)
         await self._context.process_staged("remote", last, PAGE_MESSAGES, self._process_page)
 
     async def _process_all(self) -> float | None:

@@ -162,7 +162,7 @@ def save_answer(transaction: Transaction, row: RequestDelivery, answer: Answer) 
     transaction.db.execute(_ANSWER, (pack(answer), row.message, row.nr // FIRST_REQUEST_NR - 1, row.nr, row.target))
 
 
-def read_newest(db: sqlite3.Connection) -> int:
+def last_message_row(db: sqlite3.Connection) -> int:
     """The row of the newest message; 0 for none."""
     found: int = db.execute("SELECT coalesce(max(id), 0) FROM message").fetchone()[0]
     return found
