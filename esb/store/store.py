@@ -215,6 +215,10 @@ class Store:
             future.set_exception(error)
         return future
 
+    def enqueue_all(self, acceptances: Sequence[Acceptance]) -> list[asyncio.Future[Stored]]:
+        """Like `enqueue`, for several messages in their order."""
+        return list(map(self.enqueue, acceptances))
+
     def _enqueue_acceptance(self, acceptance: Acceptance, future: asyncio.Future[Stored]) -> Sequence[str] | None:
         """Queues the rows of an acceptance; returns the body files that they will name."""
         if self._writer.is_closing:
@@ -283,6 +287,11 @@ class Store:
     def settle(self, settlement: Settlement) -> asyncio.Future[SettlementResult]:
         """Queues the outcome of a delivery; the future is resolved when it is on disk."""
         return self._writer.enqueue_settlement(settlement)
+
+    def settle_all(self, settlements: Sequence[Settlement]) -> asyncio.Future[Sequence[SettlementResult]]:
+        """Queues outcomes for one commit. When the future raises, each has to be settled again by itself: one of them
+        may be the cause."""
+        return self._writer.enqueue_settlements(settlements)
 
     def admission_error(self, targets: Collection[str]) -> EsbError | None:
         """The reason why a message for these targets cannot be accepted now; None when it can."""

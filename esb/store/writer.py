@@ -10,9 +10,11 @@ import asyncio
 import logging
 import random
 import sqlite3
+from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Generic, TypeVar
+from itertools import accumulate
+from typing import Any, Generic, NamedTuple, TypeVar
 
 from esb.clock import Clock
 from esb.errors import Busy, EsbError, MessageError, OutcomeUnknown, StoreCorrupt, StoreError, StoreFull
@@ -37,7 +39,13 @@ REOPEN_DELAY_S = 1.0
 LOCK_TIMEOUT_S = 10.0
 """Seconds to wait for a locked file before senders are refused."""
 
-SettlementItem = tuple[Settlement, "asyncio.Future[SettlementResult]"]
+
+class Outcomes(NamedTuple):
+    """Outcomes that are committed together. The future gets all results, or with `is_single` the only one."""
+
+    items: Sequence[Settlement]
+    future: asyncio.Future[Any]
+    is_single: bool
 
 
 class CommitUnknown(Exception):
@@ -69,8 +77,8 @@ class Batch:
     def __init__(
         self,
         drafts: list[Draft],
-        delivered: list[SettlementItem],
-        settlements: list[SettlementItem],
+        delivered: list[Outcomes],
+        settlements: list[Outcomes],
         *,
         is_isolated: bool = False,
     ) -> None:
@@ -112,8 +120,8 @@ class Writer:
         self._space = space
         self._node = node
         self._drafts: deque[Draft] = deque()
-        self._delivered: list[SettlementItem] = []
-        self._settlements: list[SettlementItem] = []
+        self._delivered: list[Outcomes] = []
+        self._settlements: list[Outcomes] = []
         self._jobs: list[Job[Any]] = []
         self._idle_waiter: asyncio.Future[None] | None = None
         self._closing = False
@@ -129,13 +137,20 @@ class Writer:
 
     def enqueue_settlement(self, item: Settlement) -> asyncio.Future[SettlementResult]:
         """Queues the outcome of a delivery."""
-        future: asyncio.Future[SettlementResult] = self._loop.create_future()
+        return self._enqueue_outcomes((item,), is_single=True)
+
+    def enqueue_settlements(self, items: Sequence[Settlement]) -> asyncio.Future[Sequence[SettlementResult]]:
+        """Queues outcomes for one transaction."""
+        return self._enqueue_outcomes(items, is_single=False)
+
+    def _enqueue_outcomes(self, items: Sequence[Settlement], *, is_single: bool) -> asyncio.Future[Any]:
+        future = self._loop.create_future()
         if self._closing:
             future.set_exception(StoreError("the store is closed"))
-        elif lifecycle.is_plain(item):
-            self._delivered.append((item, future))
+        elif items and all(map(lifecycle.is_plain, items)):
+            self._delivered.append(Outcomes(items, future, is_single))
         else:
-            self._settlements.append((item, future))
+            self._settlements.append(Outcomes(items, future, is_single))
         if self._idle_waiter is not None:
             self._wake()
         return future
@@ -212,9 +227,7 @@ class Writer:
             item = self._drafts.popleft()
             drafts.append(item)
             size += sum([row[2] for row in item.bodies])
-        plain, self._delivered = self._delivered[:MAX_BATCH_ITEMS], self._delivered[MAX_BATCH_ITEMS:]
-        others, self._settlements = self._settlements[:MAX_BATCH_ITEMS], self._settlements[MAX_BATCH_ITEMS:]
-        return Batch(drafts, plain, others)
+        return Batch(drafts, _take_outcomes(self._delivered), _take_outcomes(self._settlements))
 
     async def _commit(self, batch: Batch) -> None:
         """Commits one transaction. A batch that fails as a whole is repeated item by item, so that only the faulty item
@@ -249,11 +262,12 @@ class Writer:
 
     def _write_batch(self, transaction: Transaction, batch: Batch) -> list[SettlementResult]:
         """Writes the rows of a batch: in the connection's thread, between BEGIN and COMMIT."""
-        settled = (
-            lifecycle.settle_delivered(transaction, [item for item, _ in batch.delivered]) if batch.delivered else []
-        )
+        delivered = [item for outcomes in batch.delivered for item in outcomes.items]
+        settled = lifecycle.settle_delivered(transaction, delivered) if delivered else []
         if batch.settlements:
-            settled += [lifecycle.settle(transaction, item) for item, _ in batch.settlements]
+            settled += [
+                lifecycle.settle(transaction, item) for outcomes in batch.settlements for item in outcomes.items
+            ]
         if batch.drafts:
             if batch.is_isolated and idempotency.resolve_known_uid(transaction, batch.drafts[0]):
                 return settled
@@ -264,9 +278,11 @@ class Writer:
         self.on_commit(transaction)
         for item in batch.drafts:
             self._resolve_draft(item)
-        for (_, future), outcome in zip((*batch.delivered, *batch.settlements), settled, strict=True):
+        at = 0
+        for items, future, is_single in (*batch.delivered, *batch.settlements):
             if not future.done():
-                future.set_result(outcome)
+                future.set_result(settled[at] if is_single else settled[at : at + len(items)])
+            at += len(items)
 
     def _resolve_draft(self, item: Draft) -> None:
         self.on_stored(item)
@@ -370,8 +386,8 @@ class Writer:
     def _fail_batch(self, batch: Batch, error: EsbError) -> None:
         for item in batch.drafts:
             _resolve(item.future, error)
-        for _, future in (*batch.delivered, *batch.settlements):
-            _resolve(future, error)
+        for outcomes in (*batch.delivered, *batch.settlements):
+            _resolve(outcomes.future, error)
 
     def stop_accepting(self, error: StoreError) -> None:
         """Refuses everything from now on, for this reason."""
@@ -459,6 +475,14 @@ def unstorable_error(error: Exception) -> EsbError:
     if not isinstance(error, (ValueError, TypeError, OverflowError)):
         log.error("a message or an outcome could not be saved", exc_info=error)
     return MessageError(f"the message cannot be stored: {error}", code="M286")
+
+
+def _take_outcomes(waiting: list[Outcomes]) -> list[Outcomes]:
+    """Removes and returns the oldest outcomes: about MAX_BATCH_ITEMS at most."""
+    count = bisect_left(list(accumulate([len(outcomes.items) for outcomes in waiting])), MAX_BATCH_ITEMS) + 1
+    taken = waiting[:count]
+    del waiting[:count]
+    return taken
 
 
 def _are_stored(db: sqlite3.Connection, drafts: Sequence[Draft]) -> list[bool]:

@@ -141,7 +141,7 @@ class Pair:
         if killed:
             one.bus.drain = _at_once  # type: ignore[method-assign]
             writer = one.bus.store._writer
-            writer.enqueue_transaction = writer.enqueue_settlement = _refused  # type: ignore[method-assign,assignment]
+            writer.enqueue_transaction = writer.enqueue_settlement = writer.enqueue_settlements = _refused
         await made.__aexit__(None, None, None)
 
     async def misfortune(self) -> None:

@@ -336,3 +336,20 @@ async def test_a_batch_of_everything_keeps_the_books(tmp_path: Path) -> None:
         ]
         await asyncio.gather(*futures, accept(store, "a"), accept(store, message("a").deliveries[0]))
         await check_books(store)
+
+
+@pytest.mark.parametrize("second", ["delivered", "dead"])
+async def test_outcomes_that_are_queued_together_get_their_results_in_order(tmp_path: Path, second: str) -> None:
+    async with opened(tmp_path) as store:
+        one, other, alone = [await accept(store, *targets) for targets in (("a", "b"), ("a",), ("a",))]
+        outcomes = [
+            Settlement(delivery=one.deliveries[0], state="delivered"),
+            Settlement(delivery=other.deliveries[0], state=second),
+        ]
+        single = store.settle(Settlement(delivery=alone.deliveries[0], state="delivered"))
+        for _ in range(2):
+            states = [result.state for result in await store.settle_all(outcomes)]
+            assert states == ["open", "done" if second == "delivered" else "dead"]
+        assert (await single).state == "done"
+        assert await store.settle_all([]) == []
+        await check_books(store)
