@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 from amqp_bus import entry, long, short
 from esb_plugins.adapters.amqp.incoming import parse_timestamp
-from esb_plugins.adapters.amqp.properties import Properties, TooLong, encode_content_header, parse_content_header
+from esb_plugins.adapters.amqp.properties import Properties, TooLong, encode_content_header
+from esb_plugins.adapters.amqp.property_parser import parse_content_header
 from hypothesis import given
 from hypothesis import strategies as st
 

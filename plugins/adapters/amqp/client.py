@@ -1,7 +1,7 @@
 """An AMQP 0-9-1 client: one connection with one channel. It implements what the adapter needs, and never retries.
 
 The adapter does not use aio-pika, for three reasons. aio-pika closes the connection over malformed properties, which
-other systems do send (see properties.py). Its errors do not tell whether a message was sent. And it is slower when each
+other systems send (property_parser.py). Its errors do not tell whether a message was sent. And it is slower when each
 message is sent by itself: the same loop from queue to queue reaches twice the rate on this client, with a seventh of
 the CPU time (benchmarks/amqp.py).
 
@@ -17,7 +17,8 @@ from collections.abc import Callable
 from itertools import takewhile
 from typing import Any, Final, TypeVar, cast
 
-from esb_plugins.adapters.amqp.properties import Properties, parse_content_header, parse_short_string
+from esb_plugins.adapters.amqp.properties import Properties
+from esb_plugins.adapters.amqp.property_parser import parse_content_header, parse_short_string
 from msgspec import Struct
 from pamqp import commands, frame
 from pamqp.base import Frame
