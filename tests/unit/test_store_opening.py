@@ -21,7 +21,7 @@ from esb.store import open_reader, open_store, startup
 from esb.store.operator import dead_letter_queries
 from esb.store.reader import Readers
 from esb.store.sqlite import migrations, open_checks
-from esb.store.sqlite.inflight_journal import InflightJournal, decode_row
+from esb.store.sqlite.inflight_journal import SLOTS, InflightJournal, decode_row
 
 
 def sqlite_threads() -> list[str]:
@@ -504,3 +504,17 @@ def test_statements_are_split_where_sqlite_wants_the_end_of_the_line_after_a_com
     )
     lines = ["CREATE TABLE a (x); -- first", "CREATE TABLE b (x); -- last"]
     assert list(migrations.split_statements("\n".join(lines))) == lines
+
+
+def test_deliveries_that_begin_together_are_in_the_journal_until_they_end(tmp_path: Path) -> None:
+    journal = InflightJournal(tmp_path / "ring")
+    journal.reset()
+    slots = journal.enter_deliveries(range(1, SLOTS + 3))
+    assert slots[SLOTS:] == [0, 0], "a full journal records no more"
+    journal.leave_all(slots[2:])
+    journal.enter_deliveries([2**62])
+    assert [journal.is_inflight("delivery", row) for row in (1, 2, 3, 2**62)] == [True, True, False, True]
+    journal.close()
+    again = InflightJournal(tmp_path / "ring")
+    assert sorted(decode_row(mark) for _, mark in again.left_over) == [1, 2, 2**62]
+    again.close()

@@ -11,10 +11,12 @@ import hashlib
 import mmap
 import os
 import struct
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 _HEAD = struct.Struct("<8sqq8x")
 _SLOT = struct.Struct("<B7x16s8x")
+_ROW_SLOT = struct.Struct("<B7xQ16x")
 _MAGIC = b"esbring1"
 SLOTS = 8192
 """Things in progress at once that are recorded. More than that are not: that costs a crash count, never a message."""
@@ -85,6 +87,25 @@ class InflightJournal:
         if slot:
             self._map[slot : slot + _SLOT.size] = _EMPTY
             self._free.append(slot)
+
+    def enter_deliveries(self, rows: Sequence[int]) -> list[int]:
+        """`enter` for the deliveries with these row numbers."""
+        free, mapped, kind, pack = self._free, self._map, _KIND_NUMBERS["delivery"], _ROW_SLOT.pack_into
+        slots = []
+        for row in rows:
+            slot = free.pop() if free else 0
+            if slot:
+                pack(mapped, slot, kind, row)
+            slots.append(slot)
+        return slots
+
+    def leave_all(self, slots: Iterable[int]) -> None:
+        """`leave` for each of the slots."""
+        free, mapped, size = self._free, self._map, _SLOT.size
+        for slot in slots:
+            if slot:
+                mapped[slot : slot + size] = _EMPTY
+                free.append(slot)
 
     def is_inflight(self, kind: str, key: int | str | bytes) -> bool:
         """Whether something is in progress, for people who ask."""
