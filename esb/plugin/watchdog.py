@@ -62,20 +62,20 @@ class StepStopped(StepTimeout):
 class GuardedCall:
     """One guarded call. It is interrupted when its meter reaches `deadline`; the process is ended at `kill_at`."""
 
-    __slots__ = ("deadline", "is_interrupted", "kill_at", "meter", "name", "owner")
+    __slots__ = ("deadline", "is_interrupted", "kill_at", "meter", "name", "owner", "timeout")
 
-    def __init__(self, owner: str, name: str, seconds: float) -> None:
+    def __init__(self, owner: str, name: str, timeout: float, size: int = 0) -> None:
         self.owner = owner
         self.name = name
+        self.timeout = timeout
         self.meter = TimeMeter()
-        self.deadline = seconds
-        self.kill_at = self.deadline + KILL_AFTER_S
         self.is_interrupted = False
+        self.renew(size)
 
-    def renew(self, seconds: float) -> None:
-        """Sets the limit anew, counted from now: for the next of several pieces of work in one call."""
-        self.deadline = self.meter.used_s + seconds
-        self.kill_at = self.deadline + KILL_AFTER_S
+    def renew(self, size: int) -> None:
+        """Sets the limit anew, counted from now: for the next piece of work of the call, which has `size` bytes."""
+        self.deadline = deadline = self.meter.used_s + self.timeout + size * EXTRA_S_PER_BYTE
+        self.kill_at = deadline + KILL_AFTER_S
 
     def extend(self, seconds: float) -> None:
         """Moves both limits by that many seconds, which may be negative."""
@@ -170,7 +170,7 @@ class Watchdog:
     ) -> R:
         """Runs a call like `run_in_thread`, but in the current thread, which must not be the event loop's."""
         thread = threading.get_ident()
-        guarded = GuardedCall(owner, getattr(call, "__qualname__", repr(call)), self._timeout + size * EXTRA_S_PER_BYTE)
+        guarded = GuardedCall(owner, getattr(call, "__qualname__", repr(call)), self._timeout, size)
         with self._lock:
             self._calls[thread] = guarded
         before, _thread_state.call = getattr(_thread_state, "call", None), guarded
@@ -187,9 +187,11 @@ class Watchdog:
                     # An exception that has not arrived yet must not interrupt the thread's next work.
                     ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), None)
 
-    def renew_limit(self, size: int) -> None:
-        """Gives the call that this thread runs the time for a new piece of work of `size` bytes."""
-        _thread_state.call.renew(self._timeout + size * EXTRA_S_PER_BYTE)
+    @property
+    def renew_limit(self) -> Callable[[int], None]:
+        """The function that gives the call which this thread runs the time for a new piece of work of some bytes."""
+        call: GuardedCall = _thread_state.call
+        return call.renew
 
     @contextmanager
     def watching(self) -> Iterator[None]:

@@ -81,13 +81,15 @@ class CompiledTarget(Struct, frozen=True, kw_only=True):
 
 
 class CompiledRecipients(Struct, frozen=True, kw_only=True):
-    """One item of `to`: a target, a route or a topic, with the steps for it alone. `name` is its configured name."""
+    """One item of `to`: a target, a route or a topic, with the steps for it alone. `name` is its configured name.
+    `direct` is the target where a message becomes exactly one delivery: without steps and without copies."""
 
     name: str
     target: CompiledTarget | None
     route: str | None
     steps: tuple[CompiledStep, ...]
     topic: CompiledTopic | None = None
+    direct: CompiledTarget | None = None
 
 
 class CompiledChoice(Struct, frozen=True, kw_only=True):
@@ -145,6 +147,11 @@ class CompiledRoute(Struct, frozen=True, kw_only=True):
             if index >= begin:
                 return index
         return None
+
+    def section_after(self, index: int) -> tuple[tuple[CompiledStep, ...], int | None]:
+        """The steps between this one and the next staged step, and the index of that step, if there is one."""
+        stop = self.next_stop(index + 1)
+        return self.steps[index + 1 : stop], stop
 
     def stage_of(self, stop: int) -> str:
         """The stage under which a message in front of this step is stored."""
@@ -279,7 +286,10 @@ class RouteCompiler:
         target = None if spec.target is None else await self.compile_target(self._config.targets[spec.target])
         topic = None if spec.topic is None else self._compile_topic(spec.topic)
         steps = await self._compile_steps(spec.do, place)
-        return CompiledRecipients(name=spec.name, target=target, route=spec.route, topic=topic, steps=steps)
+        direct = None if target is None or steps or target.steps or target.rivals is not None else target
+        return CompiledRecipients(
+            name=spec.name, target=target, route=spec.route, topic=topic, steps=steps, direct=direct
+        )
 
     def _compile_topic(self, name: str) -> CompiledTopic:
         """A topic. The text `about`, which is stored with its events, names the subscribers."""

@@ -124,6 +124,11 @@ class Planner:
         self._mask = Mask(hidden_fields(route))
         self._recipients = RecipientList(route, self._steps, self.scope, stand_in, self._mask)
         self._encoder = DecisionEncoder()
+        self._leading_steps = () if route.streaming else route.steps[: route.prefix_length]
+        self._remaining_steps = route.steps[route.prefix_length :]
+        self._has_keys = route.once is not None or bool(route.keys)
+        self._has_part_keys = route.part_once is not None or bool(route.part_keys)
+        self._sections = {after: route.section_after(after) for after in route.stops}
 
     def plan(
         self,
@@ -139,43 +144,20 @@ class Planner:
 
         With `may_refuse` a rejected message (`reply 4xx`) raises Invalid. Any other end is the state of the plan.
         """
-        context = PlanContext(
-            DecisionLog(), message.raw, message.headers, listener or self.listener, can_reject=may_refuse
-        )
-        key: str | None = once
+        context = PlanContext(DecisionLog(), message.raw, message.headers, listener or self.listener, 0, may_refuse)
+        key = once
         keys: BusinessKeys = {}
-        stage = ""
         try:
             message, key, keys, stage = self._plan_prefix(message, once, context)
-        except PlanEnded as ending:
-            return Plan(self._record_end(message, body, made, ending, context), key)
+            state, reason = ("open", "") if stage else self._plan_rest(self._remaining_steps, message, context)
         except Invalid as refusal:
-            return Plan(self._record_rejection(message, body, made, refusal, context), key)
+            if may_refuse:
+                raise
+            return Plan(self._record_failure(message, body, made, refusal, context), key)
         except PLUGIN_ERRORS as error:
-            return Plan(self._record_end(message, body, made, self._steps.plugin_fault(message, error), context), key)
-        return Plan(self._plan_deliveries(message, body, made, keys, stage, context), key)
-
-    def _plan_deliveries(
-        self,
-        message: Message,
-        body: NewBody,
-        made: MessageOrigin,
-        keys: BusinessKeys,
-        stage: str,
-        context: PlanContext,
-    ) -> NewMessage:
-        """Plans from the end of the prefix to the deliveries, unless planning stopped at a `stage`."""
-        if stage:
-            return self._record(message, body, made, "open", "", context, keys=keys, stage=stage)
-        try:
-            state, reason = self._route_messages(self._run_remaining_steps(message, context), message, context)
-        except PlanEnded as ending:
-            return self._record_end(message, body, made, ending, context, keys=keys)
-        except Invalid as refusal:
-            return self._record_rejection(message, body, made, refusal, context)
-        except PLUGIN_ERRORS as error:
-            return self._record_end(message, body, made, self._steps.plugin_fault(message, error), context, keys=keys)
-        return self._record(message, body, made, state, reason, context, keys=keys)
+            return Plan(replace(self._record_failure(message, body, made, error, context), keys=keys), key)
+        new = self._record(message, body, made, state, reason, context)
+        return Plan(replace(new, keys=keys, stage=stage) if keys or stage else new, key)
 
     def plan_part(
         self,
@@ -187,15 +169,25 @@ class Planner:
         listener: PlanListener | None = None,
     ) -> NewMessage:
         """Plans one part of a split message, from the step after the split."""
-        assert self.route.split_index is not None and decisions.part is not None
-        place: dict[str, Any] = {"parent": uid, "part": decisions.part[0], "last": last}
+        split_at, position = self.route.split_index, decisions.part
+        assert split_at is not None and position is not None
+        if self._has_part_keys:
+            new = self._plan_with_part_keys(message, body, split_at, decisions, listener)
+        else:
+            new = self.plan_after(message, body, "part", split_at, decisions, listener)
+        return replace(new, parent=uid, part=position[0], last=last)
+
+    def _plan_with_part_keys(
+        self, message: Message, body: NewBody, split_at: int, decisions: DecisionLog, listener: PlanListener | None
+    ) -> NewMessage:
+        keys: dict[str, Any] = {}
         try:
-            if self.route.part_keys or self.route.part_once is not None:
-                self._add_part_keys(message, place)
+            self._add_part_keys(message, keys)
         except MessageError as error:
-            ending = self._steps.bad_data_error(error, None)
-            return self.end_with_error(message, body, "part", decisions, ending, **place)
-        return self.plan_after(message, body, "part", self.route.split_index, decisions, listener, **place)
+            return self.end_with_error(
+                message, body, "part", decisions, self._steps.bad_data_error(error, None), **keys
+            )
+        return replace(self.plan_after(message, body, "part", split_at, decisions, listener), **keys)
 
     def _add_part_keys(self, message: Message, place: dict[str, Any]) -> None:
         """Adds the keys of a part to its `place`, as far as they can be computed. Raises MessageError."""
@@ -208,26 +200,20 @@ class Planner:
 
     def plan_after(
         self, message: Message, body: NewBody, made: MessageOrigin, after: int, decisions: DecisionLog,
-        listener: PlanListener | None = None, **place: Any,
+        listener: PlanListener | None = None,
     ) -> NewMessage:  # fmt: skip
-        """Plans from the step after index `after` to the next staged step, or to the deliveries. A rejected message is
-        quarantined, since it was accepted already. `place` has the position and the keys of a part."""
-        context = PlanContext(decisions, message.raw, message.headers, listener or self.listener, first_step=after + 1)
-        stop = self.route.next_stop(after + 1)
+        """Plans from the staged step at index `after` to the next one, or to the deliveries. A rejected message is
+        quarantined, since it was accepted already."""
+        context = PlanContext(decisions, message.raw, message.headers, listener or self.listener, after + 1)
+        steps, stop = self._sections.get(after) or self.route.section_after(after)
         try:
-            rest = self._steps.run(self.route.steps[after + 1 : stop], [message], context)
             if stop is not None:
-                self._stop_before(stop, rest, context)
-                return self._record(message, body, made, "open", "", context, stage=self.route.stage_of(stop), **place)
-            state, reason = self._route_messages(rest, message, context)
-        except PlanEnded as ending:
-            return self._record_end(message, body, made, ending, context, **place)
-        except Invalid as refusal:
-            refused = PlanEnded("quarantined", str(refusal), refusal.errors)
-            return self._record_end(message, body, made, refused, context, **place)
+                self._stop_before(stop, self._steps.run(steps, [message], context), context)
+                return replace(self._record(message, body, made, "open", "", context), stage=self.route.stage_of(stop))
+            state, reason = self._plan_rest(steps, message, context)
         except PLUGIN_ERRORS as error:
-            return self._record_end(message, body, made, self._steps.plugin_fault(message, error), context, **place)
-        return self._record(message, body, made, state, reason, context, **place)
+            return self._record_failure(message, body, made, error, context)
+        return self._record(message, body, made, state, reason, context)
 
     def plan_bad_part(
         self, message: Message, body: NewBody, uid: str, decisions: DecisionLog, last: bool, error: Exception
@@ -249,11 +235,12 @@ class Planner:
         error: Exception,
         **place: Any,
     ) -> NewMessage:
-        """Ends a stored message because of an error: in the state of a PlanEnded, else quarantined."""
+        """Ends a stored message because of an error: in the state of a PlanEnded, else quarantined. `place` has
+        the position and the keys of a part."""
         context = PlanContext(decisions, message.raw, message.headers)
         errors = error.errors if isinstance(error, MessageError) else ()
         ending = error if isinstance(error, PlanEnded) else PlanEnded("quarantined", describe(error), errors)
-        return self._record_end(message, body, made, ending, context, **place)
+        return replace(self._record_end(message, body, made, ending, context), **place)
 
     def call_step(self, stop: int, message: Message, call: Callable[[Message], T], decisions: DecisionLog) -> T | None:
         """Calls a function of a staged step, with the `if` and the error handling of any other step. None means that
@@ -307,8 +294,7 @@ class Planner:
         """The variables for `once`, after the leading read and check steps. Raises the error that ends a message
         there."""
         context = PlanContext(DecisionLog(), message.raw, message.headers)
-        leading = 0 if self.route.streaming else self.route.prefix_length
-        return self.scope(self._steps.run(self.route.steps[:leading], [message], context)[0])
+        return self.scope(self._steps.run(self._leading_steps, [message], context)[0])
 
     def message_before(
         self, stop: int, message: Message, begin: int = 0, answers: Mapping[int, Mapping[str, Answer]] = {}
@@ -331,19 +317,18 @@ class Planner:
         route = self.route
         if message.hops > MAX_HOPS:
             raise PlanEnded("dead", f"loop: more than {MAX_HOPS} hops")
-        leading = 0 if route.streaming else route.prefix_length
-        message = self._steps.run(route.steps[:leading], [message], context)[0] if leading else message
-        key: str | None = once
-        keys: BusinessKeys = {}
-        if route.once is not None or route.keys:
-            key, keys = self._compute_keys(message, once)
+        if self._leading_steps:
+            message = self._steps.run(self._leading_steps, [message], context)[0]
+        key, keys = self._compute_keys(message, once) if self._has_keys else (once, {})
         if key is not None:
-            message = message.with_(uid=derived_uid(self._group, self.spec.name, message.caller, key))
-        stop = route.next_stop()
-        if stop is None:
+            message = replace(message, uid=derived_uid(self._group, self.spec.name, message.caller, key))
+        if not route.stops:
             return message, key, keys, ""
+        stop = route.stops[0]
         if not route.streaming:
-            self._stop_before(stop, self._steps.run(route.steps[leading:stop], [message], context), context)
+            self._stop_before(
+                stop, self._steps.run(route.steps[route.prefix_length : stop], [message], context), context
+            )
         return message, key, keys, route.stage_of(stop)
 
     def _stop_before(self, stop: int, messages: Sequence[Message], context: PlanContext) -> None:
@@ -365,16 +350,12 @@ class Planner:
         except MessageError as error:
             raise self._steps.bad_data_error(error, None) from error
 
-    def _run_remaining_steps(self, message: Message, context: PlanContext) -> Sequence[Message]:
-        if self.route.prefix_length == len(self.route.steps):
-            return [message]
-        return self._steps.run(self.route.steps[self.route.prefix_length :], [message], context)
-
-    def _route_messages(
-        self, messages: Sequence[Message], whole: Message, context: PlanContext
+    def _plan_rest(
+        self, steps: Sequence[CompiledStep], whole: Message, context: PlanContext
     ) -> tuple[MessageState, str]:
-        """Routes the messages that the steps made of a `whole` message. Returns "open" or "done", or the state and
-        reason of a message that has no deliveries or lacks some."""
+        """Runs the last steps, and routes the messages that they make of a `whole` message. Returns "open" or "done",
+        or the state and reason of a message that has no deliveries or lacks some."""
+        messages = self._steps.run(steps, [whole], context)
         if len(messages) == 1:
             state = self._route_message(messages[0], context)
         else:
@@ -410,13 +391,14 @@ class Planner:
         if not route.cases:
             return None
         matched = self._match_cases(message, context)
+        if len(matched) == 1:
+            return self._run_case(route.cases[matched[0]], message, context)
         if not matched:
             return self._case_outcome(self.spec.unmatched, "no case is true")
-        if len(matched) == 1:
-            return self._run_case(matched[0], message, context)
-        return _worst_state([self._run_case(case, message, context) for case in matched])
+        return _worst_state([self._run_case(route.cases[index], message, context) for index in matched])
 
-    def _match_cases(self, message: Message, context: PlanContext) -> list[CompiledCase]:
+    def _match_cases(self, message: Message, context: PlanContext) -> Sequence[int]:
+        """The indexes of the true cases."""
         scope = self.scope(message)
         context.decisions.step = "cases"
         try:
@@ -430,9 +412,9 @@ class Planner:
             raise self._steps.bad_data_error(error, None) from error
         if context.listener is not None:
             context.listener.on_cases(self.route, scope, routed.cases)
-        context.routed, context.decisions.cases = routed, routed.names
-        context.decisions.missing, context.decisions.leaves = routed.missing, routed.leaves
-        return [self.route.cases[index] for index in routed.cases]
+        context.routed, decisions = routed, context.decisions
+        decisions.cases, decisions.missing, decisions.leaves = routed.names, routed.missing, routed.leaves
+        return routed.cases
 
     def _run_case(self, case: CompiledCase, message: Message, context: PlanContext) -> tuple[MessageState, str] | None:
         if case.spec.outcome is not None:
@@ -469,19 +451,25 @@ class Planner:
         spec = planner.spec
         return replace(plan.message, once=plan.key, once_for=float(spec.once_for), duplicate=spec.duplicate)
 
+    def _record_failure(
+        self, message: Message, body: NewBody, made: MessageOrigin, error: BaseException, context: PlanContext
+    ) -> NewMessage:
+        """The message whose planning has raised this error. A rejection that no sender gets quarantines it."""
+        if isinstance(error, PlanEnded):
+            ending = error
+        elif isinstance(error, Invalid):
+            ending = PlanEnded("quarantined", str(error), error.errors)
+        else:
+            ending = self._steps.plugin_fault(message, error)
+        return self._record_end(message, body, made, ending, context)
+
     def _record_end(
-        self,
-        message: Message,
-        body: NewBody,
-        made: MessageOrigin,
-        ending: PlanEnded,
-        context: PlanContext,
-        **place: Any,
+        self, message: Message, body: NewBody, made: MessageOrigin, ending: PlanEnded, context: PlanContext
     ) -> NewMessage:
         context.deliveries.clear()
         context.handed_over.clear()
         reason = self._masked_reason(message, ending, context)
-        return self._record(message, body, made, ending.state, reason, context, **place)
+        return self._record(message, body, made, ending.state, reason, context)
 
     def _masked_reason(self, message: Message, ending: PlanEnded, context: PlanContext) -> str:
         """The reason without hidden values. Its errors are added to the decisions."""
@@ -489,15 +477,6 @@ class Planner:
         mask = self._mask.with_values_of(message.raw[:MAX_SEARCHED_BYTES].decode("utf-8", "replace"), tree)
         context.decisions.errors = tuple(replace(error, message=mask.values(error.message)) for error in ending.errors)
         return mask.values(ending.reason)
-
-    def _record_rejection(
-        self, message: Message, body: NewBody, made: MessageOrigin, rejection: Invalid, context: PlanContext
-    ) -> NewMessage:
-        if context.can_reject:
-            raise rejection
-        return self._record_end(
-            message, body, made, PlanEnded("quarantined", str(rejection), rejection.errors), context
-        )
 
     def _record(
         self,
@@ -507,13 +486,12 @@ class Planner:
         state: MessageState,
         reason: str,
         context: PlanContext,
-        **more: Any,
     ) -> NewMessage:
-        lifetime_s = self.spec.expires
-        made_messages = (
-            [*context.handed_over, *self._recipients.make_copies(context)] if context.copies else context.handed_over
-        )
-        return NewMessage(
+        made_messages = context.handed_over
+        if context.copies:
+            made_messages = [*made_messages, *self._recipients.make_copies(context)]
+        # Python passes more than 15 keywords in a dict, which takes three times as long.
+        new = NewMessage(
             uid=message.uid,
             made=made,
             route=self.spec.name,
@@ -526,9 +504,14 @@ class Planner:
             reason=reason,
             trace=self._encoder.encode(context, state),
             table_hash=self.route.table_hash,
-            expires=None if lifetime_s is None else message.accepted_at + lifetime_s,
             deliveries=context.deliveries,
             made_messages=made_messages,
+        )
+        lifetime_s = self.spec.expires
+        if lifetime_s is None and context.reply is None:
+            return new
+        return replace(
+            new,
+            expires=None if lifetime_s is None else message.accepted_at + lifetime_s,
             answer=None if state in HELD_STATES else context.reply,
-            **more,
         )

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from esb.errors import Invalid, MessageError, describe
 from esb.message.element_text import element_text, key_text
 from esb.message.ids import derived_uid
-from esb.message.message import Copy, Headers, Message, MessageScope
+from esb.message.message import PROBE_HEADER, Copy, Headers, Message, MessageScope
 from esb.redaction import Mask
 from esb.routing.compiled_route import CompiledChoice, CompiledRecipients, CompiledRoute, CompiledTarget, RecipientItem
 from esb.routing.probe_mark import NOT_SENT, is_marked, mark_delivery, probe_target
@@ -46,14 +46,22 @@ class RecipientList:
         """Adds the deliveries for each item of a `to` to the context; `hand_over` passes the message to another route.
         A failure for one recipient does not affect the others."""
         for item in items:
-            if isinstance(item, CompiledRecipients):
+            if isinstance(item, CompiledChoice):
+                self._add_chosen(item, message, context, hand_over)
+            elif item.direct is None or context.failed_recipients:
                 self._add_group((item,), message, context, hand_over)
-                continue
-            before, chosen = len(context.deliveries), self._choose(item, message, context)
-            for some in (chosen,) if item.slip else [(to,) for to in chosen]:
-                self._add_group(some, message, context, hand_over)
-            if item.slip:
-                self._set_slip_order(context, before, message.uid)
+            else:
+                try:
+                    self._add_one(item.direct, message, context)
+                except PLUGIN_ERRORS as error:
+                    self._note_failure((item,), message, error, context)
+
+    def _add_chosen(self, choice: CompiledChoice, message: Message, context: PlanContext, hand_over: HandOver) -> None:
+        before, chosen = len(context.deliveries), self._choose(choice, message, context)
+        for some in (chosen,) if choice.slip else [(to,) for to in chosen]:
+            self._add_group(some, message, context, hand_over)
+        if choice.slip:
+            self._set_slip_order(context, before, message.uid)
 
     def _add_group(
         self, recipients: Sequence[CompiledRecipients], message: Message, context: PlanContext, hand_over: HandOver
@@ -67,17 +75,23 @@ class RecipientList:
         try:
             for to in recipients:
                 self._add_recipient(to, message, context, hand_over)
-            return
-        except Invalid as refusal:
-            if context.can_reject:
-                raise
-            end = PlanEnded("quarantined", str(refusal), refusal.errors)
-        except PlanEnded as error:
-            end = error
         except PLUGIN_ERRORS as error:
+            self._note_failure(recipients, message, error, context)
+            for made, count in zip((context.deliveries, context.handed_over, context.copies), before, strict=True):
+                del made[count:]  # type: ignore[attr-defined]
+
+    def _note_failure(
+        self, recipients: Sequence[CompiledRecipients], message: Message, error: BaseException, context: PlanContext
+    ) -> None:
+        """Records why these recipients get nothing. Raises Invalid when the sender gets the error."""
+        if isinstance(error, PlanEnded):
+            end = error
+        elif not isinstance(error, Invalid):
             end = self._steps.plugin_fault(message, error)
-        for made, count in zip((context.deliveries, context.handed_over, context.copies), before, strict=True):
-            del made[count:]  # type: ignore[attr-defined]
+        elif context.can_reject:
+            raise error
+        else:
+            end = PlanEnded("quarantined", str(error), error.errors)
         context.failed_recipients.update(
             dict.fromkeys([to.name for to in recipients], RecipientFailure(end, context.decisions.step))
         )
@@ -132,37 +146,47 @@ class RecipientList:
 
     def add_delivery(self, target: CompiledTarget, message: Message, context: PlanContext) -> None:
         """Adds the deliveries for one target. Raises PlanEnded or Invalid."""
-        probe = is_marked(context.headers)
-        receiver = probe_target(target, context.headers, self._stand_in) if probe else target
-        for after in self._steps.run(target.steps, [message], context) if target.steps else (message,):
-            body, media = self.encode_body(after, context)
-            values, order_key = self._placeholder_values(receiver, after)
-            number = context.counters.get(receiver.name, 0) + 1
-            context.counters[receiver.name] = number
-            expires = after.expires
-            for lifetime_s in (self._spec.expires, target.expires):
-                if lifetime_s is not None and (expires is None or after.accepted_at + lifetime_s < expires):
-                    expires = after.accepted_at + lifetime_s
-            delivery = NewDelivery(
-                target=receiver.name,
-                nr=number,
-                body=body,
-                due=after.accepted_at if after.due is None else after.due,
-                order_key=order_key,
-                values=values,
-                headers=None if after.headers is context.headers else after.headers,
-                media=media,
-                head=after.head,
-                expires=expires,
-            )
-            delivery = mark_delivery(delivery, target.name, context.headers) if probe else delivery
-            for rival in () if target.rivals is None or probe else target.rivals(values):
-                pair = derived_uid(after.uid, "compare", target.name, f"{context.first_step}.{number}")
-                delivery = replace(delivery, values=with_pair(values, pair, target.name))
-                context.copies.append(after.with_(aside=Copy(rival, pair=pair, beside=target.name), head=after.head))
-            context.deliveries.append(delivery)
-            if context.listener is not None:
-                context.listener.on_delivery(after, delivery)
+        for after in self._steps.run(target.steps, [message], context):
+            self._add_one(target, after, context)
+
+    def _add_one(self, target: CompiledTarget, message: Message, context: PlanContext) -> None:
+        """Adds the delivery of a message that has passed the steps of its target. Raises PlanEnded or Invalid."""
+        headers = context.headers
+        is_probe = PROBE_HEADER in headers
+        receiver = probe_target(target, headers, self._stand_in) if is_probe else target
+        body, media = self.encode_body(message, context)
+        has_values = receiver.placeholders or receiver.order_by is not None
+        values, order_key = self._placeholder_values(receiver, message) if has_values else ({}, None)
+        name, counters = receiver.name, context.counters
+        counters[name] = number = counters[name] + 1 if name in counters else 1
+        is_limited = self._spec.expires is not None or target.expires is not None
+        delivery = NewDelivery(
+            target=name,
+            nr=number,
+            body=body,
+            due=message.accepted_at if message.due is None else message.due,
+            order_key=order_key,
+            values=values,
+            headers=None if message.headers is headers else message.headers,
+            media=media,
+            head=message.head,
+            expires=self._expiry(target, message) if is_limited else message.expires,
+        )
+        if is_probe:
+            delivery = mark_delivery(delivery, target.name, headers)
+        elif target.rivals is not None:
+            for rival in target.rivals(values):
+                pair = derived_uid(message.uid, "compare", name, f"{context.first_step}.{number}")
+                delivery = replace(delivery, values=with_pair(values, pair, name))
+                context.copies.append(replace(message, aside=Copy(rival, pair=pair, beside=name)))
+        if context.listener is not None:
+            context.listener.on_delivery(message, delivery)
+        context.deliveries.append(delivery)
+
+    def _expiry(self, target: CompiledTarget, message: Message) -> float:
+        """The earliest of the times at which the message, its route and the target let a delivery expire."""
+        times = [message.accepted_at + life_s for life_s in (self._spec.expires, target.expires) if life_s is not None]
+        return min(times if message.expires is None else [message.expires, *times])
 
     def make_copies(self, context: PlanContext) -> Sequence[NewMessage]:
         """The copies that steps send aside. Each is a message of its own, so that its failure does not affect this one.
@@ -224,8 +248,6 @@ class RecipientList:
         return copy.with_(body=mask.text(copy.body.decode("utf-8", "replace")).encode(), headers=headers, source=source)
 
     def _placeholder_values(self, target: CompiledTarget, message: Message) -> tuple[Mapping[str, str], str | None]:
-        if not target.placeholders and target.order_by is None:
-            return {}, None
         scope = self._scope(message)
         try:
             values = {item.key: item.program.text_value(scope, item.quote) for item in target.placeholders}
@@ -235,17 +257,18 @@ class RecipientList:
 
     def encode_body(self, message: Message, context: PlanContext) -> tuple[NewBody | None, str]:
         """The body for a target, with its media type. None means the message's own bytes. Each body is encoded once."""
-        known = context.encoded_bodies.get(id(message.body))
-        if known is not None and known[0] is message.body:
+        content, media, encoded = message.body, message.media_type, context.encoded_bodies
+        if encoded and (known := encoded.get(id(content))) is not None and known[0] is content:
             return known[1], known[2]
-        data = message.body if type(message.body) is bytes else self._write_body(message)
-        shared = data is message.raw or data == context.original
-        body = None if shared else NewBody(data=data, size=len(data), media=message.media_type)
-        for _, earlier, _ in context.encoded_bodies.values():
-            if earlier == body:
-                body = earlier  # the store writes one object once
-        context.encoded_bodies[id(message.body)] = (message.body, body, message.media_type)
-        return body, message.media_type
+        data = content if type(content) is bytes else self._write_body(message)
+        is_shared = data is message.raw or data == context.original
+        body = None if is_shared else NewBody(data=data, size=len(data), media=media)
+        if encoded:
+            for _, earlier, _ in encoded.values():
+                if earlier == body:
+                    body = earlier  # the store writes one object once
+        encoded[id(content)] = (content, body, media)
+        return body, media
 
     def _write_body(self, message: Message) -> bytes:
         try:

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.errors import MessageError
 from esb.plugin.interfaces import Codec
@@ -49,5 +50,5 @@ def replay_requests(
             replies, message = found, planner.apply_answers(stop, message, found, decisions, listener)
     except (PlanEnded, MessageError) as error:
         return ReplayedRequests(planner.end_with_error(message, body, row.made, decisions, error, **place))
-    new = planner.plan_after(message, body, row.made, stop, decisions, listener, **place)
+    new = replace(planner.plan_after(message, body, row.made, stop, decisions, listener), **place)
     return ReplayedRequests(new, {**row.answers, stop: replies})

@@ -58,6 +58,7 @@ class PartReader:
         self._parts: Iterator[tuple[Part | BadPart, bool]] = iter(())
         self._carry_cache: tuple[Any, Mapping[str, Any], bytes] | None = None
         self._raw_json = False
+        self._pattern = self._message  # what all parts have in common
         is_file = bool(file_name(row.source)) and row.made == "source" and PROBE_HEADER not in row.headers
         self.has_digests = is_file and planner.route.part_once is None and planner.route.rejoin_index() is None
         self.digests = bytearray()
@@ -85,19 +86,22 @@ class PartReader:
 
     def _start(self, skip: int) -> None:
         self._parts = with_last(iter(self._source()))
+        whole = self._message
+        codec = self._json if self._raw_json and whole.codec is None else whole.codec
+        self._pattern = replace(
+            whole, changed=False, tree=None, head=0, plain=False, codec=codec, raw_is_json=self._raw_json, parent={}
+        )
         for _ in range(skip):
             found = next(self._parts, None)
             if found is None:
                 raise MessageError(MOVED_PARTS, code="M283")
-            self._count(found[0])
-
-    def _count(self, part: Part | BadPart) -> None:
-        self._index += 1
-        if self.has_digests:
-            self.digests += self._digest(part)
+            self._index += 1
+            if self.has_digests:
+                self.digests += self._digest(found[0])
 
     def _digest(self, part: Part | BadPart) -> bytes:
-        return content_digest(self._values(part, 1), part.raw)[:DIGEST_BYTES]
+        values = (part.tree, b"") if type(part) is Part and not self._split.carry else self._values(part, 1)
+        return content_digest(values, part.raw)[:DIGEST_BYTES]
 
     def _values(self, part: Part | BadPart, carried_form: int) -> Any:
         """The values of a part with those that it carries: as a tree (0) or as JSON (1)."""
@@ -195,10 +199,13 @@ class PartReader:
         limit each."""
         renew_limit, whole_size, size = self._watchdog.renew_limit, self._row.size, 0
         for part, last in self._parts:
-            self._count(part)
-            renew_limit(len(part.raw))
-            made.append(self._plan(part, last))
-            size += len(part.raw)
+            self._index += 1
+            if self.has_digests:
+                self.digests += self._digest(part)
+            part_size = len(part.raw)
+            renew_limit(part_size)
+            made.append(self._plan(part, last, NewBody(data=part.raw, size=part_size, media=self._pattern.media_type)))
+            size += part_size
             if len(made) >= MAX_CHUNK_PARTS or size >= MAX_CHUNK_BYTES:
                 return last
             renew_limit(whole_size)
@@ -206,26 +213,24 @@ class PartReader:
             self._require_list()
         return True
 
-    def _plan(self, part: Part | BadPart, last: bool) -> NewMessage:
-        uid, whole = self._uids.uid(self._index), self._message
-        count = part.count if isinstance(part, Part) else None
-        decisions = DecisionLog(part=(self._index, count, last, part.line))
+    def _plan(self, part: Part | BadPart, last: bool, body: NewBody) -> NewMessage:
+        index, pattern = self._index, self._pattern
+        uid = self._uids.uid(index)
+        decisions = DecisionLog(part=(index, None if isinstance(part, BadPart) else part.count, last, part.line))
         if self._raw_json:
-            decisions.raw_json, decisions.format = True, whole.format
-            decisions.marks = marks_of(whole)
-        body = NewBody(data=part.raw, size=len(part.raw), media=whole.media_type)
+            decisions.raw_json, decisions.format, decisions.marks = True, pattern.format, marks_of(self._message)
         if isinstance(part, BadPart):
             return self._plan_bad(part, uid, body, decisions, last, part.error)
-        try:
-            carried, decisions.carry = self._carried_values(part)
-        except MessageError as error:
-            return self._plan_bad(part, uid, body, decisions, last, error)
-        message = replace(
-            whole, uid=uid, body=part.tree, raw=part.raw, changed=False, tree=None, head=0, plain=False,
-            codec=self._json if self._raw_json and whole.codec is None else whole.codec, raw_is_json=self._raw_json,
-            part=part_variables(decisions), parent=carried, memory=part.memory,
-            source={**whole.source, **part.about} if part.about else whole.source,
-        )  # fmt: skip
+        if self._split.carry:
+            try:
+                carried, decisions.carry = self._carried_values(part)
+            except MessageError as error:
+                return self._plan_bad(part, uid, body, decisions, last, error)
+            pattern = replace(pattern, parent=carried)
+        if part.about:
+            pattern = replace(pattern, source={**pattern.source, **part.about})
+        variables = part_variables(decisions)
+        message = replace(pattern, uid=uid, body=part.tree, raw=part.raw, part=variables, memory=part.memory)
         return self._planner.plan_part(message, body, self._row.uid, decisions, last, self._listener)
 
     def _plan_bad(
