@@ -44,7 +44,9 @@ class XmlCodec:
             self._reader = JsonmlReader(prefixes=prefixes, depth=options.depth, max_attributes=options.max_attributes)
         self._simple_reader = None
         if options.mode == "tree" and not (options.prefixes or options.types):
-            self._simple_reader = SimpleReader(self._tree_reader.path_tree, options.depth, options.max_attributes)
+            self._simple_reader = SimpleReader(
+                self._parser, self._tree_reader.path_tree, options.depth, options.max_attributes
+            )
         self._writer = Writer(
             WriteOptions(
                 root=options.root,
@@ -79,8 +81,8 @@ class XmlCodec:
             return Decoded(memory.read_tree(), memory=memory, plain=True)
         if self._simple_reader is not None and len(body) <= SHARED_PARSER_MAX_BYTES:
             try:
-                tree = self._simple_reader.document(self._parser.checked_utf8(body))
-                return Decoded(tree, memory=self._memory(body), plain=True)
+                tree = self._simple_reader.document(body)
+                return Decoded(tree, memory=ParsedDocument(body, self._parser, self._reader), plain=True)
             except NotSimple:
                 pass
         root = self._parser.parse(body)

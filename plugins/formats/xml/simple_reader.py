@@ -3,6 +3,9 @@
 A simple document has only elements and attributes with ASCII names without a prefix, texts only in elements without
 children, and namespaces only on its root. Everything else, and everything that is not well-formed, is left to `parser`
 and `reader`: they give the same tree, or name the fault.
+
+The reader learns the shapes of the documents that it reads tag by tag. A document of a known shape is read by its
+`ShapePattern`, which is several times faster again.
 """
 
 from __future__ import annotations
@@ -12,9 +15,11 @@ from collections.abc import Iterator, Mapping
 from functools import lru_cache
 from typing import Any, Final
 
-from esb_plugins.formats.xml.parser import WHITESPACE, parser_options
+from esb_plugins.formats.xml.parser import WHITESPACE, Parser, parser_options
 from esb_plugins.formats.xml.path_types import PathNode
 from esb_plugins.formats.xml.reader import TEXT_KEY, add_value
+from esb_plugins.formats.xml.shape_pattern import OtherShape, ShapePattern, Spelling, without_entities
+from esb_plugins.formats.xml.shapes import Shape, TooVaried
 from lxml import etree
 
 _NAME: Final = r"[A-Za-z_][\w.-]{0,200}"
@@ -22,18 +27,24 @@ _ATTRIBUTE: Final = re.compile(
     rf"""[ \t\n]+((?:xmlns:)?{_NAME})=("[^"&\t\n]{{0,500}}"|'[^'&\t\n]{{0,500}}')""", re.ASCII
 )
 _TAG: Final = re.compile(rf"({_NAME})((?:{_ATTRIBUTE.pattern})*)[ \t\n]*(?P<empty>/?)", re.ASCII)
-_PROLOG: Final = re.compile(
-    r"""(?:<\?xml version=(["'])1\.0\1(?: encoding=(["'])[A-Za-z][\w.-]*\2)?"""
-    r"""(?: standalone=(["'])(?:yes|no)\3)? ?\?>)?[ \t\n]*<""",
-    re.ASCII,
+_PROLOG_SOURCE: Final = (
+    r"""(?:<\?xml version=(["'])1\.0\1(?: encoding=(["'])%s\2)?"""
+    rf"""(?: standalone=(["'])(?:yes|no)\3)? ?\?>)?[ \t\r\n]*(?=<({_NAME}))"""
 )
+_PROLOG: Final = re.compile(_PROLOG_SOURCE % r"[A-Za-z][\w.-]*", re.ASCII)
+_UTF8_PROLOG: Final = re.compile((_PROLOG_SOURCE % "(?:UTF|utf)-8").encode())
+_INDENT: Final = re.compile(r">[ \t\n]+<")
 _CONTROL_BYTES: Final = bytes(byte for byte in range(32) if byte not in b"\t\n\r")
-_ENTITIES: Final = (("&lt;", "<"), ("&gt;", ">"), ("&quot;", '"'), ("&apos;", "'"), ("&amp;", "&"))
 _OTHER_ENTITY: Final = re.compile(r"&(?!(?:lt|gt|quot|apos|amp);)")
 _END: Final = "<"
 """Stands behind the last piece of a document. No piece can be like it."""
 _MAX_CACHED_TAGS: Final = 1024
 _MAX_CACHED_CHARS: Final = 400
+_MAX_ROOTS: Final = 16
+LEARNING_CHARS: Final = 20_000
+"""Characters that are read tag by tag before a shape is learned. A few documents are not worth a pattern."""
+_CHARS_PER_PATTERN_CHAR: Final = 200
+"""Reading so many characters takes longer than compiling one of a pattern: learning takes a bounded share of time."""
 
 Tag = tuple[str, str, Mapping[str, str]]
 """A start tag: its name, its end tag without "<" ("" for `<a/>`), and its attributes by their keys."""
@@ -46,20 +57,62 @@ class NotSimple(Exception):
 class SimpleReader:
     """Makes the trees of `Reader` for a codec without `prefixes` and `types`. `path_tree` declares the lists."""
 
-    def __init__(self, path_tree: PathNode | None, depth: int, max_attributes: int) -> None:
+    def __init__(self, parser: Parser, path_tree: PathNode | None, depth: int, max_attributes: int) -> None:
+        self._parser = parser
+        self._expects_utf8 = parser.encoding in (None, "utf-8")
         self._declared = {} if path_tree is None else path_tree.children
         self._depth = depth
         self._max_attributes = max_attributes
         self._tags: dict[str, Tag] = {}
+        self._shapes: dict[str, tuple[Shape, Spelling]] = {}
+        self.patterns: dict[str, ShapePattern] = {}
+        self._chars_to_learning = LEARNING_CHARS
 
     def document(self, body: bytes) -> dict[str, Any]:
-        """The tree of a document in UTF-8. Raises NotSimple."""
-        text = _simple_text(body)
-        pieces = text.split("<")
-        if text.count("xmlns") != pieces[0].partition(">")[0].count("xmlns"):
+        """The tree of a document. Raises NotSimple, or the parser's DecodeError for an encoding or a DOCTYPE."""
+        if not (self._expects_utf8 and _UTF8_PROLOG.match(body)):
+            body = self._parser.checked_utf8(body)
+        root, text = _simple_text(body)
+        if "x" in text and "xmlns" in text:
+            text = self._without_namespaces(text)
+        if pattern := self.patterns.get(root):
+            try:
+                return pattern.document(text)
+            except OtherShape:
+                pass
+        tree = self._read(iter([*text.split("<")[1:], _END]), has_entities="&" in text)
+        self._chars_to_learning -= len(text)
+        if self._chars_to_learning < 0:
+            self.learn(tree, text)
+        return tree
+
+    def learn(self, tree: dict[str, Any], text: str) -> None:
+        """Extends the pattern of a root by a document that this reader has read."""
+        ((root, value),) = tree.items()
+        self._chars_to_learning = max(LEARNING_CHARS, 20 * len(text))
+        known, spelled = self._shapes.get(root) or (Shape(), Spelling('"', is_indented=False))
+        spelling = Spelling("'" if "='" in text else '"', spelled.is_indented or bool(_INDENT.search(text)))
+        try:
+            shape = known.with_values([value])
+        except TooVaried:
+            return
+        if (shape, spelling) == (known, spelled) or _most_attributes(shape) > self._max_attributes:
+            return
+        if root not in self._shapes and len(self._shapes) >= _MAX_ROOTS:
+            self._shapes, self.patterns = {}, {}
+        self._shapes[root] = shape, spelling
+        self.patterns[root] = pattern = ShapePattern(root, shape, spelling, self._declared.get(root))
+        self._chars_to_learning += _CHARS_PER_PATTERN_CHAR * pattern.size
+
+    def _without_namespaces(self, text: str) -> str:
+        """The text without the declarations of namespaces in its root. Raises NotSimple for others."""
+        head, bracket, rest = text[1:].partition(">")
+        if "xmlns" in rest or "<" in head:
             raise NotSimple
-        pieces.append(_END)
-        return self._read(iter(pieces), has_entities="&" in text)
+        if head not in self._tags:
+            self._read_tag(head)
+        head = _ATTRIBUTE.sub(lambda found: "" if found[1].startswith("xmlns") else found[0], head)
+        return f"<{head}{bracket}{rest}"
 
     def _read(self, pieces: Iterator[str], *, has_entities: bool) -> dict[str, Any]:
         """Each piece is a tag without its "<", with the text behind it."""
@@ -76,7 +129,7 @@ class SimpleReader:
             piece = next(pieces)
             if end and (piece == end or piece.rstrip(WHITESPACE) == end):
                 piece, end = next(pieces), ""
-                value = _without_entities(text) if has_entities and "&" in text else text
+                value = without_entities(text) if has_entities and "&" in text else text
                 if attributes:
                     value = {**attributes, TEXT_KEY: value} if value else {**attributes}
             elif text and text.strip(WHITESPACE):
@@ -122,8 +175,8 @@ class SimpleReader:
         return tag
 
 
-def _simple_text(body: bytes) -> str:
-    """The document from behind the "<" of its root, with the line ends that XML prescribes."""
+def _simple_text(body: bytes) -> tuple[str, str]:
+    """The name of the root, and the document from there on, with the line ends that XML prescribes."""
     if len(body.translate(None, _CONTROL_BYTES)) != len(body):
         raise NotSimple
     try:
@@ -137,13 +190,12 @@ def _simple_text(body: bytes) -> str:
         raise NotSimple
     if ("]" in text and "]]>" in text) or ("&" in text and _OTHER_ENTITY.search(text)):  # one letter is found sooner
         raise NotSimple
-    return text[prolog.end() :]
+    return prolog[4], text[prolog.end() :].rstrip(WHITESPACE)
 
 
-def _without_entities(text: str) -> str:
-    for entity, letter in _ENTITIES:
-        text = text.replace(entity, letter)
-    return text
+def _most_attributes(shape: Shape) -> int:
+    own = sum(key[0] == "@" for key in shape.entries)
+    return max([own, *map(_most_attributes, shape.entries.values())])
 
 
 @lru_cache(maxsize=64)

@@ -1,0 +1,186 @@
+"""Reads documents of a known shape with regular expressions: one for the root, and one for each repeated element.
+
+A pattern splits a run of equal elements into columns, one for each of its groups. Steps then join whole columns to
+Structs, which msgspec turns into dicts. So hardly any Python code runs for a single element.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Callable, Mapping
+from functools import lru_cache
+from operator import itemgetter
+from typing import Any, Final
+
+import msgspec
+from esb_plugins.formats.xml.path_types import PathNode
+from esb_plugins.formats.xml.reader import TEXT_KEY
+from esb_plugins.formats.xml.shapes import Shape
+
+_SPACE: Final = r"[ \t\n]*+"
+_CAPTURE: Final = re.compile(r"\((?!\?)")
+_ENTITIES: Final = (("&lt;", "<"), ("&gt;", ">"), ("&quot;", '"'), ("&apos;", "'"), ("&amp;", "&"))
+
+
+class OtherShape(Exception):
+    """The text does not have the shape of the pattern. It may be well-formed or not."""
+
+
+class Spelling(msgspec.Struct, frozen=True):
+    """The quote of attributes, and whether white space stands between elements."""
+
+    quote: str
+    is_indented: bool
+
+
+class ShapePattern:
+    """Reads the documents with one root. `size` is the length of its expressions, a measure of the time to compile."""
+
+    def __init__(self, name: str, shape: Shape, spelling: Spelling, node: PathNode | None) -> None:
+        single = frozenset(key for key, count in Counter([name, *shape.keys()]).items() if count == 1)
+        self._name = name
+        self._root = _Run(name, shape, spelling, node, single)
+        self.size = self._root.size
+
+    def document(self, text: str) -> dict[str, Any]:
+        """The tree of a text from the "<" of its root to its last ">". Raises OtherShape."""
+        roots = self._root.values(text)
+        if len(roots) != 1:
+            raise OtherShape
+        return {self._name: msgspec.to_builtins(roots[0])}
+
+
+class _Run:
+    """Reads consecutive elements of one name. `single` are names that have only one place in the whole text.
+
+    The methods that write the pattern return its source and the index of the column with the values. They are called in
+    the order of the groups.
+    """
+
+    def __init__(
+        self, name: str, shape: Shape, spelling: Spelling, node: PathNode | None, single: frozenset[str] = frozenset()
+    ) -> None:
+        self._spelling = spelling
+        self._gap = _SPACE if spelling.is_indented else ""
+        self._single = single
+        self._is_array = node is not None and node.is_array
+        self._group_count = self.size = 0
+        self._text_columns: list[int] = []
+        self._steps: list[tuple[Callable[..., Any], list[int]]] = []
+        self.source, self._result = self._element(name, Shape(shape.forms - {"absent"}, shape.entries), node)
+        self.size += len(self.source)
+        self._split = re.compile(f"{self.source}|(.+)", re.DOTALL).split
+        width = self._group_count + 2
+        self._columns_of = itemgetter(*(slice(start, None, width) for start in range(1, width)))
+
+    def values(self, text: str) -> list[Any]:
+        """The values of the elements that a text consists of. Raises OtherShape."""
+        parts = self._split(text)
+        if parts[-2] is not None:  # the last group takes all from the first element that does not match
+            raise OtherShape
+        columns: list[Any] = [*self._columns_of(parts)]
+        if "&" in text:
+            for at in self._text_columns:
+                columns[at] = [without_entities(cell) if cell and "&" in cell else cell for cell in columns[at]]
+        for make, arguments in self._steps:
+            columns[arguments[0]] = map(make, *map(columns.__getitem__, arguments))
+        return [*columns[self._result]]
+
+    def value(self, text: str | None) -> Any:
+        """The value of the name in the tree of the parent."""
+        if text is None:
+            return None
+        values = self.values(text)
+        return values if self._is_array or len(values) > 1 else values[0]
+
+    def _group(self, *, is_text: bool = False) -> int:
+        if is_text:
+            self._text_columns.append(self._group_count)
+        self._group_count += 1
+        return self._group_count - 1
+
+    def _step(self, make: Callable[..., Any], columns: list[int]) -> int:
+        """The results of `make` for each row of the columns take the place of the first column."""
+        self._steps.append((make, columns))
+        return columns[0]
+
+    def _element(self, name: str, shape: Shape, node: PathNode | None) -> tuple[str, int]:
+        """At most one alternative matches a text, so that a failure takes no time to try others."""
+        tag, forms = re.escape(name), shape.forms
+        choices: list[tuple[str, int]] = []
+        if forms & {"text", "empty"}:
+            choices.append((f">([^<]*+)</{tag}>", self._group(is_text=True)))
+        if "empty" in forms:
+            choices.append((f"{_SPACE}/>()", self._group()))
+        if shape.entries and (choices or "absent" in forms):
+            marker = self._group()
+            source, column = self._tree(tag, shape, node)
+            choices.append((f"(){source}", self._step(_if_marked, [marker, column])))
+        elif shape.entries:
+            choices.append(self._tree(tag, shape, node))
+        source, column = choices[0]
+        if len(choices) > 1:
+            source = f"(?:{'|'.join(source for source, _ in choices)})"
+            column = self._step(_first_present, [column for _, column in choices])
+        return f"<{tag}{source}{self._gap}", column
+
+    def _tree(self, tag: str, shape: Shape, node: PathNode | None) -> tuple[str, int]:
+        """An element with attributes or children, from behind its name."""
+        declared: Mapping[str, PathNode] = {} if node is None else node.children
+        attributes = {key: self._attribute(key, entry) for key, entry in shape.entries.items() if key[0] == "@"}
+        children = {
+            key: self._child(key, entry, declared.get(key)) for key, entry in shape.entries.items() if key[0] != "@"
+        }
+        columns = {key: column for key, (_, column) in (attributes | children).items()}
+        space, contents = _SPACE if attributes else "", []
+        if children:
+            contents.append(f"{space}>{self._gap}(?!</){''.join(source for source, _ in children.values())}</{tag}>")
+        if "attributed" in shape.forms:
+            contents.append(f"(?<={self._spelling.quote}){space}(?:/>|>(?:([^<]++)|)</{tag}>)")
+            columns[TEXT_KEY] = self._group(is_text=True)
+        start = "".join(source for source, _ in attributes.values())
+        return f"{start}(?:{'|'.join(contents)})", self._step(_struct_of(tuple(columns)), list(columns.values()))
+
+    def _attribute(self, key: str, shape: Shape) -> tuple[str, int]:
+        quote = self._spelling.quote
+        source = rf"[ \t\n]++{re.escape(key[1:])}={quote}([^{quote}<&\t\n]*+){quote}"
+        return _optional(source, shape), self._group()
+
+    def _child(self, name: str, shape: Shape, node: PathNode | None) -> tuple[str, int]:
+        if "repeated" not in shape.forms:
+            source, column = self._element(name, shape, node)
+            return _optional(source, shape), column
+        run = _Run(name, shape, self._spelling, node)
+        self.size += run.size
+        one, start = _CAPTURE.sub("(?:", run.source), f"<{re.escape(name)}"
+        source = f"((?>(?:{one})+))"
+        if name in self._single:  # jumps to the last element, because the run checks all that stands before it
+            source = rf"((?={start}[ \t\n/>])(?>.*{start}(?=[ \t\n/>])){one.removeprefix(start)})"
+        return _optional(source, shape), self._step(run.value, [self._group()])
+
+
+def _optional(source: str, shape: Shape) -> str:
+    return f"(?:{source}|)" if "absent" in shape.forms else source
+
+
+def _if_marked(marker: str | None, value: Any) -> Any:
+    return None if marker is None else value
+
+
+def _first_present(first: Any, second: Any, third: Any = None) -> Any:
+    return first if first is not None else second if second is not None else third
+
+
+@lru_cache(maxsize=256)
+def _struct_of(keys: tuple[str, ...]) -> type[msgspec.Struct]:
+    """A Struct that becomes a dict with these keys, without those whose value is None."""
+    names = {f"field{number}": key for number, key in enumerate(keys)}
+    return msgspec.defstruct("Tree", [(name, Any, None) for name in names], rename=names, omit_defaults=True, gc=False)
+
+
+def without_entities(text: str) -> str:
+    """The text with letters in the place of the five entities that XML defines."""
+    for entity, letter in _ENTITIES:
+        text = text.replace(entity, letter)
+    return text
