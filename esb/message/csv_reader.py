@@ -30,6 +30,9 @@ from esb.message.line_encoding import LineEncoding
 csv.field_size_limit(2**31 - 1)
 """Removes the limit of the module `csv`: 128 kB a field, for the whole process. `max_length` is the limit instead."""
 
+BLOCK_LINES: Final = 100
+"""Lines that are read and checked at once."""
+
 _USUAL_DELIMITERS: Final = (";", "\t", ",", "|")
 _ADDED_CELLS: Final = re.compile(r'([^\w" ]) ?(\d+)\1 ?("(?:[^"]|"")*+"|(?:(?!\1)[^"])*+)\Z')
 _TEXT_FORMULA: Final = re.compile(r'="((?:[^"]|"")*)"')
@@ -155,7 +158,10 @@ class CsvReader:
         self._by_line = by_line
         self._max_length = max_length
         errors = "surrogateescape" if by_line and not encoding.startswith(("utf-16", "utf-32")) else "strict"
-        self._stream = _decode_lines(self._letters.watch(chunks) if by_line else chunks, encoding, errors, max_length)
+        decoded = _decode_lines(self._letters.watch(chunks) if by_line else chunks, encoding, errors, max_length)
+        self._decoded_lines: deque[str] = deque()
+        self._next_block_line = 0
+        self._stream = _through(self._decoded_lines, decoded)
         self._lines: Iterator[str] = self._stream
         self._lines_again: deque[str] = deque()
         self.width = 0
@@ -202,6 +208,33 @@ class CsvReader:
             if '="' in text and self._text_formulas:
                 cells = [_without_formula(cell) for cell in cells]
             yield CsvRecord(cells, text, self.line - count + 1)
+
+    def read_block(self) -> tuple[list[list[str]], list[str]] | None:
+        """The cells and the texts of the next records, if each is one line without a fault. Else None: the iterator
+        reads them. Can be called between any two records."""
+        if self.line < self._next_block_line or self._lines_again or not self._decoded_lines:
+            return None
+        lines = list(islice(self._decoded_lines, BLOCK_LINES))
+        self._next_block_line = self.line + len(lines)
+        try:
+            cells = list(_open_parser(lines, self._dialect)) if self._are_ordinary(lines) else []
+        except csv.Error:
+            return None
+        if len(cells) != len(lines):
+            return None
+        for _ in lines:
+            self._decoded_lines.popleft()
+        self.line += len(lines)
+        return cells, lines
+
+    def _are_ordinary(self, lines: list[str]) -> bool:
+        """Whether the iterator would neither skip, change nor refuse one of these lines."""
+        text = "".join(lines)
+        if "\0" in text or "\ufeff" in text or '="' in text or len(text) > self._max_length:
+            return False
+        if self._comment and self._comment in text and any(line.startswith(self._comment) for line in lines):
+            return False
+        return text.isascii() or not self._letters.has_fault(lines)
 
     def skip_spaces(self, record: CsvRecord) -> CsvRecord:
         """Skips spaces after delimiters in this record, the last one that was read, and in all others after it."""
@@ -283,6 +316,14 @@ def _drain(lines: deque[str]) -> Iterator[str]:
         yield lines.popleft()
 
 
+def _through(waiting: deque[str], batches: Iterable[list[str]]) -> Iterator[str]:
+    """Yields the lines of each batch from `waiting`, where others can take them too."""
+    for lines in batches:
+        waiting.extend(lines)
+        while waiting:
+            yield waiting.popleft()
+
+
 def _raise_later(error: DecodeError) -> Iterator[str]:
     yield from ()
     raise error
@@ -306,8 +347,8 @@ def _without_formula(cell: str) -> str:
     return cell if found is None else found[1].replace('""', '"')
 
 
-def _decode_lines(chunks: Iterable[bytes], encoding: str, errors: str, max_length: int) -> Iterator[str]:
-    r"""Yields the physical lines with their ends (`\n`, `\r\n` or `\r`). Decodes chunk by chunk."""
+def _decode_lines(chunks: Iterable[bytes], encoding: str, errors: str, max_length: int) -> Iterator[list[str]]:
+    r"""Yields the physical lines of each chunk, with their ends (`\n`, `\r\n` or `\r`)."""
     decoder = codecs.getincrementaldecoder(encoding)(errors)
     unfinished, line, offset, is_ascii = "", 1, 0, True
     for chunk in _with_end(chunks):
@@ -323,9 +364,9 @@ def _decode_lines(chunks: Iterable[bytes], encoding: str, errors: str, max_lengt
             message = f"line {line + len(lines)} is over {max_length} characters long (option max_row)"
             raise DecodeError(message, code="M215", line=line + len(lines))
         line += len(lines)
-        yield from lines
+        yield lines
     if unfinished:
-        yield unfinished
+        yield [unfinished]
 
 
 def _with_end(chunks: Iterable[bytes]) -> Iterator[bytes]:

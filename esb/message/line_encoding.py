@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from esb.message.encoding import as_declared, find_misread_line
@@ -30,6 +30,12 @@ class LineEncoding:
                 self._has_utf8_letters = not chunk.decode("utf-8-sig", "ignore").isascii()
                 self._chunk = chunk
             yield chunk
+
+    def has_fault(self, lines: Sequence[str]) -> bool:
+        """Whether `find_fault` finds a fault in one of these lines."""
+        if _WRONG_BYTE.search("".join(lines)):
+            return True
+        return not self._is_utf8 and any(self.find_fault(line, 0) for line in lines if not line.isascii())
 
     def find_fault(self, text: str, line: int) -> str:
         """What is wrong with the letters of a line that was decoded with "surrogateescape"; else ""."""

@@ -198,13 +198,13 @@ class CsvCodec:
             raise DecodeError(f'CSV has only "rows" to split, not "{path}"', code="M219", place=f"body.{path}")
         reader = RowReader(self._read_options, chunks, by_line=True)
         outer: dict[str, Any] = {"rows": []}
-        about = {"head": reader.head}
+        about, encoding = {"head": reader.head}, self.encoding
         for row in reader.rows():
-            raw = (reader.header_text + row.text).encode(self._options.encoding, "surrogateescape")
-            if isinstance(row, BadRow):
-                yield BadPart(raw, row.error, row.line, row.values)
+            raw = (reader.header_text + row.text).encode(encoding, "surrogateescape")
+            if isinstance(row, Row):
+                yield Part(row.values, raw, row.line, outer, None, about)
             else:
-                yield Part(tree=row.values, raw=raw, line=row.line, outer=outer, about=about)
+                yield BadPart(raw, row.error, row.line, row.values)
         self._check_totals(reader, {"head": reader.head, "foot": reader.foot})
 
     def _check_totals(self, reader: RowReader, about: Mapping[str, Any]) -> None:

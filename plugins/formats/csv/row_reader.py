@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal
-from itertools import chain, islice
+from itertools import chain, count, islice, repeat
 from typing import Any
 
 from esb_plugins.formats.csv import header, returned_rows
@@ -92,10 +92,10 @@ class RowReader:
                 raise _record_error(record)
             waiting.append(record)
             while len(waiting) > foot_size or (waiting and record.line <= self._last_returned_line):
-                row = self._make_row(last := waiting.popleft())
-                if isinstance(row, BadRow):
-                    self.first_fault = self.first_fault or row.error
-                yield row
+                yield self._noted(self._make_row(last := waiting.popleft()))
+            if not foot_size and not self._added_at and record.line == self._reader.line:  # none is read ahead
+                while block := self._reader.read_block():
+                    yield from self._rows_of_block(*block)
         self.foot = [_checked_cells(record) for record in waiting]
         if waiting and not options.has_totals:
             if last is None:
@@ -103,8 +103,32 @@ class RowReader:
             else:
                 header.check_foot_is_unlike_row(waiting[0], last)
 
+    def _noted(self, row: Row | BadRow) -> Row | BadRow:
+        if self.first_fault is None and isinstance(row, BadRow):
+            self.first_fault = row.error
+        return row
+
+    def _rows_of_block(self, cells: list[list[str]], texts: list[str]) -> Iterator[Row | BadRow]:
+        """The rows of the lines that the reader has just read."""
+        lines = count(self._reader.line - len(texts) + 1)
+        if not self._are_plain_rows(cells, "".join(texts)):
+            return map(self._noted, map(self._make_row, self._without_blanks(map(CsvRecord, cells, texts, lines))))
+        self.row_count += len(texts)
+        return map(Row, map(dict, map(zip, repeat(self.columns), cells)), texts, lines)
+
+    def _are_plain_rows(self, cells: list[list[str]], text: str) -> bool:
+        """Whether each record is certainly a row, and its cells are its values."""
+        options = self._options
+        if self.sums or options.types or set(map(len, cells)) != {len(self.columns)}:
+            return False
+        if options.null is not None and options.null in chain.from_iterable(cells):
+            return False
+        if self._late_quote in text or (self._repeated_header is not None and self._repeated_header in text):
+            return False
+        return all(map(str.strip, map("".join, cells)))
+
     def _records(self) -> Iterator[CsvRecord]:
-        """The records after the head. Blank ones are skipped or faulty, as the options say."""
+        """The records after the head."""
         options = self._saved
         delimiter = options.dialect.delimiter
         records = iter(self._reader)
@@ -114,6 +138,12 @@ class RowReader:
             for record in islice(records, options.head):
                 self.head.append(_checked_cells(record))
                 self._above.append(record)
+        yield from self._without_blanks(records)
+
+    def _without_blanks(self, records: Iterable[CsvRecord]) -> Iterator[CsvRecord]:
+        """Blank records are skipped or faulty, as the options say. A repeated header is skipped."""
+        options = self._saved
+        delimiter = options.dialect.delimiter
         for record in records:
             if record.text.rstrip("\r\n") == self._repeated_header:
                 continue  # files were put together
@@ -324,11 +354,11 @@ def _peek_bytes(chunks: Iterable[bytes]) -> tuple[bytes, Iterator[bytes]]:
     return b"".join(first), chain(first, stream)
 
 
-def _peek(records: Iterator[CsvRecord], count: int) -> tuple[list[CsvRecord], Iterator[CsvRecord]]:
+def _peek(records: Iterator[CsvRecord], most: int) -> tuple[list[CsvRecord], Iterator[CsvRecord]]:
     """The first records, and all records. An error is raised after the records before it."""
     first: list[CsvRecord] = []
     try:
-        first.extend(islice(records, count))
+        first.extend(islice(records, most))
     except DecodeError as error:
         return first, _until_error(first, error)
     return first, chain(first, records)
