@@ -111,7 +111,7 @@ class Cases:
                     if step.first_bit is not None:
                         value, bits = value
                         leaves |= bits
-                    cases = step.cases if step.is_true(value) else ()
+                    cases = step.cases if value is True or (value is not False and step.is_true(value)) else ()
             except MissingField as error:
                 missing += [(index, error) for index in step.cases]
                 continue
@@ -122,15 +122,15 @@ class Cases:
                 true += cases
                 if not every:
                     break
-        return Choice(true, tuple(missing), leaves) if missing else self._cached_choice(true, leaves)
+        if missing:
+            return Choice(true, tuple(missing), leaves)
+        return self._choices.get((true, leaves)) or self._new_choice(true, leaves)
 
-    def _cached_choice(self, cases: tuple[int, ...], leaves: int) -> Choice:
-        """Returns the same object for the same result, for the first `_MAX_CACHED_CHOICES` results."""
-        choice = self._choices.get((cases, leaves))
-        if choice is None:
-            choice = Choice(cases, (), leaves, len(self._choices) < _MAX_CACHED_CHOICES)
-            if choice.usual:
-                self._choices[cases, leaves] = choice
+    def _new_choice(self, cases: tuple[int, ...], leaves: int) -> Choice:
+        """The first `_MAX_CACHED_CHOICES` results are cached."""
+        choice = Choice(cases, (), leaves, len(self._choices) < _MAX_CACHED_CHOICES)
+        if choice.usual:
+            self._choices[cases, leaves] = choice
         return choice
 
     def decided(self, index: int, leaves: int, *, held: bool) -> tuple[LeafResult, ...]:

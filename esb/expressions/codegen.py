@@ -13,7 +13,7 @@ from decimal import Decimal
 from typing import Any, Final
 
 from esb.errors import BudgetExceeded, StepTimeout
-from esb.expressions import operators
+from esb.expressions import conversion_codegen, operators
 from esb.expressions import tree_access as access
 from esb.expressions.comparison_codegen import compile_comparison
 from esb.expressions.evaluation_trace import leaves_of
@@ -44,6 +44,7 @@ _NAMESPACE: Final[Mapping[str, Any]] = {
     "__builtins__": {},
     **{function.__name__: function for function in access.FUNCTIONS},
     **{function.__name__: function for function in operators.FUNCTIONS},
+    **conversion_codegen.NAMESPACE,
     "Meter": operators.Meter,
     **{kind.__name__: kind for kind in (Exception, type, str, int, list, dict, bool, Decimal, Optional)},
     "NONE": NONE,
@@ -77,6 +78,7 @@ class ExpressionCompiler:
         self.scope = "s"
         self.loop_depth = 0
         self.uses_meter = False
+        self.reads_decimals = False
         self._functions = functions
         self._leaf_bits: dict[int, int] = {}
         self._lines: list[Line] = []
@@ -98,8 +100,12 @@ class ExpressionCompiler:
 
     def module_source(self) -> str:
         """The source of a module whose `run(s)` has the lines added so far."""
-        self.module_lines += [Line("def run(s):"), *self._lines]
+        self._add_function("def run(s):")
         return "\n".join(line.text for line in self.module_lines)
+
+    def _add_function(self, head: str) -> None:
+        start = [head, conversion_codegen.POINT_LINE] if self.reads_decimals else [head]
+        self.module_lines += [*map(Line, start), *self._lines]
 
     def metered_value(self, tree: Any) -> str:
         """Returns a name for the value of one of several expressions in a function. Each has its own step budget."""
@@ -237,7 +243,7 @@ class ExpressionCompiler:
         result = self.value(node)
         self.add_line(f"return {result}")
         parameters = ", ".join(["s", self.meter(), *dict.fromkeys(self.locals.values())])
-        self.module_lines += [Line(f"def {name}({parameters}):"), *self._lines]
+        self._add_function(f"def {name}({parameters}):")
         self._lines, self._indent, self._blocks = outer
         return self.assign(f"{name}({parameters})", node)
 
@@ -297,6 +303,9 @@ class ExpressionCompiler:
         if isinstance(node.index, Constant) and type(node.index.value) is int and node.index.value >= 0:
             quick = f"{operand}[{index}] if type({operand}) is list else get_item({operand}, {index})"
             return self.assign(quick, node, operand)
+        if isinstance(node.index, Constant) and type(node.index.value) is str:
+            is_there = f"type({operand}) is dict and {index} in {operand}"
+            return self.assign(f"{operand}[{index}] if {is_there} else get_item({operand}, {index})", node, operand)
         return self.assign(f"get_item({operand}, {index})", node, operand)
 
     def _list(self, node: ListLiteral) -> str:
@@ -324,6 +333,8 @@ class ExpressionCompiler:
         if compared is not None:
             return compared
         function = self._functions.get(node.name)
+        if function is not None and (converted := conversion_codegen.compile_conversion(self, node, function)):
+            return converted
         arguments = [
             self.scalar(argument, exact=function.exact_literals)
             if function is not None and function.wants_scalar(index)

@@ -100,8 +100,10 @@ def _order(compiler: Compiler, node: Call) -> str:
     general = f"{_ORDER_FUNCTIONS[node.name]}({one}, {other})"
     for name, constant in ((one, right), (other, left)):
         if isinstance(constant, Constant) and type(constant.value) in (str, int):
-            kind = type(constant.value).__name__
-            return compiler.assign(f"{one} {node.name} {other} if type({name}) is {kind} else {general}", node)
+            kinds = f"type({name}) is {type(constant.value).__name__}"
+            if type(constant.value) is int:
+                kinds += f" or type({name}) is Decimal"
+            return compiler.assign(f"{one} {node.name} {other} if {kinds} else {general}", node)
     return compiler.assign(general, node)
 
 

@@ -14,6 +14,7 @@ from esb.message.element_text import element_text
 _IMMUTABLE_TYPES: Final = frozenset({str, int, float, bool, bytes, type(None), Decimal})
 _PLAIN_TYPES: Final = frozenset({str, int, bool, type(None), Decimal})
 _ALL_DICTS: Final = frozenset({dict}).issuperset
+_ALL_PLAIN: Final = _PLAIN_TYPES.issuperset
 _MAX_CONTAINERS: Final = 5_000_000
 """Dicts and lists of one tree. A tree with more is not called plain: it may contain itself."""
 
@@ -42,8 +43,11 @@ def levels_of(tree: Any) -> int:
     not
     changed or copied.
     """
-    containers: list[Any] = [(tree,)]
     try:
+        if type(tree) is dict and _ALL_PLAIN(map(type, tree.values())):  # a row
+            "".join(tree)
+            return 4
+        containers: list[Any] = [(tree,)]
         for container in islice(containers, _MAX_CONTAINERS):  # the list grows during the loop
             values: Any = container
             if type(container) is dict:

@@ -65,6 +65,8 @@ class Field(Struct, frozen=True):
         match None if self.program is None else self.program.tree:
             case None | MapLiteral():
                 return False
+            case Call(name=name, operand=None) if name in _PLAIN_FUNCTIONS:
+                return self.inner is not None
             case Macro(name="map", arguments=(*_, MapLiteral())):
                 return self.inner is not None
         return True
@@ -92,7 +94,11 @@ class CompiledMap:
         self.programs = tuple(field.program for field in fields)
         self._fields = fields
         parents = {field.path[:end] for field in fields for end in range(1, len(field.path))}
-        self._taken_whole = [field for field in fields if field.may_be_element and field.path not in parents]
+        self._taken_whole = [
+            (field.path[:-1], field.path[-1], field)
+            for field in fields
+            if field.may_be_element and field.path not in parents
+        ]
         self._warned: set[str] = set()
         self._functions = functions
         self._budget = budget
@@ -118,7 +124,7 @@ class CompiledMap:
     def apply(self, scope: Mapping[str, Any]) -> dict[str, Any]:
         """The new tree. Raises ExpressionError or MissingField with the map's field as its place."""
         try:
-            tree: dict[str, Any] = self.prepare()(scope)
+            tree: dict[str, Any] = (self._function or self.prepare())(scope)
             return tree
         except (StepTimeout, MemoryError):
             raise
@@ -139,16 +145,16 @@ class CompiledMap:
 
     def drop_attributes(self, tree: dict[str, Any], *, warn: bool) -> None:
         """Replaces the XML elements that fields have taken by their texts. Changes `tree`, a new result of `apply`."""
-        for field in self._taken_whole:
+        for parents, name, field in self._taken_whole:
             owner: Any = tree
-            for key in field.path[:-1]:
+            for key in parents:
                 owner = owner.get(key) if type(owner) is dict else None
-            value = owner.get(field.path[-1]) if type(owner) is dict else None
-            if type(value) not in (dict, list):
+            value = owner.get(name) if type(owner) is dict else None
+            if type(value) is not dict and type(value) is not list:
                 continue
             if warn and field.inner is None and field.place not in self._warned:
                 self._warn_of_attributes(field, value if type(value) is list else [value])
-            owner[field.path[-1]] = field.without_attributes(value, warn=warn)
+            owner[name] = field.without_attributes(value, warn=warn)
 
     def _warn_of_attributes(self, field: Field, values: list[Any]) -> None:
         """Logs the first attribute that a field leaves out and that no other field takes."""

@@ -7,6 +7,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any, Literal, Protocol
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb import Component, Context, Message, TreePath, hook
 
@@ -50,9 +51,12 @@ class Map:
         plain = self._mapping.plain
         if into is not None:
             return (message.with_fields([(into, made)], "map", plain=plain),)
-        fields = {"format": "", "codec": None, "memory": None, "media_type": "", "plain": plain and message.plain}
         mark = getattr(message.codec, "decimal_mark", message.decimal_mark)
-        return (message.with_(body=made, changed=True, decimal_mark=mark, **fields),)
+        mapped = replace(
+            message, body=made, format="", codec=None, memory=None, media_type="", changed=True, head=0,
+            plain=plain and message.plain, decimal_mark=mark,
+        )  # fmt: skip
+        return (mapped,)
 
 
 def _open(options: MapOptions, context: Context) -> AbstractAsyncContextManager[Map]:

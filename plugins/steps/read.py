@@ -7,6 +7,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb import Codec, Component, ContentType, Context, Message, MessageError, hook
 
@@ -47,9 +48,11 @@ class Read:
                 body, media = text, ContentType.parse(media).without_charset + "; charset=utf-8"
         decoded = self.codec.decode(text)
         return (
-            message.with_(
+            replace(
+                message,
                 body=decoded.tree,
                 tree=None,
+                head=0,
                 format=self.format,
                 codec=self.codec,
                 memory=decoded.memory,

@@ -7,6 +7,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb import Codec, Component, ContentType, Context, HeadedCodec, Message, MessageError, hook
 
@@ -54,7 +55,8 @@ class Write:
         else:
             data = self.codec.encode(tree, message.memory if is_same_format else None)
         head = 0 if self._header_codec is None else len(self._header_codec.head(tree))
-        return (message.with_(body=data, tree=tree, media_type=self.codec.media_type, changed=True, head=head),)
+        media_type = self.codec.media_type
+        return (replace(message, body=data, tree=tree, media_type=media_type, changed=True, head=head, plain=False),)
 
     def _can_reuse(self, read: Codec) -> bool:
         """Whether the original bytes may be sent. A codec with `keeps` decides itself: its options can make the format

@@ -20,6 +20,8 @@ _encode_json: Final = msgspec.json.Encoder(decimal_format="number").encode
 _NOT_ASCII: Final = re.compile(r"[^\x00-\x7f]")
 _EXPONENT: Final = re.compile(rb"E[+-](?<=\d..)\d++(?![^,\]}])")
 _TEXT_OR_NUMBER: Final = re.compile(rb'"[^"\\]*+(?:\\.[^"\\]*+)*+"|[\d.]++(?:E[+-](\d++))?')
+_N, _I, _E = b"NIE"
+"""A search for one byte, given as a number, takes a fraction of the time of any other."""
 MAX_ZEROS: Final = 40
 """A decimal with a larger exponent keeps it: a few bytes must not become a thousand."""
 
@@ -55,8 +57,8 @@ class Writer:
             encoded = _encode_json(tree)
             if (
                 (levels > self._max_depth and is_deeper(encoded, self._max_depth))
-                or b"NaN" in encoded
-                or b"Infinity" in encoded
+                or (_N in encoded and b"NaN" in encoded)
+                or (_I in encoded and b"Infinity" in encoded)
             ):
                 self._to_json_types(tree, "body", self._max_depth)
         except RecursionError:
@@ -64,7 +66,7 @@ class Writer:
         except UnicodeEncodeError as error:
             message = f"half of a surrogate pair in a text: {error.object[error.start] if error.object else ''!r}"
             raise EncodeError(message, code="M225") from None
-        if _EXPONENT.search(encoded):
+        if _E in encoded and _EXPONENT.search(encoded):
             encoded = _TEXT_OR_NUMBER.sub(_without_exponent, encoded)
         return msgspec.json.format(encoded, indent=self._indent) if self._indent else encoded
 
