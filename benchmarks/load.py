@@ -2,8 +2,9 @@
 
     python benchmarks/load.py URL [--seconds 10] [--connections 64] [--rate 700]
 
-Prints one JSON line: {"sent", "rate", "p50", "p99", "worst", "failed"}; times in milliseconds. At a steady rate the
-time counts from when a request was due, not from when there was a connection for it.
+Prints one JSON line: {"sent", "rate", "p50", "p99", "worst", "failed", "began"}; times in milliseconds, `began` is the
+`perf_counter` of the first request. At a steady rate the time counts from when a request was due, not from when there
+was a connection for it.
 """
 
 from __future__ import annotations
@@ -91,6 +92,7 @@ async def measure(url: str, seconds: float, connections: int, rate: float | None
         "p99": round(times[int(len(times) * 0.99)] * 1000, 2),
         "worst": round(times[-1] * 1000, 2),
         "failed": load.failed,
+        "began": started,
     }
 
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import compileall
 import json
 import os
 import signal
@@ -24,12 +25,16 @@ from pathlib import Path
 from typing import Any
 
 import aiohttp
+import esb_plugins
 from sink import nginx
+
+import esb
 
 HERE = Path(__file__).resolve().parent
 PYTHON = sys.executable
 ESB = str(Path(sys.executable).parent / "esb")
 WORKLOADS = str(HERE / "workloads.py")
+LIBRARIES = "aiohttp.web, aiosqlite, click, msgspec, pluggy, prometheus_client, tomli, uvloop"
 
 HTTP_TABLE = """
 esb = 1
@@ -128,11 +133,10 @@ def http_run(kind: str, sink: str, seconds: float, rate: float | None = None, *,
         else:
             served = Served([PYTHON, str(HERE / "bare_http.py"), "--sink", sink, "--client", kind], folder, None)
         try:
-            began = time.perf_counter()
             words = [str(HERE / "load.py"), f"http://127.0.0.1:{served.port}/orders", "--seconds", str(seconds)]
             found = run(*words, *(["--rate", str(rate)] if rate else []))
             settle(kind, folder, served.port, found["sent"])
-            found["settled"] = found["sent"] / (time.perf_counter() - began)
+            found["settled"] = found["sent"] / (time.perf_counter() - found["began"])
         finally:
             served.end()
         return found
@@ -152,7 +156,7 @@ def wait_ready(folder: Path) -> float:
     began = time.perf_counter()
     while time.perf_counter() - began < 30:
         try:
-            if ask(folder, "/ready")["state"] == "ready":
+            if (folder / "var" / "admin.sock").exists() and ask(folder, "/ready")["state"] == "ready":
                 return time.perf_counter() - began
         except (OSError, aiohttp.ClientError):
             pass
@@ -208,24 +212,46 @@ def idle_table(routes: int) -> str:
     return head + "".join(route.format(number) for number in range(routes))
 
 
-def part_d() -> None:
+def first_start() -> dict[str, Any]:
+    """Seconds until a bus with ten routes and no store yet is ready, and its memory then."""
     with tempfile.TemporaryDirectory(dir=HERE) as name:
         folder = Path(name)
         (folder / "routes.toml").write_text(idle_table(10))
         served = Served([ESB, "run"], folder, 1)
-        ready = wait_ready(folder)
-        time.sleep(1)
-        status = Path(f"/proc/{served.process.pid}/status").read_text()
-        memory = int(status.split("VmRSS:")[1].split()[0]) / 1000
-        served.end()
+        try:
+            ready = wait_ready(folder)
+            time.sleep(0.3)
+            status = Path(f"/proc/{served.process.pid}/status").read_text()
+        finally:
+            served.end()
+    return {"seconds": ready, "memory": int(status.split("VmRSS:")[1].split()[0]) / 1000}
+
+
+def import_libraries() -> dict[str, Any]:
+    """The floor under a start: Python imports the libraries that every bus needs, and ends."""
+    began = time.perf_counter()
+    subprocess.run([PYTHON, "-c", f"import {LIBRARIES}, os; os._exit(0)"], check=True)
+    return {"seconds": time.perf_counter() - began}
+
+
+def part_d(runs: int) -> None:
+    for package in (esb, esb_plugins):  # as pip does when it installs; a checkout may have no bytecode
+        compileall.compile_dir(package.__path__[0], quiet=1)
+    found = interleaved(runs, bus=first_start, floor=import_libraries)
+    ready, floor = median(found["bus"], "seconds"), median(found["floor"], "seconds")
+    print(
+        f"(d) idle {median(found['bus'], 'memory'):.0f} MB (bar 70); with bytecode, ready after {ready:.2f} s (bar 0.5)"
+    )
+    print(f"    importing only the libraries takes {floor:.2f} s; the start is {ready / floor:.1f} times that")
+    with tempfile.TemporaryDirectory(dir=HERE) as name:
+        folder = Path(name)
         (folder / "routes.toml").write_text(idle_table(500))
         took = []
         for _ in range(5):
             began = time.perf_counter()
             subprocess.run([ESB, "check"], cwd=folder, check=True, capture_output=True)
             took.append(time.perf_counter() - began)
-    print(f"(d) idle {memory:.0f} MB (bar 70), ready after {ready:.2f} s (bar 0.5)", end="; ")
-    print(f"check of 500 routes {statistics.median(took):.2f} s (bar 1)")
+    print(f"    check of 500 routes {statistics.median(took):.2f} s (bar 1)")
     by_routes = {count: run(WORKLOADS, "routes", str(count))["cost"] for count in (10, 100, 1000)}
     said = ", ".join(f"{count} routes {cost:.0f} us" for count, cost in by_routes.items())
     print(f"    a message costs: {said}; {by_routes[1000] / by_routes[10]:.2f} times at 1,000 (flat is 1)")
@@ -259,7 +285,7 @@ def main() -> None:
     if "c" in parts:
         part_c(100_000 if given.quick else 1_000_000, 30_000)
     if "d" in parts:
-        part_d()
+        part_d(runs)
     if "e" in parts:
         part_e(runs, 10_000 if given.quick else 60_000, 3 if given.quick else 10)
 
