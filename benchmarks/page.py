@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import importlib
 import os
 import sqlite3
 import statistics
@@ -27,7 +26,7 @@ from typing import Any
 import aiohttp
 from onebox import ESB, HERE, Served, free_port, median, run, wait_ready
 
-from esb.admin.page.site import PAGE_MODULES
+from esb.admin.page.site import PAGES
 
 ROUTES, TARGETS, HISTORY_HOURS = 500, 20, 48
 BAR_MS, BAR_RATIO = 100, 0.95
@@ -113,7 +112,6 @@ async def list_pages(folder: Path) -> list[str]:
         await call("POST", "/apply", plan=plan["hash"])
         message = (await call("GET", "/messages?route=r7"))["messages"][0]["id"]
         held = (await call("GET", "/held/quarantine"))["messages"][0]["id"]
-    pages = [page for name in PAGE_MODULES for page in importlib.import_module(f"esb.admin.page.{name}").PAGES]
     names = {"routes": "r7", "targets": "t3", "replays": "bench"}
     paths = [
         page.path.format(
@@ -122,7 +120,7 @@ async def list_pages(folder: Path) -> list[str]:
             table=plan["running"][:12],
             name=next((name for part, name in names.items() if part in page.path), ""),
         )
-        for page in pages
+        for page in PAGES
         if page.method == "GET"
     ]
     return [*paths, "/ui/config/text?sections=2"]

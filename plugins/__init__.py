@@ -1,3 +1,60 @@
-"""The plugins that are shipped with esb: `steps`, `formats` and `adapters`. They import `esb` only and are found
-through
-the same hooks as any other plugin. Begin with `steps/keep.py`, which is the shortest."""
+"""The plugins that are shipped with esb: `steps`, `formats` and `adapters`. They import `esb` only and have the same
+hooks as any other plugin. Begin with `steps/keep.py`, which is the shortest."""
+
+from typing import Final
+
+ON_DEMAND: Final = {
+    "adapters.amqp": "source amqp, target amqp",
+    "adapters.any_of": "target any_of",
+    "adapters.command": "step run, target run",
+    "adapters.file": "source file, target file",
+    "adapters.http": "source http, source poll, target http",
+    "adapters.mail": "source imap, source smtp, target smtp",
+    "adapters.memory": "source memory, target memory",
+    "adapters.mllp": "source mllp, target mllp",
+    "adapters.remote_files": "source ftp, source sftp, target ftp, target sftp",
+    "adapters.soap": "source soap, target soap",
+    "adapters.sql": "source sql, target sql",
+    "adapters.stream": "source serial, source tcp, target serial, target tcp",
+    "adapters.timer": "source timer",
+    "adapters.topic": "source topic",
+    "formats.avro": "codec avro",
+    "formats.copybook": "codec copybook",
+    "formats.csv": "codec csv",
+    "formats.fixed": "codec fixed",
+    "formats.form": "codec form",
+    "formats.json": "codec json, codec jsonl",
+    "formats.msgpack": "codec msgpack",
+    "formats.text": "codec text",
+    "formats.yaml": "codec yaml",
+    "steps.answers": "step answers",
+    "steps.ask": "step ask",
+    "steps.cases": "step cases",
+    "steps.check": "step check",
+    "steps.decide": "step decide",
+    "steps.delay": "step delay",
+    "steps.enrich": "step enrich",
+    "steps.expire": "step expire",
+    "steps.gather": "step gather",
+    "steps.keep": "step keep",
+    "steps.log": "step log",
+    "steps.loop": "step loop",
+    "steps.map": "step map",
+    "steps.python": "step python",
+    "steps.read": "step read",
+    "steps.remove": "step remove",
+    "steps.repair": "step repair",
+    "steps.reply": "step reply",
+    "steps.resequence": "step resequence",
+    "steps.saga": "step saga",
+    "steps.sample": "step sample",
+    "steps.set": "step set",
+    "steps.split": "step split",
+    "steps.store_body": "step store_body_over, step fetch_body",
+    "steps.tap": "step tap",
+    "steps.use": "step use",
+    "steps.write": "step write",
+    "steps.xslt": "step xslt",
+}
+"""Plugins that are imported when one of their components is used. Any other is imported at every start, which a plugin
+with functions for expressions needs."""

@@ -21,12 +21,10 @@ from esb.admin.alerts.watcher import run_alerts
 from esb.admin.http_api import serve_api
 from esb.admin.metrics import Metrics
 from esb.admin.recent_log import RecentLog
-from esb.cli.check import open_components
 from esb.cli.config_files import load_config, load_last_good
 from esb.cli.logging_setup import configure_logging
 from esb.cli.options import config_option
 from esb.cli.output import CommandError
-from esb.cli.supervisor import Supervisor, worker_config
 from esb.cli.terminal import print_line, print_text
 from esb.cluster.workers.backup import refuse_unfinished_restore
 from esb.cluster.workers.worker_group import WorkerGroup
@@ -102,6 +100,8 @@ def run(
         raise CommandError(f"{error.code} {error}", 3) from error
     group = None
     if worker is not None:
+        from esb.cli.supervisor import worker_config
+
         number, count = (int(part) for part in worker.split("/"))
         group = WorkerGroup(number, count, config.data_folder)
         changes.append(partial(worker_config, number=number, count=count))
@@ -112,6 +112,8 @@ def run(
 
     config = adapt_config(config)
     if with_workers:
+        from esb.cli.supervisor import Supervisor
+
         _wait_for_stores(config)
         words = ["run", *_worker_arguments(config.file, use_last_good, broker, as_json)]
         raise SystemExit(asyncio.run(Supervisor(config, workers, words).run()))
@@ -231,6 +233,8 @@ def _load_last_signed(file: Path, config: Config) -> tuple[Config, Registry] | N
 
 def _check_opens(config: Config, registry: Registry) -> None:
     """Opens contracts, maps and stylesheets, so that their errors count as an invalid configuration too."""
+    from esb.cli.check import open_components
+
     problems = asyncio.run(open_components(config, registry))
     if problems:
         raise CommandError("\n".join(str(problem) for problem in problems), 2)

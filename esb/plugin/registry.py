@@ -24,6 +24,7 @@ from esb.expressions.suggestions import did_you_mean
 from esb.plugin.interfaces import Component, Kind
 from esb.plugin.local_files import find_plugins, hash_plugin, source_files
 from esb.plugin.local_files import load_file as load_file
+from esb.plugin.on_demand import Components, listed_contributions
 from esb.plugin.reserved_names import RESERVED_NAMES
 from esb.plugin.validation import Contributions, check_hooks, collect_contributions
 
@@ -146,7 +147,7 @@ class _PluginManager(pluggy.PluginManager):
 
 
 def load_plugins(folder: Path | None = None, *, extra: Iterable[object] = ()) -> Registry:
-    """Finds, checks and loads every plugin once.
+    """Finds, checks and loads every plugin once; most shipped ones only when they are used (`on_demand.py`).
 
     A plugin of the folder or of an entry point that breaks a rule is left out with its reason. A route that needs it
     gets an error with its name, and the others run. Two plugins that define the same name are both left out, since the
@@ -156,10 +157,14 @@ def load_plugins(folder: Path | None = None, *, extra: Iterable[object] = ()) ->
     manager = _PluginManager("esb")
     manager.add_hookspecs(esb.plugin.hookspecs)
     candidates = list(_with_unique_names(_candidates(folder, extra)))
-    found = {item.name: _register(manager, item) for item in candidates}
-    contributions = {item.name: Contributions() for item in candidates if not found[item.name].refused}
+    listed = listed_contributions()
+    found = {
+        item.name: PluginFile(name=item.name, file=item.file) if item.name in listed else _register(manager, item)
+        for item in candidates
+    }
+    contributions = {name: listed.get(name, Contributions()) for name, item in found.items() if not item.refused}
     for item in candidates:
-        if item.name in contributions:
+        if item.name in contributions and item.name not in listed:
             try:
                 _collect(manager, item, contributions)
             except ConfigError as error:
@@ -176,7 +181,7 @@ def load_plugins(folder: Path | None = None, *, extra: Iterable[object] = ()) ->
         found[item.name] = _refused_file(item, (problem,), contributions.pop(item.name))
     found = {name: replace(item, replaces=replaced[name]) for name, item in found.items()}
     return Registry(
-        components={key: one for offer in contributions.values() for key, one in offer.components.items()},
+        components=Components({key: one for offer in contributions.values() for key, one in offer.components.items()}),
         functions={name: one for offer in contributions.values() for name, one in offer.functions.items()},
         modules={
             item.name: manager.get_plugin(item.name)

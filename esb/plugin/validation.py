@@ -20,13 +20,16 @@ HOOK_KINDS: Mapping[str, Kind] = {
     "esb_targets": "target",
 }
 FUNCTIONS_HOOK = "esb_functions"
-_CHOICES = {field: get_args(get_type_hints(Component)[field]) for field in ("idempotent", "placement")}
+_CHOICES = {
+    name: get_args(hint) for name, hint in get_type_hints(Component).items() if name in ("idempotent", "placement")
+}
 
 
 class Contributions(Struct):
-    """The components and functions of one plugin. `api` is the plugin API that its components declare."""
+    """The components and functions of one plugin. `api` is the plugin API that its components declare. The name of
+    a module stands for a component that is not imported yet."""
 
-    components: dict[tuple[Kind, str], Component[Any]] = {}
+    components: dict[tuple[Kind, str], Component[Any] | str] = {}
     functions: dict[str, Callable[..., Any]] = {}
     api: int | None = None
 

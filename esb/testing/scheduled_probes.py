@@ -12,8 +12,6 @@ from esb.errors import EsbError, describe
 from esb.routing.component_services import Health
 from esb.routing.probe_mark import ProbeResult
 from esb.runtime.bus import Bus
-from esb.testing.config_tests.live import run_live_test
-from esb.testing.config_tests.run_one import given_body
 
 log = logging.getLogger("esb.probes")
 
@@ -62,6 +60,9 @@ def _next_run(probe: ProbeSpec, now: float) -> float:
 
 async def _run_probe(bus: Bus, probe: ProbeSpec) -> None:
     """Runs one probe. A failure is logged once, until the probe succeeds again."""
+    from esb.testing.config_tests.live import run_live_test
+    from esb.testing.config_tests.run_one import given_body
+
     previous, name = bus.probes.get(probe.name), f"probe.{probe.name}"
     try:
         failures = await run_live_test(bus, probe, await asyncio.to_thread(given_body, bus.config, probe), probe.to)

@@ -2,20 +2,34 @@
 
 from __future__ import annotations
 
+import inspect
 import json
 from pathlib import Path
 
 import aiohttp
+import esb_plugins
+import pytest
 from aiohttp import web
 from certificates import Authority
 from house_process import House
 from nodes import until
 from ports import free_port
 
+from esb.admin.endpoints import ENDPOINTS
+from esb.admin.endpoints.endpoint import LateHandler
+from esb.admin.page.site import PAGES
+from esb.plugin.registry import load_plugins
+
 LARGE_LIBRARIES = {
     "aio_pika", "aioftp", "aiormq", "aiosmtplib", "asyncpg", "asyncssh", "cryptography", "fastavro", "jinja2",
     "jsonschema_rs", "lxml", "opentelemetry", "re2", "rich", "tomlkit", "watchfiles", "xml", "yaml",
     "frozenlist._frozenlist",
+    "httptools", "pamqp", "tarfile",
+}  # fmt: skip
+UNUSED_PARTS = {
+    "esb.admin.page.overview", "esb.admin.replays", "esb.cli.supervisor", "esb.testing.harness",
+    "esb_plugins.adapters.file.source", "esb_plugins.adapters.http.target", "esb_plugins.formats.csv",
+    "esb_plugins.steps.saga",
 }  # fmt: skip
 TABLE = """
 esb = 1
@@ -74,6 +88,26 @@ async def test_a_small_bus_loads_no_large_library_and_its_plugins_still_check_ce
     finally:
         await runner.cleanup()
     found = json.loads(next((tmp_path / "out").glob("[!.]*")).read_text())
-    assert LARGE_LIBRARIES & set(found["modules"]) == set()
+    assert (LARGE_LIBRARIES | UNUSED_PARTS) & set(found["modules"]) == set()
     assert found["certificates"] == 0
     assert found["answers"] == [404, "not trusted"]
+
+
+def test_plugins_on_demand_are_valid_and_have_exactly_the_listed_components(monkeypatch: pytest.MonkeyPatch) -> None:
+    listed, modules = load_plugins(), {f"esb_plugins.{name}" for name in esb_plugins.ON_DEMAND}
+    monkeypatch.setattr(esb_plugins, "ON_DEMAND", {})
+    imported = load_plugins()
+    assert modules <= {plugin.name for plugin in imported.plugins}
+    assert (listed.plugins, listed.yielding) == (imported.plugins, imported.yielding)
+    assert [(key, item.options) for key, item in listed.components.items()] == [
+        (key, item.options) for key, item in imported.components.items()
+    ]
+
+
+def test_every_function_that_is_named_by_a_text_exists_and_takes_its_arguments() -> None:
+    handlers = [item.handler.resolve() for item in ENDPOINTS if isinstance(item.handler, LateHandler)]
+    assert handlers
+    for handler in handlers:
+        assert inspect.iscoroutinefunction(handler) and inspect.signature(handler).bind("control", "request")
+    for page in PAGES:
+        assert inspect.iscoroutinefunction(page.view) and inspect.signature(page.view).bind("visit")

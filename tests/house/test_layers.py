@@ -43,13 +43,15 @@ LIBRARY_OWNERS = {
 }
 
 IMPORTED_LATE = (
+    "esb.admin.workers_api",
     "esb.cluster.nodes.group_node",
     "esb.cluster.nodes.topic_bridge",
     "esb.config.contracts.json_checker",
     "esb.config.contracts.xsd_checker",
     "esb.config.contracts.xsd_converter",
+    "esb.testing.config_tests",
 )
-"""They load a large library, and so are imported when a configuration needs them."""
+"""They load a large library or many modules, and so are imported when a configuration needs them."""
 
 
 def module_name(path: Path) -> str:

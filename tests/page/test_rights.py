@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import base64
-import importlib
 import json
 import re
 from collections.abc import AsyncIterator, Iterator
@@ -23,7 +22,7 @@ from esb import Reply
 from esb.admin.access import ROLES, Principal
 from esb.admin.endpoints import ENDPOINTS, Endpoint
 from esb.admin.page.live import LivePages
-from esb.admin.page.site import PAGE_MODULES
+from esb.admin.page.site import PAGES
 from esb.admin.page.visit import Site
 from esb.admin.payload_audit import describe_view
 from esb.admin.quoted_values import hide_quoted
@@ -47,7 +46,6 @@ cases = [{ name = "known", when = 'body.text != "" && body.known', to = ["erp"] 
 CONTRACT = json.dumps({"properties": {"qty": {"type": "integer"}}})
 MARK = "Zaunkoenig"
 """Stands in every body, header and answer."""
-PAGES = [page for name in PAGE_MODULES for page in importlib.import_module(f"esb.admin.page.{name}").PAGES]
 ADMIN_ONLY = {
     "/backup", "/drain", "/apply", "/approve", "/reload", "/rollback", "/replan", "/canary/start", "/canary/undo",
     "/canary/promote", "/nodes/forget",

@@ -24,7 +24,6 @@ from esb.admin.alerts.trends import Trends
 from esb.admin.cluster_query import ClusterQuery, find_endpoint
 from esb.admin.http_api import create_control_bus
 from esb.admin.serializers import to_plain
-from esb.admin.workers_api import WorkersClient
 from esb.clock import sleep_or_event
 from esb.cluster.rabbitmq.interfaces import Disconnected
 from esb.config.model import Config
@@ -70,6 +69,8 @@ def group_reader(bus: Bus) -> ReadGroup:
         if workers.own_folder is None or bus.cluster.node.is_clustered:
             _, response = await nodes.query(find_endpoint("GET", path), {})
         else:
+            from esb.admin.workers_api import WorkersClient
+
             numbers = {*range(1, workers.count + 1), *await asyncio.to_thread(find_stores, workers.folder)}
             sockets = {str(number): worker_folder(workers.folder, number) / SOCKET_NAME for number in sorted(numbers)}
             _, response = await WorkersClient(sockets).request("GET", path)

@@ -13,8 +13,7 @@ from esb.admin.config_versions import (
     replan_deliveries,
     roll_back_config,
 )
-from esb.admin.config_view import compare_earlier, show_config, show_config_text, show_route, show_target
-from esb.admin.endpoints.endpoint import Endpoint, Parameter
+from esb.admin.endpoints.endpoint import Endpoint, LateHandler, Parameter
 from esb.admin.endpoints.parameters import (
     ACTOR_FIELDS,
     COUNT,
@@ -24,7 +23,6 @@ from esb.admin.endpoints.parameters import (
     TEXT_MAP,
     body_parameters,
 )
-from esb.admin.plan_process import show_plan
 from esb.admin.shadow_comparison import list_comparisons, reset_comparison
 
 CONFIGURATION_ENDPOINTS: Final = (
@@ -32,7 +30,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         method="GET",
         path="/config",
         about="The running configuration: its hash, its files, and the rules for changing it",
-        handler=show_config,
+        handler=LateHandler("config_view:show_config"),
         is_local=True,
     ),
     Endpoint(
@@ -40,7 +38,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         path="/config/text",
         role="admin",
         about="The running configuration with all defaults and the origin of each value, masked",
-        handler=show_config_text,
+        handler=LateHandler("config_view:show_config_text"),
         parameters=(Parameter("filter", "query", TEXT), Parameter("offset", "query", {"type": "integer"}), LIMIT),
         is_local=True,
     ),
@@ -48,7 +46,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         method="GET",
         path="/config/route",
         about="Sources, steps, cases and settings of a running route",
-        handler=show_route,
+        handler=LateHandler("config_view:show_route"),
         parameters=(NAME,),
         is_local=True,
     ),
@@ -56,7 +54,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         method="GET",
         path="/config/target",
         about="Address, steps, routes and settings of a running target",
-        handler=show_target,
+        handler=LateHandler("config_view:show_target"),
         parameters=(NAME,),
         is_local=True,
     ),
@@ -65,7 +63,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         path="/config/earlier",
         role="admin",
         about="What a rollback to the configuration with this hash would change",
-        handler=compare_earlier,
+        handler=LateHandler("config_view:compare_earlier"),
         parameters=(Parameter("table", "query", TEXT, True),),
         is_local=True,
     ),
@@ -76,7 +74,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         payloads="partly",
         payload_field="details",
         about="What the configuration on disk would change; move is OLD=NEW, several with commas between them",
-        handler=show_plan,
+        handler=LateHandler("plan_process:show_plan"),
         parameters=(Parameter("last", "query", COUNT), Parameter("move", "query", TEXT)),
         is_local=True,
     ),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Mapping
+from pkgutil import resolve_name
 from typing import Any, Literal
 
 from msgspec import Struct
@@ -14,6 +15,20 @@ from esb.admin.request_parsing import BadRequest, NotFound, check_unicode
 from esb.config.model import Role
 
 Handler = Callable[[ControlBus, Mapping[str, Any]], Awaitable[Any]]
+
+
+class LateHandler(Struct, frozen=True):
+    """The handler `MODULE:FUNCTION` in `esb.admin`, imported at its first request. For one that needs many modules, but
+    not for those that watch, back up or stop a bus: they must work after a new version was installed over it."""
+
+    function: str
+
+    def resolve(self) -> Handler:
+        handler: Handler = resolve_name(f"esb.admin.{self.function}")
+        return handler
+
+    def __call__(self, control: ControlBus, request: Mapping[str, Any]) -> Awaitable[Any]:
+        return self.resolve()(control, request)
 
 
 class Parameter(Struct, frozen=True):

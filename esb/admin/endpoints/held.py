@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.dead_letter_commands import DeadLetterCommands
-from esb.admin.endpoints.endpoint import Endpoint, Handler, Parameter
+from esb.admin.endpoints.endpoint import Endpoint, Handler, LateHandler, Parameter
 from esb.admin.endpoints.parameters import (
     ACTOR_FIELDS,
     LIMIT,
@@ -17,7 +17,6 @@ from esb.admin.endpoints.parameters import (
     WITH_BODY,
     body_parameters,
 )
-from esb.admin.replays import list_replays, preview_replay, show_replay, start_replay, stop_replay
 from esb.admin.request_parsing import KINDS
 
 _KIND: Final = Parameter("kind", "path", {"type": "string", "enum": list(KINDS)}, True)
@@ -127,7 +126,7 @@ HELD_ENDPOINTS: Final = (
         method="GET",
         path="/held/{kind}/preview",
         about="What a replay would send now; nothing is changed",
-        handler=preview_replay,
+        handler=LateHandler("replays:preview_replay"),
         payloads="partly",
         parameters=(_KIND, LIMIT, *_SELECTION_PARAMETERS, Parameter("through", "query", TEXT)),
     ),
@@ -135,7 +134,7 @@ HELD_ENDPOINTS: Final = (
         method="POST",
         path="/replays",
         about="Starts a replay at a rate, slowly at first; the same name starts it only once",
-        handler=start_replay,
+        handler=LateHandler("replays:start_replay"),
         parameters=body_parameters(
             name=(TEXT, True),
             kind=({"type": "string", "enum": [*KINDS, "delivered"]}, True),
@@ -144,19 +143,24 @@ HELD_ENDPOINTS: Final = (
             **ACTOR_FIELDS,
         ),
     ),
-    Endpoint(method="GET", path="/replays", about="The replays with their progress", handler=list_replays),
+    Endpoint(
+        method="GET",
+        path="/replays",
+        about="The replays with their progress",
+        handler=LateHandler("replays:list_replays"),
+    ),
     Endpoint(
         method="GET",
         path="/replays/{name}",
         about="The progress of one replay",
-        handler=show_replay,
+        handler=LateHandler("replays:show_replay"),
         parameters=(Parameter("name", "path", TEXT, True),),
     ),
     Endpoint(
         method="POST",
         path="/replays/{name}/stop",
         about="Stops a replay; what was sent is still delivered",
-        handler=stop_replay,
+        handler=LateHandler("replays:stop_replay"),
         parameters=(Parameter("name", "path", TEXT, True), *body_parameters(**ACTOR_FIELDS)),
     ),
     Endpoint(

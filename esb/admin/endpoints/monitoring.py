@@ -8,7 +8,7 @@ from esb.admin.alerts.api import list_alerts, send_test
 from esb.admin.alerts.figures import read_figures
 from esb.admin.control_bus import ControlBus
 from esb.admin.data_quality import accept_drift, score_routes
-from esb.admin.endpoints.endpoint import Endpoint, Parameter
+from esb.admin.endpoints.endpoint import Endpoint, LateHandler, Parameter
 from esb.admin.endpoints.parameters import (
     ACTOR_FIELDS,
     COUNT,
@@ -20,7 +20,6 @@ from esb.admin.endpoints.parameters import (
     body_parameters,
 )
 from esb.admin.part_activity import show_activity
-from esb.admin.period_report import report_period
 from esb.admin.recent_log import LEVELS, list_log_lines
 from esb.admin.system_view import show_system
 from esb.admin.traffic import read_graph, read_traffic
@@ -61,7 +60,7 @@ MONITORING_ENDPOINTS: Final = (
         method="GET",
         path="/report",
         about="Volume, failures, causes, delays and cases since a time or a duration",
-        handler=report_period,
+        handler=LateHandler("period_report:report_period"),
         parameters=(Parameter("since", "query", TEXT),),
     ),
     Endpoint(

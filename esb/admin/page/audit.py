@@ -10,7 +10,7 @@ from aiohttp import web
 from esb.admin.page.formats import to_seconds
 from esb.admin.page.rendering import command, url
 from esb.admin.page.time_fields import with_offset
-from esb.admin.page.visit import Page, Visit
+from esb.admin.page.visit import Visit
 from esb.admin.serializers import format_time
 from esb.message.ids import UID_PATTERN
 
@@ -65,6 +65,3 @@ async def show_audit(visit: Visit) -> web.Response:
         is_first=not before,
         line=command("actions", *(word for name, value in filters.items() if value for word in (_FLAGS[name], value))),
     )
-
-
-PAGES = (Page("GET", "/ui/audit", show_audit, is_live=True),)

@@ -9,7 +9,7 @@ from aiohttp import web
 from esb.admin.page.figures import filter_rows
 from esb.admin.page.map_layout import COLUMNS, WIDTH, draw_map
 from esb.admin.page.overview import parse_paging, read_overview
-from esb.admin.page.visit import Page, Visit
+from esb.admin.page.visit import Visit
 
 ROUTES_OF_PAGE: Final = 30
 
@@ -26,6 +26,3 @@ async def show_map(visit: Visit) -> web.Response:
         "map.html", drawing=drawing, width=WIDTH, columns=COLUMNS, text=text, paging=paging, count=len(routes),
         problems=[item for item in overview.problems if item.stops_bus], status=overview.status,
     )  # fmt: skip
-
-
-PAGES = (Page("GET", "/ui/map", show_map, is_live=True),)

@@ -12,7 +12,7 @@ from esb.admin.config_plan import IMPACT_WORDS, MAX_SHOWN, describe_impact, desc
 from esb.admin.page.formats import format_count
 from esb.admin.page.overview import parse_paging, read_problems_of
 from esb.admin.page.rendering import command, url
-from esb.admin.page.visit import Notice, Page, Refused, Visit
+from esb.admin.page.visit import Notice, Refused, Visit
 from esb.admin.request_parsing import BadRequest
 
 HISTORY_ROWS: Final = 50
@@ -134,14 +134,3 @@ def _describe_change(response: Mapping[str, Any], line: str) -> Notice:
     ]
     text = f"Configuration {response['table'][:12]} is running; the one before was {response['before'][:12]}."
     return Notice("attention" if remarks else "ok", text, line, "\n".join(remarks))
-
-
-PAGES = (
-    Page("GET", "/ui/config", show_running),
-    Page("GET", "/ui/config/text", show_text),
-    Page("GET", "/ui/config/plan", show_plan),
-    Page("POST", "/ui/config/apply", apply),
-    Page("POST", "/ui/config/approve", approve),
-    Page("GET", "/ui/config/rollback/{table}", show_rollback),
-    Page("POST", "/ui/config/rollback/{table}", roll_back),
-)

@@ -10,7 +10,7 @@ from aiohttp import web
 from esb.admin.page.formats import format_count
 from esb.admin.page.held_selection import TITLES, HeldSelection, read_selection
 from esb.admin.page.rendering import url
-from esb.admin.page.visit import Notice, Page, Visit
+from esb.admin.page.visit import Notice, Visit
 from esb.admin.request_parsing import BadRequest
 
 MAX_SHOWN: Final = 50
@@ -88,11 +88,3 @@ def _report(visit: Visit, selection: HeldSelection, found: Any, done: str, comma
     if missing := ", ".join(member["name"] for member in found.get("absent", ())):
         notice = Notice("attention", f"{notice.text} No answer from {missing}: items there may be unchanged.")
     return visit.redirect(url("/ui/held", selection.kind), notice)
-
-
-PAGES: Final = (
-    Page("GET", "/ui/held/{kind}", show_held),
-    Page("POST", "/ui/held/{kind}/release", release),
-    Page("POST", "/ui/held/{kind}/discard", discard),
-    Page("POST", "/ui/held/{kind}/waive", waive),
-)

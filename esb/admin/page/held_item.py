@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Any
 
 from aiohttp import web
 from msgspec import Struct
@@ -13,7 +13,7 @@ from esb.admin.body_editing import MAX_EDITED_BYTES, decode_body, fingerprint
 from esb.admin.dead_letter_details import release_body
 from esb.admin.page.held_selection import parse_held
 from esb.admin.page.rendering import url
-from esb.admin.page.visit import Notice, Page, Refused, Visit
+from esb.admin.page.visit import Notice, Refused, Visit
 from esb.admin.request_parsing import BadRequest
 from esb.admin.serializers import body_bytes
 
@@ -103,10 +103,3 @@ def _open_editor(body: Mapping[str, Any] | None, encoding: str) -> Editor:
     except BadRequest as error:
         return Editor(obstacle=str(error))
     return Editor(editable.text, fingerprint(content), editable.encoding)
-
-
-PAGES: Final = (
-    Page("GET", "/ui/held/{kind}/item/{id}", show_item),
-    Page("POST", "/ui/held/{kind}/item/{id}/unmask", unmask),
-    Page("POST", "/ui/held/{kind}/item/{id}/fix", fix),
-)

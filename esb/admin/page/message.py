@@ -12,7 +12,7 @@ from esb.admin.message_words import format_case, format_decision, format_outcome
 from esb.admin.next_steps import class_of_code
 from esb.admin.page.rendering import url
 from esb.admin.page.timeline import list_events
-from esb.admin.page.visit import Notice, Page, Refused, Visit
+from esb.admin.page.visit import Notice, Refused, Visit
 from esb.admin.step_view import MAX_BODY_CHARS
 
 MAX_RERUN_BYTES: Final = 256_000
@@ -100,6 +100,3 @@ def _differing_targets(message: Any, explained: Any) -> list[str]:
         if item["sent"] and item["sent"]["body"] and not item["sent"]["body"].get("masked") and item["target"] in made
         if item["sent"]["body"].get("text") not in made[item["target"]]
     ]
-
-
-PAGES = (Page("GET", "/ui/messages/{id}", show_message), Page("POST", "/ui/messages/{id}", show_unmasked))

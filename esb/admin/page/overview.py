@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from esb.admin.page.figures import Overview, build_overview, filter_rows
 from esb.admin.page.problems import Problem, list_problems
-from esb.admin.page.visit import Page, Visit
+from esb.admin.page.visit import Visit
 from esb.admin.request_parsing import KINDS
 
 ROWS_OF_PAGE: Final = 50
@@ -77,6 +77,3 @@ async def show_overview(visit: Visit) -> web.Response:
         route_page=parse_paging(query.get("routes", ""), len(routes), ROWS_OF_PAGE),
         target_page=parse_paging(query.get("targets", ""), len(targets), ROWS_OF_PAGE),
     )  # fmt: skip
-
-
-PAGES = (Page("GET", "/", show_overview, is_live=True),)

@@ -11,7 +11,7 @@ from aiohttp import web
 
 from esb.admin.message_words import format_outcome
 from esb.admin.page.rendering import command
-from esb.admin.page.visit import Notice, Page, Refused, Visit
+from esb.admin.page.visit import Notice, Refused, Visit
 from esb.admin.playground import MAX_PASTED_BYTES
 from esb.message.header_lines import parse_header_lines
 
@@ -52,6 +52,3 @@ async def _render(visit: Visit, form: Mapping[str, str], **values: Any) -> web.R
     typed = {name: form.get(name, "") for name in ("route", "body", "name", "headers")}
     usual = {"result": None, "same_command": command("explain", typed["route"] or "ROUTE", "FILE", "--steps")}
     return visit.render("playground.html", routes=routes, typed=typed, **usual | values)
-
-
-PAGES = (Page("GET", "/ui/playground", show_playground), Page("POST", "/ui/playground", try_message))

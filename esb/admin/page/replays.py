@@ -10,7 +10,7 @@ from aiohttp import web
 
 from esb.admin.page.held_selection import TITLES, HeldSelection, read_selection
 from esb.admin.page.rendering import command, url
-from esb.admin.page.visit import Notice, Page, Refused, Visit
+from esb.admin.page.visit import Notice, Refused, Visit
 from esb.admin.replay_trials import DEFAULT_WAIT
 
 PAGE_RATE: Final = "10/s"
@@ -76,12 +76,3 @@ async def stop(visit: Visit) -> web.Response:
     else:
         notice = Notice("info", "The replay had ended before.")
     return visit.redirect(url("/ui/replays", name), notice)
-
-
-PAGES: Final = (
-    Page("GET", "/ui/held/{kind}/replay", show_dry_run),
-    Page("POST", "/ui/held/{kind}/replay", start),
-    Page("GET", "/ui/replays", list_replays, is_live=True),
-    Page("GET", "/ui/replays/{name}", show_replay, is_live=True),
-    Page("POST", "/ui/replays/{name}/stop", stop),
-)

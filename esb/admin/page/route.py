@@ -8,7 +8,7 @@ from typing import Any, Final
 from aiohttp import web
 
 from esb.admin.page.parts import pause_part, read_part, resume_part
-from esb.admin.page.visit import Page, Visit
+from esb.admin.page.visit import Visit
 
 RECENT_MESSAGES: Final = 10
 
@@ -27,10 +27,3 @@ async def pause(visit: Visit) -> web.Response:
 
 async def resume(visit: Visit) -> web.Response:
     return await resume_part(visit, "route")
-
-
-PAGES = (
-    Page("GET", "/ui/routes/{name}", show_route, is_live=True),
-    Page("POST", "/ui/routes/{name}/pause", pause),
-    Page("POST", "/ui/routes/{name}/resume", resume),
-)

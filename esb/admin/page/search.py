@@ -9,7 +9,7 @@ from aiohttp import web
 
 from esb.admin.page.rendering import command, url
 from esb.admin.page.time_fields import as_local, with_offset
-from esb.admin.page.visit import Notice, Page, Refused, Visit
+from esb.admin.page.visit import Notice, Refused, Visit
 from esb.admin.search import SEARCH_STATES, single_hit
 
 _CRITERIA: Final = ("q", "route", "target", "state", "since", "until")
@@ -54,6 +54,3 @@ def _search_command(criteria: Mapping[str, str]) -> str:
     options = [word for name in _CRITERIA[1:] if criteria[name] for word in (f"--{name}", criteria[name])]
     text = criteria["q"]
     return command("messages", "search", *([*options, "--", text] if text.startswith("-") else [text, *options]))
-
-
-PAGES = (Page("GET", "/ui/messages", show_search),)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import importlib
 import mimetypes
 from typing import Final
 
@@ -16,20 +15,45 @@ from esb.admin.page.visit import Page, Refused, Site, Visit
 from esb.admin.problem_responses import error_response
 from esb.errors import EsbError
 
-PAGE_MODULES: Final = (
-    "overview",
-    "bus_map",
-    "search",
-    "message",
-    "playground",
-    "held", "held_item", "replays",
-    "route",
-    "target",
-    "configuration",
-    "system",
-    "audit",
-)  # fmt: skip
-"""The modules of this package that have `PAGES`."""
+PAGES: Final = (
+    Page("GET", "/", "overview:show_overview", is_live=True),
+    Page("GET", "/ui/map", "bus_map:show_map", is_live=True),
+    Page("GET", "/ui/messages", "search:show_search"),
+    Page("GET", "/ui/messages/{id}", "message:show_message"),
+    Page("POST", "/ui/messages/{id}", "message:show_unmasked"),
+    Page("GET", "/ui/playground", "playground:show_playground"),
+    Page("POST", "/ui/playground", "playground:try_message"),
+    Page("GET", "/ui/held/{kind}", "held:show_held"),
+    Page("POST", "/ui/held/{kind}/release", "held:release"),
+    Page("POST", "/ui/held/{kind}/discard", "held:discard"),
+    Page("POST", "/ui/held/{kind}/waive", "held:waive"),
+    Page("GET", "/ui/held/{kind}/item/{id}", "held_item:show_item"),
+    Page("POST", "/ui/held/{kind}/item/{id}/unmask", "held_item:unmask"),
+    Page("POST", "/ui/held/{kind}/item/{id}/fix", "held_item:fix"),
+    Page("GET", "/ui/held/{kind}/replay", "replays:show_dry_run"),
+    Page("POST", "/ui/held/{kind}/replay", "replays:start"),
+    Page("GET", "/ui/replays", "replays:list_replays", is_live=True),
+    Page("GET", "/ui/replays/{name}", "replays:show_replay", is_live=True),
+    Page("POST", "/ui/replays/{name}/stop", "replays:stop"),
+    Page("GET", "/ui/routes/{name}", "route:show_route", is_live=True),
+    Page("POST", "/ui/routes/{name}/pause", "route:pause"),
+    Page("POST", "/ui/routes/{name}/resume", "route:resume"),
+    Page("GET", "/ui/targets/{name}", "target:show_target", is_live=True),
+    Page("POST", "/ui/targets/{name}/pause", "target:pause"),
+    Page("POST", "/ui/targets/{name}/resume", "target:resume"),
+    Page("POST", "/ui/targets/{name}/now", "target:retry_now"),
+    Page("POST", "/ui/targets/{name}/probe", "target:probe"),
+    Page("GET", "/ui/config", "configuration:show_running"),
+    Page("GET", "/ui/config/text", "configuration:show_text"),
+    Page("GET", "/ui/config/plan", "configuration:show_plan"),
+    Page("POST", "/ui/config/apply", "configuration:apply"),
+    Page("POST", "/ui/config/approve", "configuration:approve"),
+    Page("GET", "/ui/config/rollback/{table}", "configuration:show_rollback"),
+    Page("POST", "/ui/config/rollback/{table}", "configuration:roll_back"),
+    Page("GET", "/ui/system", "system:show_system"),
+    Page("GET", "/ui/system/log", "system:show_log"),
+    Page("GET", "/ui/audit", "audit:show_audit", is_live=True),
+)
 RETRY_S: Final = 2
 _HEADINGS: Final = {403: "Not allowed", 404: "Not found", 503: "The bus is not ready"}
 
@@ -38,9 +62,8 @@ def add_pages(app: web.Application, site: Site) -> None:
     """Adds all pages and their static files to an application."""
     live = LivePages(site)
     app.on_shutdown.append(live.close)
-    for name in PAGE_MODULES:
-        for page in importlib.import_module(f"esb.admin.page.{name}").PAGES:
-            app.router.add_route(page.method, page.path, _handler(site, page, live))
+    for page in PAGES:
+        app.router.add_route(page.method, page.path, _handler(site, page, live))
     app.router.add_get(STATIC_PATH + "{name}", _serve_static)
     app.router.add_get("/style.css", _serve_static)  # its address in earlier versions
 

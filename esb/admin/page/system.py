@@ -8,7 +8,7 @@ from typing import Final
 from aiohttp import web
 
 from esb.admin.page.overview import read_problems_of
-from esb.admin.page.visit import Page, Visit
+from esb.admin.page.visit import Visit
 from esb.admin.recent_log import MAX_LINES
 
 SHIPPED_PREFIX: Final = "esb_plugins."
@@ -35,6 +35,3 @@ async def show_log(visit: Visit) -> web.Response:
     found = await visit.get("/log", level=level, limit=MAX_LINES)
     lines = [item for item in found["log"] if text.casefold() in f"{item['logger']} {item['text']}".casefold()]
     return visit.render("log.html", found=found, lines=lines, level=level, text=text)
-
-
-PAGES = (Page("GET", "/ui/system", show_system), Page("GET", "/ui/system/log", show_log))

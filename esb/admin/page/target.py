@@ -11,7 +11,7 @@ from aiohttp import web
 from esb.admin.page.formats import format_count, format_duration, format_number
 from esb.admin.page.parts import done, part_url, pause_part, read_part, resume_part
 from esb.admin.page.rendering import command
-from esb.admin.page.visit import Notice, Page, Visit
+from esb.admin.page.visit import Notice, Visit
 
 SHOWN_ROWS: Final = 10
 
@@ -74,12 +74,3 @@ async def probe(visit: Visit) -> web.Response:
     else:
         notice = Notice("failing", f"The probe of target {name} failed.", line, response["said"])
     return visit.redirect(part_url("target", name), notice)
-
-
-PAGES = (
-    Page("GET", "/ui/targets/{name}", show_target, is_live=True),
-    Page("POST", "/ui/targets/{name}/pause", pause),
-    Page("POST", "/ui/targets/{name}/resume", resume),
-    Page("POST", "/ui/targets/{name}/now", retry_now),
-    Page("POST", "/ui/targets/{name}/probe", probe),
-)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import secrets
 from collections.abc import Awaitable, Callable, Mapping
 from datetime import tzinfo
+from pkgutil import resolve_name
 from typing import Any, Final, Literal
 
 from aiohttp import web
@@ -131,9 +132,16 @@ View = Callable[[Visit], Awaitable[web.Response]]
 
 
 class Page(Struct, frozen=True):
-    """One address. The elements with `data-live` of a live page are kept up to date in the browser."""
+    """One address. `function` is `MODULE:FUNCTION` in this package. The elements with `data-live` of a live page are
+    kept up to date in the browser."""
 
     method: Literal["GET", "POST"]
     path: str
-    view: View
+    function: str
     is_live: bool = False
+
+    @property
+    def view(self) -> View:
+        """The function that makes the response. Its module is imported now: most buses show few pages."""
+        view: View = resolve_name(f"esb.admin.page.{self.function}")
+        return view

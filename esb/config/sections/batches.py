@@ -31,8 +31,10 @@ def read_batch(context: ParseContext, value: Mapping[str, Any], place: Place) ->
     if found is not None and found.wait > MAX_WAIT_S:
         hint = f"write at most {MAX_WAIT_S}s, or use a gather step in the route"
         context.report_invalid((*here, "wait"), f"wait is too long: {found.wait}", hint)
+    if found is None or found.form in BATCH_FORMS:
+        return found
     forms = [*BATCH_FORMS, *context.components.envelope_formats()]
-    if found is not None and found.form not in forms:
+    if found.form not in forms:
         context.report_invalid(
             (*here, "as"), f'a batch cannot be sent as "{found.form}"', suggest_word(found.form, forms)
         )

@@ -38,9 +38,9 @@ class ComponentReader:
     def __init__(self, registry: Registry, diagnostics: Diagnostics) -> None:
         self._registry = registry
         self._diagnostics = diagnostics
-        self._known: dict[Kind, dict[str, Component[Any]]] = {kind: {} for kind in RESERVED_KEYS}  # type: ignore[misc]
-        for (kind, name), component in registry.components.items():
-            self._known[kind][name] = component
+        self._known: dict[Kind, list[str]] = {kind: [] for kind in RESERVED_KEYS}  # type: ignore[misc]
+        for kind, name in registry.components:
+            self._known[kind].append(name)
         self.codecs: list[tuple[Place, ParsedComponent]] = []
 
     def read(self, kind: Kind, value: Mapping[str, Any], place: Place) -> ParsedComponent | None:
@@ -62,15 +62,15 @@ class ComponentReader:
         return ParsedComponent(component, result, common)
 
     def _select_component(self, kind: Kind, value: Mapping[str, Any], place: Place) -> Component[Any] | None:
-        known = self._known[kind]
-        named = [key for key in value if key in known]
+        known = self._registry.components
+        named = [key for key in value if (kind, key) in known]
         if len(named) > 1:
             # A component's name may also be an option of another: the one whose options cover the rest is meant.
-            named = [key for key in named if self._accepts_keys(known[key], kind, value)] or named
-            fitting = (key for key in named if self._accepts_keys(known[key], kind, value))
+            named = [key for key in named if self._accepts_keys(known[kind, key], kind, value)] or named
+            fitting = (key for key in named if self._accepts_keys(known[kind, key], kind, value))
             named = [key for key in fitting if f"{kind} {key}" not in self._registry.yielding] or named
         if len(named) == 1:
-            component = known[named[0]]
+            component = known[kind, named[0]]
             return component if self._check_installed(component, (*place, component.name)) else None
         if named:
             message = " and ".join(f'"{name}"' for name in named)
@@ -81,7 +81,10 @@ class ComponentReader:
 
     def _accepts_keys(self, component: Component[Any], kind: Kind, value: Mapping[str, Any]) -> bool:
         accepted = keys.struct_keys(component.options) | {component.name} | RESERVED_KEYS[kind]
-        if _CODEC_OPTIONS in accepted and (codec := self._known["codec"].get(str(value[component.name]))) is not None:
+        if (
+            _CODEC_OPTIONS in accepted
+            and (codec := self._registry.get("codec", str(value[component.name]))) is not None
+        ):
             accepted |= keys.struct_keys(codec.options)
         return set(value) <= accepted
 
@@ -125,7 +128,7 @@ class ComponentReader:
 
     def envelope_formats(self) -> list[str]:
         """The names of the formats that join several bodies in one envelope, sorted."""
-        return sorted(name for name, codec in self._known["codec"].items() if codec.joins)
+        return sorted(name for name in self._known["codec"] if self._registry.components["codec", name].joins)
 
     def _check_installed(self, component: Component[Any], place: Place, also: Mapping[str, str] = {}) -> bool:
         """Whether the packages that the component needs are installed. Reports a missing one with the command that
@@ -152,7 +155,7 @@ class ComponentReader:
         own = keys.struct_keys(component.options) - {_CODEC_OPTIONS}
         rest = {key: item for key, item in options.items() if key not in own}
         name = options[component.main]
-        codec = self._known["codec"].get(name) if isinstance(name, str) else None
+        codec = self._registry.get("codec", name) if isinstance(name, str) else None
         if codec is None:
             message, here = f'{message_prefix(place)}no format named "{name}"', (*place, component.name)
             left_out = self._registry.refused_plugin(name) if isinstance(name, str) else None

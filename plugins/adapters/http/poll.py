@@ -1,4 +1,6 @@
-"""The source `poll`: polls an HTTP API. poller.py sends the requests."""
+"""The source `poll`: polls an HTTP API. poller.py sends the requests.
+
+The client is imported when it is needed, because this module is loaded with the source `http` too."""
 
 from __future__ import annotations
 
@@ -7,16 +9,16 @@ from contextlib import asynccontextmanager
 from functools import partial
 from typing import Final
 
-from esb_plugins.adapters.http.client import Client, ClientSettings, post_form
 from esb_plugins.adapters.http.poll_options import HttpPoll, check_options
-from esb_plugins.adapters.http.poll_position import describe_position
-from esb_plugins.adapters.http.poller import HttpPoller
 
-from esb import Component, Context, Sample, lazy_peer
+from esb import Component, Context, Sample, Source, lazy_peer
 
 
 @asynccontextmanager
-async def open_source(options: HttpPoll, context: Context) -> AsyncIterator[HttpPoller]:
+async def open_source(options: HttpPoll, context: Context) -> AsyncIterator[Source]:
+    from esb_plugins.adapters.http.client import Client, ClientSettings, post_form
+    from esb_plugins.adapters.http.poller import HttpPoller
+
     check_options(options)
     ca, cert, key = (
         None if path is None else str(context.folder / path) for path in (options.ca, options.cert, options.key)
@@ -28,6 +30,12 @@ async def open_source(options: HttpPoll, context: Context) -> AsyncIterator[Http
         yield HttpPoller(options, context, client)
 
 
+def _describe_position(options: HttpPoll, checkpoint: bytes | None, reset: bytes | None) -> dict[str, str]:
+    from esb_plugins.adapters.http.poll_position import describe_position
+
+    return describe_position(options, checkpoint, reset)
+
+
 POLL: Final = Component(
     kind="source",
     name="poll",
@@ -36,7 +44,7 @@ POLL: Final = Component(
     main="poll",
     open=open_source,
     check=check_options,
-    position=describe_position,
+    position=_describe_position,
     rereads=lambda options: True,
     placement="one node",
     sample=Sample(

@@ -1,0 +1,49 @@
+"""Imports a shipped plugin when one of its components is used. A bus uses few of them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from functools import cache
+from importlib import import_module
+from typing import Any, Final, cast
+
+from esb.plugin.interfaces import Component, Kind
+from esb.plugin.validation import HOOK_KINDS, PLUGIN_API_VERSION, Contributions
+
+Key = tuple[Kind, str]
+_HOOKS: Final = {kind: hook for hook, kind in HOOK_KINDS.items()}
+
+
+class Components(Mapping[Key, Component[Any]]):
+    """Components by kind and name. In `items` a module's name may stand for one; reading its value imports it."""
+
+    def __init__(self, items: Mapping[Key, Component[Any] | str]) -> None:
+        self._items = items
+
+    def __getitem__(self, key: Key) -> Component[Any]:
+        item = self._items[key]
+        return _load(item, key[0])[key[1]] if isinstance(item, str) else item
+
+    def __contains__(self, key: object) -> bool:
+        return key in self._items
+
+    def __iter__(self) -> Iterator[Key]:
+        return iter(self._items)
+
+    def __len__(self) -> int:
+        return len(self._items)
+
+
+def listed_contributions() -> dict[str, Contributions]:
+    """The contributions of the plugins in `esb_plugins.ON_DEMAND` by module, without importing them."""
+    found = {}
+    for name, components in import_module("esb_plugins").ON_DEMAND.items():
+        module = f"esb_plugins.{name}"
+        keys = [cast("Key", tuple(component.split())) for component in components.split(",")]
+        found[module] = Contributions(dict.fromkeys(keys, module), api=PLUGIN_API_VERSION)
+    return found
+
+
+@cache
+def _load(module: str, kind: Kind) -> dict[str, Component[Any]]:
+    return {component.name: component for component in getattr(import_module(module), _HOOKS[kind])()}
