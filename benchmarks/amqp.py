@@ -19,6 +19,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -26,7 +27,7 @@ from urllib.parse import urlsplit
 import aio_pika
 import uvloop
 from aio_pika.abc import AbstractIncomingMessage
-from esb_plugins.adapters.amqp.client import Client, Login, ReceivedMessage
+from esb_plugins.adapters.amqp.client import Client, Login, ReceivedMessage, publish_frame
 from esb_plugins.adapters.amqp.properties import encode_content_header, encode_short_string
 from pamqp import commands
 
@@ -131,22 +132,23 @@ async def bare_client(url: str, count: int, flight: int) -> float:
     await outgoing.open(login)
     await outgoing.call(commands.Confirm.Select(), commands.Confirm.SelectOk)
     await incoming.call(commands.Basic.Qos(0, flight, False), commands.Basic.QosOk)
-    exchange, key = encode_short_string("exchange", ""), encode_short_string("key", "out")
+    method = publish_frame(encode_short_string("exchange", ""), encode_short_string("key", "out"))
     done = asyncio.Event()
     confirmed = 0
 
     def on_message(message: ReceivedMessage) -> None:
-        def on_confirm(future: asyncio.Future[None]) -> None:
+        def on_confirm(_: asyncio.Future[None]) -> None:
             nonlocal confirmed
-            future.result()
+            if (failure := confirms.outcomes[0]) is not None:
+                raise failure
             incoming.acknowledge(message.tag)
             confirmed += 1
             if confirmed == count:
                 done.set()
 
         header = encode_content_header(len(message.body), message.properties)
-        publish = outgoing.publish(exchange, key, header, message.body, message.properties.message_id)
-        publish.add_done_callback(on_confirm)
+        confirms = outgoing.publish([(method, header, message.body, message.properties.message_id)])
+        confirms.complete.add_done_callback(on_confirm)
 
     incoming.on_message = on_message
     began = time.perf_counter()
@@ -169,7 +171,14 @@ class Counting(Metrics):
 
     def delivered(self, route: str, target: str, seconds: float, waited: float, /) -> None:
         super().delivered(route, target, seconds, waited)
-        self.left -= 1
+        self._count(1)
+
+    def delivered_all(self, route: str, target: str, seconds: float, waited: Sequence[float], /) -> None:
+        super().delivered_all(route, target, seconds, waited)
+        self._count(len(waited))
+
+    def _count(self, count: int) -> None:
+        self.left -= count
         if not self.left:
             self.last.set()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Sequence
 from functools import partial
 from typing import Protocol
 
@@ -21,6 +22,9 @@ class Counters(Protocol):
 
     def delivered(self, route: str, target: str, seconds: float, waited: float, /) -> None: ...
 
+    def delivered_all(self, route: str, target: str, seconds: float, waited: Sequence[float], /) -> None:
+        """Several deliveries of one attempt, each with the time that it has waited."""
+
     def failed(self, route: str, target: str, kind: str, /) -> None: ...
 
     def ended(self, route: str, target: str, state: str, /) -> None: ...
@@ -38,6 +42,8 @@ class NullCounters:
     def refused(self, route: str, code: str, /) -> None: ...
 
     def delivered(self, route: str, target: str, seconds: float, waited: float, /) -> None: ...
+
+    def delivered_all(self, route: str, target: str, seconds: float, waited: Sequence[float], /) -> None: ...
 
     def failed(self, route: str, target: str, kind: str, /) -> None: ...
 
@@ -58,6 +64,7 @@ class QualityCounters(NullCounters):
         self.failed_attempts: Counter[str] = Counter()
         self.accepted = counters.accepted  # type: ignore[method-assign]  # the hot path has no second call
         self.delivered = counters.delivered  # type: ignore[method-assign]
+        self.delivered_all = counters.delivered_all  # type: ignore[method-assign]
         self.ended = counters.ended  # type: ignore[method-assign]
         self.stalled = counters.stalled  # type: ignore[method-assign]
 

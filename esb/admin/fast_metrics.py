@@ -3,6 +3,7 @@ only by the event loop."""
 
 from __future__ import annotations
 
+import os
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
@@ -32,6 +33,16 @@ class Durations:
         self.counts[bisect_left(BUCKETS_S, seconds)] += 1
         self.sum += seconds
 
+    def add_repeated(self, seconds: float, count: int) -> None:
+        self.counts[bisect_left(BUCKETS_S, seconds)] += count
+        self.sum += seconds * count
+
+    def add_all(self, durations: Sequence[float]) -> None:
+        counts = self.counts
+        for seconds in durations:
+            counts[bisect_left(BUCKETS_S, seconds)] += 1
+        self.sum += sum(durations)
+
 
 class DurationMetric(Collector):
     """A histogram. `series` are its durations, by the values of the labels. `counter` are the name and the help of a
@@ -40,15 +51,19 @@ class DurationMetric(Collector):
     def __init__(self, name: str, about: str, labels: Sequence[str], counter: tuple[str, str] | None = None) -> None:
         self._name, self._about, self._labels, self._counter = name, about, labels, counter
         self.series: defaultdict[tuple[str, ...], Durations] = defaultdict(Durations)
+        # prometheus_client reads this variable for its own metrics, and has no public way to ask for it.
+        self._shows_created = os.environ.get("PROMETHEUS_DISABLE_CREATED_SERIES", "").lower() not in ("true", "1", "t")
 
     def collect(self) -> Iterator[Metric]:
         histogram = HistogramMetricFamily(self._name, self._about, labels=self._labels)
         for values, item in list(self.series.items()):
             histogram.add_metric(values, list(zip(_BOUNDS, accumulate(item.counts), strict=True)), item.sum)
-            histogram.add_sample(f"{self._name}_created", dict(zip(self._labels, values, strict=True)), item.created)
+            if self._shows_created:
+                labels = dict(zip(self._labels, values, strict=True))
+                histogram.add_sample(f"{self._name}_created", labels, item.created)
         yield histogram
         if self._counter is not None:
             counter = CounterMetricFamily(*self._counter, labels=self._labels)
             for values, item in list(self.series.items()):
-                counter.add_metric(values, sum(item.counts), item.created)
+                counter.add_metric(values, sum(item.counts), item.created if self._shows_created else None)
             yield counter

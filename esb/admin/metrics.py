@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import datetime
 from time import time
 from typing import Any
@@ -100,6 +100,10 @@ class Metrics:
     def delivered(self, route: str, target: str, seconds: float, waited: float, /) -> None:
         self._delivering.series[route, target].add(seconds)
         self._waiting.series[route, target].add(waited)
+
+    def delivered_all(self, route: str, target: str, seconds: float, waited: Sequence[float], /) -> None:
+        self._delivering.series[route, target].add_repeated(seconds, len(waited))
+        self._waiting.series[route, target].add_all(waited)
 
     def failed(self, route: str, target: str, kind: str, /) -> None:
         self._failed.labels(route, target, kind).inc()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Coroutine
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from typing import Any, TypeVar
 
@@ -62,16 +62,22 @@ class TargetConnection:
             finally:
                 self.target = None
 
-    async def deliver(self, delivery: Delivery, task: asyncio.Task[Any]) -> Receipt | None:
+    def deliver(self, delivery: Delivery, task: asyncio.Task[Any]) -> Awaitable[Receipt | None]:
         """Gives the target one delivery. Raises Unavailable when the target is not open."""
         if self.target is None:
             raise Unavailable("it was closed in the meantime")
-        receipt = await self.call(self.target.deliver(delivery), task, (delivery,))
+        calling = self.call(self.target.deliver(delivery), task, (delivery,))
+        return self._checked(calling) if self._foreign else calling
+
+    async def _checked(self, calling: Awaitable[Receipt | None]) -> Receipt | None:
+        receipt = await calling
         if receipt is not None and not isinstance(receipt, Receipt):
             raise TypeError(f"deliver gave {type(receipt).__name__}, not a Receipt or None")
         return receipt
 
-    async def call(self, calling: Coroutine[Any, Any, T], task: asyncio.Task[Any], deliveries: Sequence[Delivery]) -> T:
+    async def call(
+        self, calling: Coroutine[Any, Any, T], task: asyncio.Task[Any], deliveries: Collection[Delivery]
+    ) -> T:
         """Awaits a call of the adapter in the current `task`. When the timeout ends it, raises MaybeSent, or
         Unavailable if the adapter has sent none of the deliveries."""
         deadline = self._deadlines.start(task)
@@ -88,7 +94,7 @@ class TargetConnection:
         finally:
             deadline.end()
 
-    async def _call_apart(self, calling: Coroutine[Any, Any, T], deliveries: Sequence[Delivery]) -> T:
+    async def _call_apart(self, calling: Coroutine[Any, Any, T], deliveries: Collection[Delivery]) -> T:
         """Awaits a call that may ignore its cancellation. One that is given up may still send its deliveries."""
 
         async def guarded() -> T:

@@ -4,6 +4,7 @@ values from the plan of the message."""
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import partial
 
 from esb.config.model import TargetSpec
 from esb.expressions import TemplateProgram
@@ -14,7 +15,7 @@ from esb.routing.compiled_route import fill_template, iter_templates
 from esb.store import Store
 from esb.store.records import StoredDelivery
 
-_UNTRACED: Mapping[str, str] = {}
+_NO_HEADERS: Mapping[str, str] = {}
 
 
 class NeedsAttention(Exception):
@@ -43,14 +44,20 @@ class DeliveryBuilder:
             path: program.constant for path, (program, _) in programs.items() if program.constant is not None
         }
         self._templates = {path: item for path, item in programs.items() if item[0].constant is None}
+        self._constant_address = self._address_of(self._constants)
 
     def build(self, row: StoredDelivery) -> Delivery:
         """The delivery with the current address of its target. Raises NeedsAttention when the address needs a value
         that was not planned."""
-        store = self._store
-        body_id = row.body_id
-        values = self._values(row)
-        row.exchange = exchange = Exchange(f"{self._kind} {values.get(self._main, self._address)}")
+        if self._templates:
+            values = self._values(row)
+            row.exchange = exchange = Exchange(self._address_of(values), _NO_HEADERS)
+        else:
+            values = self._constants
+            row.exchange = exchange = Exchange(self._constant_address, _NO_HEADERS)
+        load = stream = None
+        if row.content is None:
+            load, stream = partial(self._store.read_body, row.body_id), partial(self._store.stream_body, row.body_id)
         return Delivery(
             id=row.id,
             message_id=row.uid,
@@ -65,16 +72,17 @@ class DeliveryBuilder:
             media_type=row.media,
             head=row.head,
             values=values,
-            exchange=exchange,
-            trace_headers=row.trace_headers or _UNTRACED,
             content=row.content,
-            load=None if row.content is not None else (lambda: store.read_body(body_id)),
-            stream=None if row.content is not None else (lambda: store.stream_body(body_id)),
+            load=load,
+            stream=stream,
+            exchange=exchange,
+            trace_headers=row.trace_headers or _NO_HEADERS,
         )
 
-    def _values(self, row: StoredDelivery) -> Mapping[str, str]:
-        if not self._templates:
-            return self._constants
+    def _address_of(self, values: Mapping[str, str]) -> str:
+        return f"{self._kind} {values.get(self._main, self._address)}"
+
+    def _values(self, row: StoredDelivery) -> dict[str, str]:
         values = dict(self._constants)
         for path, (program, quote) in self._templates.items():
             try:

@@ -19,10 +19,12 @@ Result = Receipt | Exception | None
 
 
 class Batch(Struct, frozen=True):
-    """Deliveries that are tried together, in the order of their rows. `id` is "" when each is a request of its own."""
+    """Deliveries that are tried together, in the order of their rows. `id` is "" when each is a request of its own.
+    `results` are those that are known before the attempt has ended, by the place of their row."""
 
     id: str
     rows: Sequence[StoredDelivery]
+    results: dict[int, Result] = {}
 
 
 class Grouping(Protocol):
@@ -80,7 +82,8 @@ class SingleDeliveries:
         return (await self.sender.send(batch.rows[0], task),)
 
     def failed(self, batch: Batch, error: BaseException, started: float, outcomes: OutcomeWriter) -> None:
-        outcomes.failed(batch.rows[0], error, started)
+        for row in batch.rows:
+            outcomes.failed(row, error, started)
 
     def close(self) -> None:
         """Nothing waits here."""

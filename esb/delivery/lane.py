@@ -19,6 +19,7 @@ from esb.delivery.flow_control import FlowControl, TokenBucket
 from esb.delivery.grouping import Batch, Grouping
 from esb.delivery.lane_context import DeliveryQueue, LaneContext
 from esb.delivery.outcomes import OutcomeWriter
+from esb.delivery.target_limits import UnlimitedSlots
 from esb.errors import DeliveryError, MaybeSent, Unavailable, describe
 from esb.plugin.interfaces import Receipt
 from esb.store.records import StoredDelivery
@@ -57,6 +58,7 @@ class Lane:
         self._context = context
         self._rate_limit = context.limits.token_bucket(spec)
         self._slots = context.limits.slots(spec)
+        self._is_unlimited = spec.limit is None and isinstance(self._slots, UnlimitedSlots)
         self._suspended_retries = TokenBucket(SUSPENDED_RETRIES_PER_S, None, context.clock)
         self._suspects = asyncio.Lock()
         self._under_way = 0
@@ -113,17 +115,20 @@ class Lane:
     async def _work(self) -> None:
         task = asyncio.current_task()
         assert task is not None
-        count = 0
+        count, flow = 0, self.flow
         while True:
-            await self._wait_until_open()
+            if self._draining or flow.pause is not None:
+                await self._wait_until_open()
             batch = await self._grouping.next()
-            if self._draining or not self.flow.admit():
+            if self._draining or not flow.admit():
                 self._requeue(batch)
                 continue
-            if batch.rows[0].crashes < MAX_CRASHES - 1:
-                await self._try_in_turn(batch, task)
-            else:
+            if batch.rows[0].crashes >= MAX_CRASHES - 1:
                 await self._try_alone(batch, task)
+            elif self._is_unlimited and flow.pause is None and not self.settings.expiry_suspended:
+                await self._attempt(batch, task)
+            else:
+                await self._try_in_turn(batch, task)
             count += len(batch.rows)
             if count >= YIELD_AFTER:
                 count = 0
@@ -168,12 +173,7 @@ class Lane:
             if self._draining or self.flow.is_paused:
                 self._requeue(batch)
                 return
-            self._under_way += 1
-            try:
-                await self._attempt(batch, task)
-            finally:
-                self._under_way -= 1
-                self._notify_if_idle()
+            await self._attempt(batch, task)
         finally:
             if slot is not None:
                 self._slots.release(slot)
@@ -181,16 +181,19 @@ class Lane:
     async def _attempt(self, batch: Batch, task: asyncio.Task[Any]) -> None:
         """Sends a batch, and hands the outcome of each of its deliveries to the store."""
         outcomes, started = self.outcomes, self._context.clock.now()
-        batch = self._without_ended(batch, started)
-        if not batch.rows:
-            return
+        for row in batch.rows:
+            if row.expires is not None or row.crashes or row.maybe_received:
+                batch = self._without_ended(batch, started)
+                if not batch.rows:
+                    return
+                break
         outcomes.begin(batch.rows)
+        self._under_way += 1
         try:
             results = await self._grouping.send(batch, task)
         except asyncio.CancelledError:
             if task.cancelling():  # the lane ends or is opened anew
-                for row in batch.rows:
-                    outcomes.interrupted(row)
+                self._interrupt(batch, started)
                 raise
             error = MaybeSent("the target was cancelled by its own library")
             self._grouping.failed(batch, error, started, outcomes)
@@ -198,6 +201,18 @@ class Lane:
             self._grouping.failed(batch, error, started, outcomes)
         else:
             outcomes.answered(batch.rows, results, started)
+        finally:
+            self._under_way -= 1
+            if not self._under_way:
+                self._notify_if_idle()
+
+    def _interrupt(self, batch: Batch, started: float) -> None:
+        """The deliveries that have a result keep it. The target may have the others."""
+        known = sorted(batch.results)
+        self.outcomes.answered([batch.rows[at] for at in known], [batch.results[at] for at in known], started)
+        for at, row in enumerate(batch.rows):
+            if at not in batch.results:
+                self.outcomes.interrupted(row)
 
     def _without_ended(self, batch: Batch, now: float) -> Batch:
         """The deliveries that may be sent. A batch that its target may have already does not expire."""

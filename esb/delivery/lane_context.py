@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import UTC, tzinfo
 from typing import Any, Protocol
 
@@ -28,6 +28,8 @@ class DeliveryCounters(Protocol):
 
     def delivered(self, route: str, target: str, seconds: float, waited: float, /) -> None: ...
 
+    def delivered_all(self, route: str, target: str, seconds: float, waited: Sequence[float], /) -> None: ...
+
     def failed(self, route: str, target: str, kind: str, /) -> None: ...
 
     def ended(self, route: str, target: str, state: str, /) -> None: ...
@@ -38,9 +40,9 @@ class Outcomes(Protocol):
 
     def settle(self, settlement: Settlement, /) -> asyncio.Future[SettlementResult]: ...
 
-    def begin(self, row: StoredDelivery, /) -> int: ...
+    def begin(self, rows: Sequence[StoredDelivery], /) -> Sequence[int]: ...
 
-    def end(self, slot: int, /) -> None: ...
+    def end(self, slots: Iterable[int], /) -> None: ...
 
 
 class DeliveryQueue(Protocol):
@@ -50,6 +52,8 @@ class DeliveryQueue(Protocol):
 
     def next_ready(self) -> StoredDelivery | None: ...
 
+    def take_ready(self, count: int, /) -> list[StoredDelivery]: ...
+
     async def rest_of_batch(self, row: StoredDelivery, /) -> tuple[list[StoredDelivery], bool]: ...
 
     def arrival(self) -> asyncio.Event: ...
@@ -57,6 +61,8 @@ class DeliveryQueue(Protocol):
     def requeue(self, row: StoredDelivery, /) -> None: ...
 
     def release(self, row: StoredDelivery, /) -> None: ...
+
+    def release_all(self, rows: Sequence[StoredDelivery], /) -> None: ...
 
     def reschedule(self) -> None: ...
 
@@ -77,11 +83,11 @@ class LocalOutcomes:
     """Writes outcomes to the store of this node."""
 
     def __init__(self, store: Store) -> None:
-        self.settle, self.end = store.settle, store.inflight.leave
-        self._inflight = store.inflight
+        self.settle, self.settle_all, self.end = store.settle, store.settle_all, store.inflight.leave_all
+        self._enter = store.inflight.enter_deliveries
 
-    def begin(self, row: StoredDelivery) -> int:
-        return self._inflight.enter("delivery", row.row)
+    def begin(self, rows: Sequence[StoredDelivery]) -> Sequence[int]:
+        return self._enter([row.row for row in rows])
 
 
 class LaneContext(Struct, frozen=True, kw_only=True):

@@ -51,6 +51,11 @@ class ReadyRows:
         self.rows.append(row)
         self._wake()
 
+    def extend(self, rows: Sequence[StoredDelivery]) -> None:
+        """Adds rows at the end."""
+        self.rows.extend(rows)
+        self._wake(len(rows))
+
     def requeue(self, row: StoredDelivery) -> None:
         """Puts back a row that was not tried. It is the next one again."""
         self.rows.appendleft(row)
@@ -73,18 +78,23 @@ class ReadyRows:
         """The next row, None when there is none now."""
         return self.rows.popleft() if self.rows else None
 
+    def take(self, count: int) -> list[StoredDelivery]:
+        """The next rows that are there now, `count` at most."""
+        rows = self.rows
+        return [rows.popleft() for _ in range(min(count, len(rows)))]
+
     def arrival(self) -> asyncio.Event:
         """An event that is set when the next row is added."""
         self._arrival.clear()
         return self._arrival
 
-    def _wake(self) -> None:
+    def _wake(self, count: int = 1) -> None:
         self._arrival.set()
-        while self._waiters:
+        while self._waiters and count:
             taker = self._waiters.popleft()
             if not taker.done():
                 taker.set_result(None)
-                return
+                count -= 1
 
 
 class PrefetchWindow:
@@ -98,7 +108,7 @@ class PrefetchWindow:
         self._max_rows = rows
         self._ready = ReadyRows()
         self.next, self.next_ready, self.requeue = self._ready.next, self._ready.next_ready, self._ready.requeue
-        self.arrival = self._ready.arrival
+        self.arrival, self.take_ready = self._ready.arrival, self._ready.take
         self._sizes: dict[int, int] = {}
         self._total_bytes = 0
         self._more_in_store = True
@@ -127,21 +137,30 @@ class PrefetchWindow:
 
     def enqueue(self, rows: Iterable[StoredDelivery]) -> None:
         """Adds as many rows as there is room for. The others wait in the store."""
+        if self._more_in_store or not self._add_while_room(rows):
+            self.refresh()
+
+    def _add_while_room(self, rows: Iterable[StoredDelivery]) -> bool:
+        """Adds the rows that are not in memory yet. Returns whether there was room for all."""
+        sizes, total, max_rows, has_room = self._sizes, self._total_bytes, self._max_rows, True
+        added = []
         for row in rows:
-            if self._more_in_store or not self._has_room(_bytes_in_memory(row)):
-                self._more_in_store = True
-                self._changed.set()
-                return
-            if row.row not in self._sizes:
-                self._add(row)
+            if row.row in sizes:
+                continue
+            size = 0 if row.content is None else row.size
+            if sizes and (len(sizes) >= max_rows or total + size > MAX_BYTES):
+                has_room = False
+                break
+            sizes[row.row] = size
+            total += size
+            added.append(row)
+        if added:
+            self._total_bytes = total
+            self._ready.extend(added)
+        return has_room
 
     def _has_room(self, size: int) -> bool:
         return not self._sizes or (len(self._sizes) < self._max_rows and self._total_bytes + size <= MAX_BYTES)
-
-    def _add(self, row: StoredDelivery) -> None:
-        self._sizes[row.row] = size = _bytes_in_memory(row)
-        self._total_bytes += size
-        self._ready.add(row)
 
     def reserve_follower(self, row: StoredDelivery) -> bool:
         """Reserves a row that is published together with an earlier one of the same order key, so that it is not read
@@ -159,20 +178,29 @@ class PrefetchWindow:
 
     def release(self, row: StoredDelivery) -> None:
         """Frees the place of a row whose outcome is on disk, or which returns to the store."""
-        self._remove(row.row)
-        self._to_read_again.discard(row.row)
-        if len(self._sizes) == self._max_rows // 2:
+        self.release_all((row,))
+
+    def release_all(self, rows: Sequence[StoredDelivery]) -> None:
+        """`release` for each row."""
+        numbers, half = [row.row for row in rows], self._max_rows // 2
+        before = len(self._sizes)
+        self._remove(numbers)
+        if self._to_read_again:
+            self._to_read_again.difference_update(numbers)
+        if len(self._sizes) <= half <= before:
             self._is_too_slow = False
             self._half_empty.set()
-        if self._more_in_store and len(self._ready.rows) < self._max_rows // 2:
+        if self._more_in_store and len(self._ready.rows) < half:
             self._changed.set()
 
-    def _remove(self, number: int) -> None:
-        self._total_bytes -= self._sizes.pop(number, 0)
+    def _remove(self, numbers: Sequence[int]) -> None:
+        sizes = self._sizes
+        for number in numbers:
+            self._total_bytes -= sizes.pop(number, 0)
         if self._paging:
-            self._removed_while_paging.add(number)
+            self._removed_while_paging.update(numbers)
         if self._removed_while_collecting is not None:
-            self._removed_while_collecting.add(number)
+            self._removed_while_collecting.update(numbers)
 
     async def rest_of_batch(self, first: StoredDelivery) -> tuple[list[StoredDelivery], bool]:
         """The other due rows of a batch that was sent before, and whether these are all that may still be sent. Waits
@@ -210,7 +238,7 @@ class PrefetchWindow:
     def put_back(self, number: int) -> None:
         """Reads the row again from the store. A copy that was read before has the old body and must not be
         published."""
-        self._remove(number)
+        self._remove((number,))
         self._to_read_again.add(number)
         self.refresh()
 
@@ -272,15 +300,8 @@ class PrefetchWindow:
         finally:
             self._paging = False
             gone, self._removed_while_paging = self._removed_while_paging, set()
-        for row in rows:
-            # A row may have been added by `enqueue`, and even have been settled, while this read ran.
-            if row.row in self._sizes or row.row in gone:
-                continue
-            if not self._has_room(_bytes_in_memory(row)):
-                more = True
-                break
-            self._add(row)
-        if more:
+        # A row may have been added by `enqueue`, and even have been settled, while this read ran.
+        if not self._add_while_room([row for row in rows if row.row not in gone]) or more:
             self._more_in_store = True
             return None if self._sizes else 0.0
         following = await self._store.next_due(self.target, now)

@@ -7,6 +7,8 @@ import asyncio
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
+from itertools import groupby
+from operator import attrgetter
 from typing import Any, Literal
 
 from msgspec import Struct
@@ -16,7 +18,7 @@ from esb.config.policies.retry import Dead, Disposition, Failure, History, Park,
 from esb.delivery.delivery_builder import NeedsAttention
 from esb.delivery.failure_policy import FailurePolicy, LaneSettings
 from esb.delivery.flow_control import FlowControl
-from esb.delivery.lane_context import DeliveryCounters, DeliveryQueue, LaneContext
+from esb.delivery.lane_context import DeliveryCounters, DeliveryQueue, LaneContext, LocalOutcomes
 from esb.delivery.outage import OutageMonitor
 from esb.delivery.sender import NotAttempted
 from esb.delivery.sent_record import SentRecorder
@@ -44,8 +46,8 @@ ENDED_DURING_ATTEMPT = "outcome unknown: the process ended during the delivery"
 
 _UNCOUNTED = NullCounters()
 
-Write = tuple[Settlement, Reply | None, "asyncio.Future[SettlementResult]"]
-"""An outcome on its way to the disk, with the reply for a sender that waits."""
+_likeness = attrgetter("route", "made", "nr", "media", "values", "exchange")
+"""Successful deliveries of a lane that are equal in this and in their receipt have the same outcome."""
 
 
 class BatchFailure(Struct, frozen=True):
@@ -77,7 +79,7 @@ class OutcomeWriter:
     ) -> None:
         self.outage = outage
         self.policy = policy
-        self.last: asyncio.Future[SettlementResult] | None = None
+        self.last: asyncio.Future[Any] | None = None
         self.on_idle: Callable[[], None] = lambda: None
         self._settings = settings
         self._flow = flow
@@ -105,9 +107,9 @@ class OutcomeWriter:
     def begin(self, rows: Sequence[StoredDelivery]) -> None:
         """Records that the deliveries are under way. A record stands until the outcome is on disk: after a crash the
         next start knows by it that the target may have the delivery."""
-        slots, begin = self._inflight_slots, self._context.outcomes.begin
-        for row in rows:
-            slots[row.row] = begin(row)
+        known = self._inflight_slots
+        for row, slot in zip(rows, self._context.outcomes.begin(rows), strict=True):
+            known[row.row] = slot
 
     def may_send(self, row: StoredDelivery, now: float, *, may_expire: bool = True) -> bool:
         """Whether a delivery may be sent. One that has expired ends here. One that was under way when a process ended
@@ -125,40 +127,80 @@ class OutcomeWriter:
     ) -> None:
         """The target has each of the deliveries, except those whose result is an error."""
         ended = self._context.clock.now()
-        writes: list[Write] = []
-        is_working = False
-        for row, result in zip(rows, results, strict=True):
-            if isinstance(result, Exception):
-                is_working = False
-                self.failed(row, result, started, REJECTED_APART)
+        if len(rows) == 1:
+            self._answered_one(rows[0], results[0], started, ended)
+            return
+        at = 0
+        for (result, _), run in groupby(zip(results, list(map(_likeness, rows)), strict=True)):
+            alike = rows[at : at + len(list(run))]
+            at += len(alike)
+            if len(alike) > 1 and not isinstance(result, Exception) and not self._is_awaited(alike[0]):
+                self._delivered_all(alike, result, started, ended)
                 continue
-            if not is_working:
-                is_working = True
-                self._flow.record_success()
-                self.outage.record_answer(ended)
-            writes.append(self._write_success(row, result, started, ended))
-        if writes:
-            writes[-1][2].add_done_callback(lambda _: self._all_committed(writes))
+            for row in alike:
+                self._answered_one(row, result, started, ended)
 
-    def _write_success(self, row: StoredDelivery, receipt: Receipt | None, started: float, ended: float) -> Write:
+    def _is_awaited(self, row: StoredDelivery) -> bool:
+        return row.is_request or reply_spec_for(self._context.replies, row) is not None
+
+    def _answered_one(
+        self, row: StoredDelivery, result: Receipt | Exception | None, started: float, ended: float
+    ) -> None:
+        if isinstance(result, Exception):
+            self.failed(row, result, started, REJECTED_APART)
+            return
         context = self._context
-        self._counters(row).delivered(row.route, row.target, ended - started, ended - row.accepted_at)
+        self._flow.record_success()
+        self.outage.record_answer(ended)
+        if not is_marked(row.headers):
+            context.counters.delivered(row.route, row.target, ended - started, ended - row.accepted_at)
         is_request = row.is_request
         spec = reply_spec_for(context.replies, row) if context.replies and not is_request else None
-        reply = None if spec is None else delivered_reply(spec, row.uid, receipt)
+        reply = None if spec is None else delivered_reply(spec, row.uid, result)
         exchange, recorder = self._take_exchange(row)
         keeps_sent = context.keeps_sent(row.route)
         settlement = Settlement(
             delivery=row,
             state="delivered",
-            note="" if receipt is None else recorder.note(receipt.note),
-            sent=recorder.record(row, exchange, started, receipt.reply if receipt else None) if keeps_sent else None,
+            note="" if result is None else recorder.note(result.note),
             reply=None if reply is None else encode_reply(reply),
             decides=spec is None or spec.target is not None,
-            answer=_answer_of(receipt) if is_request else None,
-            shadow_answer=answer_to_compare(row, "delivered", receipt) if row.values else None,
+            answer=_answer_of(result) if is_request else None,
+            shadow_answer=answer_to_compare(row, "delivered", result) if row.values else None,
+            sent=recorder.record(row, exchange, started, result.reply if result else None) if keeps_sent else None,
         )
-        return settlement, reply, self._write(settlement)
+        self.settle(settlement, reply)
+
+    def _delivered_all(
+        self, rows: Sequence[StoredDelivery], receipt: Receipt | None, started: float, ended: float
+    ) -> None:
+        """`_answered_one` for successful deliveries of one likeness that nobody waits for."""
+        context, first = self._context, rows[0]
+        self._flow.record_success()
+        self.outage.record_answer(ended)
+        if waited := [ended - row.accepted_at for row in rows if not is_marked(row.headers)]:
+            context.counters.delivered_all(first.route, first.target, ended - started, waited)
+        exchange, recorder = self._take_exchange(first)
+        note = "" if receipt is None else recorder.note(receipt.note)
+        shadow_answer = answer_to_compare(first, "delivered", receipt)
+        sent: Mapping[int, bytes] = {}
+        if exchange is not None and context.keeps_sent(first.route):
+            sent = recorder.record_all(rows, exchange, started, receipt.reply if receipt else None)
+        settlements = []
+        for row in rows:
+            row.exchange = None
+            settlements.append(
+                Settlement(
+                    delivery=row, state="delivered", note=note, shadow_answer=shadow_answer, sent=sent.get(row.size)
+                )
+            )
+        if not isinstance(context.outcomes, LocalOutcomes):  # over a broker each has a receipt of its own
+            for settlement in settlements:
+                self.settle(settlement)
+            return
+        self._uncommitted += 1
+        self.last = context.outcomes.settle_all(settlements)
+        self.last.add_done_callback(partial(self._all_committed, rows, settlements))
 
     def failed(self, row: StoredDelivery, error: BaseException, started: float, batch: BatchFailure = ALONE) -> None:
         """Decides what follows from a failure, and writes down both."""
@@ -302,20 +344,29 @@ class OutcomeWriter:
 
     def settle(self, settlement: Settlement, reply: Reply | None = None) -> None:
         """Hands an outcome to the store's next commit. One that cannot be written is written again until it can be."""
-        self._write(settlement).add_done_callback(partial(self._committed, settlement, reply))
-
-    def _write(self, settlement: Settlement) -> asyncio.Future[SettlementResult]:
         self._uncommitted += 1
-        self.last = written = self._context.outcomes.settle(settlement)
-        return written
+        self.last = self._context.outcomes.settle(settlement)
+        self.last.add_done_callback(partial(self._committed, settlement, reply))
 
-    def _all_committed(self, writes: Sequence[Write]) -> None:
-        """The last of several outcomes is on disk. Usually they all are, so that one callback serves them."""
-        for settlement, reply, written in writes:
-            if written.done():
-                self._committed(settlement, reply, written)
-            else:
-                written.add_done_callback(partial(self._committed, settlement, reply))
+    def _all_committed(
+        self,
+        rows: Sequence[StoredDelivery],
+        settlements: Sequence[Settlement],
+        done: asyncio.Future[Sequence[SettlementResult]],
+    ) -> None:
+        """After a failure each outcome is written by itself, because one of them may be the cause."""
+        if not done.cancelled() and done.exception() is not None:
+            for settlement in settlements:
+                self.settle(settlement)
+        elif not done.cancelled():
+            context, slots = self._context, self._inflight_slots
+            context.outcomes.end([slots.pop(row.row, 0) for row in rows])
+            for row in rows:
+                self.policy.on_committed(row)
+            self._queue.release_all(rows)
+            if promoted := [row for settled in done.result() for row in settled.promoted]:
+                context.enqueue(promoted)
+        self.end_write()
 
     def _committed(self, settlement: Settlement, reply: Reply | None, done: asyncio.Future[SettlementResult]) -> None:
         self.end_write()
@@ -333,9 +384,9 @@ class OutcomeWriter:
             asyncio.get_running_loop().call_later(WRITE_RETRY_S, self.settle, settlement, reply)
             return
         row, settled, context = settlement.delivery, done.result(), self._context
-        context.outcomes.end(self._inflight_slots.pop(row.row, 0))
+        context.outcomes.end((self._inflight_slots.pop(row.row, 0),))
         self.policy.on_committed(row)
-        self._queue.release(row)
+        self._queue.release_all((row,))
         if settlement.state == "due":
             self._queue.reschedule()
         if settled.promoted:

@@ -4,15 +4,16 @@ is a request of its own. That saves a change of task for each delivery."""
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from itertools import takewhile
 from typing import Any, Protocol, runtime_checkable
 
 from esb.delivery.connection import TargetConnection
 from esb.delivery.delivery_builder import DeliveryBuilder, NeedsAttention
-from esb.delivery.grouping import Batch, Result
+from esb.delivery.grouping import Batch, Result, SingleDeliveries
 from esb.delivery.lane_context import DeliveryQueue
-from esb.delivery.outcomes import OutcomeWriter
 from esb.delivery.sender import Sender
+from esb.errors import Unavailable
 from esb.message.message import Delivery
 from esb.store.records import StoredDelivery
 
@@ -26,16 +27,14 @@ MIN_CONCURRENCY = 32
 class PipelinedTarget(Protocol):
     """A shipped target that can send the next delivery before the last one is confirmed."""
 
-    async def deliver_pipelined(self, deliveries: Sequence[Delivery], results: dict[int, Result], /) -> None:
+    async def deliver_pipelined(self, deliveries: Mapping[int, Delivery], results: dict[int, Result], /) -> None:
         """Sends deliveries whose bodies are in memory and which the target cannot have yet. Puts each result into
-        `results` by its index, also when it is cancelled. An error that it raises holds for all without a result."""
+        `results` by its key, also when it is cancelled. An error that it raises holds for all without a result."""
 
 
-class PipelinedDeliveries:
+class PipelinedDeliveries(SingleDeliveries):
     """Sends what is ready together, where the open target can do so. `is_careful` tells whether deliveries must go
     one by one now."""
-
-    waiting = 0
 
     def __init__(
         self,
@@ -47,11 +46,9 @@ class PipelinedDeliveries:
         concurrency: int,
         is_careful: Callable[[], bool],
     ) -> None:
-        self.queue = queue
-        self.sender = sender
+        super().__init__(queue, sender, concurrency)
         self._connection = connection
         self._builder = builder
-        self._concurrency = concurrency
         self._is_careful = is_careful
         self._per_worker = 1
 
@@ -67,43 +64,31 @@ class PipelinedDeliveries:
         queue = self.queue
         rows = [await queue.next()]
         if self._per_worker > 1 and _is_ordinary(rows[0]) and not self._is_careful():
-            while len(rows) < self._per_worker and (row := queue.next_ready()) is not None:
-                if not _is_ordinary(row):
-                    queue.requeue(row)
-                    break
-                rows.append(row)
-        return Batch("", rows)
-
-    def regroup(self, rows: Sequence[StoredDelivery]) -> Batch:
+            rows += queue.take_ready(self._per_worker - 1)
+            count = len(list(takewhile(_is_ordinary, rows)))
+            while len(rows) > count:
+                queue.requeue(rows.pop())
         return Batch("", rows)
 
     async def send(self, batch: Batch, task: asyncio.Task[Any]) -> Sequence[Result]:
+        if len(batch.rows) == 1:
+            return (await self.sender.send(batch.rows[0], task),)
         target: Any = self._connection.target
-        if len(batch.rows) == 1 or target is None:
-            return [await self.sender.send(row, task) for row in batch.rows]
+        if target is None:
+            raise Unavailable("it was closed in the meantime")
+        build, results, places = self._builder.build, batch.results, range(len(batch.rows))
+        deliveries: dict[int, Delivery] = {}
+        for place, row in enumerate(batch.rows):
+            try:
+                deliveries[place] = build(row)
+            except NeedsAttention as error:
+                results[place] = error
         try:
-            deliveries = [self._builder.build(row) for row in batch.rows]
-        except NeedsAttention:
-            return [await self._send_alone(row, task) for row in batch.rows]
-        results: dict[int, Result] = {}
-        try:
-            await self._connection.call(target.deliver_pipelined(deliveries, results), task, deliveries)
+            if deliveries:
+                await self._connection.call(target.deliver_pipelined(deliveries, results), task, deliveries.values())
         except Exception as error:
-            return [results.get(index, error) for index in range(len(deliveries))]
-        return [results[index] for index in range(len(deliveries))]
-
-    async def _send_alone(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Result:
-        try:
-            return await self.sender.send(row, task)
-        except Exception as error:
-            return error
-
-    def failed(self, batch: Batch, error: BaseException, started: float, outcomes: OutcomeWriter) -> None:
-        for row in batch.rows:
-            outcomes.failed(row, error, started)
-
-    def close(self) -> None:
-        """Nothing waits here."""
+            return [results.get(place, error) for place in places]
+        return [results[place] for place in places]
 
 
 def _is_ordinary(row: StoredDelivery) -> bool:

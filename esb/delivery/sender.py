@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable
 from typing import Any, Protocol
 
 from esb.delivery.connection import TargetConnection
@@ -19,7 +20,7 @@ class NotAttempted(Unavailable):
 class Sender(Protocol):
     """Sends one delivery of a lane."""
 
-    async def send(self, row: StoredDelivery, task: asyncio.Task[Any], /) -> Receipt | None:
+    def send(self, row: StoredDelivery, task: asyncio.Task[Any], /) -> Awaitable[Receipt | None]:
         """Returns when the receiver has the delivery. Raises a DeliveryError when it has not, or may not have it."""
 
 
@@ -30,6 +31,6 @@ class DirectSender:
         self._connection = connection
         self._builder = builder
 
-    async def send(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Receipt | None:
+    def send(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Awaitable[Receipt | None]:
         """Builds the delivery from its row and gives it to the target."""
-        return await self._connection.deliver(self._builder.build(row), task)
+        return self._connection.deliver(self._builder.build(row), task)

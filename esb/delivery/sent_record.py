@@ -3,6 +3,7 @@ stay, as they do in bodies, and are masked when they are shown."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from typing import Final
 
@@ -71,8 +72,21 @@ class SentRecorder:
         self, row: StoredDelivery, exchange: Exchange | None, at: float, reply: Reply | None, evidence: bytes = b""
     ) -> bytes | None:
         """The SentRecord in MessagePack; None when no adapter got the delivery."""
-        if exchange is None:
-            return None
+        return None if exchange is None else self._record(row, exchange, at, reply, evidence)[1]
+
+    def record_all(
+        self, rows: Sequence[StoredDelivery], exchange: Exchange, at: float, reply: Reply | None
+    ) -> Mapping[int, bytes]:
+        """The records of deliveries that differ only in their size, by size."""
+        record, packed = self._record(rows[0], exchange, at, reply, b"")
+        sizes = {row.size for row in rows}
+        if record.size is None:
+            return dict.fromkeys(sizes, packed)
+        return {size: _pack(replace(record, size=size)) for size in sizes}
+
+    def _record(
+        self, row: StoredDelivery, exchange: Exchange, at: float, reply: Reply | None, evidence: bytes
+    ) -> tuple[SentRecord, bytes]:
         status, answer = exchange.status, exchange.answer
         if answer is None:
             status, answer = (None, evidence) if reply is None else (reply.status, reply.body)
@@ -86,10 +100,15 @@ class SentRecorder:
         try:
             packed = _pack(record)
         except UnicodeEncodeError:
-            return _pack(self._clean(record, answer))
-        if self._secrets and (len(answer) > MAX_ANSWER_BYTES or any(_raw(item) in packed for item in self._secrets)):
-            return _pack(self._clean(record, answer))
-        return packed
+            pass
+        else:
+            if not self._secrets or not (len(answer) > MAX_ANSWER_BYTES or self._has_secret(packed)):
+                return record, packed
+        record = self._clean(record, answer)
+        return record, _pack(record)
+
+    def _has_secret(self, packed: bytes) -> bool:
+        return any(_raw(secret) in packed for secret in self._secrets)
 
     def _clean(self, record: SentRecord, answer: bytes) -> SentRecord:
         """The record without secrets. The response is cut afterwards, so that no beginning of a secret is left."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, Literal
 
 from esb.clock import Clock
@@ -41,6 +41,11 @@ class TrafficMeter:
         self._present()["delivered", route, target] += 1
         self.failing_since.pop(target, None)
         self._counters.delivered(route, target, seconds, waited)
+
+    def delivered_all(self, route: str, target: str, seconds: float, waited: Sequence[float], /) -> None:
+        self._present()["delivered", route, target] += len(waited)
+        self.failing_since.pop(target, None)
+        self._counters.delivered_all(route, target, seconds, waited)
 
     def failed(self, route: str, target: str, kind: str, /) -> None:
         self._present()["failed", route, target] += 1

@@ -20,8 +20,9 @@ CASES = {
 async def test_a_confirm_is_for_the_messages_that_it_names_faults_35(case: str) -> None:
     said, confirmed = CASES[case]
     client = Client()
-    sent = {number: client.publish(b"\0", b"\0", b"", b"", str(number)) for number in range(1, 5)}
+    sent = [client.publish([(b"", b"", b"", name) for name in names]) for names in ("1", "23", "4")]
     for tag, multiple in said:
         client.data_received(frame.marshal(commands.Basic.Ack(tag, multiple), 1))
-    assert {number for number, future in sent.items() if future.done()} == confirmed
+    assert {confirms.first + place for confirms in sent for place in confirms.outcomes} == confirmed
+    assert [confirms.complete.done() for confirms in sent] == [numbers <= confirmed for numbers in ({1}, {2, 3}, {4})]
     assert not client.ended.done()

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
 
 from esb.clock import Clock
@@ -71,7 +71,7 @@ class DeliveryConsumer:
         self._flow_control: FlowControl | None = None
         self._ready = ReadyRows()
         self.next, self.next_ready, self.requeue = self._ready.next, self._ready.next_ready, self._ready.requeue
-        self.arrival = self._ready.arrival
+        self.arrival, self.take_ready = self._ready.arrival, self._ready.take
         self._frames = UnackedFrames(broker.acknowledge)
         self._key_order = KeyOrder(self._make_ready)
         self._local_count = self._unpacking_count = 0
@@ -100,6 +100,10 @@ class DeliveryConsumer:
         if row.row > 0:
             self._local_count -= 1
             self._window.release(row)
+
+    def release_all(self, rows: Sequence[StoredDelivery]) -> None:
+        for row in rows:
+            self.release(row)
 
     async def rest_of_batch(self, row: StoredDelivery) -> tuple[list[StoredDelivery], bool]:
         """The other deliveries of the same batch, which arrived in the same frame. The id of the batch is derived from
@@ -408,15 +412,14 @@ class DeliveryConsumer:
         for row in self._key_order.remove_waiting(key, lambda row: self._origin_node(row) == node):
             self._return_row(row)
 
-    def begin(self, row: StoredDelivery) -> int:
-        """Marks a delivery as started, so that a death of this process is counted: one of this node by its row, one
+    def begin(self, rows: Sequence[StoredDelivery]) -> Sequence[int]:
+        """Marks deliveries as started, so that a death of this process is counted: one of this node by its row, one
         from the broker by its id."""
-        if row.row > 0:
-            return self._store.inflight.enter("delivery", row.row)
-        return self._store.inflight.enter("claim", row.id)
+        enter = self._store.inflight.enter
+        return [enter("delivery", row.row) if row.row > 0 else enter("claim", row.id) for row in rows]
 
-    def end(self, slot: int) -> None:
-        self._store.inflight.leave(slot)
+    def end(self, slots: Iterable[int]) -> None:
+        self._store.inflight.leave_all(slots)
 
 
 def split_blocked(

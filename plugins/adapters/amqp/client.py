@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from itertools import takewhile
 from typing import Any, Final, TypeVar, cast
 
@@ -36,7 +36,9 @@ LINGER_S: Final = 0.2
 """Time that the peer has to close the socket after `close-ok`, before it is aborted."""
 _FRAME_HEADER: Final = struct.Struct(">BHI")
 _TAG_AND_FLAGS: Final = struct.Struct(">QB")
-_DELIVER, _RETURN, _ACK, _NACK = 0x3C003C, 0x3C0032, 0x3C0050, 0x3C0078
+_FRAME_KINDS: Final = frozenset((METHOD, HEADER, BODY, HEARTBEAT))
+_DELIVER, _RETURN, _ACK, _NACK = (number.to_bytes(4) for number in (0x3C003C, 0x3C0032, 0x3C0050, 0x3C0078))
+_ACK_FRAME: Final = _FRAME_HEADER.pack(METHOD, 1, len(_ACK) + _TAG_AND_FLAGS.size) + _ACK
 _PUBLISH: Final = struct.pack(">IH", 0x3C0028, 0)
 _MANDATORY_FLAG: Final = b"\x01"
 CAPABILITIES: Final = {
@@ -93,12 +95,25 @@ class ReceivedMessage(Struct, frozen=True):
     body: bytes
 
 
-class PendingConfirm(Struct):
-    """A published message that the broker has not confirmed yet."""
+OutgoingMessage = tuple[bytes, bytes, bytes, str]
+"""The frame of `publish_frame`, the content header, the body and the message id."""
 
-    message_id: str
-    confirmed: asyncio.Future[None]
-    returned: bool = False
+
+class Confirms(Struct):
+    """The confirms of messages that were published together; `first` is the number of the first one on its channel.
+    `outcomes` has an entry for each that is decided, by its place: None when the broker has accepted it, Unroutable or
+    PublishRefused when it has not, ConnectionEnded when that is unknown. `complete` is done when all have one."""
+
+    first: int
+    message_ids: list[str]
+    outcomes: dict[int, Exception | None]
+    complete: asyncio.Future[None]
+
+
+def publish_frame(exchange: bytes, key: bytes) -> bytes:
+    """The frame of `basic.publish` with the mandatory flag. `exchange` and `key` are encoded short strings."""
+    method = b"".join((_PUBLISH, exchange, key, _MANDATORY_FLAG))
+    return _FRAME_HEADER.pack(METHOD, 1, len(method)) + method + FRAME_END
 
 
 class Client(asyncio.Protocol):
@@ -112,11 +127,13 @@ class Client(asyncio.Protocol):
         self._socket_closed = asyncio.Event()
         self._unparsed = b""
         self._reply: asyncio.Future[Frame] | None = None
-        self._content_method = (0, b"")
+        self._content_method = b""
+        self._last_address = (b"", "", "")
         self._properties = Properties()
         self._missing_bytes = 0
         self._body_frames: list[bytes] = []
-        self._unconfirmed: dict[int, PendingConfirm] = {}
+        self._unconfirmed: dict[int, Confirms] = {}
+        self._returned: set[int] = set()
         self._last_publish = 0
         self._write_buffer: list[bytes] = []
         self._writable = asyncio.Event()
@@ -124,6 +141,8 @@ class Client(asyncio.Protocol):
         self._silent_beats = 0
         self._heartbeat_timer: asyncio.TimerHandle | None = None
         self._max_frame_bytes = 131_072
+        self.max_payload_bytes = self._max_frame_bytes - 8
+        """A content header must fit into one frame, or else the broker closes the connection."""
         self.blocked_reason = ""
         self.ended: asyncio.Future[ConnectionEnded] = self._loop.create_future()
         self.on_message: Callable[[ReceivedMessage], None] = lambda _: None
@@ -143,6 +162,7 @@ class Client(asyncio.Protocol):
         start_ok = commands.Connection.StartOk(client_properties, "PLAIN", f"\0{login.user}\0{login.password}", "en_US")
         tune = await self._request(frame.marshal(start_ok, 0), commands.Connection.Tune)
         self._max_frame_bytes = tune.frame_max or 131_072
+        self.max_payload_bytes = self._max_frame_bytes - 8
         heartbeat = min(login.heartbeat, tune.heartbeat) if tune.heartbeat else login.heartbeat
         self._write(frame.marshal(commands.Connection.TuneOk(1, self._max_frame_bytes, heartbeat), 0))
         await self._request(frame.marshal(commands.Connection.Open(login.vhost), 0), commands.Connection.OpenOk)
@@ -185,9 +205,10 @@ class Client(asyncio.Protocol):
         if self._heartbeat_timer is not None:
             self._heartbeat_timer.cancel()
         error = ConnectionEnded(str(reason), reason.code, len(self._unconfirmed))
-        for pending in self._unconfirmed.values():
-            if not pending.confirmed.done():
-                pending.confirmed.set_exception(error)
+        for number, confirms in self._unconfirmed.items():
+            confirms.outcomes[number - confirms.first] = error
+            if not confirms.complete.done():
+                confirms.complete.set_result(None)
         if self._reply is not None and not self._reply.done():
             self._reply.set_exception(error)
         self._writable.set()
@@ -224,31 +245,29 @@ class Client(asyncio.Protocol):
             await self._writable.wait()
         self._check_open()
 
-    def publish(self, exchange: bytes, key: bytes, header: bytes, body: bytes, message_id: str) -> asyncio.Future[None]:
-        """Sends a message with the mandatory flag. The future completes when the broker has confirmed it. It raises
-        Unroutable or PublishRefused when the broker did not accept the message, and ConnectionEnded when that is
-        unknown. `exchange` and `key` are encoded short strings."""
-        method = b"".join((_PUBLISH, exchange, key, _MANDATORY_FLAG))
-        pack = _FRAME_HEADER.pack
-        frames = [pack(METHOD, 1, len(method)), method, FRAME_END, pack(HEADER, 1, len(header)), header, FRAME_END]
-        max_chunk = self._max_frame_bytes - 8
-        for at in range(0, len(body), max_chunk):
-            chunk = body[at : at + max_chunk]
-            frames += (pack(BODY, 1, len(chunk)), chunk, FRAME_END)
+    def publish(self, messages: Sequence[OutgoingMessage]) -> Confirms:
+        """Sends one message or more."""
+        pack, max_chunk = _FRAME_HEADER.pack, self.max_payload_bytes
+        frames: list[bytes] = []
+        message_ids = []
+        for method, header, body, message_id in messages:
+            message_ids.append(message_id)
+            frames += (method, pack(HEADER, 1, len(header)), header, FRAME_END)
+            if 0 < len(body) <= max_chunk:
+                frames += (pack(BODY, 1, len(body)), body, FRAME_END)
+                continue
+            for at in range(0, len(body), max_chunk):
+                chunk = body[at : at + max_chunk]
+                frames += (pack(BODY, 1, len(chunk)), chunk, FRAME_END)
         self._write(b"".join(frames))
-        self._last_publish += 1
-        confirmed: asyncio.Future[None] = self._loop.create_future()
-        self._unconfirmed[self._last_publish] = PendingConfirm(message_id, confirmed)
-        return confirmed
-
-    @property
-    def max_header_bytes(self) -> int:
-        """The maximum size of a content header. It must fit into one frame, or else the broker closes the
-        connection."""
-        return self._max_frame_bytes - 8
+        confirms = Confirms(self._last_publish + 1, message_ids, {}, self._loop.create_future())
+        self._last_publish += len(messages)
+        for number in range(confirms.first, self._last_publish + 1):
+            self._unconfirmed[number] = confirms
+        return confirms
 
     def acknowledge(self, tag: int, *, multiple: bool = False) -> None:
-        self._write(frame.marshal(commands.Basic.Ack(tag, multiple), 1))
+        self._write(_ACK_FRAME + _TAG_AND_FLAGS.pack(tag, multiple) + FRAME_END)
 
     def reject(self, tag: int) -> None:
         self._write(frame.marshal(commands.Basic.Reject(tag, requeue=False), 1))
@@ -305,81 +324,84 @@ class Client(asyncio.Protocol):
         self._silent_beats = 0
         data = self._unparsed + data if self._unparsed else data
         at, size = 0, len(data)
-        while size - at > 7 and not self.ended.done():
-            kind, _, length = _FRAME_HEADER.unpack_from(data, at)
+        has_ended, unpack = self.ended.done, _FRAME_HEADER.unpack_from
+        while size - at > 7 and not has_ended():
+            kind, _, length = unpack(data, at)
             end = at + 7 + length
-            if kind not in (METHOD, HEADER, BODY, HEARTBEAT) or length > self._max_frame_bytes:
+            if kind not in _FRAME_KINDS or length > self._max_frame_bytes:
                 self._abort("what answers is no AMQP 0-9-1 broker")
                 return
             if end >= size:
                 break
-            self._on_frame(kind, data[at + 7 : end])
-            at = end + 1
+            payload, at = data[at + 7 : end], end + 1
+            if kind == METHOD:
+                if payload[:4] in (_DELIVER, _RETURN):
+                    self._content_method = payload
+                else:
+                    self._on_method(payload)
+            elif kind == HEADER:
+                self._missing_bytes, self._properties = parse_content_header(payload)
+                if not self._missing_bytes:
+                    self._on_content(b"")
+            elif kind == BODY:
+                self._missing_bytes -= length
+                if self._missing_bytes > 0:
+                    self._body_frames.append(payload)
+                    continue
+                if self._body_frames:
+                    payload, self._body_frames = b"".join((*self._body_frames, payload)), []
+                self._on_content(payload)
         self._unparsed = data[at:]
 
-    def _on_frame(self, kind: int, payload: bytes) -> None:
-        if kind == METHOD:
-            self._on_method(payload)
-        elif kind == HEADER:
-            self._missing_bytes, self._properties = parse_content_header(payload)
-            self._body_frames = []
-            if not self._missing_bytes:
-                self._on_content(b"")
-        elif kind == BODY:
-            self._body_frames.append(payload)
-            self._missing_bytes -= len(payload)
-            if self._missing_bytes <= 0:
-                self._on_content(self._body_frames[0] if len(self._body_frames) == 1 else b"".join(self._body_frames))
-
     def _on_method(self, payload: bytes) -> None:
-        number = int.from_bytes(payload[:4], "big")
-        if number in (_DELIVER, _RETURN):
-            self._content_method = (number, payload)
-        elif number in (_ACK, _NACK):
+        name = payload[:4]
+        if name in (_ACK, _NACK):
             tag, flags = _TAG_AND_FLAGS.unpack_from(payload, 4)
-            self._on_confirm(tag, bool(flags & 1), number == _ACK)
+            self._on_confirm(tag, bool(flags & 1), name == _ACK)
         else:
             _, _, method = frame.unmarshal(_FRAME_HEADER.pack(METHOD, 1, len(payload)) + payload + FRAME_END)
             self._on_other(method)
 
     def _on_content(self, body: bytes) -> None:
         """Handles a complete message: one from a queue, or a published one that the broker returns."""
-        number, data = self._content_method
-        if number == _RETURN:
+        method = self._content_method
+        if method[:4] == _RETURN:
             self._on_return()
             return
-        _, at = parse_short_string(data, 4)
-        tag, redelivered = _TAG_AND_FLAGS.unpack_from(data, at)
-        exchange, at = parse_short_string(data, at + _TAG_AND_FLAGS.size)
-        key, _ = parse_short_string(data, at)
-        self.on_message(ReceivedMessage(tag, bool(redelivered), exchange, key, self._properties, body))
+        at = 5 + method[4]  # behind the consumer tag
+        tag, redelivered = _TAG_AND_FLAGS.unpack_from(method, at)
+        address = method[at + _TAG_AND_FLAGS.size :]
+        last, exchange, key = self._last_address
+        if address != last:
+            exchange, at = parse_short_string(address, 0)
+            key, _ = parse_short_string(address, at)
+            self._last_address = (address, exchange, key)
+        self.on_message(ReceivedMessage(tag, redelivered != 0, exchange, key, self._properties, body))
 
     def _on_return(self) -> None:
         """Marks a published message as returned. The broker still confirms it afterwards; that confirm is no
         success."""
-        for pending in self._unconfirmed.values():
-            if pending.message_id == self._properties.message_id and not pending.returned:
-                pending.returned = True
+        message_id = self._properties.message_id
+        for number, confirms in self._unconfirmed.items():
+            if confirms.message_ids[number - confirms.first] == message_id and number not in self._returned:
+                self._returned.add(number)
                 return
 
     def _on_confirm(self, tag: int, multiple: bool, accepted: bool) -> None:
-        if not multiple:
-            self._resolve_confirm(tag, accepted)
-            return
+        unconfirmed, returned = self._unconfirmed, self._returned
         # The delivery tag 0 with `multiple` means all outstanding messages (AMQP 0-9-1, basic.ack).
-        for number in list(takewhile((tag or self._last_publish).__ge__, self._unconfirmed)):
-            self._resolve_confirm(number, accepted)
-
-    def _resolve_confirm(self, number: int, accepted: bool) -> None:
-        pending = self._unconfirmed.pop(number, None)
-        if pending is None or pending.confirmed.done():
-            return  # unknown, or the caller was cancelled
-        if pending.returned:
-            pending.confirmed.set_exception(Unroutable())
-        elif accepted:
-            pending.confirmed.set_result(None)
-        else:
-            pending.confirmed.set_exception(PublishRefused())
+        for number in list(takewhile((tag or self._last_publish).__ge__, unconfirmed)) if multiple else (tag,):
+            confirms = unconfirmed.pop(number, None)
+            if confirms is None:
+                continue
+            outcomes = confirms.outcomes
+            if number in returned:
+                returned.remove(number)
+                outcomes[number - confirms.first] = Unroutable()
+            else:
+                outcomes[number - confirms.first] = None if accepted else PublishRefused()
+            if len(outcomes) == len(confirms.message_ids) and not confirms.complete.done():  # done: cancelled
+                confirms.complete.set_result(None)
 
     def _on_other(self, method: Any) -> None:
         match method:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from msgspec import Struct
@@ -71,12 +71,20 @@ class HeaderPattern:
         self._flags = flags | (_FLAGS["type"] if properties.type else 0)
         self._before = before[_HEADER_PREFIX.size :]
         self._after = encode_short_string("type", properties.type) if properties.type else b""
+        self._layouts: dict[int, Callable[..., bytes]] = {}
 
     def encode(self, size: int, message_id: str, timestamp: int) -> bytes:
         """Encodes the header of one message. Raises TooLong."""
-        prefix = _HEADER_PREFIX.pack(_BASIC_CLASS, 0, size, self._flags)
-        encoded_id = encode_short_string("message_id", message_id)
-        return b"".join((prefix, self._before, encoded_id, _LONG.pack(timestamp), self._after))
+        encoded_id = message_id.encode("utf-8", "backslashreplace")
+        layout = self._layouts.get(len(encoded_id)) or self._add_layout(message_id)
+        return layout(_BASIC_CLASS, size, self._flags, self._before, encoded_id, timestamp, self._after)
+
+    def _add_layout(self, message_id: str) -> Callable[..., bytes]:
+        """Packs the headers whose ids have the length of this one."""
+        id_bytes = len(encode_short_string("message_id", message_id))
+        layout = struct.Struct(f">H2xQH{len(self._before)}s{id_bytes}pQ{len(self._after)}s").pack
+        self._layouts[id_bytes - 1] = layout
+        return layout
 
 
 def encode_short_string(name: str, value: str) -> bytes:

@@ -3,11 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
 from typing import Final
 
-from esb_plugins.adapters.amqp.client import Client, ConnectionEnded, PublishRefused, Unroutable
+from esb_plugins.adapters.amqp.client import (
+    Client,
+    ConnectionEnded,
+    OutgoingMessage,
+    PublishRefused,
+    Unroutable,
+    publish_frame,
+)
 from esb_plugins.adapters.amqp.connection import (
     SharedConnection,
     check_address,
@@ -43,7 +50,6 @@ MAX_EXPIRATION_S: Final = 315_360_000.0
 """The broker refuses a message with a longer expiration."""
 MESSAGE_ERROR_CODES: Final = (403, 404, 406)
 """Reply codes with which a broker closes the channel because of a single message."""
-PUBLISH_ERRORS: Final = (Unroutable, PublishRefused, ConnectionEnded)
 
 
 class AmqpTarget(Struct, frozen=True, forbid_unknown_fields=True):
@@ -73,7 +79,7 @@ class Envelope(Struct, frozen=True):
 
     made_of: tuple[object, ...]
     header: HeaderPattern
-    key: bytes
+    method: bytes
     address: str
     shown_headers: Mapping[str, str]
     where: str
@@ -103,37 +109,46 @@ class AmqpPublisher:
         async with self._retry_lock:
             return await self._publish(await self._retry_connection.client(), delivery)
 
-    async def deliver_pipelined(self, deliveries: Sequence[Delivery], results: dict[int, Receipt | Exception]) -> None:
+    async def deliver_pipelined(
+        self, deliveries: Mapping[int, Delivery], results: dict[int, Receipt | Exception]
+    ) -> None:
         """Publishes all deliveries, then waits for their confirms. Each gets its result in `results`."""
-        for delivery in deliveries:
+        for delivery in deliveries.values():
             delivery.exchange.is_unsent = True
         client = await self._shared_connection.client()
+        messages: list[OutgoingMessage] = []
+        envelopes: list[Envelope] = []
+        keys: list[int] = []
+        for key, delivery in deliveries.items():
+            try:
+                envelope, message = self._encode(client, delivery, delivery.content or b"")
+            except Rejected as error:
+                results[key] = error
+                continue
+            messages.append(message)
+            envelopes.append(envelope)
+            keys.append(key)
+        if not messages:
+            return
         await self._wait_ready(client)
-        sent: list[tuple[int, Envelope, asyncio.Future[None]]] = []
+        for key in keys:
+            deliveries[key].exchange.is_unsent = False
+        confirms = client.publish(messages)
         try:
-            for index, delivery in enumerate(deliveries):
-                try:
-                    sent.append((index, *self._send(client, delivery, delivery.content or b"")))
-                except Rejected as error:
-                    results[index] = error
-            for _, _, confirmed in reversed(sent):  # the last one is usually confirmed last
-                if not confirmed.done():
-                    with suppress(*PUBLISH_ERRORS):
-                        await confirmed
+            await confirms.complete
         finally:
-            for index, envelope, confirmed in sent:
-                if not confirmed.cancel() and not confirmed.cancelled():
-                    failure = confirmed.exception()
-                    results[index] = envelope.receipt if failure is None else _publish_error(failure, envelope.where)
+            for place, failure in confirms.outcomes.items():
+                envelope = envelopes[place]
+                results[keys[place]] = envelope.receipt if failure is None else _publish_error(failure, envelope.where)
 
     async def _publish(self, client: Client, delivery: Delivery) -> Receipt:
-        body = await delivery.body()
+        envelope, message = self._encode(client, delivery, delivery.content or await delivery.body())
         await self._wait_ready(client)
-        envelope, confirmed = self._send(client, delivery, body)
-        try:
-            await confirmed
-        except PUBLISH_ERRORS as error:
-            raise _publish_error(error, envelope.where) from error
+        delivery.exchange.is_unsent = False
+        confirms = client.publish((message,))
+        await confirms.complete
+        if (failure := confirms.outcomes[0]) is not None:
+            raise _publish_error(failure, envelope.where) from failure
         return envelope.receipt
 
     async def _wait_ready(self, client: Client) -> None:
@@ -145,30 +160,29 @@ class AmqpPublisher:
         except ConnectionEnded as end:
             raise Unavailable(f"{self._options.url}: {end}", code="D481") from end
 
-    def _send(self, client: Client, delivery: Delivery, body: bytes) -> tuple[Envelope, asyncio.Future[None]]:
-        """Publishes one delivery; returns the future of its confirm. Raises Rejected for values that AMQP cannot carry,
-        because the broker would close the connection."""
-        try:
-            envelope = self._envelope(delivery)
-            header = envelope.header.encode(len(body), delivery.id, int(delivery.created))
-        except TooLong as error:
-            raise Rejected(str(error), code="D486") from error
-        if len(header) > client.max_header_bytes:
-            text = f"the headers have {len(header)} bytes, the broker takes {client.max_header_bytes}"
-            raise Rejected(text, code="D486")
-        delivery.exchange.is_unsent = False
-        return envelope, client.publish(self._exchange, envelope.key, header, body, delivery.id)
-
-    def _envelope(self, delivery: Delivery) -> Envelope:
-        """The envelope of a delivery; it also records the request. Deliveries in a row usually share one."""
-        exchange, last = delivery.exchange, self._last_envelope
+    def _encode(self, client: Client, delivery: Delivery, body: bytes) -> tuple[Envelope, OutgoingMessage]:
+        """Records the request, and encodes it. Deliveries in a row usually share their envelope. Raises Rejected for
+        values that AMQP cannot carry, because the broker would close the connection."""
+        envelope, exchange = self._last_envelope, delivery.exchange
         made_of = (
             delivery.values, delivery.hops, delivery.probe, delivery.trace_headers, delivery.media_type,
             delivery.replayed, self._context.id_header and delivery.id,
         )  # fmt: skip
-        if last is not None and last.made_of == made_of:
-            exchange.address, exchange.headers = last.address, last.shown_headers
-            return last
+        try:
+            if envelope is not None and envelope.made_of == made_of:
+                exchange.address, exchange.headers = envelope.address, envelope.shown_headers
+            else:
+                envelope = self._last_envelope = self._make_envelope(delivery, made_of)
+            header = envelope.header.encode(len(body), delivery.id, int(delivery.created))
+        except TooLong as error:
+            raise Rejected(str(error), code="D486") from error
+        if len(header) > client.max_payload_bytes:
+            text = f"the headers have {len(header)} bytes, the broker takes {client.max_payload_bytes}"
+            raise Rejected(text, code="D486")
+        return envelope, (envelope.method, header, body, delivery.id)
+
+    def _make_envelope(self, delivery: Delivery, made_of: tuple[object, ...]) -> Envelope:
+        exchange = delivery.exchange
         key, properties = delivery.values.get("routing_key", self._options.routing_key), self._properties(delivery)
         named = {"content_type": properties.content_type, "correlation_id": properties.correlation_id}
         exchange.request(
@@ -176,11 +190,10 @@ class AmqpPublisher:
             {**{name: text for name, text in named.items() if text}, **properties.headers},
         )
         where = f'exchange "{self._options.exchange}" with routing key "{key}"'
-        self._last_envelope = Envelope(
-            made_of, HeaderPattern(properties), encode_short_string("the routing key", key), exchange.address,
-            exchange.headers, where, Receipt(note=f"confirmed by {where}"),
-        )  # fmt: skip
-        return self._last_envelope
+        header = HeaderPattern(properties)
+        method = publish_frame(self._exchange, encode_short_string("the routing key", key))
+        receipt = Receipt(note=f"confirmed by {where}")
+        return Envelope(made_of, header, method, exchange.address, exchange.headers, where, receipt)
 
     def _properties(self, delivery: Delivery) -> Properties:
         options, values = self._options, delivery.values
@@ -229,7 +242,7 @@ class AmqpPublisher:
 
 
 def _publish_error(error: BaseException, where: str) -> DeliveryError:
-    """The meaning of one of PUBLISH_ERRORS."""
+    """The meaning of an outcome of `Confirms`."""
     if isinstance(error, Unroutable):
         return Unavailable(f"no queue takes what goes to {where}", code="D482")
     if isinstance(error, PublishRefused):
