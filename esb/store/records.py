@@ -172,7 +172,7 @@ class Acceptance(Struct, frozen=True, kw_only=True):
     checkpoint: tuple[str, bytes] | None = None
 
 
-class StoredDelivery(Struct, kw_only=True):
+class StoredDelivery(Struct):
     """A delivery row, as a lane uses it. `uid` is the message's; `attempts` counts earlier ones. `content` is None for
     a body that is read from `body_file` (or by `body_id`)."""
 
@@ -200,9 +200,9 @@ class StoredDelivery(Struct, kw_only=True):
     body_id: int = 0
     body_file: str | None = None
     is_only: bool = False  # the only delivery of an open message: settling it closes the message
+    is_slip_stop: bool = False  # a stop of a routing slip: when it ends, the next one is due
     delivered_by: str = ""  # the node that delivered it, where that is another
     holder: str = ""  # the queue that this run sent it to
-    is_slip_stop: bool = False  # a stop of a routing slip: when it ends, the next one is due
     since: float = 0.0  # when it was released, or due at first: its age and attempts count from there; 0: acceptance
     batch: str = ""  # the batch it was sent in, where its target takes several at once
     is_released: bool = False  # released by a person, and not tried since

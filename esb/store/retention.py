@@ -14,6 +14,7 @@ from esb.message.topic_names import TOPIC_PREFIX
 from esb.store.cluster import cluster_keys
 from esb.store.outbox import idempotency, ordering, part_keys, topic_events
 from esb.store.outbox.accounting import (
+    HOUR_S,
     IS_PROBE,
     PROBED_DELIVERIES,
     PROBED_MESSAGES,
@@ -35,7 +36,6 @@ MAX_FREE_PAGES = 2000
 """Free pages that stay in the file for new rows, and how many are given back at a time."""
 COMPACT_AFTER_HOURS = 100 * 24
 """Hours after which the accounting is kept by day."""
-HOUR_S = 3600.0
 
 _PRUNABLE = "state NOT IN ('quarantined', 'unmatched', 'dead') AND open = 0"
 _WITH_BODY = f"""SELECT id, parts FROM message m WHERE route = :route AND closed_at IS NOT NULL AND body IS NOT NULL
@@ -235,12 +235,11 @@ def _delete_messages(transaction: Transaction, messages: Sequence[int]) -> None:
 
 
 def _save_row_numbers(transaction: Transaction) -> None:
-    """Saves the last row numbers: the highest rows may be deleted now, and their numbers must not be given out
+    """Saves numbers above all rows: the highest rows may be deleted now, and their numbers must not be given out
     again."""
     numbers = transaction.numbers
-    transaction.db.execute(
-        "UPDATE node SET body = ?, message = ?, delivery = ?", (numbers.body, numbers.message, numbers.delivery)
-    )
+    unused = (numbers.next_body(), numbers.next_message(), numbers.next_delivery())
+    transaction.db.execute("UPDATE node SET body = ?, message = ?, delivery = ?", unused)
 
 
 def oldest_route(db: sqlite3.Connection, routes: Sequence[str]) -> str | None:

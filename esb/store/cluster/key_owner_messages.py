@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from esb.plugin.remote_steps import Answer
 from esb.store.outbox import ordering
 from esb.store.outbox.continuation import plan_again
-from esb.store.outbox.rows import Draft, add_message, pack
+from esb.store.outbox.rows import Draft, add_messages, pack
 from esb.store.outbox.transaction import Transaction
 from esb.store.records import NewMessage
 
@@ -30,7 +30,8 @@ def accept_message(transaction: Transaction, new: NewMessage, answers: Mapping[i
     if stored is not None:
         return stored[0] in (None, new.body.sha256)
     chunk = Draft(None, None)
-    row, _ = add_message(chunk, new, transaction.numbers, transaction.now)
+    add_messages(chunk, [new], transaction.numbers, transaction.now)
+    row = chunk.messages[0][0]
     transaction.insert([chunk])
     stored = [
         (row, step, target, item.about, pack(item))

@@ -9,6 +9,8 @@ from collections.abc import Iterable, Mapping
 
 from msgspec import Struct
 
+from esb.store.sqlite.bulk_insert import BulkInsert
+
 ORIGIN_ENTRIES = {
     "source": "accepted",
     "part": "made part",
@@ -26,11 +28,13 @@ PLANNED_ENTRIES = ("planned", "adopted")
 ENDED_STATES = ("delivered", "dead", "expired", "dropped", "superseded", "adopted away")
 WAITING_STATES = ("due", "parked", "forwarded")
 PRUNED_PREFIX = "pruned "
+HOUR_S = 3600.0
 
-_WRITE = """INSERT INTO account (book, name, hour, entry, n) VALUES (?, ?, ?, ?, ?)
-ON CONFLICT (book, name, hour, entry) DO UPDATE SET n = n + excluded.n"""
-_WAIT = """INSERT INTO waiting (target, rows, bytes) VALUES (?, ?, ?)
-ON CONFLICT (target) DO UPDATE SET rows = rows + excluded.rows, bytes = bytes + excluded.bytes"""
+_WRITE = BulkInsert("account (book, name, hour, entry, n)", "ON CONFLICT DO UPDATE SET n = n + excluded.n")
+_WAIT = BulkInsert(
+    "waiting (target, rows, bytes)",
+    "ON CONFLICT DO UPDATE SET rows = rows + excluded.rows, bytes = bytes + excluded.bytes",
+)
 
 PROBE_CALLER = "esb-probe "
 """Prefix of the caller of every probe message, and of all messages made of it."""
@@ -102,11 +106,8 @@ class AccountingEntries:
 
     def write(self, db: sqlite3.Connection) -> None:
         """Writes the sums into the transaction; the backlog changes stay here for the counts in memory."""
-        rows = [(*key, n) for key, n in self.sums.items() if n]
-        if rows:
-            db.executemany(_WRITE, rows)
-        if self.waiting:
-            db.executemany(_WAIT, [(target, *counts) for target, counts in self.waiting.items()])
+        _WRITE.insert(db, [(*key, n) for key, n in self.sums.items() if n])
+        _WAIT.insert(db, [(target, *counts) for target, counts in self.waiting.items()])
 
 
 def add_pruned_probe(entries: AccountingEntries, book: str, name: str, hour: int, state: str, n: int = 1) -> None:

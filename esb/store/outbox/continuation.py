@@ -19,7 +19,7 @@ from esb.store.outbox.rows import (
     Draft,
     RowNumbers,
     add_deliveries,
-    add_message,
+    add_messages,
     fingerprint,
     keyed_rows,
     pack,
@@ -66,8 +66,7 @@ class Chunk(NamedTuple):
 def draft_parts(made: Sequence[NewMessage], parent: int, root: int | None, numbers: RowNumbers, now: float) -> Draft:
     """The rows of one chunk of parts."""
     chunk = Draft(None, None)
-    for new in made:
-        add_message(chunk, new, numbers, now, parent=parent, root=root or parent)
+    add_messages(chunk, made, numbers, now, parent=parent, root=root or parent)
     return chunk
 
 
@@ -179,9 +178,9 @@ def _skip_planned(db: sqlite3.Connection, progress: Progress) -> tuple[Progress,
 
 def _check_position(progress: Progress, parent: Parent) -> None:
     message = progress.message
-    begun = progress.next_index - sum(1 for new in progress.made if new.made == "part")
-    split = any(new.made == "part" for new in progress.made)
-    if parent.state != "open" or parent.stage != message.stage or (split and begun != parent.parts):
+    parts = [new.made for new in progress.made].count("part")
+    is_elsewhere = parts and progress.next_index - parts != parent.parts
+    if parent.state != "open" or parent.stage != message.stage or is_elsewhere:
         place = f"{parent.parts} parts made, {parent.state} {parent.stage or 'planned'}"
         raise StoreError(f"message {message.uid} is in another state: {place}")
 

@@ -4,6 +4,7 @@ that a repeat is never accepted twice."""
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from itertools import chain
 
 from esb.errors import Conflict
 from esb.message.ids import derived_uid
@@ -33,6 +34,7 @@ _CURSOR = """INSERT INTO cursor (source, name, value) VALUES (?, '', ?)
 ON CONFLICT (source, name) DO UPDATE SET value = excluded.value"""
 
 ScopedKey = tuple[str, str]
+KeyRow = tuple[str, str, bytes, str, float]
 
 
 def key_scope(route: str, caller: str) -> str:
@@ -60,11 +62,19 @@ def keys_of(acceptance: Acceptance) -> list[ScopedKey]:
 
 def register(transaction: Transaction, drafts: Sequence[Draft]) -> list[Draft]:
     """Returns the drafts that are new, with their keys written. The others have their outcome (Stored or Conflict)."""
+    all_keys = [[] if item.acceptance is None else keys_of(item.acceptance) for item in drafts]
+    names = list(chain.from_iterable(all_keys))
+    known = _known_keys(transaction, names)
+    if not known and len(set(names)) == len(names):
+        now = transaction.now
+        _WRITE.insert(
+            transaction.db,
+            [_entry(item, name, now) for item, keys in zip(drafts, all_keys, strict=True) for name in keys],
+        )
+        return list(drafts)
     fresh: list[Draft] = []
     inside: dict[ScopedKey, Draft] = {}
-    rows: list[tuple[str, str, bytes, str, float]] = []
-    all_keys = [[] if item.acceptance is None else keys_of(item.acceptance) for item in drafts]
-    known = _known_keys(transaction, [name for keys in all_keys for name in keys])
+    rows: list[KeyRow] = []
     for item, keys in zip(drafts, all_keys, strict=True):
         acceptance = item.acceptance
         if acceptance is None or (acceptance.key is None and acceptance.claim is None):
@@ -81,7 +91,9 @@ def register(transaction: Transaction, drafts: Sequence[Draft]) -> list[Draft]:
             fresh.append(item)
             inside.update(dict.fromkeys(keys, item))
             known.update(keys)
-        rows += _entries(item, keys, first, transaction.now)
+        # Of a duplicate only its source message id is saved, so that it is recognised when it is read again.
+        saved = [name for name in keys if first is None or (len(keys) > 1 and name[0] == SOURCE_ID_SCOPE)]
+        rows += [_entry(item, name, transaction.now) for name in saved]
     _WRITE.insert(transaction.db, rows)
     return fresh
 
@@ -147,18 +159,15 @@ def _conflict(name: ScopedKey) -> Conflict:
     return Conflict(f"the key {name[1]!r:.80} was already used with another payload")
 
 
-def _entries(
-    item: Draft, keys: Sequence[ScopedKey], first: Stored | None, now: float
-) -> list[tuple[str, str, bytes, str, float]]:
-    """The key rows of a new message. Of a duplicate only its source message id is saved, so that it is recognised when
-    it is read again."""
-    acceptance = item.acceptance
+def _entry(item: Draft, name: ScopedKey, now: float) -> KeyRow:
+    """The row of one key of a message."""
+    acceptance, (scope, key) = item.acceptance, name
     assert acceptance is not None
-    lives = {SOURCE_ID_SCOPE: now + max(SOURCE_ID_LIFETIME_S, acceptance.once_for)}
-    if first is not None:
-        keys = [] if len(keys) == 1 else [name for name in keys if name[0] == SOURCE_ID_SCOPE]
-    uid = item.outcome.uid if isinstance(item.outcome, Stored) else acceptance.message.uid
-    return [(*name, acceptance.payload, uid, lives.get(name[0], now + acceptance.once_for)) for name in keys]
+    assert isinstance(item.outcome, Stored)
+    lifetime_s = acceptance.once_for
+    if scope == SOURCE_ID_SCOPE and lifetime_s < SOURCE_ID_LIFETIME_S:
+        lifetime_s = SOURCE_ID_LIFETIME_S
+    return scope, key, acceptance.payload, item.outcome.uid, now + lifetime_s
 
 
 def resolve_known_uid(transaction: Transaction, item: Draft) -> bool:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 
 import msgspec
 
 from esb.plugin.remote_steps import Answer
 from esb.store.outbox import idempotency, ordering, replies, sent_records, shadow_answers, step_requests
-from esb.store.outbox.accounting import WAITING_STATES
+from esb.store.outbox.accounting import HOUR_S, WAITING_STATES
 from esb.store.outbox.rows import END_SEVERITY, ENDED_IN_PLANNING, STATE_BY_SEVERITY, Draft, Row, fingerprint, pack
 from esb.store.outbox.transaction import Transaction
 from esb.store.records import AWAITED_ORIGINS, AttemptRecord, Settlement, SettlementResult, StoredDelivery, is_slip
@@ -18,9 +19,12 @@ _ids = msgspec.json.Encoder().encode
 FIRST_ATTEMPTS, LAST_ATTEMPTS = 10, 40
 """Failed attempts of one delivery that are stored in full: the first ones and the last ones. All are counted."""
 
-_DELIVERED = """UPDATE delivery SET state = 'delivered', due = NULL, attempts = attempts + 1, error = '', ended_at = ?,
-note = ?, crashes = 0 WHERE id IN (SELECT value FROM json_each(?)) AND state IN ('due', 'forwarded') AND line IS NULL"""
-_NOTES = "UPDATE delivery SET note = notes.value FROM json_each(?) notes WHERE delivery.id = CAST(notes.key AS INTEGER)"
+_DELIVER = """UPDATE delivery SET state = 'delivered', due = NULL, attempts = attempts + 1, error = '', crashes = 0,
+ended_at = ?, {} AND state IN ('due', 'forwarded') AND line IS NULL"""
+_WITH_ONE_NOTE = _DELIVER.format("note = ? WHERE id IN (SELECT value FROM json_each(?))")
+_WITH_NOTES = _DELIVER.format(
+    "note = notes.value FROM json_each(?) notes WHERE delivery.id = CAST(notes.key AS INTEGER)"
+)
 _BROUGHT = "UPDATE delivery SET holder = ? WHERE id IN (SELECT value FROM json_each(?))"
 _DONE = """UPDATE message SET state = 'done', open = 0, worst = 3, closed_at = ?
 WHERE id IN (SELECT value FROM json_each(?)) AND open = 1 AND worst = 0 AND stage = '' AND state = 'open'"""
@@ -78,13 +82,14 @@ def is_plain(item: Settlement) -> bool:
 def settle_delivered(transaction: Transaction, items: Sequence[Settlement]) -> list[SettlementResult]:
     """Settles many plain deliveries at once. Raises ConcurrentChange when one of them has ended otherwise meanwhile."""
     db, rows = transaction.db, [item.delivery for item in items]
-    ids = _ids([row.row for row in rows])
-    usual = items[0].note
-    if db.execute(_DELIVERED, (transaction.now, usual, ids)).rowcount != len(rows):
+    notes = {item.delivery.row: item.note for item in items}
+    if len(set(notes.values())) == 1:
+        changed = db.execute(_WITH_ONE_NOTE, (transaction.now, items[0].note, _ids(list(notes))))
+    else:
+        changed = db.execute(_WITH_NOTES, (transaction.now, _ids(notes).decode()))
+    if changed.rowcount != len(rows):
         raise ConcurrentChange
     record_nodes(transaction, rows)
-    if notes := {item.delivery.row: item.note for item in items if item.note != usual}:
-        db.execute(_NOTES, (_ids(notes).decode(),))
     sent_records.save_records(transaction, items)
     alone = [row.message for row in rows if row.is_only]
     if alone and db.execute(_DONE, (transaction.now, _ids(alone))).rowcount != len(alone):
@@ -127,23 +132,17 @@ def _close_messages(transaction: Transaction, rows: Sequence[StoredDelivery]) ->
 
 def _count_delivered(transaction: Transaction, rows: Sequence[StoredDelivery], left: Mapping[int, str]) -> None:
     """Writes the accounting of plain deliveries."""
-    sums, waits = transaction.entries.sums, transaction.entries.waiting
-    closed: set[int] = set()
+    entries = transaction.entries
+    sizes: defaultdict[tuple[str, float], list[int]] = defaultdict(list)
     for row in rows:
-        hour = int(row.accepted_at) // 3600
-        key = ("deliveries", row.target, hour, "delivered")
-        sums[key] = sums.get(key, 0) + 1
-        counts = waits.get(row.target)
-        if counts is None:
-            waits[row.target] = [-1, -row.size]
-        else:
-            counts[0] -= 1
-            counts[1] -= row.size
-        if row.is_only or (row.message not in closed and left.get(row.message) != "open"):
-            key = ("messages", row.route, hour, left.get(row.message, "done"))
-            sums[key] = sums.get(key, 0) + 1
-            if not row.is_only:
-                closed.add(row.message)
+        sizes[row.target, row.accepted_at // HOUR_S].append(row.size)
+    for (target, hour), alike in sizes.items():
+        entries.add_delivery(target, hour * HOUR_S, "delivered", len(alike))
+        entries.add_waiting(target, -len(alike), -sum(alike))
+    closed = {row.message: row for row in rows if left.get(row.message) != "open"}
+    ends = Counter([(row.route, row.accepted_at // HOUR_S, left.get(row.message, "done")) for row in closed.values()])
+    for (route, hour, state), count in ends.items():
+        entries.add_message(route, hour * HOUR_S, state, count)
 
 
 def settle(transaction: Transaction, item: Settlement) -> SettlementResult:

@@ -4,6 +4,7 @@ accounting."""
 from __future__ import annotations
 
 import sqlite3
+from collections.abc import Iterable
 
 import msgspec
 from msgspec import Struct
@@ -34,6 +35,11 @@ def count_repairs(
         if found and step == "repair":
             key = (BOOK, route, hour_of(at), field)
             entries.sums[key] = entries.sums.get(key, 0) + 1
+
+
+def has_repairs(traces: Iterable[bytes | None]) -> bool:
+    """Whether any of these decision logs may have a repaired field."""
+    return _MARK in b"".join(filter(None, traces))
 
 
 def read_counts(db: sqlite3.Connection) -> dict[str, dict[str, int]]:

@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import re
-import threading
 from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple
+from itertools import count
+from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 from msgspec import Struct
 
-from esb.plugin.remote_steps import Answer, requested_route
+from esb.plugin.remote_steps import ROUTE_PREFIX, Answer
 from esb.store.outbox.file_names import fold_text, received_name
 from esb.store.records import (
     Acceptance,
@@ -27,6 +27,7 @@ from esb.store.records import (
 )
 
 Row = tuple[Any, ...]
+T = TypeVar("T")
 
 pack = msgspec.msgpack.Encoder(enc_hook=str).encode
 _unpack = msgspec.msgpack.Decoder(dict[str, Any]).decode
@@ -37,6 +38,8 @@ END_SEVERITY = {"superseded": 1, "dropped": 2, "delivered": 3, "expired": 4, "de
 """How severe the end of a delivery is. The most severe of a message's deliveries decides the message's own end."""
 STATE_BY_SEVERITY = ("done", "superseded", "dropped", "done", "expired", "dead")
 """The end state of a message, by the severity of its worst delivery."""
+
+_REPLYING_ORIGINS = frozenset(("call", "gathered", "route"))
 
 HELD_STATES = ("quarantined", "unmatched", "dead")
 """Messages that ended so need attention."""
@@ -52,34 +55,16 @@ ENDED_IN_PLANNING = "fingerprint IS NOT NULL"
 
 
 class RowNumbers:
-    """The last row numbers given out. Rows have their numbers before they are written, so that they can be inserted in
-    bulk. Used by the event loop and by the store's thread."""
+    """Gives out row numbers. Rows have their numbers before they are written, so that they can be inserted in bulk.
+    The event loop and the store's thread share it: a `count` needs no lock."""
 
-    __slots__ = ("_lock", "body", "delivery", "message")
+    __slots__ = ("next_body", "next_delivery", "next_message")
 
     def __init__(self, body: int = 0, message: int = 0, delivery: int = 0) -> None:
-        self.body = body
-        self.message = message
-        self.delivery = delivery
-        self._lock = threading.Lock()
-
-    def next_body(self) -> int:
-        """The next number for a body; for one that becomes a file, before its row is written."""
-        with self._lock:
-            self.body += 1
-            return self.body
-
-    def next_message(self) -> int:
-        """The next number for a message."""
-        with self._lock:
-            self.message += 1
-            return self.message
-
-    def next_delivery(self) -> int:
-        """The next number for a delivery."""
-        with self._lock:
-            self.delivery += 1
-            return self.delivery
+        """The arguments are the last numbers in use."""
+        self.next_body = count(body + 1).__next__
+        self.next_message = count(message + 1).__next__
+        self.next_delivery = count(delivery + 1).__next__
 
 
 class HandoverKey(NamedTuple):
@@ -98,101 +83,98 @@ ReplyNotice = tuple[int, Answer | None, str]
 """A message's answer to whoever waits for it, from this target ("": from a step); None: its planning is over."""
 
 
-class Draft:
+class Draft(Struct, eq=False):
     """All rows of one acceptance (or of one chunk of parts), and the outcome that its sender gets when they are on
     disk."""
 
-    __slots__ = (
-        "acceptance",
-        "bodies",
-        "body_files",
-        "business_keys",
-        "deliveries",
-        "file_names",
-        "future",
-        "handover_keys",
-        "is_ordered",
-        "messages",
-        "outcome",
-        "reply_notices",
-        "rows",
-    )  # fmt: skip
-
-    def __init__(self, acceptance: Acceptance | None, future: asyncio.Future[Stored] | None) -> None:
-        self.acceptance = acceptance
-        self.future = future
-        self.outcome: Stored | Exception | None = None
-        self.bodies: list[Row] = []
-        self.messages: list[Row] = []
-        self.deliveries: list[Row] = []
-        self.rows: list[StoredDelivery] = []
-        self.business_keys: list[tuple[str, str, int]] | None = None
-        self.file_names: tuple[tuple[int, str], ...] = ()
-        self.body_files: list[str] | None = None
-        self.handover_keys: list[HandoverKey] | None = None
-        self.reply_notices: list[ReplyNotice] | None = None
-        self.is_ordered = False
+    acceptance: Acceptance | None
+    future: asyncio.Future[Stored] | None
+    outcome: Stored | Exception | None = None
+    bodies: list[Row] = []
+    messages: list[Row] = []
+    deliveries: list[Row] = []
+    rows: list[StoredDelivery] = []
+    business_keys: list[tuple[str, str, int]] | None = None
+    file_names: tuple[tuple[int, str], ...] = ()
+    body_files: list[str] | None = None
+    handover_keys: list[HandoverKey] | None = None
+    reply_notices: list[ReplyNotice] | None = None
+    is_ordered: bool = False
 
 
 def draft_acceptance(acceptance: Acceptance, numbers: RowNumbers, now: float, future: asyncio.Future[Stored]) -> Draft:
     """The rows of an acceptance."""
-    rows = Draft(acceptance, future)
-    message = acceptance.message
-    row, state = add_message(rows, message, numbers, now, sha256=acceptance.payload)
-    rows.outcome = Stored(uid=message.uid, state=state, message=row, deliveries=rows.rows)
-    return rows
+    draft = Draft(acceptance, future)
+    add_messages(draft, (acceptance.message,), numbers, now, acceptance.payload)
+    own = draft.messages[0]
+    draft.outcome = Stored(uid=own[1], state=own[12], message=own[0], deliveries=draft.rows)
+    return draft
 
 
-def add_message(
+def add_messages(
     draft: Draft,
-    new: NewMessage,
+    messages: Sequence[NewMessage],
     numbers: RowNumbers,
     now: float,
-    *,
     sha256: bytes = b"",
+    *,
     parent: int | None = None,
     root: int | None = None,
-) -> tuple[int, str]:
-    """Adds the rows of one message and of those it hands to other routes; returns its row and state."""
-    row = numbers.next_message()
-    body = add_body(draft, new.body, numbers, sha256)
-    left, worst = 1 if new.stage else 0, 0
-    if new.deliveries:
-        waiting, worst = add_deliveries(draft, new, new.deliveries, row, body, new.body, numbers, now)
-        left += waiting
-    state: str = new.state
-    if state == "open" and not left:
-        state = STATE_BY_SEVERITY[worst]
-    closed = None if state == "open" else now
-    draft.messages.append(
-        (
-            row, new.uid, new.made, parent, new.part, 1 if new.last else 0, root, new.caller, new.route,
-            new.table_hash, new.accepted_at, new.stage, state, new.reason, left, worst, body,
-            pack(new.headers) if new.headers else None, pack(new.source) if new.source else None,
-            pack(new.keys) if new.keys else None, new.trace or None, new.expires,
-            fingerprint(new.reason) if new.state in HELD_STATES else None, closed,
-        )
-    )  # fmt: skip
-    if new.keys:
-        draft.business_keys = [*(draft.business_keys or ()), *keyed_rows(new.keys, row)]
-    if "name" in new.source and new.made == "source" and (name := received_name(new.source)):
-        draft.file_names += ((row, fold_text(name)),)
-    if new.answer is not None or new.made in ("call", "gathered", "route"):
-        draft.reply_notices = [*(draft.reply_notices or ()), (row, new.answer, "")]
-    for made in new.made_messages:
+) -> None:
+    """Adds the rows of messages, each followed by those that it hands to other routes."""
+    headers = source = packed_headers = packed_source = None
+    for new in messages:
+        row = numbers.next_message()
+        body = add_body(draft, new.body, numbers, sha256)
+        left, worst = add_deliveries(draft, new, new.deliveries, row, body, new.body, numbers, now)
+        if new.stage:
+            left += 1
+        state = STATE_BY_SEVERITY[worst] if new.state == "open" and not left else new.state
+        if new.headers is not headers:  # the parts of a message share these
+            headers, packed_headers = new.headers, pack(new.headers) if new.headers else None
+        if new.source is not source:
+            source, packed_source = new.source, pack(new.source) if new.source else None
+        draft.messages.append(
+            (
+                row, new.uid, new.made, parent, new.part, 1 if new.last else 0, root, new.caller, new.route,
+                new.table_hash, new.accepted_at, new.stage, state, new.reason, left, worst, body, packed_headers,
+                packed_source, pack(new.keys) if new.keys else None, new.trace or None, new.expires,
+                fingerprint(new.reason) if new.state in HELD_STATES else None, None if state == "open" else now,
+            )
+        )  # fmt: skip
+        if new.keys:
+            draft.business_keys = _extended(draft.business_keys, keyed_rows(new.keys, row))
+        if new.made == "source" and "name" in new.source and (name := received_name(new.source)):
+            draft.file_names += ((row, fold_text(name)),)
+        if new.answer is not None or new.made in _REPLYING_ORIGINS:
+            draft.reply_notices = _extended(draft.reply_notices, [(row, new.answer, "")])
+        if new.made_messages:
+            _add_handed_over(draft, new.made_messages, numbers, now, row, root or row)
+
+
+def _add_handed_over(
+    draft: Draft, messages: Sequence[NewMessage], numbers: RowNumbers, now: float, parent: int, root: int
+) -> None:
+    for made in messages:
         if made.once is not None:
             payload = made.body.sha256 or hashlib.sha256(made.body.data or b"").digest()
             once = HandoverKey(made.uid, made.route, made.caller, made.once, made.once_for, payload, made.duplicate)
-            draft.handover_keys = [*(draft.handover_keys or ()), once]
-        add_message(draft, made, numbers, now, parent=row, root=root or row)
-    return row, state
+            draft.handover_keys = _extended(draft.handover_keys, [once])
+        add_messages(draft, (made,), numbers, now, parent=parent, root=root)
+
+
+def _extended(items: list[T] | None, more: list[T]) -> list[T]:
+    if items is None:
+        return more
+    items += more
+    return items
 
 
 def add_body(draft: Draft, body: NewBody, numbers: RowNumbers, sha256: bytes = b"") -> int:
     """Adds the row of a body and returns its number. A file's row has the number that names the file."""
     if body.file is not None:
         number = int(body.file)
-        draft.body_files = [*(draft.body_files or ()), body.file]
+        draft.body_files = _extended(draft.body_files, [body.file])
     else:
         number = numbers.next_body()
     draft.bodies.append((number, body.sha256 or sha256 or None, body.size, body.media, body.data, body.file))
@@ -213,79 +195,52 @@ def add_deliveries(
     waiting = worst = 0
     known: dict[int, int] = {}
     alone = len(deliveries) == 1 and not message.stage
-    ahead = max(message.accepted_at - now, 0.0)  # it was accepted before the clock was set back
+    accepted_at = message.accepted_at
+    ahead = accepted_at - now if accepted_at > now else 0.0  # it was accepted before the clock was set back
     for new in deliveries:
-        number = numbers.next_delivery()
-        own = shared if new.body is None else new.body
-        place = body if new.body is None else known.get(id(own), 0)
-        if not place:
+        number, own, state, key = numbers.next_delivery(), new.body, new.state, new.order_key
+        if own is None:
+            own, place = shared, body
+        elif alone:
+            place = add_body(draft, own, numbers)
+        elif not (place := known.get(id(own), 0)):
             place = known[id(own)] = add_body(draft, own, numbers)
-        due: float | None = None
-        if new.state in END_SEVERITY:
-            worst = max(worst, END_SEVERITY[new.state])
+        planned = new.due - ahead
+        due = planned if state == "due" and not new.target.startswith(ROUTE_PREFIX) else None
+        has_ended = state in END_SEVERITY
+        if has_ended:
+            worst = max(worst, END_SEVERITY[state])
         else:
             waiting += 1
-            due = new.due - ahead if new.state == "due" and requested_route(new.target) is None else None
-        if new.order_key is not None:
-            draft.is_ordered = True
+        is_stop = False
+        if key is not None:
+            draft.is_ordered, is_stop = True, is_slip(key)
+        media = new.media if new.media and new.media != own.media else None
+        has_params = new.values or new.headers is not None or media or new.head
         draft.deliveries.append(
             (
-                number, row, new.target, new.nr, new.state, due, new.order_key, None, None, place, own.size,
-                _pack_params(new, own.media), new.expires, new.reason,
-                None if new.state != "parked" else fingerprint(new.reason),
-                None if new.state not in END_SEVERITY else now,
-                new.due - ahead if new.due - ahead > now else None,
+                number, row, new.target, new.nr, state, due, key, None, None, place, own.size,
+                pack(DeliveryParams(new.values, new.headers, media, new.head)) if has_params else None, new.expires,
+                new.reason, fingerprint(new.reason) if state == "parked" else None, now if has_ended else None,
+                planned if planned > now else None,
             )
         )  # fmt: skip
         if due is not None and due <= now:
-            draft.rows.append(_due_delivery(number, row, message, new, own, place, alone))
+            # By position: 25 keywords would take as long as all the rest.
+            draft.rows.append(
+                StoredDelivery(
+                    number, row, message.uid, message.route, new.target, new.nr, 0, message.made, accepted_at, new.due,
+                    None if is_stop else key, 0, 0, False, new.expires,
+                    message.headers if new.headers is None else new.headers, new.values, media or own.media, own.size,
+                    new.head, own.data, place, own.file, alone, is_stop,
+                )
+            )  # fmt: skip
     return waiting, worst
 
 
-def _due_delivery(
-    number: int, row: int, message: Any, new: NewDelivery, body: NewBody, body_id: int, alone: bool
-) -> StoredDelivery:
-    """A new delivery as its lane uses it, bytes included."""
-    return StoredDelivery(
-        row=number,
-        message=row,
-        uid=message.uid,
-        route=message.route,
-        target=new.target,
-        nr=new.nr,
-        round=0,
-        made=message.made,
-        accepted_at=message.accepted_at,
-        due=new.due,
-        order_key=None if is_slip(new.order_key) else new.order_key,
-        is_slip_stop=is_slip(new.order_key),
-        attempts=0,
-        crashes=0,
-        maybe_sent=False,
-        expires=new.expires,
-        headers=message.headers if new.headers is None else new.headers,
-        values=new.values,
-        media=new.media or body.media,
-        size=body.size,
-        head=new.head,
-        content=body.data,
-        body_id=body_id,
-        body_file=body.file,
-        is_only=alone,
-    )
-
-
-def _pack_params(new: NewDelivery, media: str) -> bytes | None:
-    """The values of the target's `{CEL}` parts and the head; headers and media type where they differ from the
-    message's."""
-    other = new.media if new.media and new.media != media else None
-    if not new.values and new.headers is None and other is None and not new.head:
-        return None
-    return pack(DeliveryParams(new.values, new.headers, other, new.head))
-
-
 class DeliveryParams(Struct, frozen=True, array_like=True):
-    """What a delivery has of its own: the values of the target's `{CEL}` parts, headers, media type, head."""
+    """What a delivery has of its own: the values of the target's `{CEL}` parts and the head; headers and media type
+    where they differ from the message's."""
 
     values: Mapping[str, str] = {}
     headers: Mapping[str, str] | None = None
@@ -297,7 +252,7 @@ _params = msgspec.msgpack.Decoder(DeliveryParams).decode
 
 
 def read_params(params: bytes | None) -> DeliveryParams:
-    """Decodes what `_pack_params` wrote, also in an older esb."""
+    """Decodes the `params` of a delivery, also in an older esb."""
     return DeliveryParams() if params is None else _params(params)
 
 

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import sqlite3
+from collections import Counter, defaultdict
 from collections.abc import Generator, Iterable, Mapping, Sequence
 from contextlib import closing
+from operator import itemgetter
 
 import msgspec
 
 from esb.message.topic_names import TOPIC_PREFIX
 from esb.store.outbox import repairs
-from esb.store.outbox.accounting import ORIGIN_ENTRIES, WAITING_STATES, AccountingEntries, hour_of
+from esb.store.outbox.accounting import HOUR_S, ORIGIN_ENTRIES, WAITING_STATES, AccountingEntries, hour_of
 from esb.store.outbox.rows import (
     MAYBE_SENT_NOTE,
     RELEASED_NOTE,
@@ -98,47 +100,54 @@ class Transaction:
     def insert(self, drafts: Sequence[Draft], created: Mapping[int, float] = {}) -> None:
         """Inserts all rows of these drafts in bulk. `created` are messages that are on disk already and get
         deliveries."""
-        hours = {row: hour_of(at) for row, at in created.items()}
+        bodies: list[Row] = []
+        messages: list[Row] = []
+        deliveries: list[Row] = []
+        file_names: list[Row] = []
+        business_keys: list[Row] = []
         for item in drafts:
-            self._count_draft(item, hours)
-        self._insert(
-            [row for item in drafts for row in item.bodies],
-            [row for item in drafts for row in item.messages],
-            [row for item in drafts for row in item.deliveries],
-        )
-        _FILE_NAME.insert(self.db, [row for item in drafts for row in item.file_names])
-        _KEYED.insert(self.db, [row for item in drafts for row in item.business_keys or ()])
+            bodies += item.bodies
+            messages += item.messages
+            deliveries += item.deliveries
+            if item.file_names or item.business_keys or item.body_files or item.reply_notices:
+                file_names += item.file_names
+                business_keys += item.business_keys or ()
+                self.named_files += item.body_files or ()
+                self.reply_notices += item.reply_notices or ()
+        hours = {row: hour_of(at) for row, at in created.items()}
+        self._count_messages(messages, hours)
+        self._count_deliveries(deliveries, hours)
+        self._insert(bodies, messages, deliveries)
+        _FILE_NAME.insert(self.db, file_names)
+        _KEYED.insert(self.db, business_keys)
 
-    def _count_draft(self, item: Draft, hours: dict[int, int]) -> None:
-        """Adds one draft to the accounting and the backlog. `hours` are those of the messages; new ones are added."""
-        entries = self.entries
-        sums = entries.sums
-        for message in item.messages:
-            route, state = message[8], message[12]
-            hours[message[0]] = hour = hour_of(message[10])
-            key = ("messages", route, hour, ORIGIN_ENTRIES[message[2]])
-            sums[key] = sums.get(key, 0) + 1
-            if message[2] == "event":
-                self._publish(message[0], route)
+    def _count_messages(self, messages: Sequence[Row], hours: dict[int, int]) -> None:
+        """Adds messages to the accounting, and their hours to `hours`."""
+        hours.update({row[0]: int(row[10] // HOUR_S) for row in messages})
+        kinds = Counter([(row[2], row[8], hours[row[0]], row[12]) for row in messages])
+        for (made, route, hour, state), count in kinds.items():
+            self.entries.add_message(route, hour * HOUR_S, ORIGIN_ENTRIES[made], count)
             if state != "open":
-                key = ("messages", route, hour, state)
-                sums[key] = sums.get(key, 0) + 1
-            repairs.count_repairs(entries, route, message[10], message[20])
-        for delivery in item.deliveries:
-            target, state = delivery[2], delivery[4]
-            key = ("deliveries", target, hours[delivery[1]], "planned")
-            sums[key] = sums.get(key, 0) + 1
+                self.entries.add_message(route, hour * HOUR_S, state, count)
+        for row in messages if any(kind[0] == "event" for kind in kinds) else ():
+            if row[2] == "event":
+                self._publish(row[0], row[8])
+        for row in messages if repairs.has_repairs(map(itemgetter(20), messages)) else ():
+            repairs.count_repairs(self.entries, row[8], row[10], row[20])
+
+    def _count_deliveries(self, deliveries: Sequence[Row], hours: Mapping[int, int]) -> None:
+        """Adds deliveries to the accounting and the backlog. `hours` are those of their messages."""
+        sizes: defaultdict[tuple[str, str, int], list[int]] = defaultdict(list)
+        for row in deliveries:
+            sizes[row[2], row[4], hours[row[1]]].append(row[10])
+            if row[16] is not None and row[4] in WAITING_STATES:
+                self.delayed_targets.add(row[2])
+        for (target, state, hour), alike in sizes.items():
+            self.entries.add_delivery(target, hour * HOUR_S, "planned", len(alike))
             if state in WAITING_STATES:
-                entries.add_waiting(target, 1, delivery[10])
-                if delivery[16] is not None:
-                    self.delayed_targets.add(target)
+                self.entries.add_waiting(target, len(alike), sum(alike))
             else:
-                key = ("deliveries", target, hours[delivery[1]], state)
-                sums[key] = sums.get(key, 0) + 1
-        if item.body_files is not None:
-            self.named_files += item.body_files
-        if item.reply_notices is not None:
-            self.reply_notices += item.reply_notices
+                self.entries.add_delivery(target, hour * HOUR_S, state, len(alike))
 
     def _publish(self, message: int, route: str) -> None:
         """Numbers the event: subscribers get events in the order of the commits."""

@@ -9,10 +9,17 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Sequence
 from functools import lru_cache
-from itertools import chain
+from itertools import compress
+from operator import or_
 from typing import Any
 
 MAX_STATEMENT_ROWS = 256
+MAX_SHAPES = 4
+"""Sets of varying columns for which a table has statements of its own. Preparing one takes longer than running it."""
+
+# Without an adapter, sqlite3 searches for one by raising and catching an AttributeError for each of these values.
+sqlite3.register_adapter(bytes, bytes)
+sqlite3.register_adapter(type(None), {None: None}.get)
 
 
 class BulkInsert:
@@ -21,8 +28,9 @@ class BulkInsert:
     def __init__(self, table: str, on_conflict: str = "") -> None:
         self._table = table
         self._on_conflict = on_conflict
-        self._varies = (False,) * (table.count(",") + 1)
-        self._single = f"INSERT INTO {table} VALUES ({', '.join('?' * len(self._varies))}) {on_conflict}"
+        self._widest = (False,) * (table.count(",") + 1)
+        self._shapes: set[tuple[bool, ...]] = set()
+        self._single = f"INSERT INTO {table} VALUES ({', '.join('?' * len(self._widest))}) {on_conflict}"
 
     def insert(self, db: sqlite3.Connection, rows: Sequence[tuple[Any, ...]]) -> None:
         """Inserts all rows, in order."""
@@ -35,21 +43,30 @@ class BulkInsert:
 
     def _insert_some(self, db: sqlite3.Connection, rows: Sequence[tuple[Any, ...]]) -> None:
         count, columns = len(rows), list(zip(*rows, strict=True))
-        # A column that has varied once counts as varying from then on, so that few statements have to be prepared.
-        self._varies = varies = tuple(
-            did or cells.count(cells[0]) != count for did, cells in zip(self._varies, columns, strict=True)
-        )
+        varies = self._shape(tuple([cells[0] != cells[-1] or cells.count(cells[0]) != count for cells in columns]))
         shared = [cells[0] for does, cells in zip(varies, columns, strict=True) if not does]
-        varying = [cells for does, cells in zip(varies, columns, strict=True) if does]
-        size, values = padded_values(varying or [(0,) * count])
-        db.execute(_statement(self._table, varies, size) + self._on_conflict, [*shared, *values, count])
+        size, values = padded_values(list(compress(columns, varies)) or [(0,) * count])
+        db.execute(_statement(self._table, varies, size, self._on_conflict), [*shared, *values, count])
+
+    def _shape(self, varies: tuple[bool, ...]) -> tuple[bool, ...]:
+        """The columns that are bound for each row: those that vary, or all that have ever varied."""
+        if varies in self._shapes:
+            return varies
+        self._widest = tuple(map(or_, self._widest, varies))
+        if len(self._shapes) >= MAX_SHAPES:
+            return self._widest
+        self._shapes.add(varies)
+        return varies
 
 
 def padded_values(columns: Sequence[Sequence[Any]]) -> tuple[int, list[Any]]:
     """The number of rows, filled up to a power of two so that statements are reused, and the values row by row."""
-    count = len(columns[0])
+    count, width = len(columns[0]), len(columns)
     size = 1 << (count - 1).bit_length()
-    return size, [*chain.from_iterable(zip(*columns, strict=True)), *[0] * ((size - count) * len(columns))]
+    values: list[Any] = [0] * (size * width)
+    for at, cells in enumerate(columns):
+        values[at : count * width : width] = cells
+    return size, values
 
 
 def values_clause(columns: int, rows: int) -> str:
@@ -59,6 +76,7 @@ def values_clause(columns: int, rows: int) -> str:
 
 
 @lru_cache(maxsize=128)
-def _statement(table: str, varies: tuple[bool, ...], rows: int) -> str:
+def _statement(table: str, varies: tuple[bool, ...], rows: int, on_conflict: str) -> str:
     cells = [f"column{sum(varies[: at + 1])}" if does else "?" for at, does in enumerate(varies)]
-    return f"INSERT INTO {table} SELECT {', '.join(cells)} FROM {values_clause(sum(varies) or 1, rows)} LIMIT ? "
+    values = values_clause(sum(varies) or 1, rows)
+    return f"INSERT INTO {table} SELECT {', '.join(cells)} FROM {values} LIMIT ? {on_conflict}"

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import sqlite3
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -25,29 +26,27 @@ async def run_in_thread(connection: aiosqlite.Connection, call: Callable[..., T]
 
     Waits for the end of the function also when the caller is cancelled, so that nothing is left half done.
     """
-    running = asyncio.ensure_future(connection._execute(call, connection._conn, *arguments))  # type: ignore[no-untyped-call]
-    cancelled: asyncio.CancelledError | None = None
-    while not running.done():
-        try:
-            await asyncio.wait((running,))
-        except asyncio.CancelledError as error:
-            cancelled = error
-    if cancelled is not None:
-        if not running.cancelled():
-            running.exception()
-        raise cancelled
-    made: T = running.result()
+    execute: Callable[..., Awaitable[Any]] = connection._execute
+    try:
+        made: T = await execute(call, connection._conn, *arguments)
+    except asyncio.CancelledError:
+        while True:
+            with suppress(asyncio.CancelledError):
+                with suppress(ValueError):  # the connection is being closed, which waits for the function
+                    await execute(int)  # the thread works in order
+                break
+        raise
     return made
 
 
 class Connection:
-    """The writing connection. `numbers` are the last row numbers given out; they live as long as the store."""
+    """The writing connection."""
 
     def __init__(self, file: Path, *, durable: bool) -> None:
         self._file = file
         self._durable = durable
         self._open: aiosqlite.Connection | None = None
-        self.numbers = RowNumbers()
+        self._numbers: RowNumbers | None = None
 
     async def open(self) -> None:
         """Opens the file, checks its version and migrates it. Raises StoreCorrupt, StoreError."""
@@ -68,16 +67,15 @@ class Connection:
         migrations.check_version(db, self._file)
         configure(db, durable=self._durable)
         migrations.migrate(db)
-        self.adopt_numbers(db)
+        if self._numbers is None:
+            self._numbers = RowNumbers(*migrations.last_row_numbers(db))
         db.execute("PRAGMA busy_timeout = 0")
 
-    def adopt_numbers(self, db: sqlite3.Connection) -> None:
-        """Sets the row numbers above those on disk and above those already given out."""
-        body, message, delivery = migrations.last_row_numbers(db)
-        numbers = self.numbers
-        numbers.body = max(numbers.body, body)
-        numbers.message = max(numbers.message, message)
-        numbers.delivery = max(numbers.delivery, delivery)
+    @property
+    def numbers(self) -> RowNumbers:
+        """Gives out row numbers, from the first opening for as long as the store lives."""
+        assert self._numbers is not None
+        return self._numbers
 
     async def run(self, call: Callable[..., T], *arguments: Any) -> T:
         """Runs a function on the raw connection, in its thread."""
