@@ -6,7 +6,6 @@ from __future__ import annotations
 import hashlib
 import os
 import re
-from collections.abc import Iterable
 from typing import Final
 
 UID_PATTERN: Final = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
@@ -39,31 +38,24 @@ os.register_at_fork(after_in_child=_random_bits.clear)
 def derived_uid(*parts: str) -> str:
     """A UUIDv8 that is the same for the same parts. The lengths are hashed too, so that two lists of parts never give
     the same text."""
-    return _uid_of(_joined(parts))
-
-
-class NumberedUids:
-    """`derived_uid(*parts, str(number))` for many numbers."""
-
-    def __init__(self, *parts: str) -> None:
-        self._start = _joined(parts)
-
-    def uid(self, number: int) -> str:
-        digits = b"%d" % number
-        return _uid_of(b"%b%d:%b" % (self._start, len(digits), digits))
-
-
-def _joined(parts: Iterable[str]) -> bytes:
     joined = b""
     for part in parts:
         data = part.encode("utf-8", "surrogatepass")
         joined += b"%d:%b" % (len(data), data)
-    return joined
-
-
-def _uid_of(joined: bytes) -> str:
     digits = hashlib.sha256(joined).hexdigest()
     return f"{digits[:8]}-{digits[8:12]}-8{digits[13:16]}-{_VARIANTS[digits[16]]}{digits[17:20]}-{digits[20:32]}"
+
+
+class NumberedUids:
+    """UUIDv8s that are the same for the same parts and the same number. They count up from a derived start, so that
+    they stand together in an index: a random id would change a page of its own in each commit."""
+
+    def __init__(self, *parts: str) -> None:
+        start = derived_uid(*parts)
+        self._head, self._first = start[:24], int(start[24:], 16) // 2
+
+    def uid(self, number: int) -> str:
+        return f"{self._head}{self._first + number:012x}"
 
 
 def uid_of_source_id(route: str, source_id: str) -> str:
