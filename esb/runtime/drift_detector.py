@@ -3,6 +3,7 @@ the processing of messages."""
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from itertools import zip_longest
 from typing import Any, Final
@@ -23,7 +24,11 @@ MAX_PER_ROUTE: Final = 50
 MAX_CHECK_BYTES: Final = 500_000
 """After so many bytes a check leaves the other messages to the next one."""
 PAGE_MESSAGES: Final = 5
-"""Messages that are read without a break for other work."""
+"""Messages that are read from the store at a time."""
+REST_FACTOR: Final = 20
+"""While the store is busy, a check rests so many times as long as it has worked: messages come first."""
+MAX_REST_S: Final = 1.0
+"""After resting so long a check leaves the other messages to the next one."""
 MAX_BODY_BYTES: Final = 64_000
 """Larger bodies are not read."""
 
@@ -57,14 +62,20 @@ class DriftDetector:
         last_row = await self._store.query(step_requests.last_message_row)
         rows = _choose_rows(await self._store.query(engine_queries.read_newest, MAX_MESSAGES, self._checked_row), known)
         changed, size = {}, 0
-        while rows and size < MAX_CHECK_BYTES:
+        loop = asyncio.get_running_loop()
+        rested_s = 0.0
+        while rows and size < MAX_CHECK_BYTES and rested_s < MAX_REST_S:
             page, rows = rows[:PAGE_MESSAGES], rows[PAGE_MESSAGES:]
             messages = await self._store.query(engine_queries.stored_messages, page, self._store.bodies.path)
             for message in reversed(messages):
                 baseline = changed[message.route] = known.setdefault(message.route, field_profile.Baseline())
                 baseline.row = max(baseline.row, message.row)
                 size += min(message.size, MAX_BODY_BYTES)
+                began = loop.time()
                 self._add(baseline, message, now)
+                rest_s = 0.0 if self._store.is_idle else (loop.time() - began) * REST_FACTOR
+                rested_s += rest_s
+                await asyncio.sleep(min(rest_s, MAX_REST_S / PAGE_MESSAGES))
         if not changed:
             self._checked_row = last_row  # a large file leaves millions of parts, which need not be skipped again
         return changed

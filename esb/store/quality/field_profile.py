@@ -3,7 +3,6 @@ payload."""
 
 from __future__ import annotations
 
-import hashlib
 import hmac
 import sqlite3
 from calendar import SATURDAY
@@ -95,7 +94,7 @@ class Baseline(Struct, omit_defaults=True):
             if field.values is None or type(value) in (dict, list) or (text := str(value)) in seen:
                 continue
             seen.add(text)
-            mark = hmac.new(key, text.encode(), hashlib.sha256).digest()[:8]
+            mark = hmac.digest(key, text.encode(), "sha256")[:8]
             if mark not in field.values:
                 few = known and field.full > LEARNING_MESSAGES // 2
                 self._add_news(few, f"{place} has a value that is new", now)
