@@ -550,6 +550,10 @@ class Store:
             return 0
         return self._crashes.get((kind, StartReport.crash_key(key)), 0)
 
+    def is_before_crash(self, at: float) -> bool:
+        """Whether the last run did not end cleanly, and this time is not of the present run."""
+        return not self.clean_start and at <= self._opened_at
+
     async def forget_crashes(self, claim: str) -> None:
         """Clears the crash count of a source message id: when a person releases its message, counting begins anew."""
         key = StartReport.crash_key(claim)

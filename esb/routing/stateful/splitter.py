@@ -211,29 +211,48 @@ class Splitter:
         except MessageError as unreadable:
             await self._commit_end(planner, _end_split(Progress(message=row, next_index=done), unreadable))
             return
-        is_paced = True
-        while True:
-            async with nullcontext() if planner.route.blocking else self._turns[row.route]:
-                is_paced = is_paced and await self._context.wait_for_lanes(planner.route.targets)
-                with self._context.track(row, done):
-                    made, error, finished = await asyncio.to_thread(_next_chunk, reader, row, done)
-            done += len(made)
-            made = correction.hold_repeats(made, planner.spec.duplicate)
-            chunk = Progress(message=row, made=made, next_index=done, has_part_keys=planner.route.part_once is not None)
-            if finished and not done:
-                log.warning(
-                    "route %s, message %s: the split found no parts",
-                    row.route,
-                    row.uid,
-                    extra=about_message(row, "split.empty"),
+        last, error = await self._commit_chunks(planner, row, reader, correction)
+        if error is None and not last.next_index:
+            extra = about_message(row, "split.empty")
+            log.warning("route %s, message %s: the split found no parts", row.route, row.uid, extra=extra)
+        file = _describe_file(planner, row, reader, correction, last.next_index)
+        if file is not None and (error is not None or await self._has_bad_parts(last)):
+            file = await asyncio.to_thread(_with_likenesses, file, reader)
+        await self._commit_end(planner, _end_split(replace(last, file=file), error))
+
+    async def _commit_chunks(
+        self, planner: Planner, row: OpenMessage, reader: PartReader, correction: Correction
+    ) -> tuple[Progress, MessageError | None]:
+        """Commits all chunks of parts but the last one, each while the next is planned. Returns the last chunk, and
+        the error that has ended the input."""
+        context, route, done, is_paced = self._context, planner.route, row.parts_done, True
+        # After a crash a chunk is saved before the next one is planned, so that one which causes crashes is found.
+        may_overlap = not context.store.is_before_crash(row.accepted_at)
+        writing: asyncio.Task[None] | None = None
+        try:
+            while True:
+                async with nullcontext() if route.blocking else self._turns[row.route]:
+                    is_paced = is_paced and await context.wait_for_lanes(route.targets)
+                    with context.track(row, done):
+                        made, error, finished = await asyncio.to_thread(_next_chunk, reader, row, done)
+                await self._end_chunk(writing, planner, row)
+                made = correction.hold_repeats(made, planner.spec.duplicate)
+                chunk = Progress(
+                    message=row, made=made, next_index=done + len(made), has_part_keys=route.part_once is not None
                 )
-            if finished or error is not None:
-                file = _describe_file(planner, row, reader, correction, done)
-                if file is not None and (error is not None or await self._has_bad_parts(chunk)):
-                    file = await asyncio.to_thread(_with_likenesses, file, reader)
-                await self._commit_end(planner, _end_split(replace(chunk, file=file), error))
-                return
-            await self._commit(replace(chunk, stage=row.stage))
+                if finished or error is not None:
+                    return chunk, error
+                writing = asyncio.create_task(self._commit(replace(chunk, stage=row.stage)), name=f"parts of {row.uid}")
+                done = chunk.next_index
+                if not may_overlap:
+                    await self._end_chunk(writing, planner, row)
+        finally:
+            if writing is not None:
+                await asyncio.gather(writing, return_exceptions=True)
+
+    async def _end_chunk(self, writing: asyncio.Task[None] | None, planner: Planner, row: OpenMessage) -> None:
+        if writing is not None:
+            await writing
             await self._wait_for_room(planner, row.route)
 
     def _holds_shared_keys(self, planner: Planner) -> bool:
