@@ -47,7 +47,8 @@ class Incoming(Struct, frozen=True, kw_only=True):
     acknowledgement. `checkpoint`: a cursor that is committed with the message. `can_reject`: False when the source
     cannot leave an invalid message with its sender; `Accept.many` then quarantines the message. `on_stored` is
     called once when the message is on disk, before `accept` waits for the route's reply. `urgent`: the source
-    is ending and has the only copy; the message is stored although a backlog is full or the bus stops.
+    is ending and has the only copy; the message is stored although a backlog is full or the bus stops. `sha256`: the
+    digest of the body, where the source has computed it anyway.
     """
 
     body: Body
@@ -61,6 +62,7 @@ class Incoming(Struct, frozen=True, kw_only=True):
     can_reject: bool = True
     on_stored: Callable[[], None] | None = None
     urgent: bool = False
+    sha256: bytes = b""
 
 
 class Reply(Struct, frozen=True, kw_only=True):
@@ -107,6 +109,17 @@ class Accept(Protocol):
 
     async def many(self, messages: Sequence[Incoming], /) -> Sequence[Accepted | Exception]:
         """Accepts several messages in one commit. Returns their results in order."""
+        ...
+
+
+@runtime_checkable
+class PipelinedAccept(Accept, Protocol):
+    """An `accept` that can plan one batch while the batch before it is committed."""
+
+    async def many_after(
+        self, messages: Sequence[Incoming], earlier: Callable[[], Awaitable[object]], /
+    ) -> Sequence[Accepted | Exception]:
+        """Like `many`, but commits only when `earlier` has returned, and raises what that raises."""
         ...
 
 

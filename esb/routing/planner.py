@@ -134,7 +134,6 @@ class Planner:
         self,
         message: Message,
         body: NewBody,
-        *,
         made: MessageOrigin = "source",
         may_refuse: bool = True,
         once: str | None = None,

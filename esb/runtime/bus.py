@@ -27,7 +27,7 @@ from esb.config.sections.topics import retention_by_name
 from esb.delivery.lane import Lane
 from esb.delivery.lane_context import LaneContext, LocalOutcomes, keeps_sent, policies_of, replies_of
 from esb.delivery.outbox_relay import OutboxRelay
-from esb.ingress.acceptor import IngressContext
+from esb.ingress.ingress_context import IngressContext
 from esb.ingress.source_runner import SourceState, stop_sources
 from esb.ingress.topic_subscriptions import Subscriptions
 from esb.metrics import Counters, NullCounters, QualityCounters

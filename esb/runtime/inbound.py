@@ -12,8 +12,9 @@ from esb.cluster.cluster import Cluster
 from esb.cluster.nodes.member_list import has_name
 from esb.config.model import Config, ReplySpec, RouteSpec, SourceSpec
 from esb.errors import Closing
-from esb.ingress.acceptor import Acceptor, IngressContext
+from esb.ingress.acceptor import Acceptor
 from esb.ingress.forwarding import NoForwarding
+from esb.ingress.ingress_context import IngressContext
 from esb.ingress.source_runner import SourceRunner, SourceState, run_source, sources_of
 from esb.ingress.topic_subscriptions import Subscriptions
 from esb.message.source_names import source_name, source_number

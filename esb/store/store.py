@@ -13,7 +13,7 @@ from typing import Any, Concatenate, ParamSpec, TypeVar
 from msgspec.structs import replace
 
 from esb.clock import Clock
-from esb.errors import Closing, EsbError, Invalid, OutcomeUnknown, StoreError
+from esb.errors import Closing, EsbError, OutcomeUnknown, StoreError
 from esb.plugin.remote_steps import requested_route
 from esb.store.backlog import Backlog
 from esb.store.backup import back_up
@@ -49,7 +49,7 @@ from esb.store.records import (
 from esb.store.retention import Pruned
 from esb.store.sqlite.body_files import MAX_INLINE_BYTES, BodyFiles
 from esb.store.sqlite.disk_reserve import DiskReserve
-from esb.store.sqlite.inflight_journal import MAX_CRASHES, InflightBlock, InflightJournal
+from esb.store.sqlite.inflight_journal import InflightJournal
 from esb.store.startup import CRASH_MEMORY_S, StartReport, save_clock
 from esb.store.writer import Writer, unstorable_error
 
@@ -185,15 +185,6 @@ class Store:
         error = self.admission_error(targets)
         if error is not None:
             raise error
-
-    def track_planning(self, source_id: str | None, payload: bytes) -> InflightBlock:
-        """Records that a message is being planned during the block, by its source message id or else its SHA-256, so
-        that the next start knows if the process dies of it. Raises Invalid when it has done so MAX_CRASHES times."""
-        kind, key = ("body", payload) if source_id is None else ("claim", source_id)
-        crashes = self.count_crashes(kind, key)
-        if crashes >= MAX_CRASHES:
-            raise Invalid(f"poison: the process died {crashes} times while this message was planned", code="M295")
-        return self.inflight.track(kind, key)
 
     async def accept(self, acceptance: Acceptance) -> Stored:
         """Commits a message with its deliveries, its idempotency keys and its accounting entries: all of it or nothing.

@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 from codecs_of_tests import json_codec, xml_codec
 from esb_plugins.adapters.amqp.incoming import media_type_of
-from esb_plugins.adapters.amqp.properties import Properties
 from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.response_content import parse_body
 from esb_plugins.adapters.http.unpacking import unpack
@@ -144,6 +143,4 @@ def test_the_transfer_coding_of_an_answer_is_unpacked() -> None:
     [("text/csv", "ISO-8859-15", "iso8859-15"), ("text/csv; charset=cp850", "ascii", "cp850"), ("text/csv", "zip", "")],
 )
 def test_a_queue_names_the_charset_in_either_property(media: str, coding: str, encoding: str) -> None:
-    assert (
-        ContentType.parse(media_type_of(Properties(content_type=media, content_encoding=coding))).encoding == encoding
-    )
+    assert ContentType.parse(media_type_of(media, coding)).encoding == encoding

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from esb import Accepted, Busy, Incoming
+from esb.ingress.preparer import PLANNED_IN_A_ROW
 from esb.store import Store
 from esb.testing.harness import open_harness
 
@@ -21,7 +22,7 @@ to = ["erp"]
 
 
 async def test_no_message_of_a_batch_overtakes_one_for_which_there_was_no_room(monkeypatch: pytest.MonkeyPatch) -> None:
-    answers = iter([None, None, Busy("the backlog is full")])
+    answers = iter([None, Busy("the backlog is full")])
 
     def admit(store: Store, targets: object) -> None:
         if (error := next(answers, None)) is not None:
@@ -30,7 +31,7 @@ async def test_no_message_of_a_batch_overtakes_one_for_which_there_was_no_room(m
     async with open_harness(TABLE) as bus:
         accept = bus.bus.inbound.acceptor_for_worker("orders", "orders")
         monkeypatch.setattr(Store, "admit", admit)
-        results = await accept.many([Incoming(body=b"%d" % number) for number in range(10)])
+        results = await accept.many([Incoming(body=b"%d" % number) for number in range(3 * PLANNED_IN_A_ROW)])
         await bus.settled()
-        assert [type(result) for result in results] == [Accepted] * 2 + [Busy] * 8
-        assert sorted(bus.targets["erp"].bodies) == [b"0", b"1"]
+        assert [type(result) for result in results] == [Accepted] * PLANNED_IN_A_ROW + [Busy] * 2 * PLANNED_IN_A_ROW
+        assert sorted(map(int, bus.targets["erp"].bodies)) == list(range(PLANNED_IN_A_ROW))

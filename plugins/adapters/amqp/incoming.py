@@ -6,6 +6,7 @@ import hashlib
 import logging
 import re
 from datetime import UTC, datetime
+from functools import lru_cache
 from typing import Final
 
 import msgspec
@@ -27,12 +28,13 @@ _MEDIA_TYPE: Final = re.compile(r"[\w.+-]+/[\w.+-]+( *;[ -~]*)?", re.ASCII)
 def to_incoming(queue: str, message: ReceivedMessage, *, can_reject: bool = True) -> Incoming:
     """Converts a received message. One with a message id gets a source message id, made of queue, message id and body,
     so that a redelivery is recognised as a duplicate."""
-    properties, claim = message.properties, None
+    properties, claim, digest = message.properties, None, b""
     if properties.message_id:
-        claim = f"{queue}/{properties.message_id}/{hashlib.sha256(message.body).hexdigest()}"
+        digest = hashlib.sha256(message.body).digest()
+        claim = f"{queue}/{properties.message_id}/{digest.hex()}"
     return Incoming(
         body=message.body,
-        headers=_headers(queue, properties),
+        headers=_headers(queue, properties) if properties.headers or properties.unreadable else {},
         about={
             "queue": queue,
             "exchange": message.exchange,
@@ -48,14 +50,16 @@ def to_incoming(queue: str, message: ReceivedMessage, *, can_reject: bool = True
         },
         claim=claim,
         can_reject=can_reject,
-        media_type=media_type_of(properties),
+        media_type=media_type_of(properties.content_type, properties.content_encoding),
+        sha256=digest,
     )
 
 
-def media_type_of(properties: Properties) -> str:
+@lru_cache(256)
+def media_type_of(content_type: str, content_encoding: str) -> str:
     """Returns the content type. Some libraries, such as Spring, name its charset in `content_encoding`."""
-    media = properties.content_type if _MEDIA_TYPE.fullmatch(properties.content_type) else ""
-    joined = f"{media}; charset={properties.content_encoding}"
+    media = content_type if _MEDIA_TYPE.fullmatch(content_type) else ""
+    joined = f"{media}; charset={content_encoding}"
     if ContentType.parse(media).charset or ContentType.parse(joined).encoding in ("", "utf-8"):
         return media
     return joined if _MEDIA_TYPE.fullmatch(joined) else media

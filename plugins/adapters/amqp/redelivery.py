@@ -31,12 +31,16 @@ class UnacknowledgedMessages:
     def __init__(self) -> None:
         self._messages: list[ReceivedMessage] = []
 
+    @property
+    def is_empty(self) -> bool:
+        return not self._messages
+
     def add(self, message: ReceivedMessage) -> None:
         self._messages.append(_without_delivery(message))
 
     def take(self, message: ReceivedMessage) -> bool:
         """Whether this is one of them. Each is recognised once."""
-        if not self._messages or not is_at_risk(message):
+        if not is_at_risk(message):
             return False
         try:
             self._messages.remove(_without_delivery(message))

@@ -28,6 +28,7 @@ from esb import (
     Incoming,
     MessageError,
     OptionError,
+    PipelinedAccept,
     Refusal,
     Sample,
     Secret,
@@ -194,7 +195,7 @@ class AmqpConsumer:
         """Stores batch after batch, until some messages must wait or the connection ends. A second batch is planned
         while the first is written, where `accept` can keep their order."""
         limit = min(MAX_BATCH, max(1, self._options.prefetch // 2))
-        at_once = 2 if hasattr(accept, "many_after") else 1
+        at_once = 2 if isinstance(accept, PipelinedAccept) else 1
         refused: list[ReceivedMessage] = []
         wait = RETRY_DELAY_S
         async with finishing([]) as commits:
@@ -212,6 +213,8 @@ class AmqpConsumer:
 
     def _skip_stored(self, client: Client, messages: Sequence[ReceivedMessage]) -> list[ReceivedMessage]:
         """Acknowledges the messages that `_store_at_risk` has stored, and returns the others."""
+        if self._unacknowledged.is_empty:
+            return list(messages)
         others = []
         for message in messages:
             if self._unacknowledged.take(message):
@@ -235,20 +238,20 @@ class AmqpConsumer:
                 self._unacknowledged.add(message)
 
     def _to_incoming(self, message: ReceivedMessage) -> Incoming:
-        can_reject = self._options.refused == "reject" or not is_at_risk(message)
+        can_reject = not (message.redelivered and self._options.refused == "keep" and is_at_risk(message))
         return to_incoming(self._options.queue, message, can_reject=can_reject)
 
     async def _store(
-        self, client: Client, messages: list[ReceivedMessage], accept: Any, earlier: Commit | None = None
+        self, client: Client, messages: list[ReceivedMessage], accept: Accept, earlier: Commit | None = None
     ) -> Refused:
         """Stores the messages in one commit and acknowledges them. They never overtake messages of the `earlier`
         commit."""
-        incoming = [self._to_incoming(message) for message in messages]
+        incoming = list(map(self._to_incoming, messages))
         try:
-            if earlier is None:
-                outcomes = await accept.many(incoming)
-            else:
+            if earlier is not None and isinstance(accept, PipelinedAccept):
                 outcomes = await accept.many_after(incoming, lambda: _may_follow(earlier, client))
+            else:
+                outcomes = await accept.many(incoming)
         except EarlierRefused:
             return messages, RETRY_DELAY_S
         stored: list[int] = []
@@ -256,16 +259,15 @@ class AmqpConsumer:
         faults: list[Exception] = []
         wait = RETRY_DELAY_S
         for message, outcome in zip(messages, outcomes, strict=True):
-            match outcome:
-                case Accepted():
-                    stored.append(message.tag)
-                case MessageError() as error:
-                    self._refuse(client, message, f"{error.code} {error}")
-                case Refusal() | StoreError() as error:
-                    wait = max(wait, getattr(error, "retry_after", RETRY_DELAY_S))
-                    to_retry.append(message)
-                case error:
-                    faults.append(error)
+            if isinstance(outcome, Accepted):
+                stored.append(message.tag)
+            elif isinstance(outcome, MessageError):
+                self._refuse(client, message, f"{outcome.code} {outcome}")
+            elif isinstance(outcome, Refusal | StoreError):
+                wait = max(wait, getattr(outcome, "retry_after", RETRY_DELAY_S))
+                to_retry.append(message)
+            else:
+                faults.append(outcome)
         if not client.ended.done():
             acknowledge(
                 client, stored, {message.tag for message in messages}.difference(stored).union(self._refused_tags)

@@ -1,0 +1,198 @@
+"""Commits planned messages, here or at the worker that owns them, and makes the results for their source."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from typing import cast
+
+from msgspec.structs import replace
+
+from esb.errors import Closing, Conflict, EsbError, MessageError
+from esb.ingress.accept_spans import AcceptSpans
+from esb.ingress.forwarding import KnownOutcome
+from esb.ingress.ingress_context import IngressContext
+from esb.ingress.preparer import GIVEN_UP, Prepared, Preparer
+from esb.ingress.reply_waiter import ReplyWaiter
+from esb.plugin.interfaces import Accepted, Incoming, Outcome, Reply
+from esb.store.records import Acceptance, NewMessage, Stored
+from esb.store.store import has_large_bodies
+
+_OPEN = KnownOutcome(Outcome(state="open"))
+
+
+class Committer:
+    """Commits the messages of the source `name`. `reply_waiter` is set where senders wait for more than the commit."""
+
+    def __init__(
+        self,
+        route: str,
+        name: str,
+        preparer: Preparer,
+        context: IngressContext,
+        spans: AcceptSpans | None,
+        reply_waiter: ReplyWaiter | None,
+    ) -> None:
+        self._route = route
+        self._name = name
+        self._preparer = preparer
+        self._context = context
+        self._store = context.store
+        self._spans = spans
+        self._reply_waiter = reply_waiter
+
+    async def commit(self, message: Incoming, acceptance: Acceptance, started: float) -> Accepted:
+        """Commits a planned message: here, or at the worker that owns its idempotency key."""
+        context, spans = self._context, self._spans
+        worker = context.forwarding.owner_after_planning(self._route, message, acceptance.key)
+        if worker is not None:
+            return await self._forward_planned(worker, message, acceptance)
+        if self._reply_waiter is None:
+            commit = self._store.accept(acceptance)
+            stored = await (commit if spans is None else spans.stage("commit", message, commit))
+            if message.on_stored is not None:
+                message.on_stored()
+            return self._result(message, acceptance, stored, started, None)
+        waiting = self._reply_waiter.commit(acceptance, message.on_stored)
+        stored, reply = await (waiting if spans is None else spans.stage("reply", message, waiting))
+        return self._result(message, acceptance, stored, started, reply)
+
+    async def commit_all(
+        self, messages: Sequence[Incoming], prepared: Sequence[Prepared], started: float
+    ) -> Sequence[Accepted | Exception]:
+        """Commits messages in their order. Returns a result for each; an error stays the result of its message."""
+        if self._are_plain(messages, prepared):
+            return await self._commit_plain(messages, cast(Sequence[Acceptance], prepared), started)
+        # Large bodies are written before the first commit: a later message must not overtake one that still writes.
+        prepared = await asyncio.gather(
+            *(self._write_bodies(*pair) for pair in zip(messages, prepared, strict=True)), return_exceptions=True
+        )
+        results = await asyncio.gather(
+            *(self._commit_or_quarantine(*pair, started) for pair in zip(messages, prepared, strict=True)),
+            return_exceptions=True,
+        )
+        return [self._count_refusal(result) for result in results]
+
+    def _are_plain(self, messages: Sequence[Incoming], prepared: Sequence[Prepared]) -> bool:
+        """Whether one commit of this store is all that the messages need."""
+        if self._reply_waiter is not None or self._spans is not None:
+            return False
+        find_owner = self._context.forwarding.owner_after_planning
+        for message, item in zip(messages, prepared, strict=True):
+            if not isinstance(item, Acceptance) or item.message.body.file is not None or has_large_bodies(item.message):
+                return False
+            if find_owner(self._route, message, item.key) is not None:
+                return False
+        return True
+
+    async def _commit_plain(
+        self, messages: Sequence[Incoming], prepared: Sequence[Acceptance], started: float
+    ) -> list[Accepted | Exception]:
+        """Commits messages without a task for each."""
+        commits = self._store.enqueue_all(prepared)
+        results: list[Accepted | Exception] = []
+        try:
+            for message, acceptance, commit in zip(messages, prepared, commits, strict=True):
+                try:
+                    try:
+                        stored = await commit
+                        if message.on_stored is not None:
+                            message.on_stored()
+                        results.append(self._result(message, acceptance, stored, started, None))
+                    except (Conflict, MessageError) as error:
+                        results.append(await self._commit_or_quarantine(message, error, started))
+                except Exception as error:
+                    results.append(self._count_refusal(error))
+        finally:
+            for commit in commits[len(results) :]:
+                commit.add_done_callback(lambda done: done.cancelled() or done.exception())  # nobody waits any more
+        return results
+
+    async def _write_bodies(self, message: Incoming, prepared: Prepared) -> Acceptance:
+        """Writes the large bodies of a planned message to files, unless another worker commits it."""
+        if isinstance(prepared, BaseException):
+            raise prepared
+        if self._context.forwarding.owner_after_planning(self._route, message, prepared.key) is not None:
+            return prepared
+        return replace(prepared, message=await self._store.write_bodies(prepared.message))
+
+    async def _commit_or_quarantine(self, message: Incoming, prepared: Prepared, started: float) -> Accepted:
+        try:
+            if isinstance(prepared, BaseException):
+                raise prepared
+            return await self.commit(message, prepared, started)
+        except (Conflict, MessageError) as error:
+            if self._context.can_reject and message.can_reject:
+                raise
+            return await self._quarantine(message, error, started)
+
+    async def _quarantine(self, incoming: Incoming, error: EsbError, now: float) -> Accepted:
+        stored = await self._store.accept(await self._preparer.prepare_quarantined(incoming, error, now))
+        if incoming.on_stored is not None:
+            incoming.on_stored()
+        return Accepted(id=stored.uid, duplicate=stored.duplicate)
+
+    def _result(
+        self, message: Incoming, acceptance: Acceptance, stored: Stored, started: float, reply: Reply | None
+    ) -> Accepted:
+        """Counts a message that is on disk. Returns what its source gets."""
+        context = self._context
+        if message.checkpoint is not None:
+            context.forwarding.save_checkpoint(self._name, message)
+        if stored.duplicate:
+            context.counters.duplicate(self._route)
+        else:
+            context.counters.accepted(self._route, context.clock.now() - started)
+        planned = None if message.claim is None else self._planning_result(acceptance.message, stored)
+        return Accepted(id=stored.uid, duplicate=stored.duplicate, reply=reply, planned=planned)
+
+    def _planning_result(self, message: NewMessage, stored: Stored) -> Callable[[], Awaitable[Outcome]]:
+        """The outcome of planning when it is known, else the wait for it. Of a quarantined message only the store knows
+        whether some targets get it all the same."""
+        if message.stage or stored.duplicate or stored.state == "quarantined":
+            return partial(self._context.wait_planned, stored.uid)
+        if stored.state == "open" and not message.reason:
+            return _OPEN
+        return KnownOutcome(Outcome(state=stored.state, reason=message.reason))
+
+    def _count_refusal(self, result: Accepted | BaseException) -> Accepted | Exception:
+        if isinstance(result, EsbError):
+            self._context.counters.refused(self._route, result.code)
+        if isinstance(result, BaseException) and not isinstance(result, Exception):
+            raise result
+        return result
+
+    # Other workers
+
+    async def forward(self, worker: int, messages: Sequence[Incoming]) -> Sequence[Accepted | Exception]:
+        """Lets another worker accept the messages."""
+        if self._preparer.is_closed:
+            return [Closing(GIVEN_UP)] * len(messages)
+        if self._store.is_draining:
+            return [Closing("the bus is stopping or was drained: it accepts no messages until it is restarted")] * len(
+                messages
+            )
+        results = await self._context.forwarding.forward(worker, self._route, self._name, messages)
+        for message, result in zip(messages, results, strict=True):
+            if message.on_stored is not None and isinstance(result, Accepted):
+                message.on_stored()
+        return results
+
+    async def forward_one(self, worker: int, message: Incoming) -> Accepted:
+        """Lets another worker accept a message. Raises its error."""
+        [result] = await self.forward(worker, [message])
+        if isinstance(result, Exception):
+            raise result
+        return result
+
+    async def _forward_planned(self, worker: int, message: Incoming, acceptance: Acceptance) -> Accepted:
+        """Sends the received message to the worker that owns its key, which plans and commits it. The body that was
+        stored here is removed."""
+        bodies, body = self._store.bodies, acceptance.message.body
+        received = bodies.path(body.file) if body.data is None and body.file is not None else body.data or b""
+        try:
+            return await self.forward_one(worker, replace(message, body=received))
+        finally:
+            if body.file is not None:
+                bodies.remove([body.file])

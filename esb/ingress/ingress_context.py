@@ -1,0 +1,52 @@
+"""What the parts that accept messages need from their bus."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Protocol
+
+from msgspec import Struct
+
+from esb.clock import Clock
+from esb.ingress.forwarding import Forwarding, NoForwarding
+from esb.message.message import Message
+from esb.plugin.interfaces import Outcome
+from esb.plugin.watchdog import Watchdog
+from esb.routing.planner import Planner
+from esb.routing.probe_mark import ProbeMark
+from esb.routing.reply_correlation import PendingReplies
+from esb.routing.spans import Tracer
+from esb.store import Store
+
+
+class IngressCounters(Protocol):
+    """Counts accepted, duplicate and refused messages."""
+
+    def accepted(self, route: str, seconds: float, /) -> None: ...
+
+    def duplicate(self, route: str, /) -> None: ...
+
+    def refused(self, route: str, code: str, /) -> None: ...
+
+
+class IngressContext(Struct, frozen=True, kw_only=True):
+    """What the acceptors of one bus share.
+
+    `wait_planned` waits until a message is planned completely. `watchdog` limits the time of planning. `forwarding`
+    leads to the other workers of this machine. `mark` marks probe messages. `has_shared_keys` tells whether other nodes
+    may own the idempotency keys of a route. `choose_planner` gives the planner of the canary, where it plans this
+    message. `can_reject`: the source has a caller who gets the error; otherwise invalid messages are quarantined.
+    """
+
+    store: Store
+    clock: Clock
+    pending_replies: PendingReplies
+    counters: IngressCounters
+    wait_planned: Callable[[str], Awaitable[Outcome]]
+    watchdog: Watchdog
+    forwarding: Forwarding = NoForwarding()
+    mark: ProbeMark | None = None
+    has_shared_keys: Callable[[str], bool] = lambda route: False
+    choose_planner: Callable[[Planner, Message, int], Planner] = lambda planner, message, size: planner
+    can_reject: bool = True
+    tracer: Tracer | None = None
