@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import gzip
 import json
+import re
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Any
 
 import aiohttp
 import pytest
+from esb_plugins.adapters.http import acknowledgement
 from esb_plugins.adapters.http.source import SOURCE
 from plugin_context import (
     FakeAccept,
@@ -422,3 +424,36 @@ async def test_a_sender_finds_its_message_at_the_address_of_the_202_and_nobody_e
     await house.route("GET /messages/{id}")
     status, _, _ = await house.call("GET", f"/messages/{uid}")
     assert status == 202, "a route of that path comes first"
+
+
+@pytest.mark.parametrize("status", ["200", "201", "202", "204"])
+async def test_an_acknowledgement_has_the_bytes_that_aiohttp_would_write(
+    status: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def accept(message: Any) -> Accepted:
+        return Accepted(id="0198-1", duplicate=message.body == b"2")
+
+    async def converse() -> bytes:
+        reader, writer = await asyncio.open_connection("127.0.0.1", house.listener.port)
+        for method, version, connection, body in (
+            ("POST", "1.1", "", 1),
+            ("POST", "1.1", "keep-alive", 2),
+            ("HEAD", "1.1", "", ""),
+            ("POST", "1.0", "keep-alive", 1),
+            ("POST", "1.1", "close", 1),
+        ):
+            fields = f"Host: x\r\nContent-Length: {len(str(body))}\r\n" + (
+                connection and f"Connection: {connection}\r\n"
+            )
+            writer.write(f"{method} /orders HTTP/{version}\r\n{fields}\r\n{body}".encode())
+        answers = await reader.read()
+        writer.close()
+        await writer.wait_closed()
+        return re.sub(rb"Date: \w{3}, \d\d \w{3} \d{4} [\d:]{8} GMT", b"Date: -", answers)
+
+    async with opened() as house:
+        await house.route("POST,HEAD /orders", accept, context={"reply": status})
+        short = await converse()
+        monkeypatch.setattr(acknowledgement, "_HEADS", {})
+        assert short == await converse()
+        assert short.count(f" {status} ".encode()) == 5

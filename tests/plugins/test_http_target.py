@@ -10,6 +10,8 @@ from email.utils import formatdate
 from typing import Any
 
 import pytest
+from esb_plugins.adapters.http.address import parse_origin
+from esb_plugins.adapters.http.client import Client
 from esb_plugins.adapters.http.target import TARGET
 from http_peer import Close, Peer, Silence, answer, peer
 from plugin_context import FakeServices, eventually, make_context, options_of
@@ -520,3 +522,16 @@ async def test_the_probe_connects_and_sends_nothing() -> None:
         assert TARGET.probe is not None
         assert "takes connections" in await TARGET.probe(made, make_context(services))
         assert there.seen == []
+
+
+@pytest.mark.parametrize("first_limit", [3600.0, 0.05])
+async def test_each_request_on_a_kept_connection_has_its_own_time_limit(first_limit: float) -> None:
+    """The first response is fed by hand, so that it is in time on any machine."""
+    async with peer(Silence()) as there, Client() as client:
+        connection, loop = await client._connect(parse_origin(there.url("")), 60), asyncio.get_running_loop()
+        loop.call_soon(connection.data_received, answer(200))
+        assert (await connection.exchange(b"GET", b"", seconds=first_limit, limit=10)).status == 200
+        began = loop.time()
+        with pytest.raises(MaybeSent, match="no response within 0.2s"):
+            await connection.exchange(b" /", b"", seconds=0.2, limit=10)
+        assert loop.time() - began > 0.19

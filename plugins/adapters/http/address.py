@@ -38,6 +38,7 @@ def parse_origin(root: str) -> Origin:
     return Origin(parts.scheme, parts.hostname, port, parts.netloc)
 
 
+@lru_cache(16)
 def split_url(url: str) -> tuple[Origin, str]:
     """Returns the origin and the path of a URL, without its fragment. Raises ValueError."""
     if _NOT_URL.search(url):

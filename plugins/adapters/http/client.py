@@ -10,7 +10,7 @@ import asyncio
 import re
 import ssl
 from base64 import b64encode
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Callable, Mapping
 from functools import lru_cache
 from pathlib import Path
@@ -53,7 +53,7 @@ class Client:
 
     def __init__(self, settings: ClientSettings = ClientSettings()) -> None:
         self._settings = settings
-        self._idle: dict[Origin, deque[ClientConnection]] = {}
+        self._idle: defaultdict[Origin, deque[ClientConnection]] = defaultdict(deque)
         self._cleanup_timer: asyncio.TimerHandle | None = None
 
     async def __aenter__(self) -> Client:
@@ -89,12 +89,13 @@ class Client:
         length = len(body) if isinstance(body, bytes) else size
         head = self._build_head(method, origin, path, headers, length)
         loop = asyncio.get_running_loop()
-        deadline = loop.time() + seconds
-        connection = self._pop_idle(origin, loop.time()) or await self._connect(origin, seconds)
-        response = await connection.exchange(
-            head, body, seconds=deadline - loop.time(), limit=limit, bodyless=method == "HEAD"
-        )
-        self._store_idle(origin, connection, response)
+        began = loop.time()
+        connection = self._pop_idle(origin, began)
+        if connection is None:
+            connection = await self._connect(origin, seconds)
+            seconds -= loop.time() - began
+        response = await connection.exchange(head, body, seconds=seconds, limit=limit, bodyless=method == "HEAD")
+        self._store_idle(origin, connection, response, loop)
         return unpack(response, limit)
 
     async def check_connection(self, root: str, seconds: float) -> None:
@@ -109,11 +110,10 @@ class Client:
             path = f"http://{origin.authority}{path}"
             headers = {**headers, **self._proxy_login()}
         lines = [f"{method} {path} HTTP/1.1", f"Host: {origin.authority}", _FIXED_HEADERS]
-        for name, value in headers.items():
-            if found := CONTROL_CHARACTER.search(name + value):
-                reason = f"holds a line break or another control character: {found[0]!r}"
-                raise Rejected(f'the header "{name}" {reason}', code="D442")
-            lines.append(f"{name}: {value}")
+        fields = list(map(": ".join, headers.items()))
+        if not "".join(fields).isprintable():
+            _check_headers(headers)
+        lines += fields
         if length is not None and (length or method not in ("GET", "DELETE", "HEAD")):
             lines.append(f"Content-Length: {length}")
         head = "\r\n".join(lines).encode("utf-8", "replace") + b"\r\n\r\n"
@@ -133,14 +133,15 @@ class Client:
             connection.close()
         return None
 
-    def _store_idle(self, origin: Origin, connection: ClientConnection, response: Response) -> None:
+    def _store_idle(
+        self, origin: Origin, connection: ClientConnection, response: Response, loop: asyncio.AbstractEventLoop
+    ) -> None:
         if not connection.is_usable:
             return
-        loop = asyncio.get_running_loop()
-        timeout = _KEEP_ALIVE_TIMEOUT.search(response.headers.get("keep-alive", ""))
+        timeout = "keep-alive" in response.headers and _KEEP_ALIVE_TIMEOUT.search(response.headers["keep-alive"])
         connection.keep_alive_s = min(int(timeout[1]) - 1.0, 60.0) if timeout else IDLE_TIMEOUT_S
         connection.idle_since = loop.time()
-        self._idle.setdefault(origin, deque()).append(connection)
+        self._idle[origin].append(connection)
         if self._cleanup_timer is None:
             self._cleanup_timer = loop.call_later(IDLE_TIMEOUT_S, self._close_expired)
 
@@ -204,6 +205,14 @@ class Client:
             return _proxy_tls_context(ca, None if ca is None else Path(ca).stat().st_mtime_ns)
         except OSError as error:
             raise Unavailable(f"the files of ca, cert and key cannot be used: {error}", code="D413") from error
+
+
+def _check_headers(headers: Mapping[str, str]) -> None:
+    """Raises Rejected for a control character. A tab and other characters that are not printable are allowed."""
+    for name, value in headers.items():
+        if found := CONTROL_CHARACTER.search(name + value):
+            reason = f"holds a line break or another control character: {found[0]!r}"
+            raise Rejected(f'the header "{name}" {reason}', code="D442")
 
 
 @lru_cache(64)

@@ -44,6 +44,8 @@ class ClientConnection(asyncio.Protocol):
         self._is_sent = False
         self._writable: asyncio.Future[None] | None = None
         self._is_full = False
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_due = self._deadline = self._seconds = 0.0
         self._reset(0, False)
 
     def _reset(self, limit: int, bodyless: bool) -> None:
@@ -74,7 +76,9 @@ class ClientConnection(asyncio.Protocol):
             raise Unavailable(f"{self.name} closed the connection before anything was sent", code="D411")
         self._response, self._is_sent = future, False
         self._reset(limit, bodyless)
-        timer = self._loop.call_later(seconds, self._on_timeout, seconds)
+        self._seconds, self._deadline = seconds, self._loop.time() + seconds
+        if self._timer is None or self._timer_due > self._deadline:
+            self._set_timer()
         try:
             if isinstance(body, bytes):
                 self._is_sent = True
@@ -83,7 +87,6 @@ class ClientConnection(asyncio.Protocol):
                 await self._stream(head, body, future)
             return await future
         finally:
-            timer.cancel()
             self._response = None
             if not future.done() or future.cancelled():
                 self.abort()
@@ -106,8 +109,25 @@ class ClientConnection(asyncio.Protocol):
                 await self._writable
         self._is_sent = True
 
-    def _on_timeout(self, seconds: float) -> None:
-        self._fail(f"{self.name} gave no response within {seconds:g}s", "D451")
+    def _set_timer(self) -> None:
+        """One timer serves many exchanges: it stays when a response arrives, and is set again if it fires too early."""
+        self._stop_timer()
+        self._timer_due = self._deadline
+        self._timer = self._loop.call_at(self._deadline, self._on_timer)
+
+    def _stop_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def _on_timer(self) -> None:
+        self._timer = None
+        if self._response is None or self._response.done():
+            return
+        if self._deadline > self._timer_due:
+            self._set_timer()
+            return
+        self._fail(f"{self.name} gave no response within {self._seconds:g}s", "D451")
         self.abort()
 
     def _fail(self, reason: str, code: str) -> None:
@@ -180,6 +200,7 @@ class ClientConnection(asyncio.Protocol):
         if isinstance(error, ssl.SSLError) and "ALERT" in (error.reason or ""):
             self._on_tls_alert(error)
         self._on_peer_close()
+        self._stop_timer()
         self.transport = None
         self.resume_writing()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import lru_cache
 from typing import Final
 
 from esb_plugins.adapters.http.problems import RequestRefused
@@ -15,6 +16,7 @@ _LINE_TYPES: Final = ("text/csv", "text/plain")
 """Formats whose rows are lines."""
 
 
+@lru_cache(256)
 def form_type(content_type: str) -> str:
     """Returns URLENCODED or MULTIPART for a form, else ""."""
     media = ContentType.parse(content_type).name

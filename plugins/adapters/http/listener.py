@@ -12,6 +12,7 @@ from typing import Any, Final, Protocol
 
 import msgspec
 from aiohttp import HttpVersion10, HttpVersion11, web
+from esb_plugins.adapters.http.acknowledgement import MESSAGES_PATH
 from esb_plugins.adapters.http.openapi_document import OPENAPI_PATH, RouteDescription, build_document
 from esb_plugins.adapters.http.problems import RequestRefused, build_response, error_response
 from esb_plugins.adapters.http.request import lowercase_headers
@@ -26,12 +27,9 @@ _json: Final = msgspec.json.Encoder(decimal_format="number").encode
 CLOSE_TIMEOUT_S: Final = 10.0
 """Time limit for open requests when the listener closes."""
 
-Handler = Callable[[web.BaseRequest, dict[str, str]], Awaitable[web.Response]]
+Handler = Callable[[web.BaseRequest, dict[str, str]], Awaitable[web.StreamResponse]]
 StatusHandler = Callable[[web.BaseRequest, str], Awaitable[web.Response | None]]
 """Returns the status of a message of its route if the caller has sent it, or else None."""
-
-MESSAGES_PATH: Final = "/messages/"
-"""The path under which a sender reads the status of a message that was answered with 202, unless a route has it."""
 
 
 class TlsFiles(Protocol):
@@ -160,7 +158,7 @@ class Listener:
         self.port = bound.sockets[0].getsockname()[1]
         return bound
 
-    async def _handle(self, request: web.BaseRequest) -> web.Response:
+    async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
         if request.version not in (HttpVersion10, HttpVersion11):
             response = RequestRefused("A316", "only HTTP/1.0 and 1.1 are spoken here").response()
             response.force_close()

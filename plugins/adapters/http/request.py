@@ -74,7 +74,7 @@ def check_charset(media: ContentType, wanted: str | None) -> None:
 
 def check_transfer_coding(headers: Mapping[str, str]) -> None:
     """Raises RequestRefused for another coding than `chunked`, which the server would leave in the body."""
-    if headers.get("transfer-encoding", "chunked").strip().lower() != "chunked":
+    if "transfer-encoding" in headers and headers["transfer-encoding"].strip().lower() != "chunked":
         raise RequestRefused("A322", "only chunked is read; send a packed body with Content-Encoding")
 
 

@@ -9,9 +9,10 @@ from typing import Any, Final, cast
 
 import msgspec
 from aiohttp import web
+from esb_plugins.adapters.http.acknowledgement import acknowledge
 from esb_plugins.adapters.http.body import BodyLimits, check_beginning, collect, read_body, read_whole_body
 from esb_plugins.adapters.http.form import check_no_form, form_type
-from esb_plugins.adapters.http.listener import MESSAGES_PATH, Listener
+from esb_plugins.adapters.http.listener import Listener
 from esb_plugins.adapters.http.options import HttpSource, Verify
 from esb_plugins.adapters.http.problems import RequestRefused, build_response, error_response
 from esb_plugins.adapters.http.request import (
@@ -88,14 +89,17 @@ class RouteHandler:
 
     # --- one request --------------------------------------------------------------------------------------------
 
-    async def handle(self, request: web.BaseRequest, parameters: dict[str, str]) -> web.Response:
+    async def handle(self, request: web.BaseRequest, parameters: dict[str, str]) -> web.StreamResponse:
         """Returns the response to a request."""
         accept = self._accept
         try:
             if accept is None:
                 raise Closing("the route is stopped")
             incoming = await self._incoming(request, parameters)
-            return self._build_response(await self._accept_message(incoming, accept))
+            is_whole = isinstance(incoming.body, bytes)
+            return self._build_response(
+                request, await (accept(incoming) if is_whole else _accept_stream(incoming, accept))
+            )
         except RequestRefused as refused:
             response = refused.response()
         except Exception as error:
@@ -121,14 +125,7 @@ class RouteHandler:
             fields |= {"status": found.answer.status, "answer": _reply_as_json(found.answer)}
         return build_response(200, _json(fields), "application/json")
 
-    async def _accept_message(self, incoming: Incoming, accept: Accept) -> Accepted:
-        body = incoming.body
-        if not isinstance(body, AsyncGenerator):
-            return await accept(incoming)
-        async with aclosing(body):
-            return await accept(incoming)
-
-    def _build_response(self, accepted: Accepted) -> web.Response:
+    def _build_response(self, request: web.BaseRequest, accepted: Accepted) -> web.StreamResponse:
         """Returns the reply, or the message id if there is no reply. An invalid reply is not answered with a 5xx,
         because the message is on disk."""
         reply = accepted.reply
@@ -140,9 +137,7 @@ class RouteHandler:
                 accepted.id,
                 extra={"component": self._context.name, "message_id": accepted.id},
             )
-        fields = {"id": accepted.id, "duplicate": accepted.duplicate}
-        headers = {"Location": MESSAGES_PATH + accepted.id} if self._success_status == 202 else None
-        return build_response(self._success_status, _json(fields), "application/json", headers)
+        return acknowledge(request, self._success_status, accepted)
 
     async def _incoming(self, request: web.BaseRequest, parameters: dict[str, str]) -> Incoming:
         """Converts a request to a message. All checks of the headers are done before the body is requested."""
@@ -154,19 +149,26 @@ class RouteHandler:
             is_converted = self._context.taken().follows_charset and not declared.is_wide
             check_charset(declared, self._options.charset or (None if is_converted else self._context.encoding))
         check_transfer_coding(headers)
+        url, connection = request.rel_url, connection_of(request)
         about = {
             "path": parameters,
-            "query": parse_query(request.rel_url.raw_query_string),
-            "peer": request.remote or "",
+            "query": parse_query(url.raw_query_string),
+            "peer": connection.peer,
             "key": caller,
             "method": request.method,
-            "url": request.rel_url.raw_path_qs,
+            "url": url.raw_path_qs,
         }
         form = form_type(media)
         if form == MULTIPART and self._options.form is None:
             check_no_form(form, b"", self._context.taken().media_type)
         send_continue(request, headers, self._limits.size)
-        body, key = await self._body(request, headers, key)
+        connection.current_request = request
+        if (rule := self._options.verify) is None:
+            body = await read_body(request, self._limits)
+        else:
+            body = await read_whole_body(request, self._limits)
+            signed = verify_signature(rule, self._secrets(rule), headers, body, self._context.clock.now())
+            key = key or signed
         forwarded = stored_headers(headers)
         if form and self._options.form is None:
             accepted = self._context.taken().media_type
@@ -176,17 +178,6 @@ class RouteHandler:
             forwarded["content-type"] = media
             about |= {"name": name}
         return Incoming(body=body, headers=forwarded, about=about, once=key, caller=caller, media_type=media)
-
-    async def _body(
-        self, request: web.BaseRequest, headers: Mapping[str, str], key: str | None
-    ) -> tuple[bytes | AsyncGenerator[bytes, None], str | None]:
-        connection_of(request).current_request = request
-        rule = self._options.verify
-        if rule is None:
-            return await read_body(request, self._limits), key
-        body = await read_whole_body(request, self._limits)
-        signed = verify_signature(rule, self._secrets(rule), headers, body, self._context.clock.now())
-        return body, key or signed
 
     def _read_form(self, content_type: str, body: bytes) -> tuple[bytes, str, str]:
         """Returns the message body that the option `form` makes of a form, its media type, and the name of the file."""
@@ -206,6 +197,12 @@ class RouteHandler:
         except EsbError as error:
             self._context.health("degraded", str(error))
             raise Busy("signatures cannot be checked now") from error
+
+
+async def _accept_stream(incoming: Incoming, accept: Accept) -> Accepted:
+    """Accepts a message whose body is still arriving, and closes its stream."""
+    async with aclosing(cast("AsyncGenerator[bytes, None]", incoming.body)):
+        return await accept(incoming)
 
 
 async def start_listener(listener: Listener, context: Context) -> None:

@@ -109,7 +109,9 @@ class Router(Generic[T]):
     def match(self, method: str, path: str) -> tuple[T, dict[str, str]] | set[str]:
         """Returns the handler and the parameters. If there is none for the method, returns the methods that the path
         allows; an empty set means that the path is unknown. Raises UnicodeDecodeError when the path is not UTF-8."""
-        segments = [decode_segment(part) for part in path[1:].split("/")]
+        segments = path[1:].split("/")
+        if "%" in path:
+            segments = [decode_segment(part) for part in segments]
         for pattern, handler in self._routes.get(tuple(segments), ()):
             if method in pattern.methods:
                 return handler, {}
