@@ -152,7 +152,7 @@ class Lane:
         try:
             await self._try_in_turn(batch, task)
         finally:
-            last = self.outcomes.last
+            last = self.outcomes.flush()
             if last is None or last.done():
                 self._suspects.release()
             else:  # it is under way until its outcome is on disk
@@ -203,7 +203,7 @@ class Lane:
             outcomes.answered(batch.rows, results, started)
         finally:
             self._under_way -= 1
-            if not self._under_way:
+            if self._draining:
                 self._notify_if_idle()
 
     def _interrupt(self, batch: Batch, started: float) -> None:
@@ -258,7 +258,7 @@ class Lane:
         return self._under_way == 0 and self.outcomes.is_idle
 
     def _notify_if_idle(self) -> None:
-        if self.is_idle:
+        if self._draining and self.is_idle:
             self._idle.set()
 
     def close(self) -> None:

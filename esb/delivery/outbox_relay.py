@@ -43,7 +43,7 @@ class ReadyRows:
 
     def __init__(self) -> None:
         self.rows: deque[StoredDelivery] = deque()
-        self._waiters: deque[asyncio.Future[None]] = deque()
+        self._waiters: list[asyncio.Future[None]] = []
         self._arrival = asyncio.Event()
 
     def add(self, row: StoredDelivery) -> None:
@@ -69,7 +69,9 @@ class ReadyRows:
             try:
                 await taker
             except asyncio.CancelledError:
-                if taker.done() and not taker.cancelled():
+                if taker in self._waiters:
+                    self._waiters.remove(taker)
+                elif not taker.cancelled():
                     self._wake()
                 raise
         return self.rows.popleft()
@@ -91,7 +93,7 @@ class ReadyRows:
     def _wake(self, count: int = 1) -> None:
         self._arrival.set()
         while self._waiters and count:
-            taker = self._waiters.popleft()
+            taker = self._waiters.pop()  # the worker that ran last is still in the processor's cache
             if not taker.done():
                 taker.set_result(None)
                 count -= 1
@@ -356,8 +358,11 @@ class OutboxRelay:
     def on_stored(self, message: NewMessage, stored: Stored) -> None:
         """A message is on disk: its deliveries go to the lanes. A message whose planning is not finished wakes the
         splitter."""
-        if stored.deliveries:
-            self.enqueue(stored.deliveries)
+        rows = stored.deliveries
+        if len(rows) > 1:
+            self.enqueue(rows)
+        elif rows and (window := self.windows.get(rows[0].target)) is not None:
+            window.enqueue(rows)
         if message.stage == KEY_PENDING:
             self.on_key_request()
         elif has_unplanned((message,)) and not stored.duplicate:

@@ -66,7 +66,7 @@ REJECTED_APART = BatchFailure(apart=True)
 
 
 class OutcomeWriter:
-    """Writes the outcomes of one lane. `last` is the newest write; `on_idle` is called when no write is left."""
+    """Writes the outcomes of one lane. `on_idle` is called when no write is left."""
 
     def __init__(
         self,
@@ -79,7 +79,6 @@ class OutcomeWriter:
     ) -> None:
         self.outage = outage
         self.policy = policy
-        self.last: asyncio.Future[Any] | None = None
         self.on_idle: Callable[[], None] = lambda: None
         self._settings = settings
         self._flow = flow
@@ -87,12 +86,23 @@ class OutcomeWriter:
         self._context = context
         self._inflight_slots: dict[int, int] = {}
         self._uncommitted = 0
-        self._recorder = SentRecorder(Exchange(), frozenset())
+        self._newest: asyncio.Future[Any] | None = None
+        self._collected: list[Settlement] = []
+        self._store = context.outcomes if isinstance(context.outcomes, LocalOutcomes) else None
+        self._recorder = SentRecorder()
 
     @property
     def is_idle(self) -> bool:
         """Whether every outcome is on disk."""
         return self._uncommitted == 0
+
+    def flush(self) -> asyncio.Future[Any] | None:
+        """Hands the collected outcomes to the store. Returns the newest write."""
+        if self._store is not None and self._collected:
+            settlements, self._collected = self._collected, []
+            self._newest = self._store.settle_all(settlements)
+            self._newest.add_done_callback(partial(self._all_committed, settlements))
+        return self._newest
 
     def begin_write(self) -> None:
         """Another write of this lane is under way; `end_write` says that it is over."""
@@ -107,9 +117,8 @@ class OutcomeWriter:
     def begin(self, rows: Sequence[StoredDelivery]) -> None:
         """Records that the deliveries are under way. A record stands until the outcome is on disk: after a crash the
         next start knows by it that the target may have the delivery."""
-        known = self._inflight_slots
-        for row, slot in zip(rows, self._context.outcomes.begin(rows), strict=True):
-            known[row.row] = slot
+        for place, slot in enumerate(self._context.outcomes.begin(rows)):
+            self._inflight_slots[rows[place].row] = slot
 
     def may_send(self, row: StoredDelivery, now: float, *, may_expire: bool = True) -> bool:
         """Whether a delivery may be sent. One that has expired ends here. One that was under way when a process ended
@@ -169,7 +178,10 @@ class OutcomeWriter:
             shadow_answer=answer_to_compare(row, "delivered", result) if row.values else None,
             sent=recorder.record(row, exchange, started, result.reply if result else None) if keeps_sent else None,
         )
-        self.settle(settlement, reply)
+        if spec is None and not is_request:
+            self._collect((settlement,))
+        else:
+            self.settle(settlement, reply)
 
     def _delivered_all(
         self, rows: Sequence[StoredDelivery], receipt: Receipt | None, started: float, ended: float
@@ -194,13 +206,18 @@ class OutcomeWriter:
                     delivery=row, state="delivered", note=note, shadow_answer=shadow_answer, sent=sent.get(row.size)
                 )
             )
-        if not isinstance(context.outcomes, LocalOutcomes):  # over a broker each has a receipt of its own
+        self._collect(settlements)
+
+    def _collect(self, settlements: Sequence[Settlement]) -> None:
+        """The successes of one turn of the event loop that nobody waits for are written together."""
+        if self._store is None:  # over a broker each has a receipt of its own
             for settlement in settlements:
                 self.settle(settlement)
             return
-        self._uncommitted += 1
-        self.last = context.outcomes.settle_all(settlements)
-        self.last.add_done_callback(partial(self._all_committed, rows, settlements))
+        if not self._collected:
+            self._uncommitted += 1
+            asyncio.get_running_loop().call_soon(self.flush)
+        self._collected += settlements
 
     def failed(self, row: StoredDelivery, error: BaseException, started: float, batch: BatchFailure = ALONE) -> None:
         """Decides what follows from a failure, and writes down both."""
@@ -250,8 +267,8 @@ class OutcomeWriter:
     def _take_exchange(self, row: StoredDelivery) -> tuple[Exchange | None, SentRecorder]:
         """The exchange of the attempt that has ended, and its recorder. The row lets go of the response."""
         exchange, row.exchange = row.exchange, None
-        self._recorder = recorder = self._recorder.for_exchange(exchange, self._context.mask.secret_values())
-        return exchange, recorder
+        self._recorder.prepare(exchange, self._context.mask.secret_values())
+        return exchange, self._recorder
 
     def interrupted(self, row: StoredDelivery) -> None:
         """An attempt was cut off from outside: the target may have the delivery."""
@@ -345,14 +362,11 @@ class OutcomeWriter:
     def settle(self, settlement: Settlement, reply: Reply | None = None) -> None:
         """Hands an outcome to the store's next commit. One that cannot be written is written again until it can be."""
         self._uncommitted += 1
-        self.last = self._context.outcomes.settle(settlement)
-        self.last.add_done_callback(partial(self._committed, settlement, reply))
+        self._newest = self._context.outcomes.settle(settlement)
+        self._newest.add_done_callback(partial(self._committed, settlement, reply))
 
     def _all_committed(
-        self,
-        rows: Sequence[StoredDelivery],
-        settlements: Sequence[Settlement],
-        done: asyncio.Future[Sequence[SettlementResult]],
+        self, settlements: Sequence[Settlement], done: asyncio.Future[Sequence[SettlementResult]]
     ) -> None:
         """After a failure each outcome is written by itself, because one of them may be the cause."""
         if not done.cancelled() and done.exception() is not None:
@@ -360,6 +374,7 @@ class OutcomeWriter:
                 self.settle(settlement)
         elif not done.cancelled():
             context, slots = self._context, self._inflight_slots
+            rows = [settlement.delivery for settlement in settlements]
             context.outcomes.end([slots.pop(row.row, 0) for row in rows])
             for row in rows:
                 self.policy.on_committed(row)

@@ -3,7 +3,7 @@ stay, as they do in bodies, and are masked when they are shown."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from functools import lru_cache
 from typing import Final
 
@@ -24,23 +24,28 @@ _NO_EXCHANGE: Final = Exchange()
 
 
 class SentRecorder:
-    """Makes the records and the notes of attempts with the headers of this exchange. `secrets` are the values of
-    `[secrets]`."""
+    """Makes the records and the notes of the attempts of one lane. Each attempt begins with `prepare`."""
 
-    __slots__ = ("_configured", "_headers", "_last_note", "_logins", "_secrets", "_sent_headers")
+    __slots__ = ("_headers", "_last_note", "_login_names", "_secrets", "_secrets_of", "_sent_headers")
 
-    def __init__(self, exchange: Exchange, secrets: frozenset[str]) -> None:
-        self._sent_headers, self._logins, self._configured = exchange.headers, exchange.logins, secrets
-        self._headers, logins = _split_headers(exchange)
-        self._secrets = _search_terms(secrets.union(logins)) if secrets or logins else ()
+    def __init__(self) -> None:
+        self._sent_headers: Mapping[str, str] = {}
+        self._login_names: Collection[str] = ()
+        self._headers: Mapping[str, str] = {}
+        self._secrets_of: tuple[frozenset[str], list[str]] = (frozenset(), [])
+        self._secrets: tuple[str, ...] = ()
         self._last_note = ("", "")
 
-    def for_exchange(self, exchange: Exchange | None, secrets: frozenset[str]) -> SentRecorder:
-        """The recorder for another attempt: this one, when its headers and the secrets are the same."""
+    def prepare(self, exchange: Exchange | None, secrets: frozenset[str]) -> None:
+        """Takes over the headers and the logins of an attempt. `secrets` are the values of `[secrets]`."""
         exchange = exchange or _NO_EXCHANGE
-        if exchange.headers == self._sent_headers and exchange.logins == self._logins and secrets == self._configured:
-            return self
-        return SentRecorder(exchange, secrets)
+        logins = self._secrets_of[1]
+        if exchange.headers != self._sent_headers or exchange.logins != self._login_names:
+            self._sent_headers, self._login_names = exchange.headers, exchange.logins
+            self._headers, logins = _split_headers(exchange)
+        if (secrets, logins) != self._secrets_of:
+            self._secrets_of, self._secrets = (secrets, logins), _search_terms(secrets.union(logins))
+            self._last_note = ("", "")
 
     def without_secrets(self, text: str) -> str:
         """The text with `***` for each secret, and with escapes for characters that cannot be stored."""
@@ -122,8 +127,10 @@ class SentRecorder:
         )
 
 
-def _split_headers(exchange: Exchange) -> tuple[dict[str, str], list[str]]:
+def _split_headers(exchange: Exchange) -> tuple[Mapping[str, str], list[str]]:
     """The headers without logins, and the values of the logins without a scheme such as `Bearer`."""
+    if not exchange.logins and not any(map(is_login_header, exchange.headers)):
+        return exchange.headers, []
     headers, logins = {}, []
     for name, value in exchange.headers.items():
         if name in exchange.logins or is_login_header(name):

@@ -271,12 +271,14 @@ async def outcomes_in_groups(folder: Path, size: int) -> tuple[list[Settlement],
             for at in range(0, len(rows), size):
                 outcomes.begin(rows[at : at + size])
                 outcomes.answered(rows[at : at + size], results[at : at + size], bus.clock.now() - 0.5)
+                outcomes.flush()
             await until(lambda: outcomes.is_idle, pause=0)
             assert not any(row.exchange or bus.store.inflight.is_inflight("delivery", row.row) for row in rows[-50:])
             traffic = bus.traffic.recent()
     samples = [sample for family in metrics._registry.collect() for sample in family.samples]
     counted = sorted(repr(sample) for sample in samples if not sample.name.endswith("_created"))
-    return [item for some in writes for item in some], traffic, counted, len(writes)
+    written = sorted((item for some in writes for item in some), key=lambda item: item.delivery.row)
+    return written, traffic, counted, len(writes)
 
 
 async def test_deliveries_that_are_answered_together_have_the_outcomes_that_they_have_alone(tmp_path: Path) -> None:

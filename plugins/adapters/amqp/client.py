@@ -239,6 +239,11 @@ class Client(asyncio.Protocol):
             reason = self.ended.result()
             raise ConnectionEnded(str(reason), reason.code)
 
+    @property
+    def is_ready(self) -> bool:
+        """Whether the broker takes messages now."""
+        return self._writable.is_set() and not self.blocked_reason and not self.ended.done()
+
     async def wait_writable(self) -> None:
         """Waits until the socket accepts more data. Raises ConnectionEnded; then nothing was sent."""
         if not self._writable.is_set():

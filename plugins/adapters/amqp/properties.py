@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Mapping
+from functools import lru_cache
 from typing import Any, Final
 
 from msgspec import Struct
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 MAX_SHORT_BYTES: Final = 255
 """Maximum size of a property and of a header name."""
@@ -44,13 +45,15 @@ _FLAGS: Final = {name: flag for flag, name in _FIELDS}
 class TooLong(ValueError):
     """A property or a header name exceeds MAX_SHORT_BYTES."""
 
+    def __init__(self, name: str, value: str) -> None:
+        super().__init__(f'{name} "{value[:60]}..." has over {MAX_SHORT_BYTES} bytes')
+
 
 def encode_content_header(size: int, properties: Properties) -> bytes:
     """Encodes a content header for a body of this size. All header values must be strings. Raises TooLong."""
     flags, parts = 0, []
-    for flag, name in _FIELDS:
-        value = getattr(properties, name)
-        if value is None or value in ("", {}):
+    for (flag, name), value in zip(_FIELDS, astuple(properties), strict=False):
+        if not value and value != 0:
             continue
         flags |= flag
         if name == "headers":
@@ -71,27 +74,27 @@ class HeaderPattern:
         self._flags = flags | (_FLAGS["type"] if properties.type else 0)
         self._before = before[_HEADER_PREFIX.size :]
         self._after = encode_short_string("type", properties.type) if properties.type else b""
-        self._layouts: dict[int, Callable[..., bytes]] = {}
 
     def encode(self, size: int, message_id: str, timestamp: int) -> bytes:
         """Encodes the header of one message. Raises TooLong."""
         encoded_id = message_id.encode("utf-8", "backslashreplace")
-        layout = self._layouts.get(len(encoded_id)) or self._add_layout(message_id)
-        return layout(_BASIC_CLASS, size, self._flags, self._before, encoded_id, timestamp, self._after)
+        if len(encoded_id) > MAX_SHORT_BYTES:
+            raise TooLong("message_id", message_id)
+        before, after = self._before, self._after
+        pack = _header_layout(len(before), len(encoded_id), len(after))
+        return pack(_BASIC_CLASS, size, self._flags, before, encoded_id, timestamp, after)
 
-    def _add_layout(self, message_id: str) -> Callable[..., bytes]:
-        """Packs the headers whose ids have the length of this one."""
-        id_bytes = len(encode_short_string("message_id", message_id))
-        layout = struct.Struct(f">H2xQH{len(self._before)}s{id_bytes}pQ{len(self._after)}s").pack
-        self._layouts[id_bytes - 1] = layout
-        return layout
+
+@lru_cache(maxsize=256)
+def _header_layout(before_bytes: int, id_bytes: int, after_bytes: int) -> Callable[..., bytes]:
+    return struct.Struct(f">H2xQH{before_bytes}s{id_bytes + 1}pQ{after_bytes}s").pack
 
 
 def encode_short_string(name: str, value: str) -> bytes:
     """Encodes a short string with its length. Raises TooLong, with `name` in the text."""
     data = value.encode("utf-8", "backslashreplace")
     if len(data) > MAX_SHORT_BYTES:
-        raise TooLong(f'{name} "{value[:60]}..." has over {MAX_SHORT_BYTES} bytes')
+        raise TooLong(name, value)
     return len(data).to_bytes() + data
 
 

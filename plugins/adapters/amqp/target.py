@@ -143,7 +143,8 @@ class AmqpPublisher:
 
     async def _publish(self, client: Client, delivery: Delivery) -> Receipt:
         envelope, message = self._encode(client, delivery, delivery.content or await delivery.body())
-        await self._wait_ready(client)
+        if not client.is_ready:
+            await self._wait_ready(client)
         delivery.exchange.is_unsent = False
         confirms = client.publish((message,))
         await confirms.complete
