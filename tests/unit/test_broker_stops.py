@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from contextlib import nullcontext, suppress
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
 from esb.cluster.nodes.topic_bridge import TopicBridge
+from esb.cluster.rabbitmq import topic_exchange
 from esb.cluster.rabbitmq.broker import RabbitMQBroker
 from esb.cluster.rabbitmq.connect import Server
+from esb.cluster.rabbitmq.consumers import Consumers
 from esb.cluster.rabbitmq.control_channel import RabbitMQControlChannel
+from esb.cluster.rabbitmq.exclusive_locks import ExclusiveLocks
 from esb.cluster.rabbitmq.topology import Topology
 
 SERVER = Server(hosts=[("127.0.0.1", 1)], heartbeat=10)
@@ -61,6 +66,78 @@ async def test_a_node_that_stops_while_it_counts_events_ends(then: str, monkeypa
     monkeypatch.setattr("esb.cluster.nodes.topic_bridge.open_counter", lambda *_: nullcontext(swallows))
     no_store: Any = None
     running = asyncio.ensure_future(TopicBridge(SERVER, Topology("g"), _deaf, no_store).count_waiting(lambda: ["a"]))
+    await asked.wait()
+    running.cancel()
+    done, _ = await asyncio.wait({running}, timeout=60)
+    running.cancel()
+    assert done
+    assert running.cancelled()
+
+
+Swallowing = Callable[..., Awaitable[Any]]
+
+
+async def _release_a_lock(swallows: Swallowing, patch: pytest.MonkeyPatch) -> None:
+    locks, connection = ExclusiveLocks(_deaf), AsyncMock()
+    locks.on_connected(connection)
+    await locks.acquire("lease")
+    connection.channel = swallows
+    await locks.release("lease")
+
+
+async def _stop_a_consumer(swallows: Swallowing, patch: pytest.MonkeyPatch) -> None:
+    consumers = Consumers(bool, _deaf, _deaf)
+    consumers.consume("q", AsyncMock(), prefetch=1)
+    consumers.by_queue["q"].channel = AsyncMock(is_closed=False, get_underlay_channel=swallows)
+    consumers.by_queue["q"].tag = "tag"
+    await consumers.stop("q")
+
+
+async def _send_news(swallows: Swallowing, patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(RabbitMQControlChannel, "connected", True)
+    control = RabbitMQControlChannel(SERVER, "g", "a", _deaf)
+    control._exchange = AsyncMock(publish=swallows)
+    await control.broadcast("news", b"", seconds=1)
+
+
+async def _subscribe(swallows: Swallowing, patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(topic_exchange, "open_connection", AsyncMock(return_value=AsyncMock(channel=swallows)))
+    patch.setattr(topic_exchange, "watch_consumer", AsyncMock())
+    async with topic_exchange.open_subscription(SERVER, 0, Topology("g"), "s", "other", "#") as events:
+        await events.next()
+
+
+async def _bind_again(swallows: Swallowing, patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(topic_exchange, "REBIND_INTERVAL_S", 0)
+    await topic_exchange.SubscriptionEvents("#", swallows, is_new=False).next()
+
+
+@pytest.mark.parametrize(
+    ("call", "then"),
+    [
+        *[
+            (call, then)
+            for call in (_release_a_lock, _stop_a_consumer, _send_news, _subscribe)
+            for then in ("answers", "fails")
+        ],
+        (_bind_again, "answers"),
+    ],
+)
+async def test_a_cancellation_that_aio_pika_swallows_reaches_the_loop_that_called_it(
+    call: Callable[[Swallowing, pytest.MonkeyPatch], Awaitable[None]], then: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    asked = asyncio.Event()
+
+    async def swallows(*_: Any, **__: Any) -> Any:
+        if not asked.is_set():
+            asked.set()
+            with suppress(asyncio.CancelledError):
+                await asyncio.Event().wait()
+        if then == "fails":
+            raise ConnectionError("cut off")
+        return AsyncMock()
+
+    running = asyncio.ensure_future(call(swallows, monkeypatch))
     await asked.wait()
     running.cancel()
     done, _ = await asyncio.wait({running}, timeout=60)

@@ -11,7 +11,8 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 
 import aio_pika
 import aiormq
@@ -108,6 +109,18 @@ async def check_host(server: Server, number: int) -> str:
 def raise_if_cancelled() -> None:
     """Raises the cancellation of this task that aio-pika has swallowed, as it does while it opens a channel."""
     if is_cancelled():
+        raise asyncio.CancelledError
+
+
+@contextmanager
+def keeping_cancellation() -> Iterator[None]:
+    """Raises a cancellation of this task that aio-pika has swallowed within the block. Earlier ones do not count, so
+    that the block may clean up after them."""
+    task = asyncio.current_task()
+    assert task is not None
+    before = task.cancelling()
+    yield
+    if task.cancelling() > before:
         raise asyncio.CancelledError
 
 

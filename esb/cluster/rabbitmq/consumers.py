@@ -11,7 +11,7 @@ from typing import Any
 import aiormq
 from aio_pika.abc import AbstractChannel, AbstractConnection, AbstractIncomingMessage
 
-from esb.cluster.rabbitmq.connect import CONNECT_TIMEOUT_S, CONNECTION_ERRORS, is_cancelled
+from esb.cluster.rabbitmq.connect import CONNECT_TIMEOUT_S, CONNECTION_ERRORS, is_cancelled, keeping_cancellation
 from esb.cluster.rabbitmq.interfaces import FrameHandler, ReceivedFrame
 from esb.errors import describe
 
@@ -89,7 +89,7 @@ class Consumers:
         if consumer.is_consuming:
             assert consumer.channel is not None
             tag, consumer.tag = consumer.tag, ""
-            with suppress(*CONNECTION_ERRORS, TimeoutError):
+            with keeping_cancellation(), suppress(*CONNECTION_ERRORS, TimeoutError):
                 async with asyncio.timeout(CONSUME_TIMEOUT_S):
                     await (await consumer.channel.get_underlay_channel()).basic_cancel(tag)
 

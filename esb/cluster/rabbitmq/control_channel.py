@@ -100,6 +100,7 @@ class RabbitMQControlChannel:
             self.reconnect()
             raise Disconnected("the connection was lost") from error
         except (*CONNECTION_ERRORS, TimeoutError) as error:
+            raise_if_cancelled()
             self.reconnect()
             raise Disconnected(describe(error)) from error
 

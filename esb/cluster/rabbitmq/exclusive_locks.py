@@ -12,7 +12,7 @@ from contextlib import suppress
 import aiormq
 from aio_pika.abc import AbstractConnection
 
-from esb.cluster.rabbitmq.connect import CONNECT_TIMEOUT_S, CONNECTION_ERRORS
+from esb.cluster.rabbitmq.connect import CONNECT_TIMEOUT_S, CONNECTION_ERRORS, keeping_cancellation
 
 
 class ExclusiveLocks:
@@ -76,7 +76,7 @@ class ExclusiveLocks:
         async with self._changing:
             if name in self._wanted or name not in self._held or self._connection is None:
                 return
-            with suppress(*CONNECTION_ERRORS, TimeoutError):
+            with keeping_cancellation(), suppress(*CONNECTION_ERRORS, TimeoutError):
                 async with asyncio.timeout(CONNECT_TIMEOUT_S):
                     channel = await self._connection.channel()
                     await channel.queue_delete(name)

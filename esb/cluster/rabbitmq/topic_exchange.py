@@ -142,6 +142,7 @@ async def open_subscription(
         queue_events = SubscriptionEvents(pattern, bind, is_new=is_new)
         await watch_consumer(channel, queue_events.end)
         await declared.consume(queue_events.add, timeout=CONNECT_TIMEOUT_S)
+        raise_if_cancelled()
         yield queue_events
 
 
@@ -214,6 +215,7 @@ class SubscriptionEvents:
                 async with asyncio.timeout(REBIND_INTERVAL_S):
                     return await self._received.get()
             await self._bind()
+            raise_if_cancelled()
 
     async def acknowledge(self) -> None:
         """Removes the events that `next` returned from the queue."""
@@ -223,10 +225,16 @@ class SubscriptionEvents:
 
 @asynccontextmanager
 async def _open_channel(server: Server, number: int, name: str) -> AsyncIterator[AbstractChannel]:
-    connection = await open_connection(server, number, name)
+    """A block that is cancelled ends with its cancellation, whatever error aio-pika has made of it."""
     try:
-        yield await connection.channel(publisher_confirms=True)
+        connection = await open_connection(server, number, name)
+        try:
+            channel = await connection.channel(publisher_confirms=True)
+            raise_if_cancelled()
+            yield channel
+        finally:
+            with suppress(*CONNECTION_ERRORS, TimeoutError):
+                async with asyncio.timeout(2):
+                    await connection.close()
     finally:
-        with suppress(*CONNECTION_ERRORS, TimeoutError):
-            async with asyncio.timeout(2):
-                await connection.close()
+        raise_if_cancelled()
