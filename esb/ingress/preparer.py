@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import Awaitable, Callable, Sequence
-from typing import cast
+from collections.abc import Callable, Sequence
+from typing import Final, cast
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.errors import Closing, EsbError, Invalid, Refusal, StoreError
@@ -21,18 +22,36 @@ from esb.routing.step_runner import DecisionLog
 from esb.store.cluster.cluster_keys import KEY_PENDING
 from esb.store.records import Acceptance, NewBody
 from esb.store.sqlite.body_files import MAX_INLINE_BYTES
-from esb.store.sqlite.inflight_journal import MAX_CRASHES
+from esb.store.sqlite.inflight_journal import MAX_CRASHES, encode_entry
 
 THREAD_DECODE_BYTES = 262_144
 """Larger bodies are decoded in a thread, so that the event loop goes on."""
 
-PLANNED_IN_A_ROW = 8
-"""Messages of a batch after which other tasks run: the store's writer needs the event loop between two commits."""
+MAX_TOGETHER, MAX_TOGETHER_BYTES = 16, 131_072
+"""Messages of a batch that are planned together, and their bytes. Then other tasks run: the store's writer needs the
+event loop between two commits."""
 
 GIVEN_UP = "the source was given up, because it went on after its cancellation"
 
+_SOURCE: Final = "source"
+
 FindPlanner = Callable[[str], Planner | None]
 Prepared = Acceptance | BaseException
+
+
+class Planning(Struct):
+    """A message that is ready for its planner. `payload` is the SHA-256 of its body. `entry` stands in the journal
+    while it is planned, so that the next start knows if the process dies of it. `result` is set by planning in
+    stages."""
+
+    incoming: Incoming
+    message: Message
+    body: NewBody
+    payload: bytes
+    entry: bytes
+    planner: Planner
+    may_refuse: bool
+    result: Plan | BaseException | None = None
 
 
 class Preparer:
@@ -65,10 +84,10 @@ class Preparer:
         """Admits and plans a message. Raises Busy, Closing or StoreError when it cannot be accepted now, and a
         MessageError when it is refused for good."""
         planner, data = self._admit(incoming), incoming.body
-        if type(data) is bytes and len(data) <= MAX_INLINE_BYTES and self._spans is None:
-            begun = self._begin_plan(planner, incoming, _inline_body(data, incoming), data, now)
-            return begun if isinstance(begun, Acceptance) else await begun
-        body, data = await self._store_body(planner, incoming)
+        if type(data) is bytes and len(data) <= MAX_INLINE_BYTES:
+            body = NewBody(data=data, size=len(data), media=incoming.media_type)
+        else:
+            body, data = await self._store_body(planner, incoming)
         try:
             planning = self._plan(planner, incoming, body, data, now)
             return await (planning if self._spans is None else self._spans.plan(incoming, planning))
@@ -78,29 +97,33 @@ class Preparer:
             raise
 
     async def prepare_all(self, messages: Sequence[Incoming], now: float) -> list[Prepared]:
-        """Prepares messages: concurrently where that needs threads or files, else one after the other. An error is the
+        """Prepares messages: concurrently where that needs threads or files, else several together. An error is the
         result of its message."""
         if not self.plans_at_once(messages):
             return await asyncio.gather(*(self.prepare(item, now) for item in messages), return_exceptions=True)
         prepared: list[Prepared] = []
-        planner = None  # that of an admitted message; nothing changes until another task runs
-        for incoming in messages:
-            if prepared and not len(prepared) % PLANNED_IN_A_ROW:
+        size = self._count_together(messages)
+        for at in range(0, len(messages), size):
+            if at:
                 await asyncio.sleep(0)
-                planner = None
             try:
-                if self._spans is not None or incoming.urgent:
-                    prepared.append(await self.prepare(incoming, now))
-                    continue
-                planner, data = planner or self._admit(incoming), cast(bytes, incoming.body)
-                begun = self._begin_plan(planner, incoming, _inline_body(data, incoming), data, now)
-                prepared.append(begun if isinstance(begun, Acceptance) else await begun)
+                if size > 1:
+                    prepared += await self._prepare_together(messages[at : at + size], now)
+                else:
+                    prepared.append(await self.prepare(messages[at], now))
             except (Refusal, StoreError) as error:
                 # There may be room again for the next message, which must not overtake this one.
-                return prepared + [error] * (len(messages) - len(prepared))
+                return prepared + [error] * (len(messages) - at)
             except Exception as error:
-                prepared.append(error)
+                prepared += [error] * (min(at + size, len(messages)) - at)
         return prepared
+
+    def _count_together(self, messages: Sequence[Incoming]) -> int:
+        """How many of these small messages are planned together. Traced and urgent ones are planned alone."""
+        if self._spans is not None or any(message.urgent for message in messages):
+            return 1
+        largest = max([len(cast(bytes, message.body)) for message in messages], default=0)
+        return min(MAX_TOGETHER, MAX_TOGETHER_BYTES // (largest + 1) + 1)
 
     def plans_at_once(self, messages: Sequence[Incoming]) -> bool:
         """Whether the running configuration plans these messages without a thread and without a file."""
@@ -136,8 +159,6 @@ class Preparer:
     async def _store_body(self, planner: Planner, incoming: Incoming) -> tuple[NewBody, bytes]:
         """Writes a large body to a file. Returns the body for its row, and the bytes unless planning ignores them."""
         received = incoming.body
-        if type(received) is bytes and len(received) <= MAX_INLINE_BYTES:
-            return _inline_body(received, incoming), received
         body = replace(await self._store.write_body(received), media=incoming.media_type)
         if body.data is not None:
             return body, body.data
@@ -148,52 +169,86 @@ class Preparer:
         return body, await self._store.read_new_body(body)
 
     async def _plan(self, planner: Planner, incoming: Incoming, body: NewBody, data: bytes, now: float) -> Acceptance:
-        begun = self._begin_plan(planner, incoming, body, data, now)
-        return begun if isinstance(begun, Acceptance) else await begun
+        item = self._begin(planner, incoming, body, data, now)
+        return self._to_acceptance(item, await self._run_planner(item))
 
-    def _begin_plan(
-        self, planner: Planner, incoming: Incoming, body: NewBody, data: bytes, now: float
-    ) -> Acceptance | Awaitable[Acceptance]:
-        """Plans a message. Where its steps block or its body is large, the result must be awaited: it is planned in a
-        thread."""
-        context = self._context
+    async def _prepare_together(self, messages: Sequence[Incoming], now: float) -> list[Prepared]:
+        """Admits small messages with one check, and plans them stage by stage."""
+        planner = self._admit(messages[0])
+        begun: list[Planning | Exception] = []
+        for incoming in messages:
+            data = cast(bytes, incoming.body)
+            body = NewBody(data=data, size=len(data), media=incoming.media_type)
+            try:
+                begun.append(self._begin(planner, incoming, body, data, now))
+            except Exception as error:
+                begun.append(error)
+        items = [item for item in begun if isinstance(item, Planning)]
+        self._plan_in_stages([item for item in items if not item.planner.route.blocking])
+        for item in items:
+            if item.result is None:  # a canary, or a new configuration, has steps that block
+                [item.result] = await asyncio.gather(self._run_planner(item), return_exceptions=True)
+        return [self._to_result(item) for item in begun]
+
+    def _begin(self, planner: Planner, incoming: Incoming, body: NewBody, data: bytes, now: float) -> Planning:
+        """Builds the message and chooses its planner. The journal knows it by its source message id or else its
+        SHA-256. Raises Invalid when the process has died of it MAX_CRASHES times."""
+        context, journal = self._context, self._store.inflight
         message = self._build_message(incoming, data, now)
         payload = body.sha256 or incoming.sha256 or hashlib.sha256(data).digest()
-        slot = self._enter_journal(incoming, payload)
-        try:
-            planner = context.choose_planner(planner, message, body.size)
-            if planner.route.blocking or (body.size > THREAD_DECODE_BYTES and not planner.route.ignores_body):
-                return self._plan_in_thread(planner, incoming, message, body, payload)
-            may_refuse = context.can_reject and incoming.can_reject
-            plan = context.watchdog.guard(self._owner, planner.plan, message, body, "source", may_refuse, incoming.once)
-        finally:
-            self._store.inflight.leave(slot)
-        return self._to_acceptance(planner, plan, incoming, payload)
-
-    async def _plan_in_thread(
-        self, planner: Planner, incoming: Incoming, message: Message, body: NewBody, payload: bytes
-    ) -> Acceptance:
-        slot = self._enter_journal(incoming, payload)
-        try:
-            may_refuse = self._context.can_reject and incoming.can_reject
-            plan = await self._context.watchdog.run_in_thread(
-                self._owner, body.size, planner.plan, message, body, "source", may_refuse, incoming.once
-            )
-        finally:
-            self._store.inflight.leave(slot)
-        return self._to_acceptance(planner, plan, incoming, payload)
-
-    def _enter_journal(self, incoming: Incoming, payload: bytes) -> int:
-        """Records that a message is being planned, by its source message id or else its SHA-256, so that the next start
-        knows if the process dies of it. Returns its slot. Raises Invalid when it has done so MAX_CRASHES times."""
         kind, key = ("body", payload) if incoming.claim is None else ("claim", incoming.claim)
         crashes = self._store.count_crashes(kind, key)
         if crashes >= MAX_CRASHES:
             raise Invalid(f"poison: the process died {crashes} times while this message was planned", code="M295")
-        return self._store.inflight.enter(kind, key)
+        entry = encode_entry(kind, key)
+        slot = journal.enter_encoded(entry)
+        try:
+            planner = context.choose_planner(planner, message, body.size)
+        finally:
+            journal.leave(slot)
+        return Planning(incoming, message, body, payload, entry, planner, context.can_reject and incoming.can_reject)
 
-    def _to_acceptance(self, planner: Planner, plan: Plan, incoming: Incoming, payload: bytes) -> Acceptance:
+    async def _run_planner(self, item: Planning) -> Plan:
+        """Runs the steps of the route, in a thread when they block or the body is large."""
+        planner, size, watchdog = item.planner, item.body.size, self._context.watchdog
+        arguments = (item.message, item.body, _SOURCE, item.may_refuse, item.incoming.once)
+        slot = self._store.inflight.enter_encoded(item.entry)
+        try:
+            if planner.route.blocking or (size > THREAD_DECODE_BYTES and not planner.route.ignores_body):
+                return await watchdog.run_in_thread(self._owner, size, planner.plan, *arguments)
+            return watchdog.guard(self._owner, planner.plan, *arguments)
+        finally:
+            self._store.inflight.leave(slot)
+
+    def _plan_in_stages(self, items: Sequence[Planning]) -> None:
+        """Sets the result of each message. All pass one step before the next; the time limit and the journal apply to
+        the message that is in a step."""
+        owner, guard, journal = self._owner, self._context.watchdog.guard_stage, self._store.inflight
+        enter, leave = journal.enter_encoded, journal.leave
+        running = [
+            (item, item.planner.plan_in_stages(item.message, item.body, _SOURCE, item.may_refuse, item.incoming.once))
+            for item in items
+        ]
+        while running:
+            for item, stages in running:
+                slot = enter(item.entry)
+                try:
+                    item.result = guard(owner, stages)
+                except Exception as error:
+                    item.result = error
+                finally:
+                    leave(slot)
+            running = [pair for pair in running if pair[0].result is None]
+
+    def _to_result(self, item: Planning | Exception) -> Prepared:
+        if not isinstance(item, Planning):
+            return item
+        assert item.result is not None
+        return self._to_acceptance(item, item.result) if isinstance(item.result, Plan) else item.result
+
+    def _to_acceptance(self, item: Planning, plan: Plan) -> Acceptance:
         """The plan with the keys by which a duplicate is recognised in the commit."""
+        incoming, spec = item.incoming, item.planner.spec
         planned = plan.message
         has_key = plan.key is not None and planned.state == "open" and not self._waits_for_reply
         if has_key and self._context.has_shared_keys(self._route):
@@ -204,9 +259,9 @@ class Preparer:
             key=plan.key,
             sender_key=None if incoming.once == plan.key else incoming.once,
             claim=incoming.claim,
-            payload=payload,
-            once_for=float(planner.spec.once_for),
-            duplicate=planner.spec.duplicate,
+            payload=item.payload,
+            once_for=float(spec.once_for),
+            duplicate=spec.duplicate,
             source=self._name,
             checkpoint=None if incoming.checkpoint is None else (self._name, incoming.checkpoint),
         )
@@ -236,7 +291,3 @@ class Preparer:
             hops=hops,
             caller=incoming.caller,
         )
-
-
-def _inline_body(data: bytes, incoming: Incoming) -> NewBody:
-    return NewBody(data=data, size=len(data), media=incoming.media_type)

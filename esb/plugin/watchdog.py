@@ -124,6 +124,18 @@ class Watchdog:
         finally:
             self._finish(call)
 
+    def guard_stage(self, owner: str, stages: Generator[None, None, R]) -> R | None:
+        """Runs a generator up to its next pause, like a guarded call. Returns its result when it has ended."""
+        self._owner = owner
+        self._started = time.monotonic()
+        try:
+            return next(stages)
+        except StopIteration as end:
+            result: R = end.value
+            return result
+        finally:
+            self._finish(stages)
+
     def _finish(self, code: Any) -> None:
         started, self._started = self._started, 0.0
         elapsed_s = time.monotonic() - started if started else 0.0  # an inner guarded call has reported already

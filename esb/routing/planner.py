@@ -3,7 +3,7 @@ same code."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar
@@ -125,7 +125,7 @@ class Planner:
         self._recipients = RecipientList(route, self._steps, self.scope, stand_in, self._mask)
         self._encoder = DecisionEncoder()
         self._leading_steps = () if route.streaming else route.steps[: route.prefix_length]
-        self._remaining_steps = route.steps[route.prefix_length :]
+        self._remaining_steps = [] if route.stops else [(step,) for step in route.steps[route.prefix_length :]]
         self._has_keys = route.once is not None or bool(route.keys)
         self._has_part_keys = route.part_once is not None or bool(route.part_keys)
         self._sections = {after: route.section_after(after) for after in route.stops}
@@ -143,12 +143,36 @@ class Planner:
 
         With `may_refuse` a rejected message (`reply 4xx`) raises Invalid. Any other end is the state of the plan.
         """
+        stages = self.plan_in_stages(message, body, made, may_refuse, once, listener)
+        try:
+            while True:
+                next(stages)
+        except StopIteration as end:
+            plan: Plan = end.value
+            return plan
+
+    def plan_in_stages(
+        self,
+        message: Message,
+        body: NewBody,
+        made: MessageOrigin,
+        may_refuse: bool,
+        once: str | None,
+        listener: PlanListener | None = None,
+    ) -> Generator[None, None, Plan]:
+        """Like `plan`, with a pause after each step. Several messages are planned faster when all pass one step before
+        the next: its code stays in the processor's cache."""
         context = PlanContext(DecisionLog(), message.raw, message.headers, listener or self.listener, 0, may_refuse)
         key = once
         keys: BusinessKeys = {}
         try:
             message, key, keys, stage = self._plan_prefix(message, once, context)
-            state, reason = ("open", "") if stage else self._plan_rest(self._remaining_steps, message, context)
+            messages: Sequence[Message] = (message,)
+            for steps in self._remaining_steps:
+                yield
+                messages = self._steps.run(steps, messages, context)
+            yield
+            state, reason = ("open", "") if stage else self._route_messages(messages, message, context)
         except Invalid as refusal:
             if may_refuse:
                 raise
@@ -206,10 +230,11 @@ class Planner:
         context = PlanContext(decisions, message.raw, message.headers, listener or self.listener, after + 1)
         steps, stop = self._sections.get(after) or self.route.section_after(after)
         try:
+            rest = self._steps.run(steps, (message,), context)
             if stop is not None:
-                self._stop_before(stop, self._steps.run(steps, [message], context), context)
+                self._stop_before(stop, rest, context)
                 return replace(self._record(message, body, made, "open", "", context), stage=self.route.stage_of(stop))
-            state, reason = self._plan_rest(steps, message, context)
+            state, reason = self._route_messages(rest, message, context)
         except PLUGIN_ERRORS as error:
             return self._record_failure(message, body, made, error, context)
         return self._record(message, body, made, state, reason, context)
@@ -349,12 +374,11 @@ class Planner:
         except MessageError as error:
             raise self._steps.bad_data_error(error, None) from error
 
-    def _plan_rest(
-        self, steps: Sequence[CompiledStep], whole: Message, context: PlanContext
+    def _route_messages(
+        self, messages: Sequence[Message], whole: Message, context: PlanContext
     ) -> tuple[MessageState, str]:
-        """Runs the last steps, and routes the messages that they make of a `whole` message. Returns "open" or "done",
-        or the state and reason of a message that has no deliveries or lacks some."""
-        messages = self._steps.run(steps, [whole], context)
+        """Routes the messages that the steps made of a `whole` message. Returns "open" or "done", or the state and
+        reason of a message that has no deliveries or lacks some."""
         if len(messages) == 1:
             state = self._route_message(messages[0], context)
         else:

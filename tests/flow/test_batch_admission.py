@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from esb import Accepted, Busy, Incoming
-from esb.ingress.preparer import PLANNED_IN_A_ROW
+from esb.ingress.preparer import MAX_TOGETHER
 from esb.store import Store
 from esb.testing.harness import open_harness
 
@@ -31,7 +31,7 @@ async def test_no_message_of_a_batch_overtakes_one_for_which_there_was_no_room(m
     async with open_harness(TABLE) as bus:
         accept = bus.bus.inbound.acceptor_for_worker("orders", "orders")
         monkeypatch.setattr(Store, "admit", admit)
-        results = await accept.many([Incoming(body=b"%d" % number) for number in range(3 * PLANNED_IN_A_ROW)])
+        results = await accept.many([Incoming(body=b"%d" % number) for number in range(3 * MAX_TOGETHER)])
         await bus.settled()
-        assert [type(result) for result in results] == [Accepted] * PLANNED_IN_A_ROW + [Busy] * 2 * PLANNED_IN_A_ROW
-        assert sorted(map(int, bus.targets["erp"].bodies)) == list(range(PLANNED_IN_A_ROW))
+        assert [type(result) for result in results] == [Accepted] * MAX_TOGETHER + [Busy] * 2 * MAX_TOGETHER
+        assert sorted(map(int, bus.targets["erp"].bodies)) == list(range(MAX_TOGETHER))

@@ -3,7 +3,7 @@ so."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
@@ -37,6 +37,10 @@ READ_BYTES = 262_144
 """Bytes read from a body's file at a time."""
 
 MOVED_PARTS = "the edited message must begin with the parts that are made already; they are not sent again"
+
+
+PartMessage = tuple[Message, NewBody, DecisionLog, bool, Exception | None]
+"""A part before its plan: whether it is the last one, and the error of a part that cannot be used."""
 
 
 class PartReader:
@@ -195,50 +199,64 @@ class PartReader:
         return made, None, finished
 
     def _fill(self, made: list[NewMessage]) -> bool:
-        """Adds the parts of a chunk; returns whether the input is finished. Reading a part and planning it have a time
-        limit each."""
+        """Adds the parts of a chunk, also those before an error of the input; returns whether the input is finished.
+        All are read before the first is planned: the code of each stage then stays in the processor's cache."""
+        parts: list[PartMessage] = []
+        try:
+            return self._read_chunk(parts)
+        finally:
+            self._plan_chunk(parts, made)
+
+    def _read_chunk(self, parts: list[PartMessage]) -> bool:
+        """Adds the next parts, each within a time limit of its own. Returns whether the input is finished."""
         renew_limit, whole_size, size = self._watchdog.renew_limit, self._row.size, 0
         for part, last in self._parts:
             self._index += 1
             if self.has_digests:
                 self.digests += self._digest(part)
-            part_size = len(part.raw)
-            renew_limit(part_size)
-            made.append(self._plan(part, last, NewBody(data=part.raw, size=part_size, media=self._pattern.media_type)))
-            size += part_size
-            if len(made) >= MAX_CHUNK_PARTS or size >= MAX_CHUNK_BYTES:
+            parts.append(self._to_message(part, last))
+            size += len(part.raw)
+            if len(parts) >= MAX_CHUNK_PARTS or size >= MAX_CHUNK_BYTES:
                 return last
             renew_limit(whole_size)
         if not self._index:
             self._require_list()
         return True
 
-    def _plan(self, part: Part | BadPart, last: bool, body: NewBody) -> NewMessage:
+    def _plan_chunk(self, parts: Sequence[PartMessage], made: list[NewMessage]) -> None:
+        """Plans the parts, each within a time limit of its own."""
+        renew_limit, planner, uid = self._watchdog.renew_limit, self._planner, self._row.uid
+        for message, body, decisions, last, error in parts:
+            renew_limit(body.size)
+            if error is None:
+                made.append(planner.plan_part(message, body, uid, decisions, last, self._listener))
+            else:
+                made.append(planner.plan_bad_part(message, body, uid, decisions, last, error))
+
+    def _to_message(self, part: Part | BadPart, last: bool) -> PartMessage:
         index, pattern = self._index, self._pattern
         uid = self._uids.uid(index)
+        body = NewBody(data=part.raw, size=len(part.raw), media=pattern.media_type)
         decisions = DecisionLog(part=(index, None if isinstance(part, BadPart) else part.count, last, part.line))
         if self._raw_json:
             decisions.raw_json, decisions.format, decisions.marks = True, pattern.format, marks_of(self._message)
         if isinstance(part, BadPart):
-            return self._plan_bad(part, uid, body, decisions, last, part.error)
+            return self._bad_message(part, uid), body, decisions, last, part.error
         if self._split.carry:
             try:
                 carried, decisions.carry = self._carried_values(part)
             except MessageError as error:
-                return self._plan_bad(part, uid, body, decisions, last, error)
+                return self._bad_message(part, uid), body, decisions, last, error
             pattern = replace(pattern, parent=carried)
         if part.about:
             pattern = replace(pattern, source={**pattern.source, **part.about})
         variables = part_variables(decisions)
         message = replace(pattern, uid=uid, body=part.tree, raw=part.raw, part=variables, memory=part.memory)
-        return self._planner.plan_part(message, body, self._row.uid, decisions, last, self._listener)
+        return message, body, decisions, last, None
 
-    def _plan_bad(
-        self, part: Part | BadPart, uid: str, body: NewBody, decisions: DecisionLog, last: bool, error: Exception
-    ) -> NewMessage:
+    def _bad_message(self, part: Part | BadPart, uid: str) -> Message:
         fields = part.raw if part.tree is None else part.tree
-        message = self._message.with_(uid=uid, body=fields, raw=part.raw, changed=False, memory=None, tree=None)
-        return self._planner.plan_bad_part(message, body, self._row.uid, decisions, last, error)
+        return self._message.with_(uid=uid, body=fields, raw=part.raw, changed=False, memory=None, tree=None)
 
     def _carried_values(self, part: Part) -> tuple[Mapping[str, Any], bytes]:
         """The values that the parts carry from the whole message, cached for the same `outer`."""

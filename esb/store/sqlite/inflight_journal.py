@@ -24,7 +24,8 @@ MAX_CRASHES = 3
 """A message or delivery is set aside when the process has died this often while it was in progress."""
 KINDS = ("", "delivery", "claim", "body", "member")
 _KIND_NUMBERS = {name: number for number, name in enumerate(KINDS)}
-_EMPTY = b"\0" * _SLOT.size
+_SLOT_BYTES = _SLOT.size
+_EMPTY = b"\0" * _SLOT_BYTES
 
 Under = tuple[str, str]
 
@@ -35,6 +36,11 @@ def encode_key(key: int | str | bytes) -> bytes:
         return key.to_bytes(16, "little")
     data = key.encode("utf-8", "surrogatepass") if isinstance(key, str) else key
     return hashlib.blake2b(data, digest_size=16).digest()
+
+
+def encode_entry(kind: str, key: int | str | bytes) -> bytes:
+    """The content of the slot of something in progress."""
+    return _SLOT.pack(_KIND_NUMBERS[kind], encode_key(key))
 
 
 class InflightJournal:
@@ -76,16 +82,20 @@ class InflightJournal:
 
     def enter(self, kind: str, key: int | str | bytes) -> int:
         """Records that something begins; returns the slot for `leave`. Takes a microsecond, no system call."""
+        return self.enter_encoded(encode_entry(kind, key))
+
+    def enter_encoded(self, entry: bytes) -> int:
+        """`enter` for the result of `encode_entry`: for work that pauses, and begins again."""
         if not self._free:
             return 0
         slot = self._free.pop()
-        _SLOT.pack_into(self._map, slot, _KIND_NUMBERS[kind], encode_key(key))
+        self._map[slot : slot + _SLOT_BYTES] = entry
         return slot
 
     def leave(self, slot: int) -> None:
         """Records that it has ended, well or not."""
         if slot:
-            self._map[slot : slot + _SLOT.size] = _EMPTY
+            self._map[slot : slot + _SLOT_BYTES] = _EMPTY
             self._free.append(slot)
 
     def enter_deliveries(self, rows: Sequence[int]) -> list[int]:
@@ -109,7 +119,7 @@ class InflightJournal:
 
     def is_inflight(self, kind: str, key: int | str | bytes) -> bool:
         """Whether something is in progress, for people who ask."""
-        return self._map.find(_SLOT.pack(_KIND_NUMBERS[kind], encode_key(key)), _HEAD.size) >= 0
+        return self._map.find(encode_entry(kind, key), _HEAD.size) >= 0
 
     def track(self, kind: str, key: int | str | bytes) -> InflightBlock:
         """Records something as in progress during the block."""
@@ -129,7 +139,7 @@ class InflightJournal:
 
 
 class InflightBlock:
-    """The block of `InflightJournal.track`. Not a generator, because every incoming message passes through one."""
+    """The block of `InflightJournal.track`."""
 
     __slots__ = ("_journal", "_key", "_kind", "_slot")
 
