@@ -26,6 +26,9 @@ SIMPLE = [
     b'<?xml version="1.0" encoding="UTF-8" standalone="yes"?>\r\n<a>\r\n  <b>x\r\ny</b>\r\n  <c><b/></c>\r\n</a>\r\n',
     b'<a xmlns="urn:x" xmlns:xsd="http://www.w3.org/2001/XMLSchema"><d>1</d><e/><d k="v"><f>2</f></d><d/></a>',
     "<a><b>Müller &amp; Söhne &amp;lt; 3 > 2 &quot;</b><b>😀</b></a>".encode(),
+    b'<?xml version="1.0" encoding="windows-1252"?><a>Koeln</a>',
+    b'\xef\xbb\xbf<?xml version="1.0"?><!DOCTYPE a><a>1</a>',
+    b'<a id="1" xmlns="urn:x" nr="2"><b/></a>',
     b"<a><a><a>1</a></a><a>2</a></a>",
 ]
 PIECES = [
@@ -164,7 +167,8 @@ def test_the_pattern_is_learned_from_the_traffic_for_any_number_of_lines_and_opt
 def test_invented_names_do_not_fill_the_memory() -> None:
     reader = simple_reader()
     wide = f"<a>{''.join(f'<n{number}/>' for number in range(400))}</a>"
-    for text in [*(f"<r{number}/>" for number in range(40)), wide, "<a>" * 50 + "</a>" * 50]:
+    long = f"<a>{''.join(f'<n{number:0200}/>' for number in range(100))}</a>"
+    for text in [*(f"<r{number}/>" for number in range(40)), wide, long, "<a>" * 50 + "</a>" * 50]:
         reader.learn(reader.document(text.encode()), text)
     assert 0 < len(reader.patterns) <= 16
     assert "a" not in reader.patterns

@@ -8,16 +8,19 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Mapping
-from functools import lru_cache
+from collections.abc import Callable, Iterable, Mapping
+from functools import cached_property, lru_cache, partial
+from itertools import islice
 from operator import itemgetter
 from typing import Any, Final
 
 import msgspec
 from esb_plugins.formats.xml.path_types import PathNode
 from esb_plugins.formats.xml.reader import TEXT_KEY
-from esb_plugins.formats.xml.shapes import Shape
+from esb_plugins.formats.xml.shapes import Shape, TooVaried
 
+_MAX_SIZE: Final = 20_000
+"""Characters of all expressions for one root. They are compiled in less than a tenth of a second."""
 _SPACE: Final = r"[ \t\n]*+"
 _CAPTURE: Final = re.compile(r"\((?!\?)")
 _ENTITIES: Final = (("&lt;", "<"), ("&gt;", ">"), ("&quot;", '"'), ("&apos;", "'"), ("&amp;", "&"))
@@ -34,21 +37,30 @@ class Spelling(msgspec.Struct, frozen=True):
     is_indented: bool
 
 
+class _Step(msgspec.Struct, frozen=True):
+    """Makes a value of the groups that `pick` selects, or a column of their columns. It replaces the group `at`."""
+
+    at: int
+    pick: Callable[[list[Any]], Any]
+    make_value: Callable[..., Any]
+    make_column: Callable[..., Any]
+
+
 class ShapePattern:
-    """Reads the documents with one root. `size` is the length of its expressions, a measure of the time to compile."""
+    """Reads the documents with one root. `size` is the length of its expressions, a measure of the time to compile.
+    Raises TooVaried when they would be too long."""
 
     def __init__(self, name: str, shape: Shape, spelling: Spelling, node: PathNode | None) -> None:
-        single = frozenset(key for key, count in Counter([name, *shape.keys()]).items() if count == 1)
+        single = frozenset(key for key, count in Counter([name, *shape.all_keys()]).items() if count == 1)
         self._name = name
         self._root = _Run(name, shape, spelling, node, single)
         self.size = self._root.size
+        if self.size > _MAX_SIZE:
+            raise TooVaried
 
     def document(self, text: str) -> dict[str, Any]:
         """The tree of a text from the "<" of its root to its last ">". Raises OtherShape."""
-        roots = self._root.values(text)
-        if len(roots) != 1:
-            raise OtherShape
-        return {self._name: msgspec.to_builtins(roots[0])}
+        return {self._name: msgspec.to_builtins(self._root.value(text))}
 
 
 class _Run:
@@ -65,34 +77,63 @@ class _Run:
         self._gap = _SPACE if spelling.is_indented else ""
         self._single = single
         self._is_array = node is not None and node.is_array
+        self._start = f"<{name}"
+        self._is_countable = not any(key.startswith(name) for key in shape.all_keys())
         self._group_count = self.size = 0
         self._text_columns: list[int] = []
-        self._steps: list[tuple[Callable[..., Any], list[int]]] = []
+        self._steps: list[_Step] = []
         self.source, self._result = self._element(name, Shape(shape.forms - {"absent"}, shape.entries), node)
         self.size += len(self.source)
-        self._split = re.compile(f"{self.source}|(.+)", re.DOTALL).split
         width = self._group_count + 2
         self._columns_of = itemgetter(*(slice(start, None, width) for start in range(1, width)))
 
+    @cached_property
+    def _pattern(self) -> re.Pattern[str]:
+        return re.compile(f"{self.source}|(.+)", re.DOTALL)
+
+    def value(self, text: str) -> Any:
+        """The value of a text that is one element. Raises OtherShape."""
+        match = self._pattern.match(text)
+        if match is None or match.end() < len(text):
+            raise OtherShape
+        groups: list[Any] = [*match.groups()]
+        if groups[-1] is not None:
+            raise OtherShape
+        if "&" in text:
+            for at in self._text_columns:
+                if groups[at] and "&" in groups[at]:
+                    groups[at] = without_entities(groups[at])
+        for step in self._steps:
+            groups[step.at] = step.make_value(*step.pick(groups))
+        return groups[self._result]
+
     def values(self, text: str) -> list[Any]:
         """The values of the elements that a text consists of. Raises OtherShape."""
-        parts = self._split(text)
+        parts = self._pattern.split(text)
         if parts[-2] is not None:  # the last group takes all from the first element that does not match
             raise OtherShape
         columns: list[Any] = [*self._columns_of(parts)]
         if "&" in text:
             for at in self._text_columns:
                 columns[at] = [without_entities(cell) if cell and "&" in cell else cell for cell in columns[at]]
-        for make, arguments in self._steps:
-            columns[arguments[0]] = map(make, *map(columns.__getitem__, arguments))
+        for step in self._steps:
+            columns[step.at] = step.make_column(*step.pick(columns))
         return [*columns[self._result]]
 
-    def value(self, text: str | None) -> Any:
-        """The value of the name in the tree of the parent."""
+    def entry(self, text: str | None) -> Any:
+        """The value of the name in the tree of its parent, from the text of the run."""
         if text is None:
             return None
         values = self.values(text)
         return values if self._is_array or len(values) > 1 else values[0]
+
+    def entries(self, texts: list[str | None]) -> Iterable[Any]:
+        """The same for several parents. Their runs are read at once if a count of start tags tells where each ends."""
+        if not self._is_countable or not any(texts):
+            return map(self.entry, texts)
+        values = iter(self.values("".join(filter(None, texts))))
+        runs = [[*islice(values, text.count(self._start))] if text else None for text in texts]
+        return runs if self._is_array else [run[0] if run and len(run) == 1 else run for run in runs]
 
     def _group(self, *, is_text: bool = False) -> int:
         if is_text:
@@ -100,10 +141,11 @@ class _Run:
         self._group_count += 1
         return self._group_count - 1
 
-    def _step(self, make: Callable[..., Any], columns: list[int]) -> int:
-        """The results of `make` for each row of the columns take the place of the first column."""
-        self._steps.append((make, columns))
-        return columns[0]
+    def _step(self, make: Callable[..., Any], columns: list[int], make_column: Callable[..., Any] | None = None) -> int:
+        at = columns[0]
+        pick = itemgetter(*columns) if len(columns) > 1 else itemgetter(slice(at, at + 1))
+        self._steps.append(_Step(at, pick, make, make_column or partial(map, make)))
+        return at
 
     def _element(self, name: str, shape: Shape, node: PathNode | None) -> tuple[str, int]:
         """At most one alternative matches a text, so that a failure takes no time to try others."""
@@ -157,7 +199,7 @@ class _Run:
         source = f"((?>(?:{one})+))"
         if name in self._single:  # jumps to the last element, because the run checks all that stands before it
             source = rf"((?={start}[ \t\n/>])(?>.*{start}(?=[ \t\n/>])){one.removeprefix(start)})"
-        return _optional(source, shape), self._step(run.value, [self._group()])
+        return _optional(source, shape), self._step(run.entry, [self._group()], run.entries)
 
 
 def _optional(source: str, shape: Shape) -> str:

@@ -23,16 +23,16 @@ from esb_plugins.formats.xml.shapes import Shape, TooVaried
 from lxml import etree
 
 _NAME: Final = r"[A-Za-z_][\w.-]{0,200}"
-_ATTRIBUTE: Final = re.compile(
-    rf"""[ \t\n]+((?:xmlns:)?{_NAME})=("[^"&\t\n]{{0,500}}"|'[^'&\t\n]{{0,500}}')""", re.ASCII
+_VALUE: Final = r"""(?:"[^"&\t\n]{0,500}"|'[^'&\t\n]{0,500}')"""
+_ATTRIBUTE: Final = re.compile(rf"[ \t\n]+({_NAME})=({_VALUE})", re.ASCII)
+_NAMESPACES: Final = re.compile(
+    rf"<{_NAME}(?:[ \t\n]+{_NAME}={_VALUE})*?((?:[ \t\n]+xmlns(?::{_NAME})?={_VALUE})+)(?=[ \t\n/>])", re.ASCII
 )
 _TAG: Final = re.compile(rf"({_NAME})((?:{_ATTRIBUTE.pattern})*)[ \t\n]*(?P<empty>/?)", re.ASCII)
-_PROLOG_SOURCE: Final = (
-    r"""(?:<\?xml version=(["'])1\.0\1(?: encoding=(["'])%s\2)?"""
-    rf"""(?: standalone=(["'])(?:yes|no)\3)? ?\?>)?[ \t\r\n]*(?=<({_NAME}))"""
+_PROLOG: Final = re.compile(
+    rb"""(?:<\?xml version=(["'])1\.0\1(?: encoding=(["'])(?:UTF-8|utf-8|(?P<other>[A-Za-z][\w.-]*))\2)?"""
+    rb"""(?: standalone=(["'])(?:yes|no)\4)? ?\?>)?[ \t\r\n]*(?=<(?P<root>%b))""" % _NAME.encode()
 )
-_PROLOG: Final = re.compile(_PROLOG_SOURCE % r"[A-Za-z][\w.-]*", re.ASCII)
-_UTF8_PROLOG: Final = re.compile((_PROLOG_SOURCE % "(?:UTF|utf)-8").encode())
 _INDENT: Final = re.compile(r">[ \t\n]+<")
 _CONTROL_BYTES: Final = bytes(byte for byte in range(32) if byte not in b"\t\n\r")
 _OTHER_ENTITY: Final = re.compile(r"&(?!(?:lt|gt|quot|apos|amp);)")
@@ -43,8 +43,9 @@ _MAX_CACHED_CHARS: Final = 400
 _MAX_ROOTS: Final = 16
 LEARNING_CHARS: Final = 20_000
 """Characters that are read tag by tag before a shape is learned. A few documents are not worth a pattern."""
-_CHARS_PER_PATTERN_CHAR: Final = 200
-"""Reading so many characters takes longer than compiling one of a pattern: learning takes a bounded share of time."""
+_MAX_PAUSE: Final = 500
+"""Characters that are read tag by tag for each one that was learned or compiled. The pause begins short, and doubles up
+to this number: learning then takes a small share of the time."""
 
 Tag = tuple[str, str, Mapping[str, str]]
 """A start tag: its name, its end tag without "<" ("" for `<a/>`), and its attributes by their keys."""
@@ -67,19 +68,25 @@ class SimpleReader:
         self._shapes: dict[str, tuple[Shape, Spelling]] = {}
         self.patterns: dict[str, ShapePattern] = {}
         self._chars_to_learning = LEARNING_CHARS
+        self._pause = 4
 
     def document(self, body: bytes) -> dict[str, Any]:
         """The tree of a document. Raises NotSimple, or the parser's DecodeError for an encoding or a DOCTYPE."""
-        if not (self._expects_utf8 and _UTF8_PROLOG.match(body)):
+        prolog = _PROLOG.match(body)
+        if prolog is None or prolog["other"] or not self._expects_utf8:
             body = self._parser.checked_utf8(body)
-        root, text = _simple_text(body)
-        if "x" in text and "xmlns" in text:
+            if (prolog := _PROLOG.match(body)) is None:
+                raise NotSimple
+        text = _simple_text(body[prolog.end() :])
+        if "xmlns" in text[: text.find(">")]:
             text = self._without_namespaces(text)
-        if pattern := self.patterns.get(root):
+        if pattern := self.patterns.get(prolog["root"].decode()):
             try:
                 return pattern.document(text)
             except OtherShape:
                 pass
+        if "xmlns" in text:
+            raise NotSimple
         tree = self._read(iter([*text.split("<")[1:], _END]), has_entities="&" in text)
         self._chars_to_learning -= len(text)
         if self._chars_to_learning < 0:
@@ -89,30 +96,30 @@ class SimpleReader:
     def learn(self, tree: dict[str, Any], text: str) -> None:
         """Extends the pattern of a root by a document that this reader has read."""
         ((root, value),) = tree.items()
-        self._chars_to_learning = max(LEARNING_CHARS, 20 * len(text))
+        self._pause = min(2 * self._pause, _MAX_PAUSE)
+        self._chars_to_learning = self._pause * len(text)
         known, spelled = self._shapes.get(root) or (Shape(), Spelling('"', is_indented=False))
         spelling = Spelling("'" if "='" in text else '"', spelled.is_indented or bool(_INDENT.search(text)))
         try:
             shape = known.with_values([value])
+            if (shape, spelling) == (known, spelled) or _most_attributes(shape) > self._max_attributes:
+                return
+            pattern = ShapePattern(root, shape, spelling, self._declared.get(root))
         except TooVaried:
-            return
-        if (shape, spelling) == (known, spelled) or _most_attributes(shape) > self._max_attributes:
             return
         if root not in self._shapes and len(self._shapes) >= _MAX_ROOTS:
             self._shapes, self.patterns = {}, {}
-        self._shapes[root] = shape, spelling
-        self.patterns[root] = pattern = ShapePattern(root, shape, spelling, self._declared.get(root))
-        self._chars_to_learning += _CHARS_PER_PATTERN_CHAR * pattern.size
+        self.patterns[root], self._shapes[root] = pattern, (shape, spelling)
+        self._chars_to_learning += self._pause * pattern.size
 
     def _without_namespaces(self, text: str) -> str:
-        """The text without the declarations of namespaces in its root. Raises NotSimple for others."""
-        head, bracket, rest = text[1:].partition(">")
-        if "xmlns" in rest or "<" in head:
+        """The text without the declarations of namespaces in its root. Raises NotSimple."""
+        found = _NAMESPACES.match(text)
+        if found is None or text.count("=", 0, text.find("<", 1)) > self._max_attributes:
             raise NotSimple
-        if head not in self._tags:
-            self._read_tag(head)
-        head = _ATTRIBUTE.sub(lambda found: "" if found[1].startswith("xmlns") else found[0], head)
-        return f"<{head}{bracket}{rest}"
+        if not _are_namespaces(found[1]):
+            raise NotSimple
+        return text[: found.start(1)] + text[found.end() :]
 
     def _read(self, pieces: Iterator[str], *, has_entities: bool) -> dict[str, Any]:
         """Each piece is a tag without its "<", with the text behind it."""
@@ -162,11 +169,7 @@ class SimpleReader:
         found = _ATTRIBUTE.findall(match[2])
         if len(found) > self._max_attributes or len(dict(found)) < len(found):
             raise NotSimple
-        attributes = {f"@{name}": value[1:-1] for name, value in found if not name.startswith("xmlns")}
-        if len(attributes) < len(found):
-            declarations = " ".join(f"{name}={value}" for name, value in found if name.startswith("xmlns"))
-            if not _are_namespaces(declarations):
-                raise NotSimple
+        attributes = {f"@{name}": value[1:-1] for name, value in found}
         tag = (match[1], "" if match["empty"] else f"/{match[1]}>", attributes)
         if len(self._tags) >= _MAX_CACHED_TAGS:
             self._tags.clear()
@@ -175,8 +178,8 @@ class SimpleReader:
         return tag
 
 
-def _simple_text(body: bytes) -> tuple[str, str]:
-    """The name of the root, and the document from there on, with the line ends that XML prescribes."""
+def _simple_text(body: bytes) -> str:
+    """The text of a root element, with the line ends that XML prescribes."""
     if len(body.translate(None, _CONTROL_BYTES)) != len(body):
         raise NotSimple
     try:
@@ -185,12 +188,11 @@ def _simple_text(body: bytes) -> tuple[str, str]:
         raise NotSimple from None
     if "\r" in text:
         text = text.replace("\r\n", "\n").replace("\r", "\n")
-    prolog = _PROLOG.match(text)
-    if prolog is None or "\ufffe" in text or "\uffff" in text:
+    if "\ufffe" in text or "\uffff" in text:
         raise NotSimple
     if ("]" in text and "]]>" in text) or ("&" in text and _OTHER_ENTITY.search(text)):  # one letter is found sooner
         raise NotSimple
-    return prolog[4], text[prolog.end() :].rstrip(WHITESPACE)
+    return text.rstrip(WHITESPACE)
 
 
 def _most_attributes(shape: Shape) -> int:
