@@ -7,8 +7,9 @@ import logging
 import random
 import sys
 from collections import deque
-from collections.abc import AsyncIterator, Collection, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import Any, Final, Literal
 
 from esb_plugins.adapters.amqp.client import Client, ConnectionEnded, ReceivedMessage
@@ -41,6 +42,7 @@ log = logging.getLogger("esb.amqp")
 Refused = tuple[list[ReceivedMessage], float]
 """Messages to submit again, and the seconds to wait before."""
 Commit = asyncio.Future[Refused]
+Submit = Callable[[Sequence[Incoming]], Awaitable[Sequence[Accepted | Exception]]]
 
 RETRY_DELAY_S: Final = 1.0
 """Minimum wait before messages that could not be stored are submitted again."""
@@ -186,7 +188,9 @@ class AmqpConsumer:
                 )
                 await self._context.clock.sleep(wait)
                 if not client.ended.done():
-                    async with finishing([asyncio.ensure_future(self._store(client, pending, accept))]) as [commit]:
+                    async with finishing([asyncio.ensure_future(self._store(client, pending, accept.many))]) as [
+                        commit
+                    ]:
                         pending, wait = await asyncio.shield(commit)
         if pending:
             await self._store_at_risk(self._skip_stored(client, [*pending, *buffer.unread]), accept)
@@ -195,7 +199,8 @@ class AmqpConsumer:
         """Stores batch after batch, until some messages must wait or the connection ends. A second batch is planned
         while the first is written, where `accept` can keep their order."""
         limit = min(MAX_BATCH, max(1, self._options.prefetch // 2))
-        at_once = 2 if isinstance(accept, PipelinedAccept) else 1
+        pipelined = accept if isinstance(accept, PipelinedAccept) else None
+        at_once = 1 if pipelined is None else 2
         refused: list[ReceivedMessage] = []
         wait = RETRY_DELAY_S
         async with finishing([]) as commits:
@@ -207,7 +212,8 @@ class AmqpConsumer:
                 elif not (may_go_on and is_worth_it and len(commits) < at_once):
                     await buffer.wait()
                 elif batch := self._skip_stored(client, buffer.take(limit)):
-                    commits.append(asyncio.ensure_future(self._store(client, batch, accept, *commits)))
+                    submit = accept.many if pipelined is None or not commits else _after(commits[0], pipelined, client)
+                    commits.append(asyncio.ensure_future(self._store(client, batch, submit)))
                     commits[-1].add_done_callback(buffer.wake)
         return refused, wait
 
@@ -241,17 +247,10 @@ class AmqpConsumer:
         can_reject = not (message.redelivered and self._options.refused == "keep" and is_at_risk(message))
         return to_incoming(self._options.queue, message, can_reject=can_reject)
 
-    async def _store(
-        self, client: Client, messages: list[ReceivedMessage], accept: Accept, earlier: Commit | None = None
-    ) -> Refused:
-        """Stores the messages in one commit and acknowledges them. They never overtake messages of the `earlier`
-        commit."""
-        incoming = list(map(self._to_incoming, messages))
+    async def _store(self, client: Client, messages: list[ReceivedMessage], submit: Submit) -> Refused:
+        """Stores the messages in one commit and acknowledges them."""
         try:
-            if earlier is not None and isinstance(accept, PipelinedAccept):
-                outcomes = await accept.many_after(incoming, lambda: _may_follow(earlier, client))
-            else:
-                outcomes = await accept.many(incoming)
+            outcomes = await submit(list(map(self._to_incoming, messages)))
         except EarlierRefused:
             return messages, RETRY_DELAY_S
         stored: list[int] = []
@@ -298,6 +297,11 @@ def acknowledge(client: Client, stored: Sequence[int], others: Collection[int]) 
         client.acknowledge(whole[-1], multiple=True)
     for tag in stored[len(whole) :]:
         client.acknowledge(tag)
+
+
+def _after(earlier: Commit, accept: PipelinedAccept, client: Client) -> Submit:
+    """Submits messages that never overtake those of the `earlier` commit."""
+    return lambda messages: accept.many_after(messages, partial(_may_follow, earlier, client))
 
 
 async def _may_follow(commit: Commit, client: Client) -> None:
