@@ -239,7 +239,10 @@ class CsvReader:
     def skip_spaces(self, record: CsvRecord) -> CsvRecord:
         """Skips spaces after delimiters in this record, the last one that was read, and in all others after it."""
         self._dialect = self._dialect._replace(skip_spaces=True)
-        cells = next(_open_parser(io.StringIO(record.text, newline=""), self._dialect))
+        try:
+            cells = next(_open_parser(io.StringIO(record.text, newline=""), self._dialect))
+        except csv.Error as error:
+            raise DecodeError(f"wrong quoting on line {record.line}: {error}", code="M210", line=record.line) from None
         return CsvRecord(cells, record.text, record.line)
 
     def _open_parser(self) -> Iterator[list[str]]:

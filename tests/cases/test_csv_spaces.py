@@ -5,6 +5,8 @@ from __future__ import annotations
 import pytest
 from codecs_of_tests import csv_codec
 
+from esb import DecodeError
+
 ROWS = [{"no": "1", "status": "closed", "note": "a, b"}]
 
 
@@ -31,3 +33,10 @@ def test_spaces_are_kept_where_the_header_has_none_or_the_step_says_so() -> None
 
 def test_a_header_with_spaces_in_some_places_says_nothing() -> None:
     assert csv_codec().decode(b"no, status,note\n1, closed,x\n").tree["rows"][0]["status"] == " closed"
+
+
+@pytest.mark.parametrize("header", ['no, "status"x', 'no, "status'])
+def test_wrong_quotes_behind_a_space_of_the_header_are_named(header: str) -> None:
+    with pytest.raises(DecodeError, match="wrong quoting on line 1") as refusal:
+        csv_codec().decode(f"{header}\n1, closed\n".encode())
+    assert refusal.value.code == "M210"
