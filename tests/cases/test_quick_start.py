@@ -109,5 +109,5 @@ def test_every_function_that_is_named_by_a_text_exists_and_takes_its_arguments()
     assert handlers
     for handler in handlers:
         assert inspect.iscoroutinefunction(handler) and inspect.signature(handler).bind("control", "request")
-    for page in PAGES:
-        assert inspect.iscoroutinefunction(page.view) and inspect.signature(page.view).bind("visit")
+    for view in (page.view.resolve() for page in PAGES):
+        assert inspect.iscoroutinefunction(view) and inspect.signature(view).bind("visit")

@@ -131,17 +131,23 @@ class Visit:
 View = Callable[[Visit], Awaitable[web.Response]]
 
 
+class LateView(Struct, frozen=True):
+    """The view `MODULE:FUNCTION` in this package, imported at its first request: most buses show few pages."""
+
+    function: str
+
+    def resolve(self) -> View:
+        view: View = resolve_name(f"esb.admin.page.{self.function}")
+        return view
+
+    def __call__(self, visit: Visit) -> Awaitable[web.Response]:
+        return self.resolve()(visit)
+
+
 class Page(Struct, frozen=True):
-    """One address. `function` is `MODULE:FUNCTION` in this package. The elements with `data-live` of a live page are
-    kept up to date in the browser."""
+    """One address. The elements with `data-live` of a live page are kept up to date in the browser."""
 
     method: Literal["GET", "POST"]
     path: str
-    function: str
+    view: View
     is_live: bool = False
-
-    @property
-    def view(self) -> View:
-        """The function that makes the response. Its module is imported now: most buses show few pages."""
-        view: View = resolve_name(f"esb.admin.page.{self.function}")
-        return view
