@@ -6,6 +6,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from functools import partial
 
+from msgspec.structs import replace
+
 from esb.config.model import TargetSpec
 from esb.expressions import TemplateProgram
 from esb.message.exchange import Exchange
@@ -55,10 +57,8 @@ class DeliveryBuilder:
         else:
             values = self._constants
             row.exchange = exchange = Exchange(self._constant_address, _NO_HEADERS)
-        load = stream = None
-        if row.content is None:
-            load, stream = partial(self._store.read_body, row.body_id), partial(self._store.stream_body, row.body_id)
-        return Delivery(
+        # Python builds a dict for a call with more than 15 keywords, which is slower.
+        delivery = Delivery(
             id=row.id,
             message_id=row.uid,
             route=row.route,
@@ -73,11 +73,12 @@ class DeliveryBuilder:
             head=row.head,
             values=values,
             content=row.content,
-            load=load,
-            stream=stream,
             exchange=exchange,
-            trace_headers=row.trace_headers or _NO_HEADERS,
         )
+        if row.content is None:
+            load, stream = partial(self._store.read_body, row.body_id), partial(self._store.stream_body, row.body_id)
+            delivery = replace(delivery, load=load, stream=stream)
+        return replace(delivery, trace_headers=row.trace_headers) if row.trace_headers else delivery
 
     def _address_of(self, values: Mapping[str, str]) -> str:
         return f"{self._kind} {values.get(self._main, self._address)}"

@@ -346,6 +346,7 @@ class Client(asyncio.Protocol):
                     self._on_method(payload)
             elif kind == HEADER:
                 self._missing_bytes, self._properties = parse_content_header(payload)
+                self._body_frames.clear()
                 if not self._missing_bytes:
                     self._on_content(b"")
             elif kind == BODY:
@@ -354,7 +355,7 @@ class Client(asyncio.Protocol):
                     self._body_frames.append(payload)
                     continue
                 if self._body_frames:
-                    payload, self._body_frames = b"".join((*self._body_frames, payload)), []
+                    payload = b"".join((*self._body_frames, payload))
                 self._on_content(payload)
         self._unparsed = data[at:]
 
