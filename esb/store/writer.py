@@ -1,4 +1,4 @@
-"""The task that owns the writing connection: group commit without a timer.
+"""The task that owns the writing connection: group commit. No acceptance waits for a timer.
 
 Everything that arrives while one transaction is being fsynced goes into the next one. A whole transaction is one call
 into the connection's thread, so that no cancelled caller can leave it half done.
@@ -34,6 +34,10 @@ MAX_BATCH_ITEMS = 1000
 """Messages (and outcomes) of one transaction at most."""
 MAX_BATCH_BYTES = 16_000_000
 """Bytes of the bodies in one transaction, about."""
+BUSY_DRAFTS = 32
+"""Acceptances of one transaction after which more are expected soon."""
+LINGER_S = 0.04
+"""Seconds that plain outcomes then wait for those, so that they need no transaction of their own."""
 REOPEN_DELAY_S = 1.0
 """Seconds until a connection that could not be opened is tried again, when something is to be written."""
 LOCK_TIMEOUT_S = 10.0
@@ -124,6 +128,7 @@ class Writer:
         self._settlements: list[Outcomes] = []
         self._jobs: list[Job[Any]] = []
         self._idle_waiter: asyncio.Future[None] | None = None
+        self._lingering: asyncio.Future[None] | None = None
         self._closing = False
         self._connection_error: sqlite3.Error | None = None
         self._reopen_at = 0.0
@@ -132,7 +137,7 @@ class Writer:
     def enqueue_draft(self, item: Draft) -> None:
         """Queues an acceptance; its future is resolved when it is on disk."""
         self._drafts.append(item)
-        if self._idle_waiter is not None:
+        if len(self._drafts) == 1:
             self._wake()
 
     def enqueue_settlement(self, item: Settlement) -> asyncio.Future[SettlementResult]:
@@ -149,9 +154,9 @@ class Writer:
             future.set_exception(StoreError("the store is closed"))
         elif items and all(map(lifecycle.is_plain, items)):
             self._delivered.append(Outcomes(items, future, is_single))
+            _resolve(self._idle_waiter, None)
         else:
             self._settlements.append(Outcomes(items, future, is_single))
-        if self._idle_waiter is not None:
             self._wake()
         return future
 
@@ -173,8 +178,8 @@ class Writer:
         return future
 
     def _wake(self) -> None:
-        if self._idle_waiter is not None and not self._idle_waiter.done():
-            self._idle_waiter.set_result(None)
+        _resolve(self._idle_waiter, None)
+        _resolve(self._lingering, None)
 
     @property
     def is_idle(self) -> bool:
@@ -207,9 +212,22 @@ class Writer:
                 jobs, self._jobs = self._jobs, []
                 for job in jobs:
                     await self._run_job(job)
+                if len(batch.drafts) >= BUSY_DRAFTS:
+                    await self._linger()
         finally:
             self._closing = True
             self._fail_pending()
+
+    async def _linger(self) -> None:
+        """Waits for anything but plain outcomes, LINGER_S at most."""
+        if self._drafts or self._settlements or self._jobs or self._closing:
+            return
+        self._lingering = self._loop.create_future()
+        timer = self._loop.call_later(LINGER_S, _resolve, self._lingering, None)
+        try:
+            await self._lingering
+        finally:
+            timer.cancel()
 
     def _fail_pending(self) -> None:
         """Fails everything that still waits after the task was ended from outside."""
