@@ -161,6 +161,11 @@ class PrefetchWindow:
             self._ready.extend(added)
         return has_room
 
+    def has_room_for(self, rows: Sequence[StoredDelivery]) -> bool:
+        """Whether `enqueue` would add all of these rows, whose bodies are in memory."""
+        size = self._total_bytes + sum([row.size for row in rows])
+        return not self._more_in_store and len(self._sizes) + len(rows) <= self._max_rows and size <= MAX_BYTES
+
     def _has_room(self, size: int) -> bool:
         return not self._sizes or (len(self._sizes) < self._max_rows and self._total_bytes + size <= MAX_BYTES)
 

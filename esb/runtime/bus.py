@@ -127,6 +127,7 @@ class Bus:
             current_planners=self.canary.planners,
             json=services.codec("json", {}),
             enqueue=relay.enqueue,
+            send_unsaved=lambda rows: self.outbound.send_unsaved(rows),
             wait_for_lanes=relay.wait_for_room,
             planning_wakeup=staged,
             aggregation_wakeup=asyncio.Event(),

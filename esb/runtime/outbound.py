@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Collection, Iterable, Mapping
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -20,6 +21,7 @@ from esb.routing.component_services import BusServices
 from esb.routing.plan_registry import PlanRegistry
 from esb.runtime.lane_manager import LaneManager
 from esb.store import Store
+from esb.store.records import StoredDelivery
 
 log = logging.getLogger("esb.delivery")
 
@@ -78,6 +80,27 @@ class Outbound:
         """The lane gets no more deliveries. Those that are due wait in the store."""
         del self.lanes[lane.name]
         self.relay.windows.pop(lane.name, None)
+
+    def send_unsaved(self, rows: Sequence[StoredDelivery]) -> bool:
+        """Passes on deliveries of one message's parts that are not in the store, if all their lanes can send them now.
+        Returns whether it did."""
+        by_target: defaultdict[str, list[StoredDelivery]] = defaultdict(list)
+        for row in rows:
+            by_target[row.target].append(row)
+        if rows[0].route in self._context.replies or not all(map(self._can_send_unsaved, by_target.values())):
+            return False
+        for target, some in by_target.items():
+            self.relay.windows[target].enqueue(some)
+        return True
+
+    def _can_send_unsaved(self, rows: Sequence[StoredDelivery]) -> bool:
+        """Batches, groups and other nodes write to a delivery's row before it is sent. A target that must not get a
+        second one needs the row after a crash."""
+        lane = self.lanes.get(rows[0].target)
+        if lane is None or not lane.is_connected or lane.flow.is_paused or lane.outcomes.policy.parks_unknown(rows[0]):
+            return False
+        window = self.relay.windows[lane.name]
+        return lane.queue is window and lane.spec.batch is None and not lane.spec.members and window.has_room_for(rows)
 
     def wake(self, targets: Iterable[str] | None = None) -> None:
         """Something else has changed the store: its lanes, or those of some targets, read it again."""

@@ -107,6 +107,8 @@ class NewDelivery(Struct, frozen=True, kw_only=True):
     expires: float | None = None
     state: DeliveryState = "due"  # "parked" with `reason` when planned so
     reason: str = ""
+    row: int = 0  # its number, when a lane has it already
+    maybe_sent: bool = False
 
 
 class NewMessage(Struct, frozen=True, kw_only=True):
@@ -201,6 +203,7 @@ class StoredDelivery(Struct):
     body_file: str | None = None
     is_only: bool = False  # the only delivery of an open message: settling it closes the message
     is_slip_stop: bool = False  # a stop of a routing slip: when it ends, the next one is due
+    is_unsaved: bool = False  # of a part that is sent first, and has no rows in the store
     delivered_by: str = ""  # the node that delivered it, where that is another
     holder: str = ""  # the queue that this run sent it to
     since: float = 0.0  # when it was released, or due at first: its age and attempts count from there; 0: acceptance
@@ -396,10 +399,12 @@ class Progress(Struct, frozen=True, kw_only=True):
     made, or the state that a plan gives. `deliveries` are its own, for a message that is planned later. `stays_open`:
     nothing of it is left to plan, but others decide when it goes on. `keys` and `part_key` are those of a message that
     was planned again. `shares_keys`: other nodes may own the keys of parts. `file` is set when a file's split ends.
+    `delivered` are further parts, which all their targets have already: they are only counted.
     """
 
     message: OpenMessage
     made: Sequence[NewMessage] = ()
+    delivered: Sequence[NewMessage] = ()
     deliveries: Sequence[NewDelivery] = ()
     stage: str = ""
     next_index: int = 0
@@ -411,6 +416,7 @@ class Progress(Struct, frozen=True, kw_only=True):
     part_key: PartKey | None = None
     shares_keys: bool = False
     has_part_keys: bool = False
+    keeps_all_parts: bool = True
     table_hash: str = ""  # the configuration that planned it again, and continues at its stage
     file: SplitFile | None = None
     answer: Answer | None = None

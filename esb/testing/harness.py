@@ -379,7 +379,7 @@ async def open_harness(
         registry = load_plugins(extra=plugins)
         config = load(file, registry)
         async with open_config_harness(
-            config, registry, Path(temporary), clock=clock, real=real, sources=sources
+            config, registry, Path(temporary), clock=clock, real=real, sources=sources, keeps_all_parts=False
         ) as harness:
             yield harness
 
@@ -407,19 +407,22 @@ async def open_config_harness(
     sources: bool = False,
     doubles: Mapping[str, Double] | None = None,
     maintenance_s: float = MAINTENANCE_INTERVAL_S,
+    keeps_all_parts: bool = True,
 ) -> AsyncIterator[Harness]:
     """Runs a bus from a loaded configuration, with its store in `data`. `doubles` are existing doubles to use again;
-    `maintenance_s` is the time between two maintenance runs."""
+    `maintenance_s` is the time between two maintenance runs. `keeps_all_parts` overrides `keep` of splits, so that
+    the outcome of each part can be read."""
     clock = clock or VirtualClock()
     doubles = {} if doubles is None else dict(doubles)
     settings = HarnessSettings(str((data / "var").resolve()), clock, real, sources)
     test_config = settings.apply(config, doubles)
 
-    def seldom(bus: Bus) -> None:
+    def prepare(bus: Bus) -> None:
         bus.maintenance.interval_s = maintenance_s
+        bus.store.unsaved_parts.is_allowed = not keeps_all_parts
 
     adapt_config = partial(settings.apply, doubles=doubles)
     async with open_bus(
-        test_config, registry, clock=clock, durable=False, before_start=seldom, adapt_config=adapt_config
+        test_config, registry, clock=clock, durable=False, before_start=prepare, adapt_config=adapt_config
     ) as bus:
         yield Harness(bus, clock, doubles, settings, 0.001 if sources or real else 0.0)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext
-from typing import Any
+from typing import Any, Literal
 
 from msgspec import Struct
 
@@ -18,7 +18,8 @@ class SplitOptions(Struct, frozen=True, forbid_unknown_fields=True):
     """`path` is a path, not CEL: `"body.Order.Lines.Line"`, `"rows"` for CSV, `"body"` for a JSON array.
 
     `carry` are values of the whole message that every part sees as `parent.NAME`. With `whole` the entire input is read
-    before the first part is made. `once` and `keys` are evaluated for each part.
+    before the first part is made. `once` and `keys` are evaluated for each part. With `keep = "undelivered"` a part
+    that is delivered at once is only counted, not stored.
     """
 
     path: str
@@ -26,6 +27,7 @@ class SplitOptions(Struct, frozen=True, forbid_unknown_fields=True):
     whole: bool = False
     once: Template | None = None
     keys: dict[str, Template] = {}
+    keep: Literal["all", "undelivered"] = "all"
 
 
 class Split:

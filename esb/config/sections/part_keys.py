@@ -30,6 +30,12 @@ def part_keys(route: RouteSpec) -> Mapping[str, Template]:
     return {} if split is None else split.options.keys
 
 
+def keeps_all_parts(route: RouteSpec) -> bool:
+    """Whether parts are stored also when they are delivered at once. Parts with keys always are."""
+    split = _find_split(route)
+    return split is None or split.options.keep == "all" or split.options.once is not None or bool(split.options.keys)
+
+
 def _find_split(route: RouteSpec) -> StepSpec | None:
     return next((step for step in route.do if step.component.name == "split"), None)
 

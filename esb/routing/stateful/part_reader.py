@@ -27,7 +27,7 @@ from esb.routing.step_runner import DecisionLog, PlanListener
 from esb.store.outbox.faulty_files import DIGEST_BYTES
 from esb.store.records import NewBody, NewMessage, OpenMessage, file_name
 
-MAX_CHUNK_PARTS = 200
+MAX_CHUNK_PARTS = 500
 """Parts of one commit."""
 
 MAX_CHUNK_BYTES = 2_000_000

@@ -16,6 +16,7 @@ from esb.errors import MessageError, StoreError, describe
 from esb.plugin.interfaces import Outcome
 from esb.routing.log_extras import about_message
 from esb.routing.planner import Planner
+from esb.routing.stateful.chunk_writer import ChunkWriter
 from esb.routing.stateful.corrected_files import Correction, find_correction
 from esb.routing.stateful.part_reader import PartReader
 from esb.routing.stateful.quarantine_log import log_quarantined
@@ -24,7 +25,15 @@ from esb.routing.stateful.stage_context import StageContext, config_lost, failur
 from esb.routing.stateful.stage_loop import RETRY_DELAY_S, StageLoop
 from esb.store.cluster.cluster_keys import KEY_CONFLICT, KEY_DUPLICATE, KEY_OWNED
 from esb.store.outbox import faulty_files
-from esb.store.records import NewBody, NewMessage, OpenMessage, Progress, SplitFile, file_name, has_unplanned
+from esb.store.records import (
+    NewBody,
+    NewMessage,
+    OpenMessage,
+    Progress,
+    SplitFile,
+    file_name,
+    has_unplanned,
+)
 
 log = logging.getLogger("esb.routing")
 
@@ -55,6 +64,7 @@ class Splitter:
         self._blocked: Counter[str] = Counter()
         # Threads that only compute take the interpreter lock from each other, and from the store's thread.
         self._turns: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._writer = ChunkWriter(context)
 
     @property
     def is_idle(self) -> bool:
@@ -235,6 +245,7 @@ class Splitter:
                     is_paced = is_paced and await context.wait_for_lanes(route.targets)
                     with context.track(row, done):
                         made, error, finished = await asyncio.to_thread(_next_chunk, reader, row, done)
+                    await self._writer.wait_for_store(row.route)
                 await self._end_chunk(writing, planner, row)
                 made = correction.hold_repeats(made, planner.spec.duplicate)
                 chunk = Progress(
@@ -242,7 +253,7 @@ class Splitter:
                 )
                 if finished or error is not None:
                     return chunk, error
-                writing = asyncio.create_task(self._commit(replace(chunk, stage=row.stage)), name=f"parts of {row.uid}")
+                writing = asyncio.create_task(self._commit(replace(chunk, stage=row.stage), planner))
                 done = chunk.next_index
                 if not may_overlap:
                     await self._end_chunk(writing, planner, row)
@@ -266,7 +277,7 @@ class Splitter:
         if last.state == "quarantined" and last.next_index and self._holds_shared_keys(planner):
             hint = "release it, do not discard it: other nodes take its parts for duplicates"
             last = replace(last, reason=f"{last.reason}; {hint}")
-        await self._commit(after_split(planner, last))
+        await self._commit(after_split(planner, last), planner)
 
     async def _has_bad_parts(self, last: Progress) -> bool:
         """Whether a part of this last chunk, or of an earlier one, is quarantined."""
@@ -288,16 +299,15 @@ class Splitter:
         self._context.planning_wakeup.set()
         await self._slots.acquire()
 
-    async def _commit(self, progress: Progress) -> None:
+    async def _commit(self, progress: Progress, split: Planner | None = None) -> None:
+        """Commits a chunk, and wakes the tasks that continue it. `split` is the planner of its parts."""
         has_keys = progress.has_part_keys or (progress.part_key is not None and progress.message.stage == "release")
         if has_keys and self._has_shared_keys(progress.message.route):
             progress = replace(progress, shares_keys=True)
-        rows = await asyncio.shield(self._context.store.save_progress(progress))
+        await (self._writer.commit(progress) if split is None else self._writer.commit_parts(split, progress))
         log_quarantined(progress)
         if progress.shares_keys:
             self._request_keys()
-        if rows:
-            self._context.enqueue(rows)
         if progress.stage.startswith("split:") and not any(new.stage or new.made_messages for new in progress.made):
             return  # the split goes on, and these parts are fully planned
         self._context.aggregation_wakeup.set()

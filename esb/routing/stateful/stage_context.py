@@ -37,7 +37,8 @@ class StageContext(Struct, frozen=True, kw_only=True):
     `is_stopped`: whether only this machine cannot run a route, so that its messages wait. `current_planners`: the
     planners that a route's new messages are planned with, of the running configuration and of a canary. `json`: the
     codec for stored parts and items. `enqueue`: passes new deliveries to their lanes. `wait_for_lanes`: lets
-    the lanes of these targets catch up; False when they are too slow for that. The events wake the tasks:
+    the lanes of these targets catch up; False when they are too slow for that. `send_unsaved`: passes deliveries
+    without rows to their lanes, if all of these can send them now. The events wake the tasks:
     `planning_wakeup` the splitter, `aggregation_wakeup` the aggregator, `request_wakeup` the steps with requests."""
 
     store: Store
@@ -47,6 +48,7 @@ class StageContext(Struct, frozen=True, kw_only=True):
     current_planners: Callable[[str], Sequence[Planner]]
     json: Codec
     enqueue: Callable[[Sequence[StoredDelivery]], None]
+    send_unsaved: Callable[[Sequence[StoredDelivery]], bool]
     wait_for_lanes: Callable[[Iterable[str]], Awaitable[bool]]
     planning_wakeup: asyncio.Event
     aggregation_wakeup: asyncio.Event

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
@@ -11,7 +12,7 @@ from msgspec.structs import replace
 
 from esb.errors import StoreError
 from esb.store.outbox import faulty_files, idempotency, ordering, part_keys, repairs
-from esb.store.outbox.accounting import WAITING_STATES
+from esb.store.outbox.accounting import ORIGIN_ENTRIES, PRUNED_PREFIX, WAITING_STATES, AccountingEntries
 from esb.store.outbox.rows import (
     END_SEVERITY,
     HELD_STATES,
@@ -92,9 +93,24 @@ def commit_progress(transaction: Transaction, changes: Sequence[Progress]) -> li
     transaction.db.executemany(_UPDATE, [_message_cells(transaction, chunk, notes) for chunk in chunks])
     for progress in changes:
         part_keys.follow_broken_split(transaction, progress)
+        if progress.delivered:
+            _count_delivered_parts(transaction.entries, progress)
         if progress.file is not None:
             faulty_files.save_file(transaction, progress, progress.file)
     return [row for draft in drafts for row in draft.rows]
+
+
+def _count_delivered_parts(entries: AccountingEntries, progress: Progress) -> None:
+    """Accounts for parts without rows as if they had been stored, delivered and pruned."""
+    parts, route, at = progress.delivered, progress.message.route, progress.message.accepted_at
+    for entry in (ORIGIN_ENTRIES["part"], "done", f"{PRUNED_PREFIX}done"):
+        entries.add_message(route, at, entry, len(parts))
+    for target, count in Counter([item.target for new in parts for item in new.deliveries]).items():
+        for entry in ("planned", "delivered", f"{PRUNED_PREFIX}delivered"):
+            entries.add_delivery(target, at, entry, count)
+    traces = [new.trace for new in parts]
+    for trace in traces if repairs.has_repairs(traces) else ():
+        repairs.count_repairs(entries, route, at, trace)
 
 
 def _chunk(transaction: Transaction, progress: Progress, parent: Parent | None, before: list[str]) -> Chunk:
@@ -132,7 +148,9 @@ def _message_cells(transaction: Transaction, chunk: Chunk, notes: Mapping[int, s
         after = STATE_BY_SEVERITY[worst]
     reason = progress.reason or notes.get(message.row, "")
     if progress.has_part_keys and after == "split":
-        reason = part_keys.describe_duplicates(transaction, message.row, progress.next_index)
+        reason = part_keys.describe_unstored(transaction, message.row, progress.next_index, "duplicates")
+    elif not progress.keeps_all_parts and after == "split":
+        reason = part_keys.describe_unstored(transaction, message.row, progress.next_index, "delivered and not kept")
     mark = fingerprint(reason) if progress.state in HELD_STATES else None
     made = max(parent.parts, progress.next_index)
     repairs.count_repairs(transaction.entries, message.route, message.accepted_at, progress.trace, parent.trace or b"")
@@ -178,7 +196,7 @@ def _skip_planned(db: sqlite3.Connection, progress: Progress) -> tuple[Progress,
 
 def _check_position(progress: Progress, parent: Parent) -> None:
     message = progress.message
-    parts = [new.made for new in progress.made].count("part")
+    parts = [new.made for new in progress.made].count("part") + len(progress.delivered)
     is_elsewhere = parts and progress.next_index - parts != parent.parts
     if parent.state != "open" or parent.stage != message.stage or is_elsewhere:
         place = f"{parent.parts} parts made, {parent.state} {parent.stage or 'planned'}"

@@ -179,8 +179,8 @@ def change_held(transaction: Transaction, row: int, state: MessageState, reason:
         transaction.entries.add_message(route, accepted_at, state)
 
 
-def describe_duplicates(transaction: Transaction, whole: int, parts: int) -> str:
+def describe_unstored(transaction: Transaction, whole: int, parts: int, cause: str) -> str:
     """The reason of a split message: how many of its parts were not stored."""
     query = "SELECT count(*) FROM message WHERE parent = ? AND part IS NOT NULL AND made = 'part'"
     missing = parts - transaction.db.execute(query, (whole,)).fetchone()[0]
-    return f"{missing} of {parts} parts are duplicates" if missing > 0 else ""
+    return f"{missing} of {parts} parts are {cause}" if missing > 0 else ""

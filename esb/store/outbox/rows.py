@@ -198,7 +198,7 @@ def add_deliveries(
     accepted_at = message.accepted_at
     ahead = accepted_at - now if accepted_at > now else 0.0  # it was accepted before the clock was set back
     for new in deliveries:
-        number, own, state, key = numbers.next_delivery(), new.body, new.state, new.order_key
+        number, own, state, key = new.row or numbers.next_delivery(), new.body, new.state, new.order_key
         if own is None:
             own, place = shared, body
         elif alone:
@@ -212,9 +212,8 @@ def add_deliveries(
             worst = max(worst, END_SEVERITY[state])
         else:
             waiting += 1
-        is_stop = False
         if key is not None:
-            draft.is_ordered, is_stop = True, is_slip(key)
+            draft.is_ordered = True
         media = new.media if new.media and new.media != own.media else None
         has_params = new.values or new.headers is not None or media or new.head
         draft.deliveries.append(
@@ -222,20 +221,25 @@ def add_deliveries(
                 number, row, new.target, new.nr, state, due, key, None, None, place, own.size,
                 pack(DeliveryParams(new.values, new.headers, media, new.head)) if has_params else None, new.expires,
                 new.reason, fingerprint(new.reason) if state == "parked" else None, now if has_ended else None,
-                planned if planned > now else None,
+                planned if planned > now else None, 1 if new.maybe_sent else 0,
             )
         )  # fmt: skip
         if due is not None and due <= now:
-            # By position: 25 keywords would take as long as all the rest.
-            draft.rows.append(
-                StoredDelivery(
-                    number, row, message.uid, message.route, new.target, new.nr, 0, message.made, accepted_at, new.due,
-                    None if is_stop else key, 0, 0, False, new.expires,
-                    message.headers if new.headers is None else new.headers, new.values, media or own.media, own.size,
-                    new.head, own.data, place, own.file, alone, is_stop,
-                )
-            )  # fmt: skip
+            draft.rows.append(due_delivery(number, row, message, new, own, place, alone))
     return waiting, worst
+
+
+def due_delivery(
+    number: int, row: int, message: Any, new: NewDelivery, body: NewBody, body_id: int, alone: bool
+) -> StoredDelivery:
+    """A new delivery as its lane uses it, bytes included. Keywords would take as long as all other work for a row."""
+    is_stop = new.order_key is not None and is_slip(new.order_key)
+    return StoredDelivery(
+        number, row, message.uid, message.route, new.target, new.nr, 0, message.made, message.accepted_at, new.due,
+        None if is_stop else new.order_key, 0, 0, new.maybe_sent, new.expires,
+        message.headers if new.headers is None else new.headers, new.values, new.media or body.media, body.size,
+        new.head, body.data, body_id, body.file, alone, is_stop,
+    )  # fmt: skip
 
 
 class DeliveryParams(Struct, frozen=True, array_like=True):

@@ -30,7 +30,7 @@ _BODY = BulkInsert("body (id, sha256, size, media, data, file)")
 _MESSAGE = BulkInsert("""message (id, uid, made, parent, part, last, root, caller, route, table_hash,
 accepted_at, stage, state, reason, open, worst, body, headers, source, keys, trace, expires, fingerprint, closed_at)""")
 _DELIVERY = BulkInsert("""delivery (id, message, target, nr, state, due, order_key, seq, line, body, size,
-params, expires, error, fingerprint, ended_at, since)""")
+params, expires, error, fingerprint, ended_at, since, maybe_sent)""")
 _FILE_NAME = BulkInsert("file_name (message, name)")
 _EVENT = "INSERT INTO event (topic, message, at) VALUES (?, ?, ?)"
 _KEYED = BulkInsert("keyed (value, name, message)", "ON CONFLICT DO NOTHING")

@@ -13,7 +13,7 @@ from itertools import compress
 from operator import or_
 from typing import Any
 
-MAX_STATEMENT_ROWS = 256
+MAX_STATEMENT_ROWS = 512
 MAX_SHAPES = 4
 """Sets of varying columns for which a table has statements of its own. Preparing one takes longer than running it."""
 
