@@ -20,7 +20,7 @@ from esb.redaction import mask
 from esb.runtime.bus import Bus
 from esb.runtime.traffic_meter import TrafficMeter
 from esb.store.operator import route_figures
-from esb.store.retention import HOUR_S
+from esb.store.outbox.accounting import HOUR_S
 
 Figures = defaultdict[Any, dict[str, Any]]
 

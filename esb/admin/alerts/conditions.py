@@ -20,7 +20,7 @@ from esb.config.policies.alerts import Alert, AlertSpec
 from esb.config.policies.opening_hours import OpeningHours
 from esb.config.sections.expressions import bus_time_zone
 from esb.redaction import printable
-from esb.store.retention import HOUR_S
+from esb.store.outbox.accounting import HOUR_S
 
 MIN_WEEKS: Final = 2
 """Earlier weeks that are needed to know the usual volume of an hour."""

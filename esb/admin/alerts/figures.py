@@ -20,7 +20,7 @@ from esb.network.server_tls import not_after
 from esb.network.tls import Tls
 from esb.store.operator import disk_usage
 from esb.store.operator.hourly_volume import read_volumes
-from esb.store.retention import HOUR_S
+from esb.store.outbox.accounting import HOUR_S
 
 WEEKS: Final = 4
 """The earlier weeks with which the volume of an hour is compared."""

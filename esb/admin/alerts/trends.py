@@ -10,7 +10,7 @@ from typing import Any
 from msgspec import Struct
 
 from esb.admin.incidents import Status
-from esb.store.retention import HOUR_S
+from esb.store.outbox.accounting import HOUR_S
 
 
 class Attempts(Struct, frozen=True):

@@ -8,8 +8,7 @@ from contextlib import closing
 
 from msgspec import Struct
 
-from esb.store.outbox.accounting import IS_PROBE, PROBED_MESSAGES
-from esb.store.retention import HOUR_S
+from esb.store.outbox.accounting import HOUR_S, IS_PROBE, PROBED_MESSAGES
 from esb.store.sqlite.bulk_select import select_rows
 
 MAX_SEARCHED_ROWS = 2000

@@ -9,8 +9,7 @@ from contextlib import closing
 
 from msgspec import Struct
 
-from esb.store.outbox.accounting import CLOSED_STATES, IS_PROBE, ORIGIN_ENTRIES, PROBED_MESSAGES
-from esb.store.retention import HOUR_S
+from esb.store.outbox.accounting import CLOSED_STATES, HOUR_S, IS_PROBE, ORIGIN_ENTRIES, PROBED_MESSAGES
 from esb.store.sqlite.bulk_select import select_rows
 
 MAX_SEARCHED_ROWS = 500
