@@ -20,7 +20,7 @@ from esb.plugin.interfaces import Incoming
 from esb.routing.planner import Plan, Planner
 from esb.routing.step_runner import DecisionLog
 from esb.store.cluster.cluster_keys import KEY_PENDING
-from esb.store.records import Acceptance, NewBody
+from esb.store.records import Acceptance, MessageOrigin, NewBody
 from esb.store.sqlite.body_files import MAX_INLINE_BYTES
 from esb.store.sqlite.inflight_journal import MAX_CRASHES, encode_entry
 
@@ -33,7 +33,7 @@ event loop between two commits."""
 
 GIVEN_UP = "the source was given up, because it went on after its cancellation"
 
-_SOURCE: Final = "source"
+_SOURCE: Final[MessageOrigin] = "source"
 
 FindPlanner = Callable[[str], Planner | None]
 Prepared = Acceptance | BaseException
@@ -273,7 +273,7 @@ class Preparer:
             lowered = name.lower()
             if not lowered.startswith("esb-"):
                 headers[lowered] = value
-            elif lowered == HOPS_HEADER and value.isdigit():
+            elif lowered == HOPS_HEADER and value.isdecimal():
                 hops = int(value[:4])
         if hops:
             headers[HOPS_HEADER] = str(hops)

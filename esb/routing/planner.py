@@ -48,6 +48,9 @@ from esb.store.records import BusinessKeys, MessageOrigin, MessageState, NewBody
 MAX_HOPS = 16
 """A message that was handed from route to route more often is in a loop."""
 
+_STAGED: tuple[MessageState, str] = ("open", "")
+"""The state and reason of a message that waits in front of a staged step."""
+
 T = TypeVar("T")
 
 
@@ -172,7 +175,7 @@ class Planner:
                 yield
                 messages = self._steps.run(steps, messages, context)
             yield
-            state, reason = ("open", "") if stage else self._route_messages(messages, message, context)
+            state, reason = _STAGED if stage else self._route_messages(messages, message, context)
         except Invalid as refusal:
             if may_refuse:
                 raise

@@ -208,3 +208,10 @@ async def test_a_crash_between_two_batches_that_overlap_loses_and_repeats_nothin
                 assert {**before, **taken(again, ["erp"])} == made
                 assert (await again.bus.store.check_accounting()).balanced
     assert {3, 6} <= counts
+
+
+async def test_a_hop_count_that_is_no_number_is_ignored() -> None:
+    messages = [Incoming(body=b"1", headers={"esb-hops": text}) for text in ("²", "x", "3")]
+    async with open_harness(TABLE, plugins=[Watch()]) as bus:
+        plans = await acceptor(bus, "plain")._preparer.prepare_all(messages, 1.0)
+    assert [plan.message.headers for plan in plans] == [{}, {}, {"esb-hops": "3"}]
