@@ -38,3 +38,16 @@ async def deaths(
     await until(lambda: sending.done() and bus.is_idle, pause=0)
     store.on_counted = on_counted
     return left
+
+
+def record_marks(bus: Harness) -> list[tuple[str, bool]]:
+    """The deliveries to `erp` from now on: their ids, and whether they say that they may have been sent."""
+    marks, connection = [], bus.bus.outbound.lanes["erp"].connection
+    deliver = connection.deliver
+
+    def record(delivery, task):
+        marks.append((delivery.id, delivery.maybe_sent))
+        return deliver(delivery, task)
+
+    connection.deliver = record
+    return marks

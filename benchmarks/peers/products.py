@@ -6,13 +6,14 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 NEEDS = ("faststream", "aio_pika", "aiohttp", "httptools", "lxml", "msgspec", "uvicorn", "uvloop")
 """What the FastStream jobs import."""
+KEEP = ', keep = "undelivered"'
 
 
 @dataclass(frozen=True)
@@ -33,16 +34,19 @@ class Place:
 class Product:
     """`keeps` is what holds a message once its sender is told that it is taken; `missing` says what has to be
     installed, "" for nothing; `command` is for a job, by its name; `jobs` is the folder in which each job that it can
-    do has a file."""
+    do has a file; `only` names its jobs instead."""
 
     name: str
     keeps: str
     missing: str
     command: Callable[[str, Place], list[str]]
     jobs: Path | None = None
+    only: Sequence[str] = ()
 
     def does(self, job: str) -> bool:
         """Whether the product has what the job takes."""
+        if self.only:
+            return job in self.only
         return self.jobs is None or any(self.jobs.glob(f"{job}.*"))
 
 
@@ -55,6 +59,19 @@ def esb(python: str = sys.executable) -> Product:
         return [str(Path(python).parent / "esb"), "run"]
 
     return Product("esb", "its outbox", "", command)
+
+
+def esb_keeping_all(python: str = sys.executable) -> Product:
+    """This bus as it is without `keep`, for the jobs that have that key."""
+
+    def command(job: str, place: Place) -> list[str]:
+        started = esb(python).command(job, place)
+        table = place.folder / "routes.toml"
+        table.write_text(table.read_text().replace(KEEP, ""))
+        return started
+
+    jobs = [path.stem for path in (HERE / "routes").glob("*.toml") if KEEP in path.read_text()]
+    return Product("esb keeping all", "its outbox", "", command, only=jobs)
 
 
 def with_addresses(table: str, place: Place) -> str:
@@ -122,4 +139,5 @@ def lacking(python: str) -> str:
 
 def found(options: Mapping[str, str] = os.environ) -> list[Product]:
     """All of them, esb first: PEERS_BENTO and PEERS_FASTSTREAM name a program and a Python that are not on the path."""
-    return [esb(), camel(), bento(options.get("PEERS_BENTO", "")), faststream(options.get("PEERS_FASTSTREAM", ""))]
+    peers = [camel(), bento(options.get("PEERS_BENTO", "")), faststream(options.get("PEERS_FASTSTREAM", ""))]
+    return [esb(), esb_keeping_all(), *peers]

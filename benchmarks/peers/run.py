@@ -75,7 +75,9 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--runs", type=int, default=3)
     parser.add_argument("--kills", type=int, choices=range(1, 100), metavar="KILLS", default=3)
     parser.add_argument("--only", action="append", choices=list(JOBS), help="a job")
-    parser.add_argument("--product", action="append", default=[], help="esb, Camel, Bento or FastStream")
+    parser.add_argument(
+        "--product", action="append", default=[], help="esb, 'esb keeping all', Camel, Bento or FastStream"
+    )
     parser.add_argument("--bento", default="", help="the program")
     parser.add_argument("--faststream", default="", help="the Python that has it")
     parser.add_argument("--folder", help="where the products keep what they keep; a disk, not memory")

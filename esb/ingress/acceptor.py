@@ -6,7 +6,7 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
-from typing import Any
+from typing import Any, cast
 
 from esb.config.model import ReplySpec
 from esb.errors import EsbError
@@ -14,10 +14,12 @@ from esb.ingress.accept_spans import AcceptSpans
 from esb.ingress.committer import Committer
 from esb.ingress.forwarding import NoForwarding
 from esb.ingress.ingress_context import IngressContext
-from esb.ingress.preparer import FindPlanner, Preparer
+from esb.ingress.preparer import FindPlanner, Prepared, Preparer
 from esb.ingress.reply_waiter import ReplyWaiter
+from esb.ingress.send_first import FirstSender
 from esb.message.source_names import source_name
 from esb.plugin.interfaces import Accepted, Incoming
+from esb.store.records import Acceptance
 
 
 class Acceptor:
@@ -36,6 +38,7 @@ class Acceptor:
         self._spans = None if context.tracer is None else AcceptSpans(context.tracer, route, name)
         self._preparer = Preparer(route, name, find_planner, context, self._spans, waiter is not None)
         self._committer = Committer(route, name, self._preparer, context, self._spans, waiter)
+        self._first_sender = FirstSender(self._committer, context)
 
     def close(self) -> None:
         """Refuses all further messages: the source was given up, and another one may run in its place."""
@@ -77,6 +80,8 @@ class Acceptor:
             return await self.many(messages)
         started = self._context.clock.now()
         prepared = await self._preparer.prepare_all(messages, started)
+        if (results := await self._send_first(messages, prepared, started, earlier)) is not None:
+            return results
         await earlier()
         is_ending = self._preparer.is_closed or self._context.store.is_draining
         if is_ending or self._find_planner(self._route) is not planner:
@@ -104,4 +109,21 @@ class Acceptor:
 
     async def _accept_all(self, messages: Sequence[Incoming]) -> Sequence[Accepted | Exception]:
         started = self._context.clock.now()
-        return await self._committer.commit_all(messages, await self._preparer.prepare_all(messages, started), started)
+        prepared = await self._preparer.prepare_all(messages, started)
+        results = await self._send_first(messages, prepared, started)
+        return await self._committer.commit_all(messages, prepared, started) if results is None else results
+
+    async def _send_first(
+        self,
+        messages: Sequence[Incoming],
+        prepared: Sequence[Prepared],
+        started: float,
+        earlier: Callable[[], Awaitable[object]] | None = None,
+    ) -> Sequence[Accepted | Exception] | None:
+        """Accepts messages by sending them first, where their source allows it. None: nothing was done."""
+        is_wanted = bool(messages) and messages[0].keep != "all" and self._context.store.unsaved.is_allowed
+        if not is_wanted or not self._is_alone or self._preparer.is_closed:
+            return None
+        if not self._committer.are_plain(messages, prepared):
+            return None
+        return await self._first_sender.commit_all(messages, cast(Sequence[Acceptance], prepared), started, earlier)

@@ -16,10 +16,11 @@ from esb.ingress.ingress_context import IngressContext
 from esb.ingress.preparer import GIVEN_UP, Prepared, Preparer
 from esb.ingress.reply_waiter import ReplyWaiter
 from esb.plugin.interfaces import Accepted, Incoming, Outcome, Reply
+from esb.store.outbox import lifecycle
 from esb.store.records import Acceptance, NewMessage, Stored
 from esb.store.store import has_large_bodies
 
-_OPEN = KnownOutcome(Outcome(state="open"))
+_OPEN, _DONE = KnownOutcome(Outcome(state="open")), KnownOutcome(Outcome(state="done"))
 
 
 class Committer:
@@ -62,8 +63,8 @@ class Committer:
         self, messages: Sequence[Incoming], prepared: Sequence[Prepared], started: float
     ) -> Sequence[Accepted | Exception]:
         """Commits messages in their order. Returns a result for each; an error stays the result of its message."""
-        if self._are_plain(messages, prepared):
-            return await self._commit_plain(messages, cast(Sequence[Acceptance], prepared), started)
+        if self.are_plain(messages, prepared):
+            return await self.commit_plain(messages, cast(Sequence[Acceptance], prepared), started)
         # Large bodies are written before the first commit: a later message must not overtake one that still writes.
         prepared = await asyncio.gather(
             *(self._write_bodies(*pair) for pair in zip(messages, prepared, strict=True)), return_exceptions=True
@@ -74,7 +75,7 @@ class Committer:
         )
         return [self._count_refusal(result) for result in results]
 
-    def _are_plain(self, messages: Sequence[Incoming], prepared: Sequence[Prepared]) -> bool:
+    def are_plain(self, messages: Sequence[Incoming], prepared: Sequence[Prepared]) -> bool:
         """Whether one commit of this store is all that the messages need."""
         if self._reply_waiter is not None or self._spans is not None:
             return False
@@ -86,7 +87,7 @@ class Committer:
                 return False
         return True
 
-    async def _commit_plain(
+    async def commit_plain(
         self, messages: Sequence[Incoming], prepared: Sequence[Acceptance], started: float
     ) -> list[Accepted | Exception]:
         """Commits messages without a task for each."""
@@ -107,6 +108,25 @@ class Committer:
         finally:
             for commit in commits[len(results) :]:
                 commit.add_done_callback(lambda done: done.cancelled() or done.exception())  # nobody waits any more
+        return results
+
+    async def count_delivered(
+        self, messages: Sequence[Incoming], prepared: Sequence[Acceptance], started: float
+    ) -> list[Accepted | Exception]:
+        """Commits only the accounting of messages that their targets have already."""
+        if not messages:
+            return []
+        try:
+            await self._store.write(partial(lifecycle.count_unsaved, messages=[item.message for item in prepared]))
+        except EsbError as error:
+            return [self._count_refusal(error) for _ in messages]
+        results: list[Accepted | Exception] = []
+        seconds = self._context.clock.now() - started
+        for message, item in zip(messages, prepared, strict=True):
+            if message.on_stored is not None:
+                message.on_stored()
+            self._context.counters.accepted(self._route, seconds)
+            results.append(Accepted(id=item.message.uid, planned=_DONE))
         return results
 
     async def _write_bodies(self, message: Incoming, prepared: Prepared) -> Acceptance:

@@ -17,6 +17,7 @@ from esb.routing.probe_mark import ProbeMark
 from esb.routing.reply_correlation import PendingReplies
 from esb.routing.spans import Tracer
 from esb.store import Store
+from esb.store.unsaved_messages import SendUnsaved
 
 
 class IngressCounters(Protocol):
@@ -48,5 +49,6 @@ class IngressContext(Struct, frozen=True, kw_only=True):
     mark: ProbeMark | None = None
     has_shared_keys: Callable[[str], bool] = lambda route: False
     choose_planner: Callable[[Planner, Message, int], Planner] = lambda planner, message, size: planner
+    send_unsaved: SendUnsaved = lambda rows: False
     can_reject: bool = True
     tracer: Tracer | None = None

@@ -249,7 +249,7 @@ class Preparer:
     def _to_acceptance(self, item: Planning, plan: Plan) -> Acceptance:
         """The plan with the keys by which a duplicate is recognised in the commit."""
         incoming, spec = item.incoming, item.planner.spec
-        planned = plan.message
+        planned = plan.message.as_maybe_sent() if incoming.maybe_sent else plan.message
         has_key = plan.key is not None and planned.state == "open" and not self._waits_for_reply
         if has_key and self._context.has_shared_keys(self._route):
             # The group decides who owns the key; the message is planned again when it is this node.

@@ -48,7 +48,9 @@ class Incoming(Struct, frozen=True, kw_only=True):
     cannot leave an invalid message with its sender; `Accept.many` then quarantines the message. `on_stored` is
     called once when the message is on disk, before `accept` waits for the route's reply. `urgent`: the source
     is ending and has the only copy; the message is stored although a backlog is full or the bus stops. `sha256`: the
-    digest of the body, where the source has computed it anyway.
+    digest of the body, where the source has computed it anyway. `keep`: with "undelivered" a busy `Accept.many` may
+    send a message with a `claim` first, and only count it when that succeeds. Such a source sets `maybe_sent` when it
+    may have passed the message before.
     """
 
     body: Body
@@ -63,6 +65,8 @@ class Incoming(Struct, frozen=True, kw_only=True):
     on_stored: Callable[[], None] | None = None
     urgent: bool = False
     sha256: bytes = b""
+    keep: Literal["all", "undelivered"] = "all"
+    maybe_sent: bool = False
 
 
 class Reply(Struct, frozen=True, kw_only=True):

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 
@@ -57,6 +57,7 @@ from esb.runtime.tasks import Tasks, watched_tasks
 from esb.runtime.traffic_meter import TrafficMeter
 from esb.store import Store, open_store
 from esb.store.operator import config_history
+from esb.store.records import StoredDelivery
 
 log = logging.getLogger("esb.runtime")
 
@@ -127,7 +128,7 @@ class Bus:
             current_planners=self.canary.planners,
             json=services.codec("json", {}),
             enqueue=relay.enqueue,
-            send_unsaved=lambda rows: self.outbound.send_unsaved(rows),
+            send_unsaved=self._send_unsaved,
             wait_for_lanes=relay.wait_for_room,
             planning_wakeup=staged,
             aggregation_wakeup=asyncio.Event(),
@@ -169,6 +170,7 @@ class Bus:
             has_shared_keys=self.cluster.has_shared_keys,
             forwarding=self.cluster.forwarding,
             choose_planner=self.canary.choose_planner,
+            send_unsaved=self._send_unsaved,
             tracer=tracer,
         )
         self.inbound = Inbound(
@@ -192,6 +194,11 @@ class Bus:
         store.on_answer = self.staged.request_reply.wake
         store.on_reply = lambda uid, answer: self.pending_replies.resolve(uid, decode_reply(answer))
         store.set_senders(Senders(self.replies))
+
+    def _send_unsaved(self, rows: Sequence[StoredDelivery]) -> bool:
+        """A canary reads the outcomes of messages from the store. Without a working store nothing could be counted."""
+        has_canary = len(self.canary.planners(rows[0].route)) > 1
+        return not has_canary and self.store.refusal is None and self.outbound.send_unsaved(rows)
 
     @property
     def config(self) -> Config:

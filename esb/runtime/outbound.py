@@ -82,7 +82,7 @@ class Outbound:
         self.relay.windows.pop(lane.name, None)
 
     def send_unsaved(self, rows: Sequence[StoredDelivery]) -> bool:
-        """Passes on deliveries of one message's parts that are not in the store, if all their lanes can send them now.
+        """Passes on deliveries of one route that are not in the store, if all their lanes can send them now.
         Returns whether it did."""
         by_target: defaultdict[str, list[StoredDelivery]] = defaultdict(list)
         for row in rows:

@@ -152,6 +152,10 @@ class NewMessage(Struct, frozen=True, kw_only=True):
         """The message in this state, without anything that its plan causes."""
         return replace(self, state=state, reason=reason, stage="", deliveries=(), made_messages=(), answer=None)
 
+    def as_maybe_sent(self) -> NewMessage:
+        """The message with deliveries that their targets may have already."""
+        return replace(self, deliveries=[replace(item, maybe_sent=True) for item in self.deliveries])
+
 
 def has_unplanned(messages: Sequence[NewMessage]) -> bool:
     """Whether any of these messages, or of those they hand to other routes, is still to be planned from the store."""
@@ -203,7 +207,7 @@ class StoredDelivery(Struct):
     body_file: str | None = None
     is_only: bool = False  # the only delivery of an open message: settling it closes the message
     is_slip_stop: bool = False  # a stop of a routing slip: when it ends, the next one is due
-    is_unsaved: bool = False  # of a part that is sent first, and has no rows in the store
+    is_unsaved: bool = False  # of a message that is sent first, and has no rows in the store
     delivered_by: str = ""  # the node that delivered it, where that is another
     holder: str = ""  # the queue that this run sent it to
     since: float = 0.0  # when it was released, or due at first: its age and attempts count from there; 0: acceptance

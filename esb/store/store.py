@@ -52,7 +52,7 @@ from esb.store.sqlite.body_files import MAX_INLINE_BYTES, BodyFiles
 from esb.store.sqlite.disk_reserve import DiskReserve
 from esb.store.sqlite.inflight_journal import InflightJournal
 from esb.store.startup import CRASH_MEMORY_S, StartReport, save_clock
-from esb.store.unsaved_parts import UnsavedParts
+from esb.store.unsaved_messages import UnsavedMessages
 from esb.store.writer import Writer, unstorable_error
 
 log = logging.getLogger("esb.store")
@@ -122,7 +122,7 @@ class Store:
         self._readers = parts.readers
         self._backlog = parts.backlog
         self._numbers = parts.numbers
-        self.unsaved_parts = UnsavedParts(parts.numbers, parts.writer.enqueue_settlements)
+        self.unsaved = UnsavedMessages(parts.numbers, parts.writer.enqueue_settlements)
         self._maintenance = StoreMaintenance(
             parts.folder, parts.readers, self.write, parts.writer.run_outside_transaction
         )
@@ -157,6 +157,7 @@ class Store:
 
     def _notify_stored(self, item: Draft) -> None:
         if item.acceptance is not None and isinstance(item.outcome, Stored):
+            self.unsaved.adopt(item.outcome.deliveries)
             self.on_stored(item.acceptance.message, item.outcome)
 
     def set_senders(self, senders: Senders) -> None:
@@ -283,14 +284,14 @@ class Store:
     def settle(self, settlement: Settlement) -> asyncio.Future[SettlementResult]:
         """Queues the outcome of a delivery; the future is resolved when it is on disk."""
         if settlement.delivery.is_unsaved:
-            return asyncio.ensure_future(self.unsaved_parts.settle(settlement))
+            return asyncio.ensure_future(self.unsaved.settle(settlement))
         return self._writer.enqueue_settlement(settlement)
 
     def settle_all(self, settlements: Sequence[Settlement]) -> asyncio.Future[Sequence[SettlementResult]]:
         """Queues outcomes for one commit. When the future raises, each has to be settled again by itself: one of them
         may be the cause."""
         if any(map(_is_unsaved, settlements)):
-            return self.unsaved_parts.settle_all(settlements)
+            return self.unsaved.settle_all(settlements)
         return self._writer.enqueue_settlements(settlements)
 
     def admission_error(self, targets: Collection[str]) -> EsbError | None:

@@ -379,7 +379,7 @@ async def open_harness(
         registry = load_plugins(extra=plugins)
         config = load(file, registry)
         async with open_config_harness(
-            config, registry, Path(temporary), clock=clock, real=real, sources=sources, keeps_all_parts=False
+            config, registry, Path(temporary), clock=clock, real=real, sources=sources, keeps_all=False
         ) as harness:
             yield harness
 
@@ -407,11 +407,11 @@ async def open_config_harness(
     sources: bool = False,
     doubles: Mapping[str, Double] | None = None,
     maintenance_s: float = MAINTENANCE_INTERVAL_S,
-    keeps_all_parts: bool = True,
+    keeps_all: bool = True,
 ) -> AsyncIterator[Harness]:
     """Runs a bus from a loaded configuration, with its store in `data`. `doubles` are existing doubles to use again;
-    `maintenance_s` is the time between two maintenance runs. `keeps_all_parts` overrides `keep` of splits, so that
-    the outcome of each part can be read."""
+    `maintenance_s` is the time between two maintenance runs. `keeps_all` overrides `keep` of splits and sources, so
+    that the outcome of each message can be read."""
     clock = clock or VirtualClock()
     doubles = {} if doubles is None else dict(doubles)
     settings = HarnessSettings(str((data / "var").resolve()), clock, real, sources)
@@ -419,7 +419,7 @@ async def open_config_harness(
 
     def prepare(bus: Bus) -> None:
         bus.maintenance.interval_s = maintenance_s
-        bus.store.unsaved_parts.is_allowed = not keeps_all_parts
+        bus.store.unsaved.is_allowed = not keeps_all
 
     adapt_config = partial(settings.apply, doubles=doubles)
     async with open_bus(

@@ -9,10 +9,11 @@ from contextlib import asynccontextmanager
 
 import held_letters
 import pytest
+from deaths import record_marks
 
 from esb.errors import StoreError
-from esb.routing.stateful import chunk_writer, part_reader
-from esb.store import OperatorAction, Selection
+from esb.routing.stateful import part_reader
+from esb.store import OperatorAction, Selection, unsaved_messages
 from esb.store.operator.restored_copy import save_file_numbers
 from esb.testing.harness import open_config_harness, open_harness
 
@@ -39,7 +40,7 @@ FILE = "id,n\n" + "".join(f"{id},1\n" for id in IDS)
 @pytest.fixture(autouse=True)
 def small_chunks_and_patience(monkeypatch):
     monkeypatch.setattr(part_reader, "MAX_CHUNK_PARTS", CHUNK)
-    monkeypatch.setattr(chunk_writer, "SEND_FIRST_S", 60.0)
+    monkeypatch.setattr(unsaved_messages, "SEND_FIRST_S", 60.0)
 
 
 async def begin(bus, text=FILE):
@@ -104,7 +105,7 @@ async def test_a_part_that_fails_at_one_target_is_not_sent_to_the_other_again():
 
 
 async def test_parts_that_wait_for_a_slow_target_are_stored(monkeypatch):
-    monkeypatch.setattr(chunk_writer, "SEND_FIRST_S", 0.0)
+    monkeypatch.setattr(unsaved_messages, "SEND_FIRST_S", 0.0)
     answers = asyncio.Event()
     async with open_harness(CONFIG) as bus:
         bus.targets["erp"].on_delivered = answers.wait
@@ -144,19 +145,6 @@ async def test_parts_for_a_paused_target_are_stored():
         assert (await drop(bus)).parts == {"open": len(IDS)}
 
 
-def record_marks(bus):
-    """The deliveries of the target from now on: their ids, and whether they say that they may have been sent."""
-    marks, connection = [], bus.bus.outbound.lanes["erp"].connection
-    deliver = connection.deliver
-
-    def record(delivery, task):
-        marks.append((delivery.id, delivery.maybe_sent))
-        return deliver(delivery, task)
-
-    connection.deliver = record
-    return marks
-
-
 async def test_a_chunk_whose_commit_fails_is_sent_once_more_and_marked(monkeypatch):
     async with open_harness(CONFIG) as bus:
         store, marks = bus.bus.store, record_marks(bus)
@@ -178,9 +166,7 @@ async def test_a_chunk_whose_commit_fails_is_sent_once_more_and_marked(monkeypat
 
 @asynccontextmanager
 async def restarted(bus, folder):
-    async with open_config_harness(
-        bus.bus.config, bus.bus.registry, folder, clock=bus.clock, keeps_all_parts=False
-    ) as new:
+    async with open_config_harness(bus.bus.config, bus.bus.registry, folder, clock=bus.clock, keeps_all=False) as new:
         yield new
 
 

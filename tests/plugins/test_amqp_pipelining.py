@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import math
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -21,10 +22,11 @@ from nodes import until
 from rabbit import Rabbit
 
 from esb.errors import Busy
+from esb.ingress import send_first
 from esb.ingress.acceptor import Acceptor
 from esb.plugin.interfaces import Incoming
 from esb.runtime.bus import Bus
-from esb.store import Store
+from esb.store import Store, unsaved_messages
 
 SPLIT = 'do = [{ read = "json" }, { split = "rows" }, { write = "json" }]\n'
 
@@ -249,3 +251,31 @@ async def test_a_batch_that_was_planned_ahead_is_left_to_the_queue_when_the_conn
 def test_a_header_from_a_pattern_is_the_header_of_its_properties(properties: Properties) -> None:
     whole = encode_content_header(7, replace(properties, message_id="m-1", timestamp=5))
     assert HeaderPattern(properties).encode(7, "m-1", 5) == whole
+
+
+async def test_messages_that_are_sent_first_outlive_a_cut_before_their_acknowledgement(
+    broker: Rabbit, queue: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(unsaved_messages, "SEND_FIRST_S", 60.0)
+    monkeypatch.setattr(send_first, "SAMPLE_S", math.inf)
+    await publish(broker, queue)
+    proxy = Proxy(broker.port)
+    async with proxy.serving():
+        text = source(broker, queue, ', prefetch = 20, keep = "undelivered"')
+        async with running(tmp_path, text.replace(f":{broker.port}/", f":{proxy.port}/")) as (bus, doubles):
+            erp = doubles["erp"]
+
+            async def cut_once() -> None:
+                if len(erp.taken) == len(BODIES) // 2:
+                    proxy.cut()
+
+            async def is_done() -> bool:
+                return set(erp.bodies) == set(BODIES) and not await waiting(broker, queue) and bus.store.is_idle
+
+            erp.on_delivered = cut_once
+            await until(lambda: bus.outbound.lanes["erp"].queue.idle)
+            await publish(broker, queue, *(aio_pika.Message(body, message_id=body.decode()) for body in BODIES))
+            await until(is_done)
+            assert len({(item.id, item.body) for item in erp.taken}) == len(BODIES)
+            assert len(await bus.store.messages(limit=100)) < len(BODIES)
+            assert (await bus.store.check_accounting()).balanced

@@ -5,9 +5,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Coroutine
-from contextlib import suppress
-from typing import Any
+from itertools import compress
 
 from msgspec.structs import replace
 
@@ -16,10 +14,6 @@ from esb.message.message import PROBE_HEADER
 from esb.routing.planner import Planner
 from esb.routing.stateful.stage_context import StageContext, claim_id
 from esb.store.records import Progress
-from esb.store.unsaved_parts import UnsavedChunk
-
-SEND_FIRST_S = 0.5
-"""Seconds after which the parts of a chunk that are still under way are saved."""
 
 
 class ChunkWriter:
@@ -37,12 +31,15 @@ class ChunkWriter:
 
     async def commit(self, progress: Progress) -> None:
         """Saves a chunk, then passes on its deliveries. Raises StoreError."""
-        await self._shielded(progress.message.route, self._save(progress))
+        commits = self._commits[progress.message.route]
+        commits.add(commit := asyncio.ensure_future(self._save(progress)))
+        commit.add_done_callback(commits.discard)
+        await asyncio.shield(commit)
 
     async def commit_parts(self, planner: Planner, progress: Progress) -> None:
         """Commits a chunk of a split. Raises StoreError."""
         row, store = progress.message, self._context.store
-        if keeps_all_parts(planner.spec) or not store.unsaved_parts.is_allowed:
+        if keeps_all_parts(planner.spec) or not store.unsaved.is_allowed:
             await self.commit(progress)
             return
         progress = replace(progress, keeps_all_parts=False)
@@ -51,48 +48,29 @@ class ChunkWriter:
             await self.commit(progress)
             return
         if position in self._sent_unsaved or store.count_crashes("claim", position):
-            await self.commit(_as_maybe_sent(progress))
-        elif self._may_send_first(progress):
+            await self.commit(replace(progress, made=[part.as_maybe_sent() for part in progress.made]))
+        elif row.made == "source" and PROBE_HEADER not in row.headers:  # others are followed through their parts
             await self._send_first(progress, position)
         else:
             await self.commit(progress)
         self._sent_unsaved.discard(position)
 
-    def _may_send_first(self, progress: Progress) -> bool:
-        """Senders that wait, probes and a canary read the outcomes of parts from the store."""
-        row, context = progress.message, self._context
-        is_watched = row.made != "source" or PROBE_HEADER in row.headers or len(context.current_planners(row.route)) > 1
-        return not is_watched and context.store.refusal is None
-
     async def _send_first(self, progress: Progress, position: str) -> None:
         """After a crash the journal tells that the chunk may have been sent; after a failed commit `_sent_unsaved`."""
         context, store = self._context, self._context.store
-        with store.inflight.track("claim", position), store.unsaved_parts.open(progress, context.clock.now()) as chunk:
+        with store.inflight.track("claim", position), store.unsaved.open(progress.made, context.clock.now()) as chunk:
+            if not chunk.send(context.send_unsaved):
+                await self.commit(progress)
+                return
+            self._sent_unsaved.add(position)
             try:
-                if chunk.rows and context.send_unsaved(list(chunk.rows.values())):
-                    self._sent_unsaved.add(position)
-                    with suppress(TimeoutError):
-                        async with asyncio.timeout(SEND_FIRST_S):
-                            await chunk.is_decided.wait()
+                await chunk.wait()
             finally:
-                await self._shielded(progress.message.route, self._save(chunk.progress(), chunk))
+                is_delivered = chunk.is_delivered()
+                made = [chunk.to_save(at, part) for at, part in enumerate(progress.made) if not is_delivered[at]]
+                await self.commit(replace(progress, made=made, delivered=list(compress(progress.made, is_delivered))))
 
-    async def _save(self, progress: Progress, chunk: UnsavedChunk | None = None) -> None:
-        rows = await self._context.store.save_progress(progress)
-        if chunk is not None:
-            chunk.adopt(rows)
-        if rows:
+    async def _save(self, progress: Progress) -> None:
+        if rows := await self._context.store.save_progress(progress):
+            self._context.store.unsaved.adopt(rows)
             self._context.enqueue(rows)
-
-    async def _shielded(self, route: str, saving: Coroutine[Any, Any, None]) -> None:
-        commits = self._commits[route]
-        commits.add(commit := asyncio.ensure_future(saving))
-        commit.add_done_callback(commits.discard)
-        await asyncio.shield(commit)
-
-
-def _as_maybe_sent(progress: Progress) -> Progress:
-    made = [
-        replace(part, deliveries=[replace(item, maybe_sent=True) for item in part.deliveries]) for part in progress.made
-    ]
-    return replace(progress, made=made)

@@ -20,6 +20,7 @@ from esb.store import Store
 from esb.store.outbox import engine_queries
 from esb.store.records import OpenMessage, Progress, StoredDelivery
 from esb.store.sqlite.inflight_journal import MAX_CRASHES, InflightBlock
+from esb.store.unsaved_messages import SendUnsaved
 
 _SPAN_NAMES = {"split": "split", "fold": "aggregate", OWNED_FOLD: "aggregate", "remote": "request"}
 
@@ -48,7 +49,7 @@ class StageContext(Struct, frozen=True, kw_only=True):
     current_planners: Callable[[str], Sequence[Planner]]
     json: Codec
     enqueue: Callable[[Sequence[StoredDelivery]], None]
-    send_unsaved: Callable[[Sequence[StoredDelivery]], bool]
+    send_unsaved: SendUnsaved
     wait_for_lanes: Callable[[Iterable[str]], Awaitable[bool]]
     planning_wakeup: asyncio.Event
     aggregation_wakeup: asyncio.Event

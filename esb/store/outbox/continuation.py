@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sqlite3
-from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
@@ -11,8 +10,8 @@ import msgspec
 from msgspec.structs import replace
 
 from esb.errors import StoreError
-from esb.store.outbox import faulty_files, idempotency, ordering, part_keys, repairs
-from esb.store.outbox.accounting import ORIGIN_ENTRIES, PRUNED_PREFIX, WAITING_STATES, AccountingEntries
+from esb.store.outbox import faulty_files, idempotency, lifecycle, ordering, part_keys, repairs
+from esb.store.outbox.accounting import WAITING_STATES
 from esb.store.outbox.rows import (
     END_SEVERITY,
     HELD_STATES,
@@ -94,23 +93,10 @@ def commit_progress(transaction: Transaction, changes: Sequence[Progress]) -> li
     for progress in changes:
         part_keys.follow_broken_split(transaction, progress)
         if progress.delivered:
-            _count_delivered_parts(transaction.entries, progress)
+            lifecycle.count_unsaved(transaction, progress.delivered)
         if progress.file is not None:
             faulty_files.save_file(transaction, progress, progress.file)
     return [row for draft in drafts for row in draft.rows]
-
-
-def _count_delivered_parts(entries: AccountingEntries, progress: Progress) -> None:
-    """Accounts for parts without rows as if they had been stored, delivered and pruned."""
-    parts, route, at = progress.delivered, progress.message.route, progress.message.accepted_at
-    for entry in (ORIGIN_ENTRIES["part"], "done", f"{PRUNED_PREFIX}done"):
-        entries.add_message(route, at, entry, len(parts))
-    for target, count in Counter([item.target for new in parts for item in new.deliveries]).items():
-        for entry in ("planned", "delivered", f"{PRUNED_PREFIX}delivered"):
-            entries.add_delivery(target, at, entry, count)
-    traces = [new.trace for new in parts]
-    for trace in traces if repairs.has_repairs(traces) else ():
-        repairs.count_repairs(entries, route, at, trace)
 
 
 def _chunk(transaction: Transaction, progress: Progress, parent: Parent | None, before: list[str]) -> Chunk:

@@ -7,7 +7,7 @@ import logging
 import re
 from datetime import UTC, datetime
 from functools import lru_cache
-from typing import Final
+from typing import Final, Literal
 
 import msgspec
 from esb_plugins.adapters.amqp.client import ReceivedMessage
@@ -25,9 +25,16 @@ _LINE_BREAKS: Final = re.compile(r"[\r\n\0]")
 _MEDIA_TYPE: Final = re.compile(r"[\w.+-]+/[\w.+-]+( *;[ -~]*)?", re.ASCII)
 
 
-def to_incoming(queue: str, message: ReceivedMessage, *, can_reject: bool = True) -> Incoming:
+def to_incoming(
+    queue: str,
+    message: ReceivedMessage,
+    *,
+    can_reject: bool = True,
+    keep: Literal["all", "undelivered"] = "all",
+    is_repeat: bool = False,
+) -> Incoming:
     """Converts a received message. One with a message id gets a source message id, made of queue, message id and body,
-    so that a redelivery is recognised as a duplicate."""
+    so that a redelivery is recognised as a duplicate. `is_repeat`: it was submitted before."""
     properties, claim, digest = message.properties, None, b""
     if properties.message_id:
         digest = hashlib.sha256(message.body).digest()
@@ -52,6 +59,8 @@ def to_incoming(queue: str, message: ReceivedMessage, *, can_reject: bool = True
         can_reject=can_reject,
         media_type=media_type_of(properties.content_type, properties.content_encoding),
         sha256=digest,
+        keep=keep,
+        maybe_sent=keep != "all" and (is_repeat or message.redelivered),
     )
 
 

@@ -52,6 +52,8 @@ FINAL_COMMIT_TIMEOUT_S: Final = 5.0
 """Time limit for the last commit when the source is stopped."""
 MAX_BATCH: Final = 256
 """Maximum number of messages in one commit."""
+MAX_BATCHES: Final = 3
+"""Batches in progress: one is planned, one is sent or waits, one is committed."""
 NOT_FOUND: Final = 404
 QUEUE_ARGUMENTS: Final[dict[str, Any]] = {
     "x-queue-type": "quorum",
@@ -64,7 +66,8 @@ class AmqpSource(Struct, frozen=True, forbid_unknown_fields=True):
     """With `declare` esb creates a missing queue (durable, quorum) and binds it to `exchange` with each of `bindings`.
     `refused` says what happens to a message that the route rejects for good: `keep` leaves it in the queue,
     unacknowledged, and quarantines it before a quorum queue could delete it; `reject` sends it to the queue's dead
-    letter exchange, or deletes it when there is none."""
+    letter exchange, or deletes it when there is none. With `keep = "undelivered"` a message that is delivered at once
+    is only counted, not stored."""
 
     url: str
     queue: str
@@ -72,6 +75,7 @@ class AmqpSource(Struct, frozen=True, forbid_unknown_fields=True):
     password: Secret | None = None
     prefetch: int = 100
     refused: Literal["keep", "reject"] = "keep"
+    keep: Literal["all", "undelivered"] = "all"
     declare: bool = False
     exchange: str | None = None
     bindings: list[str] = []
@@ -120,6 +124,7 @@ class AmqpConsumer:
         self._options = options
         self._context = context
         self._refused_tags: list[int] = []
+        self._submitted_tag = 0
         self._unacknowledged = UnacknowledgedMessages()
 
     async def run(self, accept: Accept) -> None:
@@ -145,7 +150,7 @@ class AmqpConsumer:
         async with open_client(options, self._context) as client:
             client.on_message = buffer.put
             client.ended.add_done_callback(buffer.wake)
-            self._refused_tags = []
+            self._refused_tags, self._submitted_tag = [], 0
             async with translate_setup_errors(f"queue {options.queue} at {options.url}", self._context):
                 await client.call(commands.Basic.Qos(0, options.prefetch, False), commands.Basic.QosOk)
                 await self._declare(client, create=create)
@@ -196,11 +201,11 @@ class AmqpConsumer:
             await self._store_at_risk(self._skip_stored(client, [*pending, *buffer.unread]), accept)
 
     async def _store_until_refused(self, client: Client, buffer: ReceiveBuffer, accept: Accept) -> Refused:
-        """Stores batch after batch, until some messages must wait or the connection ends. A second batch is planned
+        """Stores batch after batch, until some messages must wait or the connection ends. Later batches are planned
         while the first is written, where `accept` can keep their order."""
         limit = min(MAX_BATCH, max(1, self._options.prefetch // 2))
         pipelined = accept if isinstance(accept, PipelinedAccept) else None
-        at_once = 1 if pipelined is None else 2
+        at_once = 1 if pipelined is None else MAX_BATCHES
         refused: list[ReceivedMessage] = []
         wait = RETRY_DELAY_S
         async with finishing([]) as commits:
@@ -212,7 +217,7 @@ class AmqpConsumer:
                 elif not (may_go_on and is_worth_it and len(commits) < at_once):
                     await buffer.wait()
                 elif batch := self._skip_stored(client, buffer.take(limit)):
-                    submit = accept.many if pipelined is None or not commits else _after(commits[0], pipelined, client)
+                    submit = accept.many if pipelined is None or not commits else _after(commits[-1], pipelined, client)
                     commits.append(asyncio.ensure_future(self._store(client, batch, submit)))
                     commits[-1].add_done_callback(buffer.wake)
         return refused, wait
@@ -245,12 +250,20 @@ class AmqpConsumer:
 
     def _to_incoming(self, message: ReceivedMessage) -> Incoming:
         can_reject = not (message.redelivered and self._options.refused == "keep" and is_at_risk(message))
-        return to_incoming(self._options.queue, message, can_reject=can_reject)
+        return to_incoming(
+            self._options.queue,
+            message,
+            can_reject=can_reject,
+            keep=self._options.keep,
+            is_repeat=message.tag <= self._submitted_tag,
+        )
 
     async def _store(self, client: Client, messages: list[ReceivedMessage], submit: Submit) -> Refused:
         """Stores the messages in one commit and acknowledges them."""
+        incoming = list(map(self._to_incoming, messages))
+        self._submitted_tag = max(self._submitted_tag, messages[-1].tag)
         try:
-            outcomes = await submit(list(map(self._to_incoming, messages)))
+            outcomes = await submit(incoming)
         except EarlierRefused:
             return messages, RETRY_DELAY_S
         stored: list[int] = []
