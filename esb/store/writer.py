@@ -1,4 +1,4 @@
-"""The task that owns the writing connection: group commit. No acceptance waits for a timer.
+"""The task that owns the writing connection: group commit.
 
 Everything that arrives while one transaction is being fsynced goes into the next one. A whole transaction is one call
 into the connection's thread, so that no cancelled caller can leave it half done.
@@ -10,11 +10,8 @@ import asyncio
 import logging
 import random
 import sqlite3
-from bisect import bisect_left
-from collections import deque
 from collections.abc import Callable, Mapping, Sequence
-from itertools import accumulate
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, TypeVar
 
 from esb.clock import Clock
 from esb.errors import Busy, EsbError, MessageError, OutcomeUnknown, StoreCorrupt, StoreError, StoreFull
@@ -26,30 +23,15 @@ from esb.store.records import Settlement, SettlementResult, Stored
 from esb.store.sqlite.connection import Connection
 from esb.store.sqlite.disk_reserve import DiskReserve
 from esb.store.sqlite.open_checks import as_store_error, primary_code
+from esb.store.write_queue import Batch, Job, Outcomes, WriteQueue
 
 log = logging.getLogger("esb.store")
 T = TypeVar("T")
 
-MAX_BATCH_ITEMS = 1000
-"""Messages (and outcomes) of one transaction at most."""
-MAX_BATCH_BYTES = 16_000_000
-"""Bytes of the bodies in one transaction, about."""
-BUSY_DRAFTS = 32
-"""Acceptances of one transaction after which more are expected soon."""
-LINGER_S = 0.04
-"""Seconds that plain outcomes then wait for those, so that they need no transaction of their own."""
 REOPEN_DELAY_S = 1.0
 """Seconds until a connection that could not be opened is tried again, when something is to be written."""
 LOCK_TIMEOUT_S = 10.0
 """Seconds to wait for a locked file before senders are refused."""
-
-
-class Outcomes(NamedTuple):
-    """Outcomes that are committed together. The future gets all results, or with `is_single` the only one."""
-
-    items: Sequence[Settlement]
-    future: asyncio.Future[Any]
-    is_single: bool
 
 
 class CommitUnknown(Exception):
@@ -58,49 +40,6 @@ class CommitUnknown(Exception):
     def __init__(self, cause: sqlite3.Error) -> None:
         super().__init__(str(cause))
         self.cause = cause
-
-
-class Job(Generic[T]):
-    """Any other write: a function that runs in a transaction of its own, or on the bare connection
-    (`outside_transaction`)."""
-
-    __slots__ = ("call", "future", "outside_transaction")
-
-    def __init__(self, call: Callable[..., T], future: asyncio.Future[T], *, outside_transaction: bool = False) -> None:
-        self.call = call
-        self.future = future
-        self.outside_transaction = outside_transaction
-
-
-class Batch:
-    """What one transaction commits: acceptances and outcomes (plain deliveries apart). `is_isolated`: one item alone,
-    after its batch has failed."""
-
-    __slots__ = ("delivered", "drafts", "is_isolated", "settlements")
-
-    def __init__(
-        self,
-        drafts: list[Draft],
-        delivered: list[Outcomes],
-        settlements: list[Outcomes],
-        *,
-        is_isolated: bool = False,
-    ) -> None:
-        self.drafts = drafts
-        self.delivered = delivered
-        self.settlements = settlements
-        self.is_isolated = is_isolated
-
-    def __len__(self) -> int:
-        return len(self.drafts) + len(self.delivered) + len(self.settlements)
-
-    def split(self) -> list[Batch]:
-        """Each item as a batch of its own, outcomes first: nothing may block them."""
-        others = [*self.delivered, *self.settlements]
-        return [
-            *(Batch([], [], [item], is_isolated=True) for item in others),
-            *(Batch([item], [], [], is_isolated=True) for item in self.drafts),
-        ]
 
 
 class Writer:
@@ -123,22 +62,14 @@ class Writer:
         self._clock = clock
         self._space = space
         self._node = node
-        self._drafts: deque[Draft] = deque()
-        self._delivered: list[Outcomes] = []
-        self._settlements: list[Outcomes] = []
-        self._jobs: list[Job[Any]] = []
-        self._idle_waiter: asyncio.Future[None] | None = None
-        self._lingering: asyncio.Future[None] | None = None
-        self._closing = False
+        self._queue = WriteQueue()
         self._connection_error: sqlite3.Error | None = None
         self._reopen_at = 0.0
         self._loop = asyncio.get_running_loop()
 
     def enqueue_draft(self, item: Draft) -> None:
         """Queues an acceptance; its future is resolved when it is on disk."""
-        self._drafts.append(item)
-        if len(self._drafts) == 1:
-            self._wake()
+        self._queue.add_draft(item)
 
     def enqueue_settlement(self, item: Settlement) -> asyncio.Future[SettlementResult]:
         """Queues the outcome of a delivery."""
@@ -150,14 +81,10 @@ class Writer:
 
     def _enqueue_outcomes(self, items: Sequence[Settlement], *, is_single: bool) -> asyncio.Future[Any]:
         future = self._loop.create_future()
-        if self._closing:
+        if self._queue.is_closed:
             future.set_exception(StoreError("the store is closed"))
-        elif items and all(map(lifecycle.is_plain, items)):
-            self._delivered.append(Outcomes(items, future, is_single))
-            _resolve(self._idle_waiter, None)
         else:
-            self._settlements.append(Outcomes(items, future, is_single))
-            self._wake()
+            self._queue.add_outcomes(Outcomes(items, future, is_single))
         return future
 
     def enqueue_transaction(self, call: Callable[[Transaction], T]) -> asyncio.Future[T]:
@@ -170,82 +97,40 @@ class Writer:
 
     def _enqueue_job(self, call: Callable[..., T], *, outside_transaction: bool) -> asyncio.Future[T]:
         future: asyncio.Future[T] = self._loop.create_future()
-        if self._closing:
+        if self._queue.is_closed:
             future.set_exception(StoreError("the store is closed"))
             return future
-        self._jobs.append(Job(call, future, outside_transaction=outside_transaction))
-        self._wake()
+        self._queue.add_job(Job(call, future, outside_transaction=outside_transaction))
         return future
-
-    def _wake(self) -> None:
-        _resolve(self._idle_waiter, None)
-        _resolve(self._lingering, None)
 
     @property
     def is_idle(self) -> bool:
         """Whether nothing is being written and nothing waits to be written."""
-        return self._idle_waiter is not None and not self._idle_waiter.done()
+        return self._queue.is_idle
 
     @property
     def is_closing(self) -> bool:
-        return self._closing
+        return self._queue.is_closed
 
     def close(self) -> None:
         """Accepts nothing new; `run` ends when all is written."""
-        self._closing = True
-        self._wake()
+        self._queue.close()
 
     async def run(self) -> None:
         """Commits batch after batch. Nothing outside this task uses the connection."""
         try:
-            while True:
-                if not (self._drafts or self._delivered or self._settlements or self._jobs):
-                    if self._closing:
-                        return
-                    self._idle_waiter = self._loop.create_future()
-                    await self._idle_waiter
-                    self._idle_waiter = None
-                    continue
-                batch = self._next_batch()
+            while await self._queue.wait():
+                batch = self._queue.take_batch()
                 if len(batch):
                     await self._commit(batch)
-                jobs, self._jobs = self._jobs, []
-                for job in jobs:
+                    self._queue.note_committed(batch)
+                for job in self._queue.take_jobs():
                     await self._run_job(job)
-                if len(batch.drafts) >= BUSY_DRAFTS:
-                    await self._linger()
-        finally:
-            self._closing = True
-            self._fail_pending()
-
-    async def _linger(self) -> None:
-        """Waits for anything but plain outcomes, LINGER_S at most."""
-        if self._drafts or self._settlements or self._jobs or self._closing:
-            return
-        self._lingering = self._loop.create_future()
-        timer = self._loop.call_later(LINGER_S, _resolve, self._lingering, None)
-        try:
-            await self._lingering
-        finally:
-            timer.cancel()
-
-    def _fail_pending(self) -> None:
-        """Fails everything that still waits after the task was ended from outside."""
-        error = StoreError("the store was closed before this was written")
-        self._fail_batch(Batch(list(self._drafts), self._delivered, self._settlements), error)
-        for job in self._jobs:
-            _resolve(job.future, error)
-
-    def _next_batch(self) -> Batch:
-        """Takes what has arrived, up to the size of one transaction. An acceptance whose sender has gone is written all
-        the same: the sender may have read the loss of the connection as success."""
-        drafts: list[Draft] = []
-        size = 0
-        while self._drafts and len(drafts) < MAX_BATCH_ITEMS and size < MAX_BATCH_BYTES:
-            item = self._drafts.popleft()
-            drafts.append(item)
-            size += sum([row[2] for row in item.bodies])
-        return Batch(drafts, _take_outcomes(self._delivered), _take_outcomes(self._settlements))
+        finally:  # something still waits when the task was ended from outside
+            error = StoreError("the store was closed before this was written")
+            self._fail_batch(self._queue.take_rest(), error)
+            for job in self._queue.take_jobs():
+                _resolve(job.future, error)
 
     async def _commit(self, batch: Batch) -> None:
         """Commits one transaction. A batch that fails as a whole is repeated item by item, so that only the faulty item
@@ -386,13 +271,12 @@ class Writer:
     def _handle_locked_file(self, batch: Batch) -> None:
         """Refuses acceptances with Busy and queues the outcomes again, unless the store is being closed."""
         busy = Busy("the store is locked by another program")
-        if self._closing:
+        if self._queue.is_closed:
             self._fail_batch(batch, busy)
             return
         for item in batch.drafts:
             _resolve(item.future, busy)
-        self._delivered[:0] = batch.delivered
-        self._settlements[:0] = batch.settlements
+        self._queue.put_back(batch)
 
     async def _handle_unstorable(self, batch: Batch, error: Exception) -> None:
         """Refuses a value that SQLite cannot hold: a lone surrogate in a header, a number over 64 bits."""
@@ -493,14 +377,6 @@ def unstorable_error(error: Exception) -> EsbError:
     if not isinstance(error, (ValueError, TypeError, OverflowError)):
         log.error("a message or an outcome could not be saved", exc_info=error)
     return MessageError(f"the message cannot be stored: {error}", code="M286")
-
-
-def _take_outcomes(waiting: list[Outcomes]) -> list[Outcomes]:
-    """Removes and returns the oldest outcomes: about MAX_BATCH_ITEMS at most."""
-    count = bisect_left(list(accumulate([len(outcomes.items) for outcomes in waiting])), MAX_BATCH_ITEMS) + 1
-    taken = waiting[:count]
-    del waiting[:count]
-    return taken
 
 
 def _are_stored(db: sqlite3.Connection, drafts: Sequence[Draft]) -> list[bool]:
