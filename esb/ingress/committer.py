@@ -16,7 +16,7 @@ from esb.ingress.ingress_context import IngressContext
 from esb.ingress.preparer import GIVEN_UP, Prepared, Preparer
 from esb.ingress.reply_waiter import ReplyWaiter
 from esb.plugin.interfaces import Accepted, Incoming, Outcome, Reply
-from esb.store.outbox import lifecycle
+from esb.store.outbox import unsaved_counts
 from esb.store.records import Acceptance, NewMessage, Stored
 from esb.store.store import has_large_bodies
 
@@ -117,7 +117,7 @@ class Committer:
         if not messages:
             return []
         try:
-            await self._store.write(partial(lifecycle.count_unsaved, messages=[item.message for item in prepared]))
+            await self._store.write(partial(unsaved_counts.count_unsaved, messages=[item.message for item in prepared]))
         except EsbError as error:
             return [self._count_refusal(error) for _ in messages]
         results: list[Accepted | Exception] = []

@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from esb.errors import StoreError
-from esb.store.outbox import faulty_files, idempotency, lifecycle, ordering, part_keys, repairs
+from esb.store.outbox import faulty_files, idempotency, ordering, part_keys, repairs, unsaved_counts
 from esb.store.outbox.accounting import WAITING_STATES
 from esb.store.outbox.rows import (
     END_SEVERITY,
@@ -93,7 +93,7 @@ def commit_progress(transaction: Transaction, changes: Sequence[Progress]) -> li
     for progress in changes:
         part_keys.follow_broken_split(transaction, progress)
         if progress.delivered:
-            lifecycle.count_unsaved(transaction, progress.delivered)
+            unsaved_counts.count_unsaved(transaction, progress.delivered)
         if progress.file is not None:
             faulty_files.save_file(transaction, progress, progress.file)
     return [row for draft in drafts for row in draft.rows]

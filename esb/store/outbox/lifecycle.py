@@ -8,14 +8,13 @@ from collections.abc import Mapping, Sequence
 import msgspec
 
 from esb.plugin.remote_steps import Answer
-from esb.store.outbox import idempotency, ordering, repairs, replies, sent_records, shadow_answers, step_requests
-from esb.store.outbox.accounting import HOUR_S, ORIGIN_ENTRIES, PRUNED_PREFIX, WAITING_STATES
+from esb.store.outbox import idempotency, ordering, replies, sent_records, shadow_answers, step_requests
+from esb.store.outbox.accounting import HOUR_S, WAITING_STATES
 from esb.store.outbox.rows import END_SEVERITY, ENDED_IN_PLANNING, STATE_BY_SEVERITY, Draft, Row, fingerprint, pack
 from esb.store.outbox.transaction import Transaction
 from esb.store.records import (
     AWAITED_ORIGINS,
     AttemptRecord,
-    NewMessage,
     Settlement,
     SettlementResult,
     StoredDelivery,
@@ -69,20 +68,6 @@ def accept(transaction: Transaction, drafts: Sequence[Draft]) -> None:
     idempotency.save_checkpoints(transaction, drafts)
     if fresh:
         transaction.insert(fresh)
-
-
-def count_unsaved(transaction: Transaction, messages: Sequence[NewMessage]) -> None:
-    """Accounts for delivered messages without rows as if they had been stored and pruned. They are of one route, and
-    were accepted together."""
-    entries, route, at = transaction.entries, messages[0].route, messages[0].accepted_at
-    for entry in (ORIGIN_ENTRIES[messages[0].made], "done", f"{PRUNED_PREFIX}done"):
-        entries.add_message(route, at, entry, len(messages))
-    for target, count in Counter([item.target for new in messages for item in new.deliveries]).items():
-        for entry in ("planned", "delivered", f"{PRUNED_PREFIX}delivered"):
-            entries.add_delivery(target, at, entry, count)
-    traces = [new.trace for new in messages]
-    for trace in traces if repairs.has_repairs(traces) else ():
-        repairs.count_repairs(entries, route, at, trace)
 
 
 def is_plain(item: Settlement) -> bool:
