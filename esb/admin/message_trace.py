@@ -66,7 +66,7 @@ async def _resolve_ids(control: ControlBus, request: Mapping[str, Any]) -> list[
     keyed = await control.access.query(message_queries.messages, key=name, limit=MAX_KEYED)
     keyed = control.findable_by(keyed, name, request)
     if not keyed:
-        raise NotFound(f"there is no message with the id or the key {name!r:.60}")
+        raise NotFound(f"there is no message with the id or the key {name!r:.60}, or it was not kept")
     return [item.uid for item in keyed]
 
 

@@ -15,6 +15,7 @@ from esb.admin.serializers import format_time
 from esb.config.model import Config
 from esb.store.operator import dead_letter_queries
 from esb.store.operator.replay import read_delivered, read_unsent
+from esb.store.outbox import unsaved_counts
 
 if TYPE_CHECKING:
     from esb.routing.dry_run.failed_deliveries import DeliveryTrial
@@ -52,6 +53,14 @@ def select_items(db: sqlite3.Connection, request: Mapping[str, Any], limit: int)
     letters = dead_letter_queries.read_dead_letters(db, parse_kind(request), selection, limit=limit)
     unique = {(item.accepted_at, item.row, item.kind == "message") for item in letters}
     return [Selected(row, is_message, accepted_at) for accepted_at, row, is_message in sorted(unique)]
+
+
+def count_not_kept(db: sqlite3.Connection, request: Mapping[str, Any]) -> int:
+    """The deliveries that a request would select if they had been kept, by whole hours. Raises BadRequest."""
+    selection = parse_selection(request)
+    if request["kind"] != "delivered" or selection.ids:
+        return 0
+    return unsaved_counts.read_count(db, selection.route, selection.target, selection.since, selection.until)
 
 
 def check_through(through: str) -> str:

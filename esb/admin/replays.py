@@ -21,6 +21,7 @@ from esb.admin.replay_trials import (
     DEFAULT_RATE,
     DEFAULT_WAIT,
     SELECTION_OPTIONS,
+    count_not_kept,
     count_replaced_edits,
     count_verdicts,
     is_sent,
@@ -69,6 +70,7 @@ async def preview_replay(control: ControlBus, request: Mapping[str, Any]) -> Any
     ready = [item for item in trials if is_sent(item, request["kind"])]
     return {
         "selected": len(items),
+        "not_kept": await control.query(count_not_kept, request),
         "last": format_time(items[-1].accepted_at) if items else None,
         "tried": len(trials),
         "ready": len(ready),

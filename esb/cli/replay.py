@@ -22,6 +22,7 @@ from esb.admin.replay_trials import (
     VERDICT_WORDS,
     check_runs,
     check_through,
+    count_not_kept,
     count_replaced_edits,
     count_verdicts,
     is_sent,
@@ -143,13 +144,14 @@ def run_replay(
     file: Path | None, request: Mapping[str, Any], options: ReplayOptions, as_json: bool, command: str
 ) -> None:
     """Shows or sends the replay. Ends with 1 when a delivery fails again."""
-    trials, others = _try_deliveries(file, request, options.through)
+    trials, not_kept, others = _try_deliveries(file, request, options.through)
     if not trials:
         hint = (
             f" on this node; other nodes of the group: {', '.join(others)}: run the same command there"
             if others
             else ""
         )
+        hint += f"; {_describe_not_kept(not_kept)}" if not_kept else ""
         raise CommandError(f"there is nothing to replay{hint}", 1)
     trials, has_more = trials[:MAX_DELIVERIES], len(trials) > MAX_DELIVERIES
     ready = [item for item in trials if is_sent(item, request["kind"])]
@@ -158,6 +160,7 @@ def run_replay(
         "counts": count_verdicts(trials),
         "others": others,
         "has_more": has_more,
+        "not_kept": not_kept,
     }
     if options.diff:
         response["replaces_edits"] = count_replaced_edits(ready, options.through)
@@ -208,9 +211,9 @@ def _resume_command(target: Any) -> str:
 
 def _try_deliveries(
     file: Path | None, request: Mapping[str, Any], through: str
-) -> tuple[list[DeliveryTrial], list[str]]:
-    """The selected deliveries of all stores on this machine, planned again, the oldest first; and the other nodes of
-    the group."""
+) -> tuple[list[DeliveryTrial], int, list[str]]:
+    """The selected deliveries of all stores on this machine, planned again, the oldest first; how many are missing
+    because they were not kept; and the other nodes of the group."""
     from esb.admin.request_parsing import BadRequest, parse_selection
     from esb.cli.offline_store import read_other_nodes
     from esb.cli.plan import silence_logging
@@ -221,9 +224,10 @@ def _try_deliveries(
     try:
         parse_selection(request)
         with _open_config(file, through) as (config, registry, running), silence_logging():
-            trials = []
+            trials, not_kept = [], 0
             for store in find_stores(config.data_folder).values():
                 with open_reader(store, seconds=600.0) as reader:
+                    not_kept += reader.query(count_not_kept, request)
                     trials += [
                         check_runs(item, config, running)
                         for item in asyncio.run(
@@ -235,7 +239,7 @@ def _try_deliveries(
         raise CommandError(str(error), 2) from error
     except StoreError as error:
         raise CommandError(f"{error.code} {error}", 3) from error
-    return sorted(trials, key=lambda item: (item.accepted_at, item.id)), others
+    return sorted(trials, key=lambda item: (item.accepted_at, item.id)), not_kept, others
 
 
 async def _read_trials(
@@ -324,7 +328,13 @@ def _print_counts(response: Any) -> None:
         print_line(f"{n} {VERDICT_WORDS[verdict]}{warning}")
     if response["has_more"]:
         print_line(f"! only the oldest {MAX_DELIVERIES:,} are taken by one command; the selection has more")
+    if response["not_kept"]:
+        print_line(f"! {_describe_not_kept(response['not_kept'])}")
     print_other_nodes(response["others"], "the same command")
+
+
+def _describe_not_kept(count: int) -> str:
+    return f'{count} deliveries of these hours were not kept (keep = "undelivered"): only their sender can repeat them'
 
 
 def _print_outcome(response: Any) -> None:

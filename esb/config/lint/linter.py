@@ -24,6 +24,7 @@ from esb.config.sections.expressions import ExpressionChecker, Scope
 from esb.config.sections.logins import check_reference
 from esb.config.sections.option_values import leaves
 from esb.config.sections.parse_context import ParseContext
+from esb.config.sections.part_keys import keeps_all_parts
 from esb.config.sections.settings import check_canary
 from esb.config.sections.stateful import check_stateful
 from esb.config.sections.target_references import check_slip_stops, check_target_names
@@ -131,6 +132,9 @@ class Linter:
         for step in route.do:
             if step.component.name == "split":
                 self._check_varies("once", step.options.once, step.place)
+                if step.options.keep != "all" and keeps_all_parts(route):
+                    message = f"{message_prefix(step.place)}keep has no effect: parts with keys are always stored"
+                    self._diagnostics.warn((*step.place, "keep"), "W309", message, "remove keep, or keys and once")
         self._check_steps(route.do)
         for case in route.cases:
             self._check_steps(case.do)

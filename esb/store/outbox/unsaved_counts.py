@@ -13,8 +13,8 @@ from esb.store.records import NewMessage
 
 BOOK = "not kept"
 """Beside the accounting: their deliveries by route and target."""
-_COUNT = f"""SELECT coalesce(sum(n), 0) FROM account WHERE book = '{BOOK}' AND name = ? AND entry = ?
-AND hour >= coalesce(?, hour) AND hour <= coalesce(?, hour)"""
+_COUNT = f"""SELECT coalesce(sum(n), 0) FROM account WHERE book = '{BOOK}' AND name = coalesce(?, name)
+AND entry = coalesce(?, entry) AND hour >= coalesce(?, hour) AND hour <= coalesce(?, hour)"""
 
 
 def count_unsaved(transaction: Transaction, messages: Sequence[NewMessage]) -> None:
@@ -33,8 +33,10 @@ def count_unsaved(transaction: Transaction, messages: Sequence[NewMessage]) -> N
         repairs.count_repairs(entries, route, at, trace)
 
 
-def read_count(db: sqlite3.Connection, route: str, target: str, since: float | None, until: float | None) -> int:
-    """The deliveries that were not kept, of the whole hours in which a period lies."""
+def read_count(
+    db: sqlite3.Connection, route: str | None, target: str | None, since: float | None, until: float | None
+) -> int:
+    """The deliveries that were not kept, of the whole hours in which a period lies. None selects all."""
     hours = [None if at is None else hour_of(at) for at in (since, until)]
     count: int = db.execute(_COUNT, (route, target, *hours)).fetchone()[0]
     return count
