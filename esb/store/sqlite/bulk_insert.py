@@ -52,9 +52,9 @@ class BulkInsert:
         """The columns that are bound for each row: those that vary, or all that have ever varied."""
         if varies in self._shapes:
             return varies
-        self._widest = tuple(map(or_, self._widest, varies))
+        self._widest = widest = tuple(map(or_, self._widest, varies))  # the thread of another store may set it too
         if len(self._shapes) >= MAX_SHAPES:
-            return self._widest
+            return widest
         self._shapes.add(varies)
         return varies
 
