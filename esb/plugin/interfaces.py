@@ -548,7 +548,8 @@ class Context(Struct, frozen=True, kw_only=True):
         return self.services.events(self.subscription)
 
     def set_aside(self, uid: str, data: bytes) -> str:
-        """A reference to a body that is stored with the message of this uid. A `Copy("")` with that body stores it."""
+        """A reference to a body that is stored with the message of this uid. A `Copy("")` with that body stores it.
+        The step needs the attribute `sets_aside = True`: then `keep` cannot leave the message unstored."""
         return self.services.set_aside(uid, data)
 
     def left_behind(self, reference: str) -> tuple[bytes, str] | None:

@@ -25,6 +25,7 @@ from esb.routing.compiled_route import (
     CompiledRoute,
     CompiledStep,
     CompiledTarget,
+    all_steps,
     hidden_fields,
 )
 from esb.routing.message_keys import SPLIT_HINT, content_digest, fill_business_keys, fill_key, fill_part_once
@@ -131,6 +132,7 @@ class Planner:
         self._remaining_steps = [] if route.stops else [(step,) for step in route.steps[route.prefix_length :]]
         self._has_keys = route.once is not None or bool(route.keys)
         self._has_part_keys = route.part_once is not None or bool(route.part_keys)
+        self._sets_aside = any(getattr(step.step, "sets_aside", False) for step in all_steps(route))
         self._sections = {after: route.section_after(after) for after in route.stops}
 
     def plan(
@@ -534,10 +536,11 @@ class Planner:
             made_messages=made_messages,
         )
         lifetime_s = self.spec.expires
-        if lifetime_s is None and context.reply is None:
+        if lifetime_s is None and context.reply is None and not self._sets_aside:
             return new
         return replace(
             new,
             expires=None if lifetime_s is None else message.accepted_at + lifetime_s,
             answer=None if state in HELD_STATES else context.reply,
+            must_be_kept=self._sets_aside,
         )

@@ -36,6 +36,8 @@ class StoreOptions(Struct, frozen=True, forbid_unknown_fields=True):
 class StoreBody:
     """Replaces a large body by a reference: `{"stored_body": REFERENCE, "size": N, "media": TYPE}`."""
 
+    sets_aside = True
+
     def __init__(self, over: int, context: Context) -> None:
         self._over = over
         self._context = context

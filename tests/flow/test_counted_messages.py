@@ -4,6 +4,7 @@ delivered nor stored."""
 from __future__ import annotations
 
 import asyncio
+import json
 from contextlib import asynccontextmanager
 
 import held_letters
@@ -104,6 +105,14 @@ async def test_a_message_that_needs_its_rows_is_stored(more):
         await accept.many([*numbered(1), *numbered(2, **more)])
         await bus.settled()
         assert (sent(bus), await stored(bus)) == ([0, 1, 2], [0, 2])
+
+
+async def test_a_message_whose_body_is_left_behind_is_stored():
+    async with sampled(CONFIG.replace('{ read = "json" }', '{ store_body_over = "1B" }')) as (bus, accept):
+        await accept.many(numbered(11, 22))
+        await bus.settled()
+        references = [json.loads(body)["stored_body"] for body in bus.targets["erp"].bodies[1:]]
+        assert list(map(bus.bus.services.left_behind, references)) == [(b"11", ""), (b"22", "")]
 
 
 async def test_a_repeat_of_a_stored_message_is_recognised():

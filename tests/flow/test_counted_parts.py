@@ -131,6 +131,8 @@ async def test_parts_that_wait_for_a_slow_target_are_stored(monkeypatch):
         ('keep = "undelivered"', 'keep = "undelivered", keys = { id = "{body.id}" }'),
         ('keep = "undelivered"', 'keep = "undelivered", once = "{body.id}"'),
         ('{ write = "json" }', '{ delay = "1s" }, { write = "json" }'),
+        ('{ write = "json" }', '{ store_body_over = "1B" }'),
+        ('{ write = "json" }]\nto = ["erp"]', ']\nto = [{ target = "erp", do = [{ store_body_over = "1B" }] }]'),
         ('memory = "erp"', 'memory = "erp"\norder_by = "{body.n}"'),
         ('memory = "erp"', 'memory = "erp"\nretry = "careful"'),
         ('memory = "erp"', 'any_of = ["crm", "other"]\n[target.other]\nmemory = "other"'),
