@@ -79,8 +79,8 @@ def _list_limits(response: Any) -> Iterator[str]:
         yield f"the store has no message from before {_minute(response['first'])}"
     if pruned := sum(item["pruned"] for item in response["routes"]):
         yield (
-            f"retain has deleted {format_count(pruned, 'message')} of this period: the counts include them; "
-            "causes, times and cases do not"
+            f"{format_count(pruned, 'message')} of this period, deleted by retain or not kept: "
+            "the counts include them; causes, times and cases do not"
         )
 
 

@@ -48,15 +48,12 @@ class FirstSender:
             is_delivered = chunk.is_delivered()
             places = [at for at, is_done in enumerate(is_delivered) if not is_done]
             to_save = [replace(prepared[at], message=chunk.to_save(at, prepared[at].message)) for at in places]
-            saved, counted = map(
-                iter,
-                await asyncio.gather(
-                    self._committer.commit_plain([messages[at] for at in places], to_save, started),
-                    self._committer.count_delivered(
-                        list(compress(messages, is_delivered)), list(compress(prepared, is_delivered)), started
-                    ),
-                ),
+            delivered = list(compress(messages, is_delivered)), list(compress(prepared, is_delivered))
+            commits = asyncio.gather(
+                self._committer.commit_plain([messages[at] for at in places], to_save, started),
+                self._committer.count_delivered(*delivered, started),
             )
+            saved, counted = map(iter, await chunk.commit(commits))
         return [next(counted if is_done else saved) for is_done in is_delivered]
 
 

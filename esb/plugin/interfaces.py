@@ -549,7 +549,7 @@ class Context(Struct, frozen=True, kw_only=True):
 
     def set_aside(self, uid: str, data: bytes) -> str:
         """A reference to a body that is stored with the message of this uid. A `Copy("")` with that body stores it.
-        The step needs the attribute `sets_aside = True`: then `keep` cannot leave the message unstored."""
+        So `keep` stores all messages of a route with a plugin's step, unless that has `sets_aside = False`."""
         return self.services.set_aside(uid, data)
 
     def left_behind(self, reference: str) -> tuple[bytes, str] | None:

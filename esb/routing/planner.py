@@ -132,7 +132,7 @@ class Planner:
         self._remaining_steps = [] if route.stops else [(step,) for step in route.steps[route.prefix_length :]]
         self._has_keys = route.once is not None or bool(route.keys)
         self._has_part_keys = route.part_once is not None or bool(route.part_keys)
-        self._sets_aside = any(getattr(step.step, "sets_aside", False) for step in all_steps(route))
+        self._sets_aside = any(getattr(step.step, "sets_aside", step.foreign) for step in all_steps(route))
         self._sections = {after: route.section_after(after) for after in route.stops}
 
     def plan(

@@ -5,8 +5,9 @@ Outcomes wait here until their chunk is committed."""
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
@@ -14,6 +15,8 @@ from esb.store.outbox import lifecycle
 from esb.store.outbox.rows import RowNumbers, due_delivery
 from esb.store.records import NewMessage, Settlement, SettlementResult, StoredDelivery
 from esb.store.sqlite.body_files import MAX_INLINE_BYTES
+
+T = TypeVar("T")
 
 SEND_FIRST_S = 0.5
 """Seconds after which the messages of a chunk that are still under way are saved."""
@@ -32,6 +35,7 @@ class UnsavedChunk:
         self.rows = {row.row: row for rows in self._own_rows for row in rows}
         self._undelivered = set(self.rows)
         self._is_decided = asyncio.Event()
+        self.saving: asyncio.Future[Any] | None = None
         self.closed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     def send(self, send_unsaved: SendUnsaved) -> bool:
@@ -43,6 +47,11 @@ class UnsavedChunk:
         with suppress(TimeoutError):
             async with asyncio.timeout(SEND_FIRST_S):
                 await self._is_decided.wait()
+
+    async def commit(self, saving: Awaitable[T]) -> T:
+        """Runs the commit of the chunk. It ends also when the caller is cancelled: the outcomes need its rows."""
+        self.saving = running = asyncio.ensure_future(saving)
+        return await asyncio.shield(running)
 
     def note_outcomes(self, settlements: Sequence[Settlement]) -> bool:
         """Notes the outcomes of its own deliveries. Returns whether there were any."""
@@ -104,8 +113,14 @@ class UnsavedMessages:
         try:
             yield chunk
         finally:
-            self._chunks.remove(chunk)
-            chunk.closed.set_result(None)
+            if chunk.saving is None or chunk.saving.done():
+                self._close(chunk)
+            else:
+                chunk.saving.add_done_callback(lambda _: self._close(chunk))
+
+    def _close(self, chunk: UnsavedChunk) -> None:
+        self._chunks.remove(chunk)
+        chunk.closed.set_result(None)
 
     def adopt(self, saved: Sequence[StoredDelivery]) -> None:
         """Tells deliveries that were sent first of the rows that they have got in the store."""

@@ -5,13 +5,14 @@ from __future__ import annotations
 
 import asyncio
 import json
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 
 import held_letters
 import pytest
 from deaths import deaths, record_marks, taken
+from msgspec import Struct
 
-from esb import Accepted, Incoming
+from esb import Accepted, Component, Incoming, hook
 from esb.clock import VirtualClock
 from esb.errors import StoreError
 from esb.store import unsaved_messages
@@ -41,9 +42,9 @@ def numbered(*numbers, **more):
 
 
 @asynccontextmanager
-async def sampled(config=CONFIG):
+async def sampled(config=CONFIG, plugins=()):
     """A bus and its `accept`, which has stored the sample of this second: message 0."""
-    async with open_harness(config) as bus:
+    async with open_harness(config, plugins=plugins) as bus:
         await bus.settled()
         accept = bus.bus.inbound.acceptor_for_bus("orders", "orders")
         await accept.many(numbered(0))
@@ -169,3 +170,54 @@ async def test_a_crash_after_any_commit_loses_nothing_and_repeats_with_the_same_
                 assert {**before, **taken(again, ["erp"])} == made
                 assert all(is_marked for id, is_marked in marks if id in before)
                 assert (await again.bus.store.check_accounting()).balanced
+
+
+async def test_an_outcome_is_saved_although_the_source_is_cancelled_during_the_commit(monkeypatch):
+    async with sampled() as (bus, accept):
+        store, is_saving, may_save = bus.bus.store, asyncio.Event(), asyncio.Event()
+
+        async def slowly(acceptance):
+            is_saving.set()
+            await may_save.wait()
+            return await store.enqueue(acceptance)
+
+        monkeypatch.setattr(store, "enqueue_all", lambda items: [asyncio.ensure_future(slowly(item)) for item in items])
+        bus.targets["erp"].answer("422", "ok")
+        reading = asyncio.ensure_future(accept.many(numbered(1)))
+        await is_saving.wait()
+        reading.cancel()
+        await asyncio.wait([reading])
+        may_save.set()
+        await bus.advance(600)
+        assert (sent(bus), len(await held_letters.found(store, "dead"))) == ([0], 1)
+
+
+class OwnStep(Struct, frozen=True, forbid_unknown_fields=True):
+    """A plugin, its step and the options of that."""
+
+    sets: str = ""
+
+    def apply(self, message):
+        return [message]
+
+    @hook
+    def esb_steps(self):
+        example = 'do = [{ own = "x" }]'
+        open = lambda options, context: nullcontext(self)  # noqa: E731
+        return [
+            Component(
+                kind="step", name="own", about="Nothing", options=OwnStep, main="sets", open=open, example=example
+            )
+        ]
+
+
+class FrugalStep(OwnStep):
+    sets_aside = False
+
+
+@pytest.mark.parametrize(("plugin", "kept"), [(OwnStep(), [0, 1]), (FrugalStep(), [0])], ids=["unknown", "declared"])
+async def test_the_step_of_a_plugin_may_leave_bodies_behind_unless_it_denies_that(plugin, kept):
+    async with sampled(CONFIG.replace('{ read = "json" }', '{ own = "x" }'), [plugin]) as (bus, accept):
+        await accept.many(numbered(1))
+        await bus.settled()
+        assert (sent(bus), await stored(bus)) == ([0, 1], kept)

@@ -246,3 +246,17 @@ async def test_a_replay_names_the_deliveries_that_were_not_kept(tmp_path):
 def test_keep_beside_keys_is_a_warning(tmp_path):
     file = write_config(tmp_path, CONFIG.replace('to = ["erp"]', 'to = ["erp"]\nkeys = { id = "{body.id}" }'), {})
     assert "keep has no effect" in CliRunner().invoke(esb, ["check", "-f", str(file)]).output
+
+
+async def test_a_chunk_whose_commit_failed_before_a_clean_stop_is_marked(tmp_path):
+    async def fail(progress):
+        raise StoreError("the disk fails")
+
+    async with open_harness(CONFIG) as model, restarted(model, tmp_path) as bus:
+        bus.bus.store.save_progress = fail
+        await drop(bus)
+    async with open_harness(CONFIG) as model, restarted(model, tmp_path) as again:
+        marks = record_marks(again)
+        await again.advance(1)
+        assert sent(again) == IDS
+        assert {id for id, is_marked in marks if is_marked} == {item.id for item in bus.targets["erp"].taken}

@@ -22,7 +22,7 @@ class ChunkWriter:
     def __init__(self, context: StageContext) -> None:
         self._context = context
         self._commits: defaultdict[str, set[asyncio.Future[None]]] = defaultdict(set)
-        self._sent_unsaved: set[str] = set()
+        self._sent_unsaved: dict[str, int] = {}
 
     async def wait_for_store(self, route: str) -> None:
         """Waits for the commits of a route, so that its parts do not pile up beyond the room of its lanes."""
@@ -53,22 +53,23 @@ class ChunkWriter:
             await self._send_first(progress, position)
         else:
             await self.commit(progress)
-        self._sent_unsaved.discard(position)
+        store.inflight.leave(self._sent_unsaved.pop(position, 0))
 
     async def _send_first(self, progress: Progress, position: str) -> None:
-        """After a crash the journal tells that the chunk may have been sent; after a failed commit `_sent_unsaved`."""
+        """Until the commit has succeeded, the journal tells the next start that the chunk may have been sent."""
         context, store = self._context, self._context.store
-        with store.inflight.track("claim", position), store.unsaved.open(progress.made, context.clock.now()) as chunk:
+        with store.unsaved.open(progress.made, context.clock.now()) as chunk:
             if not chunk.send(context.send_unsaved):
                 await self.commit(progress)
                 return
-            self._sent_unsaved.add(position)
+            self._sent_unsaved[position] = store.inflight.enter("claim", position)
             try:
                 await chunk.wait()
             finally:
                 is_delivered = chunk.is_delivered()
                 made = [chunk.to_save(at, part) for at, part in enumerate(progress.made) if not is_delivered[at]]
-                await self.commit(replace(progress, made=made, delivered=list(compress(progress.made, is_delivered))))
+                delivered = list(compress(progress.made, is_delivered))
+                await chunk.commit(self.commit(replace(progress, made=made, delivered=delivered)))
 
     async def _save(self, progress: Progress) -> None:
         if rows := await self._context.store.save_progress(progress):
