@@ -105,7 +105,7 @@ async def test_no_empty_message_is_gathered_from_rows_that_another_node_has(both
 
 async def test_a_split_that_a_time_limit_ends_asks_for_its_release(both: tuple[Node, Node]) -> None:
     one, two = both
-    plan = PartReader._plan
+    plan = PartReader._to_message
 
     def plan_or_stop(reader: PartReader, part: Any, last: bool) -> Any:
         if last:
@@ -113,7 +113,7 @@ async def test_a_split_that_a_time_limit_ends_asks_for_its_release(both: tuple[N
         return plan(reader, part, last)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(PartReader, "_plan", plan_or_stop)
+        patch.setattr(PartReader, "_to_message", plan_or_stop)
         await one.send(CORRECTED)
         await settle(one)
     [letter] = await held_letters.found(one.bus.store, "quarantine")

@@ -47,14 +47,14 @@ def sent(bus: Harness) -> list[int]:
 
 
 def fail_in_second_chunk(patch: pytest.MonkeyPatch, error: Exception) -> None:
-    plan = PartReader._plan
+    plan = PartReader._to_message
 
     def plan_or_fail(reader: PartReader, part: Any, last: bool) -> Any:
         if part.line == MAX_CHUNK_PARTS + 5:
             raise error
         return plan(reader, part, last)
 
-    patch.setattr(PartReader, "_plan", plan_or_fail)
+    patch.setattr(PartReader, "_to_message", plan_or_fail)
 
 
 @pytest.mark.parametrize("mend", [drop, release])

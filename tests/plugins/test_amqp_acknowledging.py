@@ -55,7 +55,7 @@ async def test_a_message_that_is_not_stored_is_never_acknowledged_with_its_neigh
     messages = [ReceivedMessage(tag, False, "", "q", Properties(), b"%d" % tag) for tag in (1, 2, 3)]
     accept = FakeAccept([None, FATES[case], None])
     try:
-        await source._store(client, messages, accept)  # type: ignore[arg-type]
+        await source._store(client, messages, accept.many)  # type: ignore[arg-type]
     except RuntimeError:
         assert case == "a fault of the bus's own"
     assert client.said == [(1, True), (3, False)]
