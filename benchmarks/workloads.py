@@ -24,6 +24,7 @@ from esb.config.loader import load
 from esb.plugin.interfaces import Incoming
 from esb.plugin.registry import load_plugins
 from esb.runtime.bus import Bus, open_bus
+from esb.runtime.gc_tuning import tune_gc
 from esb.store.outbox.transaction import Transaction
 
 PRODUCERS = 256
@@ -178,7 +179,8 @@ async def by_routes(routes: int) -> dict[str, object]:
     with tempfile.TemporaryDirectory(dir=".") as folder:
         async with AsyncExitStack() as stack:
             bus = await opened(stack, Path(folder), routes)
-            await send(2000, routes)
+            tune_gc()  # as esb run does
+            await send(max(2000, 25 * routes), routes)  # each route learns the shape of its XML
             await settled(bus)
             began = time.process_time()
             await send(10_000, routes)
