@@ -74,12 +74,13 @@ class AccountingEntries:
         self.waiting: dict[str, list[int]] = {}
 
     def add_message(self, route: str, created: float, entry: str, n: int = 1) -> None:
-        self._add(("messages", route, hour_of(created), entry), n)
+        self.add(("messages", route, hour_of(created), entry), n)
 
     def add_delivery(self, target: str, created: float, entry: str, n: int = 1) -> None:
-        self._add(("deliveries", target, hour_of(created), entry), n)
+        self.add(("deliveries", target, hour_of(created), entry), n)
 
-    def _add(self, key: Entry, n: int) -> None:
+    def add(self, key: Entry, n: int = 1) -> None:
+        """Adds to an entry of any book."""
         self.sums[key] = self.sums.get(key, 0) + n
 
     def change_state(self, target: str, created: float, size: int, before: str, after: str) -> None:

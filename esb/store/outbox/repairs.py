@@ -33,8 +33,7 @@ def count_repairs(
         step, _, rest = note.partition(": ")
         field, found, _ = rest.partition(_MARK.decode())
         if found and step == "repair":
-            key = (BOOK, route, hour_of(at), field)
-            entries.sums[key] = entries.sums.get(key, 0) + 1
+            entries.add((BOOK, route, hour_of(at), field))
 
 
 def has_repairs(traces: Iterable[bytes | None]) -> bool:

@@ -123,17 +123,18 @@ class Transaction:
 
     def _count_messages(self, messages: Sequence[Row], hours: dict[int, int]) -> None:
         """Adds messages to the accounting, and their hours to `hours`."""
-        hours.update({row[0]: int(row[10] // HOUR_S) for row in messages})
+        hours.update({row[0]: hour_of(row[10]) for row in messages})
         kinds = Counter([(row[2], row[8], hours[row[0]], row[12]) for row in messages])
         for (made, route, hour, state), count in kinds.items():
             self.entries.add_message(route, hour * HOUR_S, ORIGIN_ENTRIES[made], count)
             if state != "open":
                 self.entries.add_message(route, hour * HOUR_S, state, count)
-        for row in messages if any(kind[0] == "event" for kind in kinds) else ():
+        for row in messages:
             if row[2] == "event":
                 self._publish(row[0], row[8])
-        for row in messages if repairs.has_repairs(map(itemgetter(20), messages)) else ():
-            repairs.count_repairs(self.entries, row[8], row[10], row[20])
+        if repairs.has_repairs(map(itemgetter(20), messages)):
+            for row in messages:
+                repairs.count_repairs(self.entries, row[8], row[10], row[20])
 
     def _count_deliveries(self, deliveries: Sequence[Row], hours: Mapping[int, int]) -> None:
         """Adds deliveries to the accounting and the backlog. `hours` are those of their messages."""

@@ -26,11 +26,11 @@ def count_unsaved(transaction: Transaction, messages: Sequence[NewMessage]) -> N
     for target, count in Counter([item.target for new in messages for item in new.deliveries]).items():
         for entry in ("planned", "delivered", f"{PRUNED_PREFIX}delivered"):
             entries.add_delivery(target, at, entry, count)
-        key = (BOOK, route, hour_of(at), target)
-        entries.sums[key] = entries.sums.get(key, 0) + count
+        entries.add((BOOK, route, hour_of(at), target), count)
     traces = [new.trace for new in messages]
-    for trace in traces if repairs.has_repairs(traces) else ():
-        repairs.count_repairs(entries, route, at, trace)
+    if repairs.has_repairs(traces):
+        for trace in traces:
+            repairs.count_repairs(entries, route, at, trace)
 
 
 def read_count(
