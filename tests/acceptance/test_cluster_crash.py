@@ -14,15 +14,25 @@ from rabbit import Rabbit, rabbit
 
 SABOTAGE = """
 import sys
+from pathlib import Path
 from esb.cluster.nodes.consumer import DeliveryConsumer
+from esb.cluster.rabbitmq.consumers import Consumers
 
-honest = DeliveryConsumer.on_frame
+honest, acknowledge, acknowledged = DeliveryConsumer.on_frame, Consumers.acknowledge, set()
+
+async def once(self, frame):
+    # The broker closes a channel on which a frame is acknowledged twice, and then the node receives nothing to lose.
+    if (key := (frame.queue, frame.channel, frame.tag)) not in acknowledged:
+        acknowledged.add(key)
+        await acknowledge(self, frame)
 
 async def early(self, frame):
     await self._broker.acknowledge(frame)
     await honest(self, frame)
+    if self.target == "one" and len(self._ready.rows) > 50:
+        Path("../many-wait").touch()
 
-DeliveryConsumer.on_frame = early
+DeliveryConsumer.on_frame, Consumers.acknowledge = early, once
 from esb.cli import main
 sys.argv[:1] = ["esb", "run"]
 main()
@@ -58,6 +68,8 @@ async def test_the_harness_catches_a_build_that_acknowledges_frames_before_their
     async def dies_with_deliveries(run: ClusterRun) -> None:
         run.peers["one"].withholds = True
         await until(lambda: run.peers["one"].unanswered)
+        (tmp_path / "many-wait").unlink(missing_ok=True)
+        await until((tmp_path / "many-wait").exists)
         await run.acknowledging(len(run.acknowledged) + 100)
         await run.kill("a", "b")
         run.peers["one"].withholds = False
