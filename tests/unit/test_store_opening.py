@@ -9,6 +9,7 @@ import sqlite3
 import subprocess
 import sys
 import threading
+from contextlib import closing
 from pathlib import Path
 
 import held_letters
@@ -17,6 +18,8 @@ from store_makings import NOW, accept, attempt, check_books, delivery, opened, r
 
 from esb.clock import SystemClock, VirtualClock
 from esb.errors import StoreCorrupt, StoreError, StoreLocked
+from esb.plugin.interfaces import Reply
+from esb.routing.reply_correlation import encode_reply
 from esb.store import open_reader, open_store, startup
 from esb.store.operator import dead_letter_queries
 from esb.store.reader import Readers
@@ -268,6 +271,24 @@ async def test_a_store_is_brought_forward_step_by_step(tmp_path: Path, monkeypat
         assert await store.message_state(rows_of(tmp_path, "SELECT uid FROM message")[0][0])
     assert rows_of(tmp_path, "SELECT colour FROM message") == [("red",)]
     assert rows_of(tmp_path, "PRAGMA user_version") == [(len(STEPS) + 3,)]
+
+
+async def test_source_ids_of_an_older_store_stay_bound_to_their_messages(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    before = next(at for at, step in enumerate(STEPS) if "message_row" in str(step))
+    async with opened(tmp_path) as store:
+        thanks = encode_reply(Reply(status=200, body=b"thanks"))
+        stored = await accept(store, "erp", claim="a", key="k")
+    with closing(sqlite3.connect(tmp_path / "esb.db", isolation_level=None)) as db:
+        db.executescript(f"""DROP INDEX ledger_message; DROP INDEX ledger_message_row;
+        ALTER TABLE ledger DROP COLUMN message_row; CREATE INDEX ledger_message ON ledger (message);
+        PRAGMA user_version = {before + 1}""")
+    monkeypatch.setattr(migrations, "MIGRATIONS", STEPS[: before + 1])
+    async with opened(tmp_path) as store:
+        await settle(store, stored.deliveries[0], reply=thanks)
+    entries = rows_of(tmp_path, "SELECT message_row, answer_body FROM ledger ORDER BY scope")
+    assert entries == [(stored.message, thanks), (None, thanks)]
 
 
 async def test_an_interrupted_step_leaves_the_store_as_it_was(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from functools import partial
 from pathlib import Path
 
@@ -9,6 +10,8 @@ import pytest
 from store_makings import NOW, accept, attempt, check_books, delivery, opened, rows_of, settle
 
 from esb.clock import VirtualClock
+from esb.plugin.interfaces import Reply
+from esb.routing.reply_correlation import encode_reply
 from esb.store import OperatorAction, Store, maintenance, retention
 from esb.store.operator import config_history
 from esb.store.operator.config_history import Plan
@@ -307,3 +310,19 @@ async def test_tables_that_only_had_other_rows_go_when_no_message_can_be_planned
         await store.run_maintenance({})  # the body of the first message goes
         [(left,)] = rows_of(tmp_path, "SELECT group_concat(hash) FROM definition WHERE kind = 'table' ORDER BY at")
         assert left.split(",") == ["first", "rows 5", "rows 10", *(f"rows {number}" for number in range(39, 60))]
+
+
+async def test_a_source_id_remembers_the_reply_and_the_end_of_its_pruned_message(tmp_path: Path) -> None:
+    clock = VirtualClock(NOW)
+    async with opened(tmp_path, clock) as store:
+        thanks = encode_reply(Reply(status=200, body=b"thanks"))
+        first, repeat = await asyncio.gather(*(accept(store, "erp", key="k", claim=claim) for claim in ("a", "b")))
+        assert repeat.duplicate
+        await settle(store, first.deliveries[0], reply=thanks)
+        clock.advance(80 * DAY)
+        for _ in range(2):
+            await store.run_maintenance({"orders": Retain(body=DAY, journey=DAY)})
+        assert await store.message_state(first.uid) is None
+        for claim in ("a", "b"):
+            again = await accept(store, "erp", claim=claim)
+            assert (again.duplicate, again.uid, again.state, again.answer) == (True, first.uid, "done", thanks)

@@ -7,6 +7,7 @@ from collections.abc import Collection, Sequence
 
 from msgspec import Struct
 
+from esb.store.outbox.idempotency import IS_KEY
 from esb.store.outbox.transaction import Transaction
 
 KEY_PENDING, KEY_OWNED = "key", "plan"
@@ -16,13 +17,14 @@ KEY_DUPLICATE, KEY_CONFLICT = "taken:", "conflict:"
 
 # CROSS JOIN begins with the waiting messages: the ledger may have millions of keys.
 _PENDING = f"""SELECT l.scope, l.key, l.sha256, l.expires, m.id FROM message m CROSS JOIN ledger l ON l.message = m.uid
-AND l.scope >= 'once:' AND l.scope < 'once;' WHERE m.stage <> '' AND m.stage = '{KEY_PENDING}' ORDER BY m.id LIMIT ?"""
+AND {IS_KEY} AND l.scope >= 'once:' AND l.scope < 'once;'
+WHERE m.stage <> '' AND m.stage = '{KEY_PENDING}' ORDER BY m.id LIMIT ?"""
 _READ_OWNER = "SELECT node, sha256, expires FROM keyring WHERE scope = ? AND key = ?"
 _SAVE_OWNER = "INSERT OR REPLACE INTO keyring (scope, key, node, sha256, expires) VALUES (?, ?, ?, ?, ?)"
 _WAITING = f"""SELECT m.id, l.sha256 FROM ledger l JOIN message m ON m.uid = l.message WHERE l.scope = ? AND l.key = ?
 AND m.stage = '{KEY_PENDING}'"""
 _EXPIRED = f"""stage <> '' AND stage = '{KEY_PENDING}' AND NOT EXISTS (SELECT 1 FROM ledger l
-WHERE l.message = message.uid
+WHERE l.message = message.uid AND {IS_KEY}
 AND l.scope >= 'once:' AND l.scope < 'once;')"""
 
 

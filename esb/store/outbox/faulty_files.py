@@ -10,6 +10,7 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
+from esb.store.outbox.idempotency import IS_KEY
 from esb.store.outbox.part_keys import change_held
 from esb.store.outbox.rows import HAS_RECIPIENTS, pack, unpack_values
 from esb.store.outbox.transaction import Transaction
@@ -36,7 +37,8 @@ _BY_NAME = """SELECT message FROM ledger WHERE scope = ?2 AND expires > ?3
 ORDER BY substr(key, -length(?1)) = ?1 DESC, expires DESC LIMIT ?4"""
 _HAS_RELEASED = """SELECT 1 FROM message p JOIN message m ON m.parent = p.id WHERE p.uid = ? AND m.made = 'part'
 AND m.state NOT IN ('quarantined', 'unmatched', 'dropped') LIMIT 1"""
-_READ = "SELECT answer_body FROM ledger WHERE message = ?"
+_READ = f"SELECT answer_body FROM ledger WHERE message = ? AND {IS_KEY}"
+_REWRITE = f"UPDATE ledger SET answer_body = ? WHERE message = ? AND {IS_KEY}"
 _HANDLED = """SELECT id FROM message WHERE id IN (SELECT value FROM json_each(?))
 AND state NOT IN ('quarantined', 'unmatched', 'dropped')"""
 
@@ -101,7 +103,7 @@ def save_file(transaction: Transaction, progress: Progress, file: SplitFile) -> 
     if not (file.corrects and bad):
         _save_handled(db, list(set(file.replaced).difference(earlier.values())))
     if file.corrects:
-        db.execute("DELETE FROM ledger WHERE message = ?", (_entry_name(file.corrects),))
+        db.execute(f"DELETE FROM ledger WHERE message = ? AND {IS_KEY}", (_entry_name(file.corrects),))
     if file.resembles and (resembled := read_file(db, file.resembles)) is not None:
         _update(db, msgspec.structs.replace(resembled, resembled_by=message.uid))
     is_cut_off = progress.state == "quarantined"
@@ -129,7 +131,7 @@ def _key_ending(name: str) -> str:
 
 
 def _update(db: sqlite3.Connection, file: FaultyFile) -> None:
-    db.execute("UPDATE ledger SET answer_body = ? WHERE message = ?", (pack(file), _entry_name(file.uid)))
+    db.execute(_REWRITE, (pack(file), _entry_name(file.uid)))
 
 
 def has_bad_parts(db: sqlite3.Connection, row: int) -> bool:

@@ -16,6 +16,9 @@ from esb.store.sqlite.bulk_insert import MAX_STATEMENT_ROWS, BulkInsert, padded_
 SOURCE_ID_SCOPE = "claim"
 SOURCE_ID_LIFETIME_S = 90 * 86400.0
 """Seconds for which a source message id is kept at least: a source may be stopped for long before it acknowledges."""
+IS_KEY = f"scope <> '{SOURCE_ID_SCOPE}'"
+"""The condition of the ledger's index by uid, word for word: SQLite uses the index only then. Source message ids are
+found by `message_row`."""
 
 DUPLICATE_STATES: Mapping[str, MessageState] = {"drop": "dropped", "park": "unmatched"}
 """The state of a duplicate that is kept."""
@@ -24,17 +27,20 @@ _FIND = """SELECT l.sha256, l.message, coalesce(m.state, l.state), l.answer_body
 FROM ledger l LEFT JOIN message m ON m.uid = l.message WHERE l.scope = ? AND l.key = ?"""
 _KNOWN = "SELECT l.scope, l.key FROM {} CROSS JOIN ledger l ON l.scope = column1 AND l.key = column2"
 _WRITE = BulkInsert(
-    "ledger (scope, key, sha256, message, expires)",
-    """ON CONFLICT (scope, key) DO UPDATE SET sha256 = excluded.sha256, message = excluded.message, state = 'open',
-answer_body = NULL, expires = excluded.expires""",
+    "ledger (scope, key, sha256, message, message_row, expires)",
+    """ON CONFLICT (scope, key) DO UPDATE SET sha256 = excluded.sha256, message = excluded.message,
+message_row = excluded.message_row, state = 'open', answer_body = NULL, expires = excluded.expires""",
 )
-_END_STATES = """UPDATE ledger SET state = m.state FROM message m WHERE m.id IN (SELECT value FROM json_each(?))
-AND ledger.message = m.uid AND ledger.state <> 'unsent'"""
+_END_STATES = "UPDATE ledger SET state = m.state FROM message m WHERE m.id IN (SELECT value FROM json_each(?)) AND"
+_END_OF_KEYS = f"{_END_STATES} ledger.message = m.uid AND {IS_KEY} AND ledger.state <> 'unsent'"
+_END_OF_SOURCE_IDS = f"{_END_STATES} message_row = m.id"
+_REPLY = f"""UPDATE ledger SET answer_body = :value
+WHERE (message = :key AND {IS_KEY}) OR message_row = (SELECT id FROM message WHERE uid = :key)"""
 _CURSOR = """INSERT INTO cursor (source, name, value) VALUES (?, '', ?)
 ON CONFLICT (source, name) DO UPDATE SET value = excluded.value"""
 
 ScopedKey = tuple[str, str]
-KeyRow = tuple[str, str, bytes, str, float]
+KeyRow = tuple[str, str, bytes, str, int | None, float]
 
 
 def key_scope(route: str, caller: str) -> str:
@@ -129,7 +135,9 @@ def _find_first(
         if first is not None and isinstance(first.outcome, Stored) and first.acceptance is not None:
             if name[0] != SOURCE_ID_SCOPE and first.acceptance.payload != acceptance.payload:
                 return _conflict(name)
-            return Stored(uid=first.outcome.uid, duplicate=True, state=first.outcome.state)
+            return Stored(
+                uid=first.outcome.uid, duplicate=True, state=first.outcome.state, message=first.outcome.message
+            )
         found = transaction.db.execute(_FIND, name).fetchone()
         if found is None or transaction.is_expired(found[4]):
             continue
@@ -164,10 +172,10 @@ def _entry(item: Draft, name: ScopedKey, now: float) -> KeyRow:
     acceptance, (scope, key) = item.acceptance, name
     assert acceptance is not None
     assert isinstance(item.outcome, Stored)
-    lifetime_s = acceptance.once_for
-    if scope == SOURCE_ID_SCOPE and lifetime_s < SOURCE_ID_LIFETIME_S:
-        lifetime_s = SOURCE_ID_LIFETIME_S
-    return scope, key, acceptance.payload, item.outcome.uid, now + lifetime_s
+    if scope != SOURCE_ID_SCOPE:
+        return scope, key, acceptance.payload, item.outcome.uid, None, now + acceptance.once_for
+    lifetime_s = max(acceptance.once_for, SOURCE_ID_LIFETIME_S)
+    return scope, key, acceptance.payload, item.outcome.uid, item.outcome.message or None, now + lifetime_s
 
 
 def resolve_known_uid(transaction: Transaction, item: Draft) -> bool:
@@ -292,17 +300,18 @@ def _set_uid(item: Draft, place: int, uid: str) -> None:
 
 def save_key(transaction: Transaction, name: ScopedKey, payload: bytes, uid: str, lifetime_s: float) -> None:
     """Gives a key to the message with this uid."""
-    _WRITE.insert(transaction.db, [(*name, payload, uid, transaction.now + lifetime_s)])
+    _WRITE.insert(transaction.db, [(*name, payload, uid, None, transaction.now + lifetime_s)])
 
 
 def save_reply(transaction: Transaction, uid: str, data: bytes) -> None:
     """Saves the reply of a message for duplicates of its key."""
-    transaction.db.execute("UPDATE ledger SET answer_body = ? WHERE message = ?", (data, uid))
+    transaction.db.execute(_REPLY, {"value": data, "key": uid})
 
 
 def save_end_states(transaction: Transaction, rows: bytes) -> None:
     """Saves the end of messages, before their rows (a JSON array) are pruned."""
-    transaction.db.execute(_END_STATES, (rows,))
+    transaction.db.execute(_END_OF_KEYS, (rows,))
+    transaction.db.execute(_END_OF_SOURCE_IDS, (rows,))
 
 
 def delete_expired(transaction: Transaction, limit: int) -> int:

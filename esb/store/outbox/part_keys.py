@@ -11,7 +11,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from esb.store.cluster.cluster_keys import KEY_CONFLICT, KEY_DUPLICATE, KEY_PENDING
-from esb.store.outbox.idempotency import DUPLICATE_STATES, SOURCE_ID_LIFETIME_S, ScopedKey, key_scope, save_key
+from esb.store.outbox.idempotency import DUPLICATE_STATES, IS_KEY, SOURCE_ID_LIFETIME_S, ScopedKey, key_scope, save_key
 from esb.store.outbox.rows import ENDED_IN_PLANNING, HAS_RECIPIENTS, HELD_STATES, fingerprint
 from esb.store.outbox.transaction import Transaction
 from esb.store.records import MessageState, NewMessage, PartKey, Progress, file_name
@@ -23,7 +23,7 @@ _IS_UNSENT = f"m.state IN {_UNSENT_STATES} AND m.reason NOT GLOB 'duplicate*' AN
 _PARTS = "SELECT uid FROM message WHERE parent = ? AND part IS NOT NULL AND made = 'part'"
 _BEFORE_PRUNING = f"""UPDATE ledger SET state = iif({HAS_RECIPIENTS}, 'open', 'unsent') FROM message m
 WHERE m.id IN (SELECT value FROM json_each(?)) AND m.made = 'part' AND ledger.message = m.uid
-AND (ledger.state = 'unsent' OR ({_IS_UNSENT}))"""
+AND {IS_KEY} AND (ledger.state = 'unsent' OR ({_IS_UNSENT}))"""
 _FIND = f"""SELECT l.expires, l.message, l.sha256, m.id, {_IS_UNSENT}, l.state = 'unsent' AND NOT {HAS_RECIPIENTS}
 FROM ledger l LEFT JOIN message m ON m.uid = l.message WHERE l.scope = ? AND l.key = ?"""
 
@@ -60,7 +60,7 @@ def follow_broken_split(transaction: Transaction, progress: Progress) -> None:
     """Frees the keys of parts that are not gathered because their message broke off, until its split continues."""
     is_broken = progress.stage.startswith("parts:") and progress.reason
     if is_broken or (progress.message.stage == "release" and progress.stage):
-        query = f"UPDATE ledger SET state = ? WHERE message IN ({_PARTS})"
+        query = f"UPDATE ledger SET state = ? WHERE message IN ({_PARTS}) AND {IS_KEY}"
         transaction.db.execute(query, ("unsent" if is_broken else "open", progress.message.row))
 
 
@@ -107,7 +107,7 @@ class PartKeys:
         query = f"SELECT {HAS_RECIPIENTS} FROM message m WHERE uid = ?"
         if self._find((_HELD_SCOPE, uid)) or self._transaction.db.execute(query, (uid,)).fetchone()[0]:
             return progress
-        self._transaction.db.execute("DELETE FROM ledger WHERE message = ?", (uid,))
+        self._transaction.db.execute(f"DELETE FROM ledger WHERE message = ? AND {IS_KEY}", (uid,))
         if progress.state in _UNSENT_STATES and not (progress.deliveries or progress.made):
             if self._find((self._scope, key.key)) is None:
                 self._take(key, uid, None)
