@@ -22,7 +22,7 @@ from esb.store.outbox.accounting import (
     add_pruned_probe,
     hour_of,
 )
-from esb.store.outbox.rows import keyed_rows, unpack_keys
+from esb.store.outbox.rows import IS_HELD, keyed_rows, unpack_keys
 from esb.store.outbox.transaction import Transaction
 from esb.store.sqlite.bulk_select import select_rows
 
@@ -46,8 +46,8 @@ ORDER BY closed_at LIMIT :limit"""
 _WITHOUT_BODY = f"""SELECT id, parts FROM message WHERE route = ? AND closed_at IS NOT NULL AND body IS NULL
 AND {_PRUNABLE}
 AND closed_at <= ? ORDER BY closed_at LIMIT ?"""
-_HELD_MESSAGES = """SELECT id, parts FROM message INDEXED BY message_held_age
-WHERE state IN ('quarantined', 'unmatched', 'dead') AND route = ? AND closed_at <= ? AND open = 0
+_HELD_MESSAGES = f"""SELECT id, parts FROM message m INDEXED BY message_held_age
+WHERE {IS_HELD} AND route = ? AND closed_at <= ? AND open = 0
 ORDER BY closed_at LIMIT ?"""
 _OLDEST_WITH_BODY = f"""SELECT min(closed_at) FROM message WHERE route = ? AND closed_at IS NOT NULL
 AND body IS NOT NULL

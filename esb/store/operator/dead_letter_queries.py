@@ -22,7 +22,7 @@ from esb.store.operator.message_queries import (
     journey,
     message_row,
 )
-from esb.store.outbox.rows import ENDED_IN_PLANNING, Row, read_params, unpack_values
+from esb.store.outbox.rows import ENDED_IN_PLANNING, IS_HELD, Row, read_params, unpack_values
 
 Kind = Literal["delivery", "message"]
 
@@ -112,9 +112,7 @@ _NAMES = {
 # The first terms repeat the condition of the index: SQLite does not see by itself that it covers one state.
 _HELD_DELIVERIES = """FROM delivery d INDEXED BY delivery_held JOIN message m ON m.id = d.message
 WHERE d.state IN ('dead', 'parked') AND d.state = :state"""
-_HELD_MESSAGES = (
-    f"""WHERE m.state IN ('quarantined', 'unmatched', 'dead') AND m.state = :state AND m.{ENDED_IN_PLANNING}"""
-)
+_HELD_MESSAGES = f"WHERE {IS_HELD} AND m.state = :state AND m.{ENDED_IN_PLANNING}"
 _DELIVERY = f"""SELECT d.id, m.uid, d.target, d.nr, d.round, m.route, d.state, d.error, {_NAMES["d"]}, m.accepted_at,
 d.ended_at, d.attempts, d.crashes, d.size, d.edited IS NOT NULL"""
 _MESSAGE = f"""SELECT m.id, m.uid, m.route, m.state, m.reason, {_NAMES["m"]}, m.accepted_at, m.closed_at,

@@ -13,7 +13,7 @@ from msgspec import Struct
 from esb.store.cluster import broker_sent
 from esb.store.outbox.accounting import ROUTE_FIGURES, TARGET_FIGURES
 from esb.store.outbox.engine_queries import next_due, oldest_accepted
-from esb.store.outbox.rows import HELD_STATES, Row, unpack_keys, unpack_texts, unpack_values
+from esb.store.outbox.rows import HELD_STATES, IS_HELD, Row, unpack_keys, unpack_texts, unpack_values
 from esb.store.sqlite.bulk_select import select_rows
 
 HeldQueue = Literal["dead", "parked", "quarantine"]
@@ -185,7 +185,7 @@ def messages(
     }  # fmt: skip
     terms = " AND ".join(text for term, text in _TERMS.items() if given[term] is not None) or "1"
     if state in HELD_STATES:
-        terms += " AND m.state IN ('quarantined', 'unmatched', 'dead')"
+        terms += f" AND {IS_HELD}"
     rows = db.execute(f"{MESSAGE} WHERE {terms} ORDER BY m.id DESC LIMIT :limit", {**given, "limit": limit})
     return [message_row(row) for row in rows.fetchall()]
 

@@ -17,7 +17,7 @@ from msgspec import Struct
 from esb.plugin.remote_steps import requested_route
 from esb.store.operator.message_queries import MESSAGE, MessageRow, message_row
 from esb.store.outbox.file_names import fold_text
-from esb.store.outbox.rows import HELD_STATES, unpack_values
+from esb.store.outbox.rows import HELD_STATES, IS_HELD, unpack_values
 from esb.store.sqlite.bulk_select import select_rows
 from esb.store.sqlite.open_checks import primary_code
 
@@ -234,7 +234,7 @@ def _held_criteria(search: Search) -> list[Criterion]:
     if not _is_state_of_message(search) or own not in HELD_STATES:
         return []
     term = f"m.state = '{own}'"
-    criteria = [Criterion(f"SELECT id FROM message m WHERE state IN {HELD_STATES} AND {term} ORDER BY id DESC", term)]
+    criteria = [Criterion(f"SELECT id FROM message m WHERE {IS_HELD} AND {term} ORDER BY id DESC", term)]
     if search.state in ("dead", "parked"):
         rows = f"SELECT d.message FROM delivery d WHERE {_HELD}"
         criteria.append(Criterion(rows, f"+m.id IN ({rows})"))

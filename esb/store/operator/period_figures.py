@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from esb.config.contracts.waivers import broken_rules
 from esb.store.outbox.accounting import IS_PROBE, PROBED_DELIVERIES, PROBED_MESSAGES, PRUNED_PREFIX, hour_of
-from esb.store.outbox.rows import unpack_values
+from esb.store.outbox.rows import IS_HELD, unpack_values
 from esb.store.quality.daily_figures import BOOK, REFUSED
 from esb.store.retention import COMPACT_AFTER_HOURS
 
@@ -36,7 +36,7 @@ _HELD_UNTRIED = f"""SELECT d.target, d.state || ' without an attempt', count(*),
 FROM delivery d CROSS JOIN message m ON m.id = d.message WHERE d.state IN ('dead', 'parked') AND {_IN_PERIOD}
 AND NOT EXISTS (SELECT 1 FROM attempt WHERE delivery = d.id) GROUP BY 1, 2"""
 _HELD_MESSAGES = f"""SELECT route, state, trace, :now - accepted_at FROM message m INDEXED BY message_held
-WHERE state IN ('quarantined', 'unmatched', 'dead') AND {_IN_PERIOD}
+WHERE {IS_HELD} AND {_IN_PERIOD}
 AND (state <> 'dead' OR NOT EXISTS (SELECT 1 FROM delivery WHERE message = m.id))"""
 _BUCKET = " ".join(f"WHEN seconds <= {bound} THEN {number}" for number, bound in enumerate(DELAY_BOUNDS_S))
 _DELAYS = f"""SELECT target, CASE {_BUCKET} ELSE {len(DELAY_BOUNDS_S)} END, count(*), sum(seconds) FROM (

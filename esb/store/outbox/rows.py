@@ -43,6 +43,8 @@ _REPLYING_ORIGINS = frozenset(("call", "gathered", "route"))
 
 HELD_STATES = ("quarantined", "unmatched", "dead")
 """Messages that ended so need attention."""
+IS_HELD = f"m.state NOT IN ('open', 'done') AND m.state IN {HELD_STATES}"
+"""The condition of the indexes on these messages, word for word: SQLite uses an index only then."""
 RELEASED_NOTE = "released"
 """The note of a delivery that a person has released, until it is tried."""
 MAYBE_SENT_NOTE = "may have been sent"

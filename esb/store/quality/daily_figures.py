@@ -12,7 +12,7 @@ from msgspec import Struct
 from esb.config.contracts.waivers import broken_rules
 from esb.message.source_names import receiving_source, source_name
 from esb.store.outbox.accounting import PROBED_MESSAGES, hour_of
-from esb.store.outbox.rows import unpack_values
+from esb.store.outbox.rows import IS_HELD, unpack_values
 from esb.store.outbox.transaction import Transaction
 
 BOOK: Final = "quality"
@@ -25,8 +25,8 @@ _COUNTS = f"""SELECT name, hour / 24, entry, sum(CASE book WHEN '{PROBED_MESSAGE
 WHERE hour >= ? AND (book = '{BOOK}' OR (book IN ('messages', '{PROBED_MESSAGES}') AND entry = 'accepted')
 OR (book = 'messages' AND entry IN ('split', 'made part', 'made route', 'made call', 'made event', 'made tap')))
 GROUP BY 1, 2, 3"""
-_HELD = """SELECT route, accepted_at, trace, source FROM message INDEXED BY message_held
-WHERE state IN ('quarantined', 'unmatched', 'dead') AND state = 'quarantined' AND accepted_at >= ?
+_HELD = f"""SELECT route, accepted_at, trace, source FROM message m INDEXED BY message_held
+WHERE {IS_HELD} AND state = 'quarantined' AND accepted_at >= ?
 ORDER BY id DESC LIMIT ?"""
 _MENDED = """SELECT route, accepted_at, source FROM message
 WHERE state NOT IN ('quarantined', 'dropped') AND accepted_at >= ?

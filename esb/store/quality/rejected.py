@@ -11,12 +11,12 @@ from msgspec import Struct
 
 from esb.config.contracts.waivers import broken_rules
 from esb.message.source_names import receiving_source
-from esb.store.outbox.rows import unpack_values
+from esb.store.outbox.rows import IS_HELD, unpack_values
 
 MAX_GROUPS: Final = 50
 IDS_PER_GROUP: Final = 5
 
-_IN = """FROM message INDEXED BY message_held WHERE state IN ('quarantined', 'unmatched', 'dead')
+_IN = f"""FROM message m INDEXED BY message_held WHERE {IS_HELD}
 AND state = 'quarantined' AND closed_at > :since AND closed_at <= :until"""
 _OF = "AND source_of(source, route) IN (SELECT value FROM json_each(:sources))"
 """Comes last in the query, so that it runs only on the rows that are left."""

@@ -90,6 +90,7 @@ MIGRATIONS: tuple[str | Callable[[sqlite3.Connection], None], ...] = (
     SCHEMA_FILE.with_name("search_indexes.sql").read_text(),
     SCHEMA_FILE.with_name("account_totals.sql").read_text(),
     SCHEMA_FILE.with_name("source_ids.sql").read_text(),
+    SCHEMA_FILE.with_name("state_indexes.sql").read_text(),
 )
 """MIGRATIONS[0] makes version 2 of version 1, and so on: SQL, or a function on the connection."""
 

@@ -139,6 +139,7 @@ def _build_database(new_file: Path, node: str) -> None:
     try:
         db.execute(f"PRAGMA page_size = {PAGE_BYTES}")
         db.execute("PRAGMA auto_vacuum = INCREMENTAL")
+        db.execute("PRAGMA synchronous = OFF")  # the file is fsynced once, before it gets its name
         migrations.create_schema(db, node)
         (mode,) = db.execute("PRAGMA journal_mode = WAL").fetchone()
     finally:
@@ -166,7 +167,7 @@ def check_header(file: Path) -> None:
 def configure(db: sqlite3.Connection, *, durable: bool) -> None:
     """Applies the settings of the writing connection and checks those of the file. Raises StoreError."""
     db.execute(f"PRAGMA synchronous = {'FULL' if durable else 'OFF'}")
-    db.execute("PRAGMA cache_size = -32000")
+    db.execute("PRAGMA cache_size = -8000")
     db.execute("PRAGMA temp_store = MEMORY")
     db.execute("PRAGMA secure_delete = FAST")
     db.execute(f"PRAGMA wal_autocheckpoint = {WAL_PAGES}")
