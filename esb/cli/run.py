@@ -50,7 +50,7 @@ log = logging.getLogger("esb")
 
 UNSIGNED_REASON = "the configuration on disk lacks signatures: esb plan, esb approve"
 
-SWITCH_INTERVAL_S = 0.0005
+SWITCH_INTERVAL_S = 0.0001
 """Seconds after which a busy thread gives way to a waiting one."""
 
 WORKER_END_GRACE_S = 5.0
