@@ -26,7 +26,7 @@ from esb.store.operator.message_queries import Journey, MessageRow
 from esb.store.outbox import aggregates, engine_queries, idempotency, ordering, step_requests
 from esb.store.outbox.accounting import AccountingCheck, Entry
 from esb.store.outbox.aggregates import AggregationCommit
-from esb.store.outbox.continuation import commit_progress
+from esb.store.outbox.continuation import commit_progress, draft_ahead
 from esb.store.outbox.engine_queries import RowSet
 from esb.store.outbox.replies import Senders
 from esb.store.outbox.rows import Draft, RowNumbers, draft_acceptance
@@ -420,7 +420,8 @@ class Store:
         """Commits one chunk of a message's planning as a whole; returns the deliveries that are due. Raises
         StoreError."""
         ready = await self._prepare_progress(progress)
-        return await self.write(lambda transaction: commit_progress(transaction, [ready]))
+        drafted = draft_ahead(ready, self._numbers, self.clock.now())
+        return await self.write(lambda transaction: commit_progress(transaction, [ready], drafted))
 
     async def _prepare_progress(self, progress: Progress) -> Progress:
         """Returns the progress with its large bodies written to files."""

@@ -70,8 +70,20 @@ def draft_parts(made: Sequence[NewMessage], parent: int, root: int | None, numbe
     return chunk
 
 
-def commit_progress(transaction: Transaction, changes: Sequence[Progress]) -> list[StoredDelivery]:
+def draft_ahead(progress: Progress, numbers: RowNumbers, now: float) -> dict[int, Draft]:
+    """The rows of a chunk by the row of its message, if the store can change nothing of its parts. They are built
+    before the transaction, because a split waits for the store's thread."""
+    message = progress.message
+    if message.made != "source" or not message.stage.startswith("split:") or progress.has_part_keys:
+        return {}
+    return {message.row: draft_parts(progress.made, message.row, None, numbers, now)}
+
+
+def commit_progress(
+    transaction: Transaction, changes: Sequence[Progress], drafted: dict[int, Draft] | None = None
+) -> list[StoredDelivery]:
     """Writes a chunk for each message: its new rows and its position, or neither. Returns the deliveries that are due.
+    Drafts are removed from `drafted`: a transaction that is repeated needs new ones.
 
     Raises StoreError when a message is at another position, so that no part is made twice.
     """
@@ -82,8 +94,15 @@ def commit_progress(transaction: Transaction, changes: Sequence[Progress]) -> li
     for row, state in transaction.db.execute(_ASKED, (_ids(remote),)) if remote else ():
         request_states.setdefault(row, []).append(state)
     chunks = [
-        _chunk(transaction, item, parents.get(item.message.row), request_states.get(item.message.row, []))
+        _chunk(
+            transaction,
+            item,
+            parents.get(row),
+            request_states.get(row, []),
+            drafted.pop(row, None) if drafted else None,
+        )
         for item in changes
+        for row in (item.message.row,)
     ]
     drafts = [chunk.draft for chunk in chunks]
     notes = idempotency.register_handovers(transaction, drafts)
@@ -99,7 +118,9 @@ def commit_progress(transaction: Transaction, changes: Sequence[Progress]) -> li
     return [row for draft in drafts for row in draft.rows]
 
 
-def _chunk(transaction: Transaction, progress: Progress, parent: Parent | None, before: list[str]) -> Chunk:
+def _chunk(
+    transaction: Transaction, progress: Progress, parent: Parent | None, before: list[str], draft: Draft | None
+) -> Chunk:
     """The rows that a message has made, and its state together with the deliveries that it had `before`."""
     message = progress.message
     if parent is None:
@@ -111,7 +132,7 @@ def _chunk(transaction: Transaction, progress: Progress, parent: Parent | None, 
         progress, before = _skip_planned(transaction.db, progress)
         # It makes its requests again, by another configuration; finished ones with a kept answer are not repeated.
         transaction.db.execute("DELETE FROM answer WHERE message = ? AND kept IS NULL", (message.row,))
-    draft = draft_parts(progress.made, message.row, parent.root, transaction.numbers, transaction.now)
+    draft = draft or draft_parts(progress.made, message.row, parent.root, transaction.numbers, transaction.now)
     left = sum(1 for name in before if name in WAITING_STATES) + (1 if progress.stage or progress.stays_open else 0)
     worst = gravest = max((END_SEVERITY[name] for name in before if name in END_SEVERITY), default=0)
     if progress.deliveries:
