@@ -34,6 +34,7 @@ HERE = Path(__file__).resolve().parent
 PYTHON = sys.executable
 ESB = str(Path(sys.executable).parent / "esb")
 WORKLOADS = str(HERE / "workloads.py")
+LATENCY_S = 10
 LIBRARIES = "aiohttp.web, aiosqlite, click, msgspec, pluggy, prometheus_client, tomli, uvloop"
 
 HTTP_TABLE = """
@@ -160,7 +161,7 @@ def wait_ready(folder: Path) -> float:
                 return time.perf_counter() - began
         except (OSError, aiohttp.ClientError):
             pass
-        time.sleep(0.01)
+        time.sleep(0.002)
     raise SystemExit(f"the bus is not ready:\n{(folder / 'log').read_text()}")
 
 
@@ -188,10 +189,11 @@ def part_b(runs: int, seconds: float) -> None:
             bus=lambda: http_run("bus", sink, seconds),
         )
         ours, other, bus = (median(found[name], "settled") for name in ("ours", "aiohttp", "bus"))
-        half = http_run("bus", sink, seconds, rate=max(bus / 2, 1))
+        half = [http_run("bus", sink, LATENCY_S, rate=max(bus / 2, 1)) for _ in range(runs)]
     print(f"(b) bare loop {ours:,.0f}/s, bare loop on aiohttp's client {other:,.0f}/s, bus {bus:,.0f}/s settled")
     print(f"    bus / bare loop {bus / ours:.2f} (bar 0.6), bus / aiohttp's {bus / other:.2f} (aim 1), aim 1,400/s")
-    print(f"    at half of that load p50 {half['p50']:.1f} ms, p99 {half['p99']:.1f} ms (bar 20 ms)")
+    p50, p99, each = median(half, "p50"), median(half, "p99"), ", ".join(f"{item['p99']:.0f}" for item in half)
+    print(f"    at half of that load p50 {p50:.1f} ms, p99 {p99:.1f} ms (bar 20 ms); p99 of each run: {each}")
 
 
 def part_c(backlog: int, count: int) -> None:
@@ -235,8 +237,6 @@ def import_libraries() -> dict[str, Any]:
 
 
 def part_d(runs: int) -> None:
-    for package in (esb, esb_plugins):  # as pip does when it installs; a checkout may have no bytecode
-        compileall.compile_dir(package.__path__[0], quiet=1)
     found = interleaved(runs, bus=first_start, floor=import_libraries)
     ready, floor = median(found["bus"], "seconds"), median(found["floor"], "seconds")
     print(
@@ -277,6 +277,8 @@ def main() -> None:
     given = options.parse_args()
     runs = 3 if given.quick else 5
     print(f"{os.cpu_count()} cores, Python {sys.version.split()[0]}")
+    for package in (esb, esb_plugins):  # as pip does when it installs; a checkout may have no bytecode
+        compileall.compile_dir(package.__path__[0], quiet=1)
     parts = given.only.split(",")
     if "a" in parts:
         part_a(runs, 20_000 if given.quick else 60_000)

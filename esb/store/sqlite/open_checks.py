@@ -23,8 +23,8 @@ DATABASE_NAME = "esb.db"
 PAGE_BYTES = 8192
 MAX_CHECK_BYTES = 1_000_000_000
 """A file up to this size is checked completely after an unclean end, before anything is accepted."""
-WAL_PAGES = 2000
-"""Pages in the WAL after which a commit copies them into the file (16 MB)."""
+WAL_PAGES = 1000
+"""Pages in the WAL after which a commit copies them into the file (8 MB). Senders wait for that."""
 MIN_SQLITE_VERSION = (3, 37, 0)
 NETWORK_FILE_SYSTEMS = re.compile(
     "nfs4?|cifs|smb[23]?|smbfs|ncpfs|afs|9p|(fuse[.])?(ceph|cephfs|glusterfs|sshfs|s3fs|rclone|davfs)"
