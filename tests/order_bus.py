@@ -89,5 +89,6 @@ def rewrite_in_version_11(file: Path) -> None:
         db.execute("PRAGMA journal_mode = WAL")
         db.execute("ATTACH ? AS new", (str(file),))
         for (table,) in db.execute("SELECT name FROM main.sqlite_schema WHERE type = 'table'").fetchall():
-            db.executescript(f"DELETE FROM main.{table}; INSERT INTO main.{table} SELECT * FROM new.{table}")
+            columns = ", ".join(row[1] for row in db.execute(f"PRAGMA main.table_info({table})"))
+            db.executescript(f"DELETE FROM main.{table}; INSERT INTO main.{table} SELECT {columns} FROM new.{table}")
     file.write_bytes(old.read_bytes())

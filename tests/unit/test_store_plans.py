@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from pathlib import Path
 from typing import Any
 
@@ -9,7 +10,7 @@ import pytest
 from store_makings import opened
 
 from esb.store import Store, retention
-from esb.store.operator import dead_letter_queries, message_queries
+from esb.store.operator import dead_letter_queries, message_queries, probe_messages
 from esb.store.outbox import (
     aggregates,
     continuation,
@@ -19,6 +20,7 @@ from esb.store.outbox import (
     lifecycle,
     ordering,
     part_keys,
+    replies,
     step_requests,
     transaction,
 )
@@ -47,6 +49,9 @@ QUERIES: dict[str, str] = {
     "the source ids of pruned messages": idempotency._END_OF_SOURCE_IDS,
     "the keys of pruned parts": part_keys._BEFORE_PRUNING,
     "the entries that get a reply": idempotency._REPLY,
+    "what a target got of a family": replies._CAME_TO,
+    "what was set aside of a family": replies._SET_ASIDE,
+    "the family of a probe": probe_messages._FAMILY,
     "a faulty file": faulty_files._READ,
     "a faulty file that changes": faulty_files._REWRITE,
     "who stands in a line": ordering._BEFORE,
@@ -74,8 +79,7 @@ QUERIES: dict[str, str] = {
 
 
 async def plan(store: Store, query: str) -> list[str]:
-    names = ("t", "after", "state", "key", "name", "value", "n", "now", "ids", "route", "before", "limit")
-    given: Any = dict.fromkeys(names) if ":" in query.replace("'", "") else (None,) * query.count("?")
+    given: Any = defaultdict(lambda: None) if ":" in query.replace("'", "") else (None,) * query.count("?")
     rows = await store.query(lambda db: db.execute(f"EXPLAIN QUERY PLAN {query}", given).fetchall())
     return [row[3] for row in rows]
 
@@ -86,7 +90,7 @@ async def test_no_question_of_the_hot_path_walks_through_a_table(tmp_path: Path,
         steps = await plan(store, QUERIES[name])
         tables = ("message", "delivery", "body", "ledger", "attempt")
         assert [step for step in steps if step.split(" USING ")[0] in {f"SCAN {table}" for table in tables}] == []
-        assert [step for step in steps if step in {"SCAN m", "SCAN p", "SCAN b", "SCAN l"}] == []
+        assert [step for step in steps if step in {"SCAN d", "SCAN m", "SCAN p", "SCAN b", "SCAN l"}] == []
         assert steps
 
 

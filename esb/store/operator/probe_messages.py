@@ -15,7 +15,7 @@ from esb.store.records import StoredDelivery
 
 _FAMILY = """WITH RECURSIVE family (id) AS (SELECT id FROM message WHERE uid = ?
 UNION ALL SELECT m.id FROM message m JOIN family f ON m.parent = f.id)
-SELECT m.id, m.state, m.stage FROM message m JOIN family f ON f.id = m.id ORDER BY m.id"""
+SELECT m.id, m.state, m.stage FROM family f CROSS JOIN message m ON m.id = f.id ORDER BY m.id"""
 
 
 class ProbeFamily(Struct, frozen=True, kw_only=True):

@@ -40,9 +40,9 @@ _HOW_MANY = f"""SELECT count(*) FROM message p JOIN message m ON m.parent = p.id
 AND m.made = 'part' AND m.state = 'quarantined' AND NOT {HAS_RECIPIENTS}"""
 _OLDEST = """SELECT min(at) FROM (
 SELECT m.accepted_at AS at FROM (SELECT message FROM delivery WHERE target = :t AND state = 'due' AND due IS NOT NULL
-ORDER BY due, id LIMIT 1) d JOIN message m ON m.id = d.message UNION ALL
+ORDER BY due, id LIMIT 1) head JOIN message m ON m.id = head.message UNION ALL
 SELECT m.accepted_at FROM (SELECT message FROM delivery WHERE target = :t AND state = 'due' AND attempts > 0
-ORDER BY id LIMIT 1) d JOIN message m ON m.id = d.message UNION ALL
+ORDER BY id LIMIT 1) head JOIN message m ON m.id = head.message UNION ALL
 SELECT (SELECT min(accepted_at) FROM held WHERE (state, route, target, fingerprint) = (g.state, g.route, g.target,
 g.fingerprint)) FROM held_group g WHERE g.state = 'parked' AND g.target = :t)"""
 

@@ -36,10 +36,10 @@ OR EXISTS (SELECT 1 FROM delivery WHERE message = down.id AND target = :target A
 AND ended_at IS NULL)
 LIMIT 1"""
 """Something is still to be planned, waits for other messages, or is on its way to the target."""
-_CAME_TO = f"""{_DOWN} SELECT d.state, min(d.error) FROM down JOIN delivery d ON d.message = down.id
+_CAME_TO = f"""{_DOWN} SELECT d.state, min(d.error) FROM down CROSS JOIN delivery d ON d.message = down.id
 WHERE d.target = :target AND d.nr < {FIRST_REQUEST_NR} GROUP BY d.state"""
 _SET_ASIDE = f"""{_DOWN} SELECT state, reason FROM down WHERE state IN ('quarantined', 'unmatched')
-AND (:route IS NULL OR route = :route OR NOT EXISTS (SELECT 1 FROM down JOIN delivery d ON d.message = down.id))
+AND (:route IS NULL OR route = :route OR NOT EXISTS (SELECT 1 FROM down CROSS JOIN delivery d ON d.message = down.id))
 LIMIT 1"""
 _END = """UPDATE delivery SET state = ?, due = NULL, attempts = attempts + 1, error = ?, ended_at = ? WHERE id = ?"""
 _HEARD = "UPDATE message SET open = open - 1, worst = max(worst, ?) WHERE id = ?"
