@@ -92,6 +92,8 @@ def search_messages(context: click.Context, /, file: Path | None, as_json: bool,
         print_line(f"! there are more messages: add --before {response['before']}", err=True)
     if response["incomplete"]:
         raise CommandError("the search ran out of time, and messages may be missing: add --since or --route", 1)
+    if not response["found"] and not as_json:
+        print_line("! no message found; values in a body are found only if the route names them in keys", err=True)
     print_next({"next": f"esb trace {response['found'][0]['id']}" if response["found"] else "esb messages"})
 
 
@@ -229,7 +231,7 @@ def _print_journey(item: Any) -> None:
         _print_delivery(row)
         print_sent(row)
     if item["parts"]:
-        print_line(f"split into parts: {' '.join(f'{state}={n}' for state, n in item['parts'].items())}")
+        print_line(f"stored parts: {' '.join(f'{state}={n}' for state, n in item['parts'].items())}")
     for child in item["handed"]:
         how = "request to" if child["made"] == "call" else "passed to"
         print_line(f"{child['accepted']}  {how} {child['route']}: {child['id']}  {child['state']}")

@@ -157,6 +157,13 @@ async def test_a_search_that_runs_out_of_time_says_so(tmp_path: Path, monkeypatc
     assert merge_values([{**response, "incomplete": False}, response])["incomplete"]
 
 
+async def test_a_search_without_a_hit_says_so(tmp_path: Path) -> None:
+    async with open_bus(tmp_path) as bus:
+        await send(bus, "1", "eil.csv")
+    assert "no message found; values in a body" in await command(tmp_path, "messages", "search", "Huber")
+    assert "no message found" not in await command(tmp_path, "messages", "search", "eil")
+
+
 async def test_wrong_criteria_are_refused_with_the_cause(tmp_path: Path) -> None:
     wrong = {"state": "ded", "target": "epr", "before": "x", "q": "x" * 501, "since": "yesterday"}
     async with open_bus(tmp_path) as bus:

@@ -261,6 +261,12 @@ def test_a_login_in_a_url_is_a_secret_in_the_table() -> None:
     assert not any("pass" in line for line in found), "another error of the same URL quotes it without its login"
 
 
+def test_keep_in_the_wrong_place_names_the_right_ones() -> None:
+    for source in ('{ file = "in", keep = "undelivered" }', '{ file = "in" }\nkeep = "undelivered"'):
+        found = errors(BEGIN + f'[target.x]\nfile = "out"\n[route.r]\nfrom = {source}\nto = ["x"]\n')
+        assert any('unknown key "keep"; it belongs to a source amqp, or to a split' in line for line in found), found
+
+
 def test_an_option_for_the_other_direction_is_told() -> None:
     found = flow('{ read = "json", indent = 2 }, { write = "xml", root = "a", types = {} }', warnings=True)
     assert [line[:21] for line in found if "W309" in line] == ["warning 11:24 W309 ro", "warning 11:67 W309 ro"], found

@@ -261,15 +261,19 @@ INSERT INTO paint VALUES (1);
 """
 
 
-async def test_a_store_is_brought_forward_step_by_step(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_store_is_brought_forward_step_by_step(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
     async with opened(tmp_path) as store:
         await accept(store, "erp")
+    assert "converted" not in caplog.text
     monkeypatch.setattr(
         migrations, "MIGRATIONS", (*STEPS, STEP, lambda db: db.execute("UPDATE message SET colour = 'red'"))
     )
     async with opened(tmp_path) as store:
         assert await store.message_state(rows_of(tmp_path, "SELECT uid FROM message")[0][0])
     assert rows_of(tmp_path, "SELECT colour FROM message") == [("red",)]
+    assert "esb.db is converted for this version of esb; older versions cannot open it" in caplog.text
     assert rows_of(tmp_path, "PRAGMA user_version") == [(len(STEPS) + 3,)]
 
 

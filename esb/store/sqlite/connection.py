@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import sqlite3
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -15,6 +16,7 @@ from esb.store.outbox.rows import RowNumbers
 from esb.store.sqlite import migrations
 from esb.store.sqlite.open_checks import as_store_error, check_header, check_integrity, configure, read_only_uri
 
+log = logging.getLogger("esb.store")
 T = TypeVar("T")
 
 RECOVERY_TIMEOUT_S = 5.0
@@ -66,7 +68,10 @@ class Connection:
     def _prepare(self, db: sqlite3.Connection) -> None:
         migrations.check_version(db, self._file)
         configure(db, durable=self._durable)
-        migrations.migrate(db)
+        if migrations.needs_migration(db):
+            log.warning("%s is converted for this version of esb; older versions cannot open it afterwards", self._file)
+            migrations.migrate(db)
+            log.info("the store is converted")
         if self._numbers is None:
             self._numbers = RowNumbers(*migrations.last_row_numbers(db))
         db.execute("PRAGMA busy_timeout = 0")
