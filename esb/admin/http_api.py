@@ -17,7 +17,6 @@ from typing import Any
 import msgspec
 from aiohttp import web
 from aiohttp.typedefs import Handler
-from prometheus_client import Counter
 
 from esb.admin.access import FIND_PRINCIPAL, SOCKET_OWNER, Principal, authorize, principal_of, require_role
 from esb.admin.addresses import Address, admin_addresses, format_address, short_socket_path
@@ -27,7 +26,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import ENDPOINTS, Endpoint
 from esb.admin.endpoints.openapi import openapi_document
 from esb.admin.logins import LoginCheck, Users
-from esb.admin.metrics import Metrics
+from esb.admin.metrics import FailedLogins, Metrics
 from esb.admin.page.site import add_pages
 from esb.admin.page.visit import Site
 from esb.admin.payload_audit import VIEW_ACTION, PayloadAudit
@@ -72,7 +71,7 @@ class AdminApi:
         self._set_access(bus.config, key, hosts, lambda: bus.config.users, metrics.failed_logins)
 
     def _set_access(
-        self, config: Config, key: str | None, hosts: frozenset[str], users: Users, failed: Counter
+        self, config: Config, key: str | None, hosts: frozenset[str], users: Users, failed: FailedLogins
     ) -> None:
         clock = SystemClock()
         self._name = config.bus.name
@@ -80,7 +79,7 @@ class AdminApi:
         self._audit = PayloadAudit(self._record_view, clock)
         self._sign_in = None
         if key is not None or hosts:
-            logins = LoginCheck(key, users, clock, failed.inc)
+            logins = LoginCheck(key, users, clock, failed.add)
             self._sign_in = SignIn(logins, clock, may_unmask=not hosts or bool(config.bus.unmask))
 
     def build_application(self) -> web.Application:

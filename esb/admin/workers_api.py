@@ -15,13 +15,13 @@ import aiohttp
 import msgspec
 from aiohttp import web
 from msgspec import Struct
-from prometheus_client import CollectorRegistry, generate_latest
 from yarl import URL
 
 from esb.admin.addresses import admin_addresses
 from esb.admin.backup import back_up_workers
 from esb.admin.cluster_query import SCOPE_HEADER
 from esb.admin.endpoints import ENDPOINTS, Endpoint
+from esb.admin.exposition import write_metrics
 from esb.admin.http_api import (
     USERS_PATH,
     VIEWS_PATH,
@@ -30,10 +30,11 @@ from esb.admin.http_api import (
     serve_application,
 )
 from esb.admin.merge_responses import AbsentMember, MemberResponse, merge_responses
-from esb.admin.metrics import SILENT_WORKER, count_failed_logins
+from esb.admin.metrics import FailedLogins
 from esb.admin.page.visit import Site
 from esb.admin.plan_process import PLAN_TIMEOUT_S
 from esb.admin.problem_responses import problem
+from esb.admin.status_gauges import SILENT_WORKER
 from esb.clock import SystemClock
 from esb.config.locations import copy_worker_snapshot
 from esb.config.model import Config, UserSpec
@@ -128,8 +129,7 @@ class WorkersClient:
         self.has_other_nodes = False
         self.data_folder: Path | None = None
         self.users: Mapping[str, UserSpec] = {}
-        self.registry = CollectorRegistry()
-        self.failed_logins = count_failed_logins(self.registry)
+        self.failed_logins = FailedLogins()
         self._changing = asyncio.Lock()
 
     async def request(self, method: str, path: str, body: bytes = b"", *, here: bool = False) -> tuple[int, Any]:
@@ -272,7 +272,7 @@ class WorkersApi(AdminApi):
         texts = {name: await self._client.request_worker(name, "GET", "/metrics") for name in self._client.sockets}
         body = merge_metrics(
             {name: str(text) if status == 200 else SILENT_WORKER for name, (status, text) in texts.items()}
-            | {"supervisor": generate_latest(self._client.registry).decode()}
+            | {"supervisor": write_metrics([self._client.failed_logins.metric]).decode()}
         )
         return web.Response(text=body, headers={"Content-Type": "text/plain; version=0.0.4; charset=utf-8"})
 

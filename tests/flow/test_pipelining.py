@@ -20,6 +20,7 @@ from esb_plugins.adapters.amqp.target import AmqpPublisher
 from nodes import until
 
 from esb import Delivery, Receipt, Rejected, Reply, Script
+from esb.admin.exposition import write_metrics
 from esb.admin.metrics import Metrics
 from esb.clock import VirtualClock
 from esb.errors import StoreError
@@ -275,8 +276,7 @@ async def outcomes_in_groups(folder: Path, size: int) -> tuple[list[Settlement],
             await until(lambda: outcomes.is_idle, pause=0)
             assert not any(row.exchange or bus.store.inflight.is_inflight("delivery", row.row) for row in rows[-50:])
             traffic = bus.traffic.recent()
-    samples = [sample for family in metrics._registry.collect() for sample in family.samples]
-    counted = sorted(repr(sample) for sample in samples if not sample.name.endswith("_created"))
+    counted = sorted(line for line in write_metrics(metrics.counted).splitlines() if b"_created" not in line)
     written = sorted((item for some in writes for item in some), key=lambda item: item.delivery.row)
     return written, traffic, counted, len(writes)
 

@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 from time import time
 
 from msgspec import Struct
-from prometheus_client.core import GaugeMetricFamily
 
 from esb.admin.alerts.figures import list_certificates
 from esb.admin.alerts.trends import latest_message_time
 from esb.admin.control_bus import ControlBus
+from esb.admin.exposition import Gauge
 from esb.admin.incidents import Status, is_paused_on_purpose
-from esb.redaction import printable
 from esb.store.operator.dead_letter_queries import count_held_deliveries
 from esb.store.operator.route_figures import read_oldest_open
 
@@ -35,57 +34,40 @@ async def read_details(control: ControlBus) -> Details:
     return Details(held, await asyncio.to_thread(list_certificates, control.config), oldest)
 
 
-class Scrape(Struct, frozen=True):
-    """The gauges of one scrape, as a collector of the Prometheus client."""
-
-    status: Status
-    details: Details
-
-    def collect(self) -> Iterator[GaugeMetricFamily]:
-        yield from _of_targets(self.status, self.details)
-        yield from _of_routes(self.status["routes"], self.details.oldest)
-        ends = (
-            ((item["file"],), datetime.fromisoformat(item["ends"]).timestamp()) for item in self.details.certificates
-        )
-        yield _gauge("esb_certificate_end_timestamp_seconds", "When a certificate ends", ["file"], ends)
-        incidents = (((item["subject"], item["condition"]), 1) for item in self.status.get("alerts", ()))
-        yield _gauge("esb_incident", "1 for each open incident of the alerts", ["subject", "condition"], incidents)
+def alarm_gauges(status: Status, details: Details) -> Iterator[Gauge]:
+    """The gauges of one scrape."""
+    yield from _of_targets(status, details)
+    yield from _of_routes(status["routes"], details.oldest)
+    ends = (((item["file"],), datetime.fromisoformat(item["ends"]).timestamp()) for item in details.certificates)
+    yield Gauge("esb_certificate_end_timestamp_seconds", "When a certificate ends", ["file"], ends)
+    incidents = (((item["subject"], item["condition"]), 1) for item in status.get("alerts", ()))
+    yield Gauge("esb_incident", "1 for each open incident of the alerts", ["subject", "condition"], incidents)
 
 
-def _of_targets(status: Status, details: Details) -> Iterator[GaugeMetricFamily]:
+def _of_targets(status: Status, details: Details) -> Iterator[Gauge]:
     targets = status["targets"]
     down = (
         ((item["name"],), bool(item.get("failing") or item.get("halt")) and not is_paused_on_purpose(item))
         for item in targets
     )
-    yield _gauge("esb_target_down", "1 while a target fails or gets nothing", ["target"], down)
+    yield Gauge("esb_target_down", "1 while a target fails or gets nothing", ["target"], down)
     paused = (((item["name"],), is_paused_on_purpose(item)) for item in targets)
-    yield _gauge("esb_target_paused", "1 while a target is paused on purpose", ["target"], paused)
+    yield Gauge("esb_target_paused", "1 while a target is paused on purpose", ["target"], paused)
     pairs = [(route["name"], target) for route in status["routes"] for target in route.get("to", ())]
     names = {item["name"] for item in targets}
     held = [((*pair, state), 0) for pair in pairs for state in ("dead", "parked") if pair[1] in names]
     held += [((route, target, state), count) for route, target, state, count in details.held]
-    yield _gauge("esb_held_deliveries", "Dead and parked deliveries", ["route", "target", "state"], held)
+    yield Gauge("esb_held_deliveries", "Dead and parked deliveries", ["route", "target", "state"], held)
 
 
-def _of_routes(routes: Sequence[Status], oldest: Mapping[str, float]) -> Iterator[GaugeMetricFamily]:
+def _of_routes(routes: Sequence[Status], oldest: Mapping[str, float]) -> Iterator[Gauge]:
     now = time()
     ages = (((item["name"],), max(now - oldest.get(item["name"], now), 0)) for item in routes)
-    yield _gauge("esb_route_oldest_seconds", "Age of the oldest open message of a route", ["route"], ages)
+    yield Gauge("esb_route_oldest_seconds", "Age of the oldest open message of a route", ["route"], ages)
     last = (((item["name"],), at) for item in routes if (at := latest_message_time(item, now)) is not None)
-    yield _gauge("esb_last_message_timestamp_seconds", "When a route had its last message", ["route"], last)
+    yield Gauge("esb_last_message_timestamp_seconds", "When a route had its last message", ["route"], last)
     overdue = (((item["name"],), bool(item.get("review_overdue"))) for item in routes)
-    yield _gauge("esb_review_overdue", "1 when the review of a route is overdue", ["route"], overdue)
+    yield Gauge("esb_review_overdue", "1 when the review of a route is overdue", ["route"], overdue)
     keys = ("owner", "contact", "runbook")
     contacts = (((item["name"], *(item.get(key, "") for key in keys)), 1) for item in routes)
-    yield _gauge("esb_route_info", "1, with the people who answer for a route", ["route", *keys], contacts)
-
-
-def _gauge(
-    name: str, about: str, labels: Sequence[str], samples: Iterable[tuple[tuple[str, ...], float]]
-) -> GaugeMetricFamily:
-    """Of samples with the same labels the last one counts."""
-    family = GaugeMetricFamily(name, about, labels=labels)
-    for values, number in dict(samples).items():
-        family.add_metric([printable(value) for value in values], float(number))
-    return family
+    yield Gauge("esb_route_info", "1, with the people who answer for a route", ["route", *keys], contacts)
