@@ -180,6 +180,12 @@ def settle(kind: str, folder: Path, port: int, sent: int) -> None:
         time.sleep(0.05)
 
 
+def half_load(sink: str, seconds: float) -> dict[str, Any]:
+    """The latency at half of the highest load. That is measured directly before: the speed of a machine varies."""
+    highest = http_run("bus", sink, seconds)["settled"]
+    return http_run("bus", sink, LATENCY_S, rate=max(highest / 2, 1))
+
+
 def part_b(runs: int, seconds: float) -> None:
     with nginx() as sink:
         found = interleaved(
@@ -189,7 +195,7 @@ def part_b(runs: int, seconds: float) -> None:
             bus=lambda: http_run("bus", sink, seconds),
         )
         ours, other, bus = (median(found[name], "settled") for name in ("ours", "aiohttp", "bus"))
-        half = [http_run("bus", sink, LATENCY_S, rate=max(bus / 2, 1)) for _ in range(runs)]
+        half = [half_load(sink, seconds) for _ in range(runs + 2)]
     print(f"(b) bare loop {ours:,.0f}/s, bare loop on aiohttp's client {other:,.0f}/s, bus {bus:,.0f}/s settled")
     print(f"    bus / bare loop {bus / ours:.2f} (bar 0.6), bus / aiohttp's {bus / other:.2f} (aim 1), aim 1,400/s")
     p50, p99, each = median(half, "p50"), median(half, "p99"), ", ".join(f"{item['p99']:.0f}" for item in half)
@@ -237,7 +243,7 @@ def import_libraries() -> dict[str, Any]:
 
 
 def part_d(runs: int) -> None:
-    found = interleaved(runs, bus=first_start, floor=import_libraries)
+    found = interleaved(3 * runs, bus=first_start, floor=import_libraries)
     ready, floor = median(found["bus"], "seconds"), median(found["floor"], "seconds")
     print(
         f"(d) idle {median(found['bus'], 'memory'):.0f} MB (bar 70); with bytecode, ready after {ready:.2f} s (bar 0.5)"

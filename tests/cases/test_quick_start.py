@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import json
+from importlib import import_module
 from pathlib import Path
 
 import aiohttp
@@ -15,16 +16,18 @@ from house_process import House
 from nodes import until
 from ports import free_port
 
+import esb
 from esb.admin.endpoints import ENDPOINTS
 from esb.admin.endpoints.endpoint import LateHandler
 from esb.admin.page.site import PAGES
+from esb.late_patterns import LatePattern
 from esb.plugin.registry import load_plugins
 
 LARGE_LIBRARIES = {
     "aio_pika", "aioftp", "aiormq", "aiosmtplib", "asyncpg", "asyncssh", "cryptography", "fastavro", "jinja2",
     "jsonschema_rs", "lxml", "opentelemetry", "re2", "rich", "tomlkit", "watchfiles", "xml", "yaml",
     "frozenlist._frozenlist",
-    "httptools", "pamqp", "tarfile",
+    "httptools", "pamqp", "prometheus_client", "smtplib", "statistics", "tarfile",
 }  # fmt: skip
 UNUSED_PARTS = {
     "esb.admin.page.overview", "esb.admin.replays", "esb.cli.supervisor", "esb.testing.harness",
@@ -111,3 +114,12 @@ def test_every_function_that_is_named_by_a_text_exists_and_takes_its_arguments()
         assert inspect.iscoroutinefunction(handler) and inspect.signature(handler).bind("control", "request")
     for view in (page.view.resolve() for page in PAGES):
         assert inspect.iscoroutinefunction(view) and inspect.signature(view).bind("visit")
+
+
+def test_every_late_pattern_compiles() -> None:
+    root = Path(esb.__file__).parents[1]
+    files = [path for path in (root / "esb").rglob("*.py") if "import compile_late" in path.read_text()]
+    modules = [import_module(".".join(path.relative_to(root).with_suffix("").parts)) for path in files]
+    patterns = [item for module in modules for item in vars(module).values() if isinstance(item, LatePattern)]
+    assert len(patterns) > len(files) > 0
+    assert all(item.groups >= 0 for item in patterns)

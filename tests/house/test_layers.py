@@ -14,7 +14,7 @@ import pytest
 ROOT = Path(__file__).resolve().parents[2]
 
 LAYERS = (
-    "errors clock redaction",
+    "errors clock late_patterns redaction",
     "message expressions",
     "plugin",
     "network",

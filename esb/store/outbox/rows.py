@@ -12,6 +12,7 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 from msgspec import Struct
 
+from esb.late_patterns import compile_late
 from esb.plugin.remote_steps import ROUTE_PREFIX, Answer
 from esb.store.outbox.file_names import fold_text, received_name
 from esb.store.records import (
@@ -284,8 +285,8 @@ def unpack_values(packed: bytes | None) -> dict[str, Any]:
     return {} if packed is None else _unpack(packed)
 
 
-_RULE = re.compile(r"(?:; it is .*)?(?: \(and \d+ more\))?$", re.DOTALL)
-_VARIES = re.compile(r"\"[^\"]*\"|'[^']*'|[0-9a-f]{8}-[0-9a-f-]{27}|(?<!status )(?<!\d)\d+")
+_RULE = compile_late(r"(?:; it is .*)?(?: \(and \d+ more\))?$", re.DOTALL)
+_VARIES = compile_late(r"\"[^\"]*\"|'[^']*'|[0-9a-f]{8}-[0-9a-f-]{27}|(?<!status )(?<!\d)\d+")
 
 
 def fingerprint(reason: str, cause: str = "") -> str:
