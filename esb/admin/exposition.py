@@ -38,7 +38,7 @@ def write_metrics(metrics: Iterable[Gauge | Counted]) -> bytes:
     """The text of a scrape."""
     from prometheus_client import generate_latest
 
-    return generate_latest(_Collector(metrics))  # type: ignore[arg-type]
+    return generate_latest(_Collector(metrics))
 
 
 class _Collector(Struct, frozen=True):

@@ -54,7 +54,7 @@ class Durations:
         self.sum += sum(durations)
 
 
-S = TypeVar("S", Count, Durations)
+S = TypeVar("S", bound=Count | Durations)
 
 
 class Series(defaultdict[tuple[str, ...], S]):

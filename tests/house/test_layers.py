@@ -14,7 +14,7 @@ import pytest
 ROOT = Path(__file__).resolve().parents[2]
 
 LAYERS = (
-    "errors clock late_patterns redaction",
+    "errors clock redaction late_patterns",
     "message expressions",
     "plugin",
     "network",
