@@ -231,7 +231,7 @@ def _print_journey(item: Any) -> None:
         _print_delivery(row)
         print_sent(row)
     if item["parts"]:
-        print_line(f"stored parts: {' '.join(f'{state}={n}' for state, n in item['parts'].items())}")
+        print_line(f"split into parts: {' '.join(f'{state}={n}' for state, n in item['parts'].items())}")
     for child in item["handed"]:
         how = "request to" if child["made"] == "call" else "passed to"
         print_line(f"{child['accepted']}  {how} {child['route']}: {child['id']}  {child['state']}")

@@ -27,7 +27,7 @@ LARGE_LIBRARIES = {
     "aio_pika", "aioftp", "aiormq", "aiosmtplib", "asyncpg", "asyncssh", "cryptography", "fastavro", "jinja2",
     "jsonschema_rs", "lxml", "opentelemetry", "re2", "rich", "tomlkit", "watchfiles", "xml", "yaml",
     "frozenlist._frozenlist",
-    "httptools", "pamqp", "prometheus_client", "smtplib", "statistics", "tarfile",
+    "httptools", "pamqp", "prometheus_client", "tarfile",
 }  # fmt: skip
 UNUSED_PARTS = {
     "esb.admin.page.overview", "esb.admin.replays", "esb.cli.supervisor", "esb.testing.harness",

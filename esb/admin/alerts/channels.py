@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+import smtplib
 import ssl
 from collections.abc import Mapping
 from contextlib import closing, suppress
@@ -79,8 +80,6 @@ def _mail_of(item: Notification, channel: Channel, now: float) -> EmailMessage:
 def _send_mail(mail: EmailMessage, channel: Channel, password: str | None, tls: ssl.SSLContext) -> None:
     """Uses the standard library, so that alerts need no extra. It is enough that one recipient is accepted: a second
     attempt would repeat the mail for the others."""
-    import smtplib
-
     server = urlsplit(channel.smtp or "")
     host, is_implicit = server.hostname or "", server.scheme == "smtps"
     if is_implicit:
@@ -101,8 +100,6 @@ def _send_mail(mail: EmailMessage, channel: Channel, password: str | None, tls: 
 
 
 def _describe_failure(error: Exception, channel: Channel) -> str:
-    import smtplib
-
     match error:
         case EsbError():
             return describe(error)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime, tzinfo
+from statistics import median
 from typing import Any, Final
 
 from msgspec import Struct
@@ -245,8 +246,6 @@ def _check_volume(alert: Alert, route: Status, counts: Mapping[str, int], seen: 
     if last not in known or len(usual_counts) < MIN_WEEKS or seen.is_partial or route["paused"]:
         yield Undecided(subject, "few")
         return
-    from statistics import median
-
     count, usual = known[last], median(usual_counts)
     if max(count, usual) < spec.minimum:
         yield from () if count > usual else (Undecided(subject, "few"),)

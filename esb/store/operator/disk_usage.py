@@ -6,6 +6,7 @@ import shutil
 import sqlite3
 from collections.abc import Sequence
 from pathlib import Path
+from statistics import linear_regression
 from typing import Final
 
 import msgspec
@@ -56,8 +57,6 @@ def forecast(samples: Sequence[DiskSample]) -> DiskForecast:
     """The trends by least squares. Other programs that fill the disk count too."""
     if samples[-1].at - samples[0].at < MIN_HISTORY_S:
         return DiskForecast(samples)
-    from statistics import linear_regression
-
     days = [(item.at - samples[0].at) / DAY_S for item in samples]
     growth = linear_regression(days, [item.used for item in samples]).slope
     return DiskForecast(samples, growth, linear_regression(days, [-item.free for item in samples]).slope)

@@ -93,17 +93,11 @@ def commit_progress(
     remote = [progress.message.row for progress in changes if progress.message.stage.startswith("remote:")]
     for row, state in transaction.db.execute(_ASKED, (_ids(remote),)) if remote else ():
         request_states.setdefault(row, []).append(state)
-    chunks = [
-        _chunk(
-            transaction,
-            item,
-            parents.get(row),
-            request_states.get(row, []),
-            drafted.pop(row, None) if drafted else None,
-        )
-        for item in changes
-        for row in (item.message.row,)
-    ]
+    chunks = []
+    for item in changes:
+        row = item.message.row
+        draft = drafted.pop(row, None) if drafted else None
+        chunks.append(_chunk(transaction, item, parents.get(row), request_states.get(row, []), draft))
     drafts = [chunk.draft for chunk in chunks]
     notes = idempotency.register_handovers(transaction, drafts)
     ordering.assign_places(transaction.db, drafts)
