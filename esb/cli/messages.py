@@ -93,7 +93,8 @@ def search_messages(context: click.Context, /, file: Path | None, as_json: bool,
     if response["incomplete"]:
         raise CommandError("the search ran out of time, and messages may be missing: add --since or --route", 1)
     if not response["found"] and not as_json:
-        print_line("! no message found; values in a body are found only if the route names them in keys", err=True)
+        hint = "; values in a body are found only if the route names them in keys" if criteria["q"] else ""
+        print_line(f"! no message found{hint}", err=True)
     print_next({"next": f"esb trace {response['found'][0]['id']}" if response["found"] else "esb messages"})
 
 
