@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext, suppress
+from functools import partial
 from typing import Any
 from unittest.mock import AsyncMock
 
@@ -17,6 +18,7 @@ from esb.cluster.rabbitmq.connect import Server
 from esb.cluster.rabbitmq.consumers import Consumers
 from esb.cluster.rabbitmq.control_channel import RabbitMQControlChannel
 from esb.cluster.rabbitmq.exclusive_locks import ExclusiveLocks
+from esb.cluster.rabbitmq.permanent_locks import PermanentLocks
 from esb.cluster.rabbitmq.topology import Topology
 
 SERVER = Server(hosts=[("127.0.0.1", 1)], heartbeat=10)
@@ -144,3 +146,11 @@ async def test_a_cancellation_that_aio_pika_swallows_reaches_the_loop_that_calle
     running.cancel()
     assert done
     assert running.cancelled()
+
+
+@pytest.mark.parametrize("ask", [PermanentLocks.is_held, partial(PermanentLocks.acquire, holder="a")])
+async def test_a_channel_that_closes_while_it_opens_is_a_lost_connection(ask: Callable[..., Awaitable[Any]]) -> None:
+    locks = PermanentLocks()
+    locks.on_connected(AsyncMock(channel=AsyncMock(side_effect=Exception)))
+    with pytest.raises(ConnectionError, match="closed while it was opened"):
+        await ask(locks, "lock")

@@ -26,6 +26,7 @@ from esb.cluster.rabbitmq.connect import (
     Server,
     is_blocked,
     is_cancelled,
+    open_channel,
     open_connection,
     raise_if_cancelled,
 )
@@ -263,7 +264,7 @@ class RabbitMQBroker:
             await self._lock_node_name()
         # This channel is opened before the queues are checked: the check publishes a frame, and a broker short of
         # memory reads nothing more from this connection after its first frame.
-        self._publisher = await publishing.channel(publisher_confirms=True, on_return_raises=True)
+        self._publisher = await open_channel(publishing, publisher_confirms=True, on_return_raises=True)
         await self._queues.on_connected(publishing, consuming)
         self._consumers.on_connected(consuming)
         self._up.set()

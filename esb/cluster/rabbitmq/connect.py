@@ -13,6 +13,7 @@ import asyncio
 import ssl
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from typing import Any
 
 import aio_pika
 import aiormq
@@ -104,6 +105,17 @@ async def check_host(server: Server, number: int) -> str:
     except (*CONNECTION_ERRORS, TimeoutError) as error:
         return describe(error).replace(server.password, "***")
     return ""
+
+
+async def open_channel(connection: AbstractConnection, **options: Any) -> AbstractChannel:
+    """Opens a channel. Raises one of CONNECTION_ERRORS, also where aiormq raises a bare Exception: it does so when the
+    channel is closed meanwhile, as by a cancellation of this task."""
+    try:
+        return await connection.channel(**options)
+    except Exception as error:
+        if type(error) is not Exception:
+            raise
+        raise ConnectionError("the channel was closed while it was opened") from error
 
 
 def raise_if_cancelled() -> None:

@@ -11,7 +11,13 @@ from typing import Any
 import aiormq
 from aio_pika.abc import AbstractChannel, AbstractConnection, AbstractIncomingMessage
 
-from esb.cluster.rabbitmq.connect import CONNECT_TIMEOUT_S, CONNECTION_ERRORS, is_cancelled, keeping_cancellation
+from esb.cluster.rabbitmq.connect import (
+    CONNECT_TIMEOUT_S,
+    CONNECTION_ERRORS,
+    is_cancelled,
+    keeping_cancellation,
+    open_channel,
+)
 from esb.cluster.rabbitmq.interfaces import FrameHandler, ReceivedFrame
 from esb.errors import describe
 
@@ -172,7 +178,7 @@ class Consumers:
         by the broker affects this queue alone."""
         if not consumer.is_open:
             assert self._connection is not None
-            consumer.channel = await self._connection.channel(publisher_confirms=False)
+            consumer.channel = await open_channel(self._connection, publisher_confirms=False)
             consumer.generation += 1
         channel, generation = consumer.channel, consumer.generation
         assert channel is not None

@@ -23,6 +23,7 @@ from esb.cluster.rabbitmq.connect import (
     Server,
     is_blocked,
     is_cancelled,
+    open_channel,
     open_connection,
     raise_if_cancelled,
     watch_consumer,
@@ -156,7 +157,7 @@ class RabbitMQControlChannel:
         self._host += 1
         self._connection = await open_connection(self._server, self._host, f"esb {self._name}")
         self._connection.close_callbacks.add(lambda *_: self._lost.set())
-        channel = await self._connection.channel(publisher_confirms=False)
+        channel = await open_channel(self._connection, publisher_confirms=False)
         await watch_consumer(channel, self._lost.set)
         await channel.set_qos(prefetch_count=PREFETCH_MESSAGES, timeout=CONNECT_TIMEOUT_S)
         exchange = await channel.declare_exchange(

@@ -12,7 +12,7 @@ from contextlib import suppress
 import aiormq
 from aio_pika.abc import AbstractConnection
 
-from esb.cluster.rabbitmq.connect import CONNECT_TIMEOUT_S, CONNECTION_ERRORS, keeping_cancellation
+from esb.cluster.rabbitmq.connect import CONNECT_TIMEOUT_S, CONNECTION_ERRORS, keeping_cancellation, open_channel
 
 
 class ExclusiveLocks:
@@ -63,7 +63,7 @@ class ExclusiveLocks:
         """Tries to get a lock. Returns whether this node holds it now."""
         async with self._changing:
             assert self._connection is not None
-            channel = await self._connection.channel()
+            channel = await open_channel(self._connection)
             try:
                 await channel.declare_queue(name, exclusive=True, timeout=CONNECT_TIMEOUT_S)
             except aiormq.exceptions.ChannelLockedResource:
@@ -78,7 +78,7 @@ class ExclusiveLocks:
                 return
             with keeping_cancellation(), suppress(*CONNECTION_ERRORS, TimeoutError):
                 async with asyncio.timeout(CONNECT_TIMEOUT_S):
-                    channel = await self._connection.channel()
+                    channel = await open_channel(self._connection)
                     await channel.queue_delete(name)
                     self._held.discard(name)
                     await channel.close()

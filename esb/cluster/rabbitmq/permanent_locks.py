@@ -13,7 +13,7 @@ import aio_pika
 import aiormq
 from aio_pika.abc import AbstractChannel, AbstractConnection
 
-from esb.cluster.rabbitmq.connect import CONNECT_TIMEOUT_S, raise_if_cancelled
+from esb.cluster.rabbitmq.connect import CONNECT_TIMEOUT_S, open_channel, raise_if_cancelled
 
 _HOLDER = re.compile(r"but current is (?:the value )?'([^']*)'")
 
@@ -63,6 +63,6 @@ class PermanentLocks:
         if self._connection is None:
             raise ConnectionError("not connected")
         if self._channel is None or self._channel.is_closed:
-            self._channel = await self._connection.channel()
+            self._channel = await open_channel(self._connection)
             raise_if_cancelled()
         return self._channel

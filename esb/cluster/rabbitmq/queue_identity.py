@@ -14,7 +14,7 @@ import aio_pika
 import aiormq
 from aio_pika.abc import AbstractChannel, AbstractConnection, AbstractExchange
 
-from esb.cluster.rabbitmq.connect import CONNECT_TIMEOUT_S, is_blocked
+from esb.cluster.rabbitmq.connect import CONNECT_TIMEOUT_S, is_blocked, open_channel
 from esb.cluster.rabbitmq.topology import Topology
 from esb.cluster.rabbitmq.wire_format import DELIVERIES, RECEIPTS, encode_deliveries, encode_receipts
 
@@ -37,7 +37,7 @@ class QueueIdentity:
         """Declares the exchange. Every queue is checked again."""
         self._checked.clear()
         self._connection = connection
-        channel = await connection.channel(publisher_confirms=True, on_return_raises=True)
+        channel = await open_channel(connection, publisher_confirms=True, on_return_raises=True)
         self._exchange = await channel.declare_exchange(
             self._topology.identity_exchange, aio_pika.ExchangeType.DIRECT, durable=True, timeout=CONNECT_TIMEOUT_S
         )

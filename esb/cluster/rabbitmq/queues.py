@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 import aiormq
 from aio_pika.abc import AbstractChannel, AbstractConnection
 
-from esb.cluster.rabbitmq.connect import CONNECT_TIMEOUT_S
+from esb.cluster.rabbitmq.connect import CONNECT_TIMEOUT_S, open_channel
 from esb.cluster.rabbitmq.consumers import Consumers
 from esb.cluster.rabbitmq.interfaces import LostQueuesHandler
 from esb.cluster.rabbitmq.queue_identity import QueueIdentity
@@ -154,7 +154,7 @@ class DeclaredQueues:
         """The channel for checks. A refusal closes the channel, so that the next call opens another."""
         if self._channel is None or self._channel.is_closed:
             assert self._connection is not None
-            self._channel = await self._connection.channel()
+            self._channel = await open_channel(self._connection)
         return self._channel
 
     async def _declare(self, queue: str) -> None:

@@ -19,6 +19,7 @@ from esb.cluster.rabbitmq.connect import (
     CONNECTION_ERRORS,
     Server,
     is_cancelled,
+    open_channel,
     open_connection,
     raise_if_cancelled,
     watch_consumer,
@@ -229,7 +230,7 @@ async def _open_channel(server: Server, number: int, name: str) -> AsyncIterator
     try:
         connection = await open_connection(server, number, name)
         try:
-            channel = await connection.channel(publisher_confirms=True)
+            channel = await open_channel(connection, publisher_confirms=True)
             raise_if_cancelled()
             yield channel
         finally:
