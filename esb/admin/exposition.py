@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any, Literal
 from msgspec import Struct
 
 from esb.admin.metric_series import BUCKETS_S, Series
-from esb.redaction import printable
 
 if TYPE_CHECKING:
     from prometheus_client.core import Metric
@@ -59,8 +58,7 @@ Sample = tuple[str, dict[str, str], float]
 
 
 def _gauge_samples(gauge: Gauge) -> Iterator[Sample]:
-    samples = {tuple(map(printable, values)): number for values, number in gauge.samples}
-    for values, number in samples.items():
+    for values, number in dict(gauge.samples).items():
         yield "", dict(zip(gauge.labels, values, strict=True)), float(number)
 
 

@@ -9,6 +9,7 @@ from typing import Final
 
 from esb.admin.exposition import Gauge
 from esb.admin.incidents import Status, find_incidents
+from esb.redaction import printable
 
 _PROBLEM_HELP: Final = "1 for each component with a problem, as in esb status"
 SILENT_WORKER = f'# HELP esb_problem {_PROBLEM_HELP}\n# TYPE esb_problem gauge\nesb_problem{{component="worker"}} 1.0\n'
@@ -50,7 +51,9 @@ def _of_routes(routes: Sequence[Status], held: Sequence[Status]) -> Iterator[Gau
     for kind, (name, about) in _HELD.items():
         yield Gauge(name, about, ["route"], [((route,), item.get(kind, 0)) for route, item in counts.items()])
     yield _by_name("esb_open_messages", "Messages with open deliveries", "route", routes, "open")
-    repaired = [((item["name"], field), n) for item in routes for field, n in item.get("repaired", {}).items()]
+    repaired = [
+        ((item["name"], printable(field)), n) for item in routes for field, n in item.get("repaired", {}).items()
+    ]
     yield Gauge("esb_repaired", "Messages with a repaired field", ["route", "field"], repaired)
 
 
@@ -61,7 +64,7 @@ def _of_bus(status: Status) -> Iterator[Gauge]:
         ("esb_queues_gone", "Queues that were deleted at the broker since the start", "queues_gone"),
     ):
         yield Gauge(name, about, [], [((), status[key])])
-    problems = [((item.component,), 1) for item in find_incidents(status) if item.severity != "paused"]
+    problems = [((printable(item.component),), 1) for item in find_incidents(status) if item.severity != "paused"]
     yield Gauge("esb_problem", _PROBLEM_HELP, ["component"], problems)
     subscriptions, connections = status.get("subscriptions", ()), status.get("connections", ())
     yield _by_name("esb_subscription_lag", "Unread events of a subscription", "subscription", subscriptions, "lag")

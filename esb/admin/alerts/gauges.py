@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from time import time
 
@@ -14,6 +14,7 @@ from esb.admin.alerts.trends import latest_message_time
 from esb.admin.control_bus import ControlBus
 from esb.admin.exposition import Gauge
 from esb.admin.incidents import Status, is_paused_on_purpose
+from esb.redaction import printable
 from esb.store.operator.dead_letter_queries import count_held_deliveries
 from esb.store.operator.route_figures import read_oldest_open
 
@@ -39,9 +40,9 @@ def alarm_gauges(status: Status, details: Details) -> Iterator[Gauge]:
     yield from _of_targets(status, details)
     yield from _of_routes(status["routes"], details.oldest)
     ends = (((item["file"],), datetime.fromisoformat(item["ends"]).timestamp()) for item in details.certificates)
-    yield Gauge("esb_certificate_end_timestamp_seconds", "When a certificate ends", ["file"], ends)
+    yield _gauge("esb_certificate_end_timestamp_seconds", "When a certificate ends", ["file"], ends)
     incidents = (((item["subject"], item["condition"]), 1) for item in status.get("alerts", ()))
-    yield Gauge("esb_incident", "1 for each open incident of the alerts", ["subject", "condition"], incidents)
+    yield _gauge("esb_incident", "1 for each open incident of the alerts", ["subject", "condition"], incidents)
 
 
 def _of_targets(status: Status, details: Details) -> Iterator[Gauge]:
@@ -50,24 +51,28 @@ def _of_targets(status: Status, details: Details) -> Iterator[Gauge]:
         ((item["name"],), bool(item.get("failing") or item.get("halt")) and not is_paused_on_purpose(item))
         for item in targets
     )
-    yield Gauge("esb_target_down", "1 while a target fails or gets nothing", ["target"], down)
+    yield _gauge("esb_target_down", "1 while a target fails or gets nothing", ["target"], down)
     paused = (((item["name"],), is_paused_on_purpose(item)) for item in targets)
-    yield Gauge("esb_target_paused", "1 while a target is paused on purpose", ["target"], paused)
+    yield _gauge("esb_target_paused", "1 while a target is paused on purpose", ["target"], paused)
     pairs = [(route["name"], target) for route in status["routes"] for target in route.get("to", ())]
     names = {item["name"] for item in targets}
     held = [((*pair, state), 0) for pair in pairs for state in ("dead", "parked") if pair[1] in names]
     held += [((route, target, state), count) for route, target, state, count in details.held]
-    yield Gauge("esb_held_deliveries", "Dead and parked deliveries", ["route", "target", "state"], held)
+    yield _gauge("esb_held_deliveries", "Dead and parked deliveries", ["route", "target", "state"], held)
 
 
 def _of_routes(routes: Sequence[Status], oldest: Mapping[str, float]) -> Iterator[Gauge]:
     now = time()
     ages = (((item["name"],), max(now - oldest.get(item["name"], now), 0)) for item in routes)
-    yield Gauge("esb_route_oldest_seconds", "Age of the oldest open message of a route", ["route"], ages)
+    yield _gauge("esb_route_oldest_seconds", "Age of the oldest open message of a route", ["route"], ages)
     last = (((item["name"],), at) for item in routes if (at := latest_message_time(item, now)) is not None)
-    yield Gauge("esb_last_message_timestamp_seconds", "When a route had its last message", ["route"], last)
+    yield _gauge("esb_last_message_timestamp_seconds", "When a route had its last message", ["route"], last)
     overdue = (((item["name"],), bool(item.get("review_overdue"))) for item in routes)
-    yield Gauge("esb_review_overdue", "1 when the review of a route is overdue", ["route"], overdue)
+    yield _gauge("esb_review_overdue", "1 when the review of a route is overdue", ["route"], overdue)
     keys = ("owner", "contact", "runbook")
     contacts = (((item["name"], *(item.get(key, "") for key in keys)), 1) for item in routes)
-    yield Gauge("esb_route_info", "1, with the people who answer for a route", ["route", *keys], contacts)
+    yield _gauge("esb_route_info", "1, with the people who answer for a route", ["route", *keys], contacts)
+
+
+def _gauge(name: str, about: str, labels: Sequence[str], samples: Iterable[tuple[tuple[str, ...], float]]) -> Gauge:
+    return Gauge(name, about, labels, [(tuple(map(printable, values)), number) for values, number in samples])
