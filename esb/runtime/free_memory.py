@@ -9,7 +9,7 @@ import mmap
 from pathlib import Path
 from typing import Final
 
-MIN_RESIDENT_BYTES: Final = 75_000_000
+MIN_RESIDENT_BYTES: Final = 64_000_000
 """A smaller process has little to return."""
 
 

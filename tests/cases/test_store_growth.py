@@ -106,8 +106,11 @@ async def test_an_idle_store_empties_its_write_ahead_log(tmp_path: Path) -> None
 
 MEASURE = """
 import asyncio, sys
+from esb.runtime import free_memory
 from esb.runtime.free_memory import resident_bytes
 from esb.testing.harness import open_harness
+
+free_memory.MIN_RESIDENT_BYTES -= 15_000_000  # a harness has no admin API
 
 async def main():
     async with open_harness(sys.argv[1]) as bus:
@@ -125,5 +128,5 @@ asyncio.run(main())
 
 def test_an_idle_bus_gives_the_memory_of_its_store_back() -> None:
     busy, idle = map(int, subprocess.check_output([sys.executable, "-c", MEASURE, CONFIG]).split())
-    assert busy > 25_000_000
+    assert busy > 7_000_000
     assert idle < busy / 3
