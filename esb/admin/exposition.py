@@ -47,8 +47,11 @@ class _Collector(Struct, frozen=True):
         from prometheus_client.core import Metric
 
         for item in self.metrics:
-            family = Metric(item.name, item.about, "gauge" if isinstance(item, Gauge) else item.kind)
-            for suffix, labels, number in _gauge_samples(item) if isinstance(item, Gauge) else _counted_samples(item):
+            if isinstance(item, Gauge):
+                family, samples = Metric(item.name, item.about, "gauge"), _gauge_samples(item)
+            else:
+                family, samples = Metric(item.name, item.about, item.kind), _counted_samples(item)
+            for suffix, labels, number in samples:
                 family.add_sample(item.name + suffix, labels, number)
             yield family
 

@@ -91,23 +91,21 @@ async def serve_streams(
     """A server for the peer of any other protocol. Yields its `HOST:PORT` on the loopback, and calls `serve` for each
     connection. The connection is closed when `serve` returns, when the client has gone, and after the block."""
     writers: dict[asyncio.Task[None], asyncio.StreamWriter] = {}
-    has_ended = False
 
     async def serve_one(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with closing(writer), suppress(OSError, EOFError):
             await serve(reader, writer)
 
     def on_open(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        if has_ended:  # it was accepted just before the end of the block
-            writer.close()
-        else:
+        if server.is_serving():
             writers[asyncio.create_task(serve_one(reader, writer))] = writer
+        else:  # it was accepted just before the end of the block
+            writer.close()
 
     server = await asyncio.start_server(on_open, LOOPBACK, 0)
     try:
         yield f"{LOOPBACK}:{server.sockets[0].getsockname()[1]}"
     finally:
-        has_ended = True
         server.close()
         for task, writer in writers.items():
             task.cancel()

@@ -113,8 +113,7 @@ class AccountingEntries:
 
 def add_pruned_probe(entries: AccountingEntries, book: str, name: str, hour: int, state: str, n: int = 1) -> None:
     """Counts a pruned probe message, so that the figures go on leaving it out."""
-    key = (book, name, hour, state)
-    entries.sums[key] = entries.sums.get(key, 0) + n
+    entries.add((book, name, hour, state), n)
 
 
 class AccountSums(Struct, frozen=True):

@@ -61,7 +61,7 @@ def add_counts(transaction: Transaction, counts: Mapping[tuple[str, str], int]) 
     """Adds duplicates and refusals to the current hour."""
     for (route, entry), n in counts.items():
         key = (BOOK, route, hour_of(transaction.now), entry)
-        transaction.entries.sums[key] = transaction.entries.sums.get(key, 0) + n
+        transaction.entries.add(key, n)
 
 
 def read_days(db: sqlite3.Connection, since: float) -> list[DayFigures]:
