@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import itertools
+import subprocess
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -11,10 +14,11 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from esb_plugins.adapters.command import STEP, TARGET
+from esb_plugins.adapters.command import STEP, TARGET, process
 from plugin_context import FakeServices, eventually, make_context, options_of
 
 from esb import Delivery, DeliveryError, MaybeSent, OptionError, Rejected, Throttled, Unauthorized, Unavailable
+from esb.plugin.blocking_adapter import BlockingTarget
 
 SH = ("/bin/sh", "-c")
 
@@ -83,10 +87,10 @@ async def test_a_signal_leaves_the_outcome_unknown_and_a_code_may_mean_delivered
         await deliver(tmp_path, run=["/no/such/program"])
 
 
-def is_alive(process: int) -> bool:
+def is_alive(pid: int) -> bool:
     """Whether it runs; what only waits to be fetched does not."""
     try:
-        return Path(f"/proc/{process}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
     except (FileNotFoundError, ProcessLookupError):
         return False
 
@@ -110,6 +114,51 @@ async def test_what_is_ended_is_ended_with_all_that_it_started(
         await deliver(tmp_path, run=[*SH, script], **options)
     assert (raised.value.code, raised.value.evidence) == (code, b"said")
     await eventually(lambda: not is_alive(int(note.read_text())))
+
+
+class Cancellation(BaseException):
+    @classmethod
+    def at_line(cls, number: int) -> Any:
+        """A trace function that raises it at the line with this number, as the bus may do in a thread."""
+        lines = itertools.count()
+
+        def trace(frame: Any, event: str, _: Any) -> Any:
+            if event == "line" and frame.f_code.co_name != "__del__" and next(lines) == number:
+                raise cls
+            return trace if frame.f_globals["__name__"] in (process.__name__, "subprocess") else None
+
+        return trace
+
+
+async def test_a_cancellation_at_any_line_leaves_no_program_and_no_pipe(monkeypatch: pytest.MonkeyPatch) -> None:
+    started: list[subprocess.Popen[bytes]] = []
+    start = subprocess.Popen.__init__
+    monkeypatch.setattr(
+        subprocess.Popen, "__init__", lambda self, *a, **k: started.append(self) or start(self, *a, **k)
+    )
+    for number in range(1000):
+        tracing = sys.gettrace()
+        sys.settrace(Cancellation.at_line(number))
+        try:
+            process.run_program(["/bin/true"], b"", {}, process.ProgramLimits(60, 100))
+            break
+        except Cancellation:
+            pass
+        finally:
+            sys.settrace(tracing)
+    assert number > 3
+    await eventually(lambda: all(getattr(item, "returncode", None) is not None for item in started))
+    assert [item for item in started if not (item.stdout.closed and item.stderr.closed)] == []
+
+
+async def test_a_cancelled_delivery_ends_its_program_before_the_timeout(tmp_path: Path) -> None:
+    note = tmp_path / "program"
+    with opened(tmp_path, timeout=600, run=[*SH, f"echo $$ > {note}; exec /bin/sleep 600"]) as target:
+        delivery = Delivery(id="d-1", message_id="m", route="r", target="t", content=b"")
+        delivering = asyncio.create_task(BlockingTarget(target).deliver(delivery))
+        await eventually(lambda: note.exists() and note.read_text().endswith("\n"))
+        delivering.cancel()
+        await eventually(lambda: not is_alive(int(note.read_text())))
 
 
 async def test_a_program_beside_the_table_is_run_and_leaves_no_child_behind(tmp_path: Path) -> None:

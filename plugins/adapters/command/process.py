@@ -8,9 +8,11 @@ import os
 import selectors
 import signal
 import subprocess
+import threading
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from queue import Empty, SimpleQueue
 from tempfile import TemporaryDirectory, TemporaryFile
 from typing import Final
 
@@ -21,8 +23,8 @@ from esb import OptionError
 MAX_EVIDENCE_BYTES: Final = 4096
 """Size of the end of standard error that is kept."""
 
-_POLL_INTERVAL_S: Final = 0.2
-"""Interval in which a waiting thread checks the deadline."""
+_POLL_INTERVAL_S: Final = 0.1
+"""Interval in which a waiting thread checks the deadline, and whether it was cancelled."""
 
 
 class ProgramResult(Struct, frozen=True):
@@ -52,10 +54,38 @@ class ProgramLimits(Struct, frozen=True):
 def run_program(
     argv: Sequence[str], body: bytes, environment: Mapping[str, str], limits: ProgramLimits
 ) -> ProgramResult:
-    """Runs a program with `body` as standard input. Its process group is killed before this function returns or raises.
+    """Runs a program with `body` as standard input, and kills its process group at the end.
+
+    The bus cancels a thread with an exception at any line, also while the program is being started or killed. So the
+    program belongs to another thread, which is only told to give up.
 
     Raises ProgramKilled, and OSError or ValueError when the program cannot be started.
     """
+    given_up = threading.Event()
+    outcomes: SimpleQueue[ProgramResult | Exception] = SimpleQueue()
+
+    def run() -> None:
+        try:
+            outcomes.put(_run_to_end(argv, body, environment, limits, given_up))
+        except Exception as error:
+            outcomes.put(error)
+
+    try:
+        threading.Thread(target=run, name=argv[0], daemon=True).start()
+        outcome = None
+        while outcome is None:
+            with contextlib.suppress(Empty):
+                outcome = outcomes.get(timeout=_POLL_INTERVAL_S)
+    finally:
+        given_up.set()
+    if isinstance(outcome, Exception):
+        raise outcome
+    return outcome
+
+
+def _run_to_end(
+    argv: Sequence[str], body: bytes, environment: Mapping[str, str], limits: ProgramLimits, given_up: threading.Event
+) -> ProgramResult:
     with TemporaryDirectory(prefix="esb-run-") as folder, TemporaryFile() as stdin:
         stdin.write(body)
         stdin.seek(0)
@@ -70,22 +100,29 @@ def run_program(
         )
         with process:
             try:
-                return _collect_output(process, limits)
+                return _collect_output(process, limits, given_up)
             finally:
                 # The process is not reaped yet, so its id still belongs to its group.
                 with contextlib.suppress(ProcessLookupError, PermissionError):
                     os.killpg(process.pid, signal.SIGKILL)
 
 
-def _collect_output(process: subprocess.Popen[bytes], limits: ProgramLimits) -> ProgramResult:
+def _collect_output(
+    process: subprocess.Popen[bytes], limits: ProgramLimits, given_up: threading.Event
+) -> ProgramResult:
     deadline = time.monotonic() + limits.seconds
     assert process.stdout is not None and process.stderr is not None
     output, stderr = bytearray(), bytearray()
+
+    def check_deadline() -> None:
+        if time.monotonic() >= deadline or given_up.is_set():
+            raise ProgramKilled(f"it did not end within {limits.seconds:.3g} s", bytes(stderr), timed_out=True)
+
     with selectors.DefaultSelector() as selector:
         selector.register(process.stdout, selectors.EVENT_READ, output)
         selector.register(process.stderr, selectors.EVENT_READ, stderr)
         while selector.get_map():
-            _check_deadline(deadline, limits, stderr)
+            check_deadline()
             for key, _ in selector.select(min(_POLL_INTERVAL_S, max(0.0, deadline - time.monotonic()))):
                 chunk = os.read(key.fd, 65_536)
                 key.data.extend(chunk)
@@ -95,15 +132,10 @@ def _collect_output(process: subprocess.Popen[bytes], limits: ProgramLimits) -> 
             if len(output) > limits.max_output:
                 raise ProgramKilled(f"it put out over {limits.max_output} bytes", bytes(stderr), timed_out=False)
     while (status := os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOWAIT | os.WNOHANG)) is None:
-        _check_deadline(deadline, limits, stderr)
+        check_deadline()
         time.sleep(0.005)
     code = status.si_status if status.si_code == os.CLD_EXITED else -status.si_status
     return ProgramResult(code, bytes(output), bytes(stderr))
-
-
-def _check_deadline(deadline: float, limits: ProgramLimits, stderr: bytearray) -> None:
-    if time.monotonic() >= deadline:
-        raise ProgramKilled(f"it did not end within {limits.seconds:.3g} s", bytes(stderr), timed_out=True)
 
 
 def check_program(argv: Sequence[str]) -> None:
