@@ -52,7 +52,7 @@ BROKEN = {
     "source never closes its port": (LEAKS, ("self.server.close()", "pass")),
     "source closes its port after the first client": (
         "second client: the peer cannot send",
-        ("writer.close()  # the client has gone", "writer.close()\n            self.server.close()"),
+        ("self.tasks.add(", "self.server.close()\n        self.tasks.add("),  # before the answer, or the second client races it
     ),
     "codec loses separators and line ends": ("read and written unchanged: at byte 13", ('line.split("|") for', '[cell for cell in line.split("|") if cell] for'), ('.split("\\r")', ".splitlines()"), ("MSH|1|a\\rPID||b", "MSH|1|a\\rPID|b|")),
     "codec raises IndexError": ("raise DecodeError: IndexError", ('not body.startswith(b"MSH")', "body[2] != 72")),
