@@ -118,6 +118,23 @@ async def open_channel(connection: AbstractConnection, **options: Any) -> Abstra
         raise ConnectionError("the channel was closed while it was opened") from error
 
 
+class ReopenedChannel:
+    """A channel for requests that the broker may refuse. A refusal closes it, and the next request opens another."""
+
+    def __init__(self, connection: AbstractConnection | None = None) -> None:
+        self._connection = connection
+        self._channel: AbstractChannel | None = None
+
+    async def get(self) -> AbstractChannel:
+        """The open channel. Raises one of CONNECTION_ERRORS."""
+        if self._connection is None:
+            raise ConnectionError("not connected")
+        if self._channel is None or self._channel.is_closed:
+            self._channel = await open_channel(self._connection)
+            raise_if_cancelled()
+        return self._channel
+
+
 def raise_if_cancelled() -> None:
     """Raises the cancellation of this task that aio-pika has swallowed, as it does while it opens a channel."""
     if is_cancelled():

@@ -11,9 +11,9 @@ import re
 
 import aio_pika
 import aiormq
-from aio_pika.abc import AbstractChannel, AbstractConnection
+from aio_pika.abc import AbstractConnection
 
-from esb.cluster.rabbitmq.connect import CONNECT_TIMEOUT_S, open_channel, raise_if_cancelled
+from esb.cluster.rabbitmq.connect import CONNECT_TIMEOUT_S, ReopenedChannel
 
 _HOLDER = re.compile(r"but current is (?:the value )?'([^']*)'")
 
@@ -24,18 +24,17 @@ class PermanentLocks:
 
     def __init__(self) -> None:
         self.connection_count = 0
-        self._connection: AbstractConnection | None = None
-        self._channel: AbstractChannel | None = None
+        self._channel = ReopenedChannel()
 
     def on_connected(self, connection: AbstractConnection) -> None:
         """Takes over a new connection."""
-        self._connection, self._channel = connection, None
+        self._channel = ReopenedChannel(connection)
         self.connection_count += 1
 
     async def is_held(self, name: str) -> bool:
         """Whether any node holds the lock."""
         try:
-            await (await self._open_channel()).declare_exchange(name, passive=True, timeout=CONNECT_TIMEOUT_S)
+            await (await self._channel.get()).declare_exchange(name, passive=True, timeout=CONNECT_TIMEOUT_S)
         except aiormq.exceptions.ChannelNotFoundEntity:
             return False
         return True
@@ -44,7 +43,7 @@ class PermanentLocks:
         """Returns the holder of the lock, which is `holder` when the lock was free. Raises one of CONNECTION_ERRORS,
         TimeoutError."""
         try:
-            await (await self._open_channel()).declare_exchange(
+            await (await self._channel.get()).declare_exchange(
                 name,
                 aio_pika.ExchangeType.DIRECT,
                 durable=True,
@@ -57,12 +56,3 @@ class PermanentLocks:
                 raise ConnectionError(f"the broker does not name the owner of {name}: {error}") from error
             return match[1]
         return holder
-
-    async def _open_channel(self) -> AbstractChannel:
-        """The open channel. A refusal closes the channel, so that the next call opens another."""
-        if self._connection is None:
-            raise ConnectionError("not connected")
-        if self._channel is None or self._channel.is_closed:
-            self._channel = await open_channel(self._connection)
-            raise_if_cancelled()
-        return self._channel

@@ -8,9 +8,9 @@ import logging
 from collections.abc import Callable, Sequence
 
 import aiormq
-from aio_pika.abc import AbstractChannel, AbstractConnection
+from aio_pika.abc import AbstractConnection
 
-from esb.cluster.rabbitmq.connect import CONNECT_TIMEOUT_S, open_channel
+from esb.cluster.rabbitmq.connect import CONNECT_TIMEOUT_S, ReopenedChannel
 from esb.cluster.rabbitmq.consumers import Consumers
 from esb.cluster.rabbitmq.interfaces import LostQueuesHandler
 from esb.cluster.rabbitmq.queue_identity import QueueIdentity
@@ -43,8 +43,7 @@ class DeclaredQueues:
         self._health = health
         self._on_lost = on_lost
         self._identity = QueueIdentity(topology, node)
-        self._connection: AbstractConnection | None = None
-        self._channel: AbstractChannel | None = None
+        self._channel = ReopenedChannel()
         self.refused: dict[str, str] = {}
         self.empty: set[str] = set()
         self.lost_count = 0
@@ -52,7 +51,7 @@ class DeclaredQueues:
 
     async def on_connected(self, publishing: AbstractConnection, other: AbstractConnection) -> None:
         """Declares every queue with its arguments. A queue that exists with other arguments affects itself alone."""
-        self._connection, self._channel = other, None
+        self._channel = ReopenedChannel(other)
         self._identity_due = asyncio.get_running_loop().time() + IDENTITY_INTERVAL_S
         await self._identity.on_connected(publishing)
         queues = self._all()
@@ -132,7 +131,7 @@ class DeclaredQueues:
                     f"deliveries that the broker has lost cannot be sent again now: {describe(error)}"
                 ) from error
         checked = [queue for queue in (*lost, *unchecked) if queue not in self.refused]
-        await self._identity.remember(checked, await self._open_channel())
+        await self._identity.remember(checked, await self._channel.get())
         self.unchecked.difference_update(queues)
 
     def _all(self) -> list[str]:
@@ -140,7 +139,7 @@ class DeclaredQueues:
 
     async def _count_consumers(self, queue: str) -> int | None:
         """The number of consumers of a queue; None when the queue is missing."""
-        channel = await self._open_channel()
+        channel = await self._channel.get()
         try:
             declared = await channel.declare_queue(queue, durable=True, passive=True, timeout=CONNECT_TIMEOUT_S)
         except aiormq.exceptions.ChannelNotFoundEntity:
@@ -150,15 +149,8 @@ class DeclaredQueues:
         (self.empty.add if found.consumer_count and not found.message_count else self.empty.discard)(queue)
         return found.consumer_count or 0
 
-    async def _open_channel(self) -> AbstractChannel:
-        """The channel for checks. A refusal closes the channel, so that the next call opens another."""
-        if self._channel is None or self._channel.is_closed:
-            assert self._connection is not None
-            self._channel = await open_channel(self._connection)
-        return self._channel
-
     async def _declare(self, queue: str) -> None:
-        channel = await self._open_channel()
+        channel = await self._channel.get()
         try:
             await channel.declare_queue(
                 queue, durable=True, arguments=self._topology.queue_arguments(queue), timeout=CONNECT_TIMEOUT_S
