@@ -242,13 +242,25 @@ def import_libraries() -> dict[str, Any]:
     return {"seconds": time.perf_counter() - began}
 
 
+def count_up() -> dict[str, Any]:
+    """Seconds for a fixed loop. Its spread shows how much a core's speed depends on other users of the host."""
+    began = time.perf_counter()
+    sum(number * number for number in range(1_000_000))
+    return {"seconds": time.perf_counter() - began}
+
+
+def spread(found: list[dict[str, Any]]) -> str:
+    seconds = [item["seconds"] for item in found]
+    return f"{min(seconds):.3f} s at best, {statistics.median(seconds):.3f} s in the median"
+
+
 def part_d(runs: int) -> None:
-    found = interleaved(3 * runs, bus=first_start, floor=import_libraries)
-    ready, floor = median(found["bus"], "seconds"), median(found["floor"], "seconds")
-    print(
-        f"(d) idle {median(found['bus'], 'memory'):.0f} MB (bar 70); with bytecode, ready after {ready:.2f} s (bar 0.5)"
-    )
-    print(f"    importing only the libraries takes {floor:.2f} s; the start is {ready / floor:.1f} times that")
+    found = interleaved(10 * runs, bus=first_start, floor=import_libraries, loop=count_up)
+    ratio = median(found["bus"], "seconds") / median(found["floor"], "seconds")
+    print(f"(d) idle {median(found['bus'], 'memory'):.0f} MB (bar 70)")
+    print(f"    with bytecode, ready after {spread(found['bus'])} (bar 0.5)")
+    print(f"    importing only the libraries takes {spread(found['floor'])}; the start is {ratio:.1f} times that")
+    print(f"    a fixed loop takes {spread(found['loop'])}")
     with tempfile.TemporaryDirectory(dir=HERE) as name:
         folder = Path(name)
         (folder / "routes.toml").write_text(idle_table(500))
