@@ -21,6 +21,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -270,7 +271,8 @@ def part_d(runs: int) -> None:
             subprocess.run([ESB, "check"], cwd=folder, check=True, capture_output=True)
             took.append(time.perf_counter() - began)
     print(f"    check of 500 routes {statistics.median(took):.2f} s (bar 1)")
-    by_routes = {count: run(WORKLOADS, "routes", str(count))["cost"] for count in (10, 100, 1000)}
+    costs = interleaved(runs, **{count: partial(run, WORKLOADS, "routes", count) for count in ("10", "100", "1000")})
+    by_routes = {int(count): median(each, "cost") for count, each in costs.items()}
     said = ", ".join(f"{count} routes {cost:.0f} us" for count, cost in by_routes.items())
     print(f"    a message costs: {said}; {by_routes[1000] / by_routes[10]:.2f} times at 1,000 (flat is 1)")
 

@@ -180,7 +180,7 @@ async def by_routes(routes: int) -> dict[str, object]:
         async with AsyncExitStack() as stack:
             bus = await opened(stack, Path(folder), routes)
             tune_gc()  # as esb run does
-            await send(max(2000, 25 * routes), routes)  # each route learns the shape of its XML
+            await send(max(2000, 50 * routes), routes)  # each route learns the shape of its XML after about 25
             await settled(bus)
             began = time.process_time()
             await send(10_000, routes)
