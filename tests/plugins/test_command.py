@@ -6,6 +6,7 @@ import asyncio
 import itertools
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -147,7 +148,8 @@ async def test_a_cancellation_at_any_line_leaves_no_program_and_no_pipe(monkeypa
         finally:
             sys.settrace(tracing)
     assert number > 3
-    await eventually(lambda: all(getattr(item, "returncode", None) is not None for item in started))
+    await eventually(lambda: all(thread.name != "/bin/true" for thread in threading.enumerate()))
+    assert [item for item in started if getattr(item, "returncode", None) is None] == []
     assert [item for item in started if not (item.stdout.closed and item.stderr.closed)] == []
 
 
