@@ -8,6 +8,7 @@ import subprocess
 import sys
 import threading
 import time
+import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -124,7 +125,9 @@ class Cancellation(BaseException):
         lines = itertools.count()
 
         def trace(frame: Any, event: str, _: Any) -> Any:
-            if event == "line" and frame.f_code.co_name != "__del__" and next(lines) == number:
+            if any(caller.f_code.co_name == "__del__" for caller, _ in traceback.walk_stack(frame)):
+                return None  # the garbage of other tests
+            if event == "line" and next(lines) == number:
                 raise cls
             return trace if frame.f_globals["__name__"] in (process.__name__, "subprocess") else None
 
