@@ -35,13 +35,13 @@ test-debian: $(DEV)
 
 # The long crash tests run on RabbitMQ 4 in `make soak`. tests/broker comes last: it leaves hundreds of queues.
 test-rabbitmq-4: $(DEV)
-	.ci/rabbitmq-4 $(PYTEST) $(SPREAD) -m rabbitmq tests/acceptance/test_amqp_crash.py tests/plugins tests/cases tests/broker
+	.ci/rabbitmq-4 $(PYTEST) $(SPREAD) -m rabbitmq tests/plugins/adapters/amqp/test_amqp_crash.py tests/plugins tests/cluster
 
 check: $(DEV) $(TYPES)
 	$(VENV)/bin/ruff check .
 	$(VENV)/bin/ruff format --check .
 	MYPYPATH=.build/types $(VENV)/bin/mypy
-	$(PYTEST) -q --durations=0 -p no:cacheprovider tests/house/test_layers.py
+	$(PYTEST) -q --durations=0 -p no:cacheprovider tests/repository/test_layers.py
 
 fix: $(DEV)
 	$(VENV)/bin/ruff check --fix .
@@ -67,13 +67,13 @@ bench: $(DEV)
 docs: $(DEV)
 	$(PY) -m esb.config.tools.reference docs/table.md
 	$(PY) -m esb.cli.reference docs/commands.md
-	$(PY) tests/adapter_overview.py
+	PYTHONPATH=tests $(PY) -m support.adapter_overview
 	$(PY) -m esb.config.tools.plugin_reference docs/plugins/reference.md
 
 soak: $(DEV)
 	.ci/packages strace openssl rabbitmq-server
 	$(PYTEST) -q -m soak --timeout=0 -o addopts=
-	.ci/rabbitmq-4 $(PYTEST) -q -m rabbitmq tests/acceptance
+	.ci/rabbitmq-4 $(PYTEST) -q -m rabbitmq
 
 wheel: $(DEV)
 	$(PY) -m build --no-isolation --wheel --outdir dist . --quiet

@@ -26,7 +26,7 @@ def main() -> int:
     parser.add_argument("--count", type=int, default=1000, help="messages in one run")
     parser.add_argument("--runs", type=int, default=3)
     arguments = parser.parse_args()
-    sys.path += [str(HERE.parent / "tests"), str(HERE.parent / "tests" / "acceptance")]
+    sys.path.append(str(HERE.parent / "tests"))
     print("| job | esb, a second | library, a second | ratio |\n| --- | --- | --- | --- |")
     missed = 0
     for name in arguments.names or names:

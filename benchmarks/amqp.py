@@ -40,7 +40,7 @@ from esb.runtime.bus import open_bus
 
 HERE = Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE.parent / "tests"))
-from rabbit import rabbit  # noqa: E402
+from support.servers.rabbit import rabbit  # noqa: E402
 
 BODY = b'{"order": 4711, "country": "AT", "lines": [' + b", ".join([b'{"sku": "A-1", "qty": 2}'] * 28) + b"]}"
 QUEUES = {"x-queue-type": "quorum"}

@@ -133,9 +133,9 @@ def main() -> None:
                 took.append(seconds)
                 cpu.append(used)
             wall, used, pass_ = (statistics.median(item) for item in (took, cpu, floor))
-            said = ", ".join(f"{kind} {n}" for kind, n in counts.items() if n)
+            output = ", ".join(f"{kind} {n}" for kind, n in counts.items() if n)
             print(f"esb plan, {what}: {wall:.2f} s (bar 5), {used:.2f} s of CPU,", end=" ")
-            print(f"{used / pass_:.1f} times one bare plan() pass of {pass_:.2f} s ({said})")
+            print(f"{used / pass_:.1f} times one bare plan() pass of {pass_:.2f} s ({output})")
 
 
 if __name__ == "__main__":

@@ -37,7 +37,7 @@ from esb.runtime.bus import Bus, open_bus
 
 HERE = Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE.parent / "tests"))
-from rabbit import rabbit  # noqa: E402
+from support.servers.rabbit import rabbit  # noqa: E402
 
 PRODUCERS = 256
 
@@ -137,10 +137,10 @@ def pair(url: str, mode: str, count: int, rate: float = 0.0) -> dict[str, Any]:
             text=True,
             check=False,
         )
-        said, _ = taker.communicate("\n")
+        output, _ = taker.communicate("\n")
         if done.returncode:
             raise SystemExit(done.stdout + done.stderr)
-        return {**json.loads(done.stdout.splitlines()[-1]), "taker": json.loads(said.splitlines()[-1])}
+        return {**json.loads(done.stdout.splitlines()[-1]), "taker": json.loads(output.splitlines()[-1])}
 
 
 def main(runs: int, count: int) -> None:

@@ -96,8 +96,8 @@ def main() -> int:
         "times the cost of 1000 constant cases, 2 or less": (lists[1000]["constants"] / lists[10]["constants"], -2.0),
     }
     print()
-    for said, (value, bar) in bars.items():
-        print(f"{value:>8.2f} {said}: {'reached' if reached(value, bar) else 'NOT reached'}")
+    for output, (value, bar) in bars.items():
+        print(f"{value:>8.2f} {output}: {'reached' if reached(value, bar) else 'NOT reached'}")
     return 0 if all(reached(*pair) for pair in bars.values()) else 1
 
 

@@ -273,8 +273,8 @@ def part_d(runs: int) -> None:
     print(f"    check of 500 routes {statistics.median(took):.2f} s (bar 1)")
     costs = interleaved(runs, **{count: partial(run, WORKLOADS, "routes", count) for count in ("10", "100", "1000")})
     by_routes = {int(count): median(each, "cost") for count, each in costs.items()}
-    said = ", ".join(f"{count} routes {cost:.0f} us" for count, cost in by_routes.items())
-    print(f"    a message costs: {said}; {by_routes[1000] / by_routes[10]:.2f} times at 1,000 (flat is 1)")
+    output = ", ".join(f"{count} routes {cost:.0f} us" for count, cost in by_routes.items())
+    print(f"    a message costs: {output}; {by_routes[1000] / by_routes[10]:.2f} times at 1,000 (flat is 1)")
 
 
 def part_e(runs: int, count: int, seconds: float) -> None:

@@ -71,7 +71,7 @@ def main() -> None:
         file = Path(folder) / "routes.toml"
         fails = 't{0} = ["timeout", "503 Retry-After=60", "200"]'
         answers = [fails.format(number) if number % 4 == 0 else "" for number in range(routes)]
-        file.write_text(HEAD + "".join(ROUTE.format(n, BODY.decode(), said) for n, said in enumerate(answers)))
+        file.write_text(HEAD + "".join(ROUTE.format(n, BODY.decode(), output) for n, output in enumerate(answers)))
         took, floor = [], []
         for _ in range(RUNS):
             floor.append(asyncio.run(bare(file)))

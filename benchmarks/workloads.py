@@ -167,7 +167,7 @@ async def fill(bus: Bus, waiting: int) -> None:
                 accepted_at=now,
                 body=NewBody(data=b"x" * 800, size=800),
                 deliveries=[NewDelivery(target="out", due=now)],
-                table_hash=bus.config.hash,
+                config_hash=bus.config.hash,
             )
             await bus.store.accept(Acceptance(message=message))
 

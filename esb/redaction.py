@@ -16,16 +16,15 @@ from typing import Any, Final
 from urllib.parse import parse_qsl, quote, quote_plus, urlsplit, urlunsplit
 
 from esb.errors import SecretMissing
-from esb.late_patterns import compile_late
 
 MAX_SHOWN_CHARS: Final = 40
 """Longest value that an error shows."""
 
-_SECRET_NAME: Final = compile_late(r"password|token|authorization|iban|(?<![a-z])(?:card|ssn)", re.IGNORECASE)
+_SECRET_NAME: Final = re.compile(r"password|token|authorization|iban|(?<![a-z])(?:card|ssn)", re.IGNORECASE)
 
-_URL_LOGIN: Final = compile_late(r"(?<=://)[^/@\s]+@")
+_URL_LOGIN: Final = re.compile(r"(?<=://)[^/@\s]+@")
 
-_BLANK_LINES: Final = compile_late(r"\A(?:[ \t]*\r?\n)+|(?:\r?\n[ \t]*)+\Z|\r\Z")
+_BLANK_LINES: Final = re.compile(r"\A(?:[ \t]*\r?\n)+|(?:\r?\n[ \t]*)+\Z|\r\Z")
 """Blank lines at the beginning and the end of a secret, and its last line end."""
 
 
@@ -71,27 +70,27 @@ MIN_SECRET_CHARS: Final = 6
 MAX_SEARCHED_BYTES: Final = 64_000
 """Bytes of a body that are searched for hidden values which an error text may repeat."""
 _MIN_VALUE_CHARS: Final = 3
-_LINE: Final = compile_late(r"[^\r\n\ufeff]+")
+_LINE: Final = re.compile(r"[^\r\n\ufeff]+")
 _MAX_TITLE_LINES: Final = 10
 _MAX_CACHED_NAMES: Final = 4096
 """Field names that are cached. The limit keeps a sender that invents names from filling the memory."""
 
-_WORD: Final = compile_late(r"@?[\w:-]+")
-_FIELD: Final = compile_late(
+_WORD: Final = re.compile(r"@?[\w:-]+")
+_FIELD: Final = re.compile(
     r"""(?:(?P<quote>["'])(?P<quoted>[^"'\\\n]{1,64})(?P=quote)|(?<![\w.-])(?P<bare>[\w.-]{1,64}))\s*[:=]\s*"""
 )
-_VALUE: Final = compile_late(
+_VALUE: Final = re.compile(
     r""""(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|(?:(?:Bearer|Basic|Digest)\s+)?[^\s,;&<>"'{}\[\]]+""", re.IGNORECASE
 )
-_BRACKET: Final = compile_late(r""""(?:[^"\\]|\\.)*"|[\[\]{}]""")
-_ELEMENT: Final = compile_late(r"<([\w.:-]{1,64})(?:\s[^<>]*)?(?<!/)>")
-_SCHEME: Final = compile_late(r"\b(Bearer|Basic)(\s+)[A-Za-z0-9+/=._~-]{8,}", re.IGNORECASE)
+_BRACKET: Final = re.compile(r""""(?:[^"\\]|\\.)*"|[\[\]{}]""")
+_ELEMENT: Final = re.compile(r"<([\w.:-]{1,64})(?:\s[^<>]*)?(?<!/)>")
+_SCHEME: Final = re.compile(r"\b(Bearer|Basic)(\s+)[A-Za-z0-9+/=._~-]{8,}", re.IGNORECASE)
 _LOGIN_HEADERS: Final = frozenset(
     {"authorization", "proxy-authorization", "cookie", "set-cookie", "x-api-key", "api-key", "x-amz-security-token"}
 )
 
 
-_LOGIN_WORD: Final = compile_late(r"secret|(?:api|access|auth|subscription|functions)[-_]?key|\bauth\b", re.IGNORECASE)
+_LOGIN_WORD: Final = re.compile(r"secret|(?:api|access|auth|subscription|functions)[-_]?key|\bauth\b", re.IGNORECASE)
 
 
 @lru_cache(maxsize=_MAX_CACHED_NAMES)

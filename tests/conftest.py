@@ -14,13 +14,13 @@ from itertools import chain
 from pathlib import Path
 
 import pytest
-from guarded import Guarded, guard
 from hypothesis import HealthCheck, settings
-from rabbit import Rabbit, rabbit
+from support.paths import CORPORA
+from support.servers.rabbit import Rabbit, rabbit
+from support.servers.tls_rabbit import Guarded, guard
 
-ROOT = Path(__file__).resolve().parent.parent
-CORPORA = Path(os.environ.get("ESB_CORPORA", ROOT.parent / "shared" / "corpora"))
 SLOWEST_FILES = 25
+pytest_plugins = ["support.installed_wheel", "support.servers.chromium"]
 
 # Property tests are seeded, and neither an example nor its making has a time limit: the machine may be busy.
 # `--hypothesis-profile default` tries other examples with each run.

@@ -4,8 +4,8 @@ A receiver renames, downloads and deletes."""
 from __future__ import annotations
 
 import aioftp
-from remote_rates import BODY, compare
-from vsftpd_server import PASSWORD, running_vsftpd
+from support.remote_rates import BODY, compare
+from support.servers.vsftpd import PASSWORD, running_vsftpd
 
 from esb import Accept, Incoming
 

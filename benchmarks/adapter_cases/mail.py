@@ -15,10 +15,10 @@ from typing import Any
 import aiosmtplib
 from adapter_cases._rates import rate
 from aiosmtpd.smtp import SMTP
-from dovecot_server import PASSWORD, Dovecot, dovecot
 from esb_plugins.adapters.mail import IMAP_SOURCE, SMTP_SOURCE, SMTP_TARGET
-from plugin_context import FakeAccept, FakeServices, eventually, make_context, options_of, running
-from smtp_server import smtp_server
+from support.plugin_context import FakeAccept, FakeServices, eventually, make_context, options_of, running
+from support.servers.dovecot import PASSWORD, Dovecot, dovecot
+from support.smtp_server import smtp_server
 
 from esb import Delivery, Incoming
 

@@ -135,8 +135,8 @@ async def process(port: int, *arguments: str) -> AsyncIterator[None]:
 
 
 async def measure(count: int) -> dict[str, tuple[float, float]]:
-    from plugin_context import FakeAccept, FakeServices, make_context, options_of, running
-    from ports import free_port
+    from support.plugin_context import FakeAccept, FakeServices, make_context, options_of, running
+    from support.ports import free_port
 
     [source], [target] = mllp.esb_sources(), mllp.esb_targets()
     context, ports = make_context(FakeServices()), [free_port() for _ in range(5)]

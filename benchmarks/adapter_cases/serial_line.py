@@ -8,8 +8,8 @@ import tty
 
 from adapter_cases.tcp import BODY, DIALECT, bare_sender, rate
 from esb_plugins.adapters.stream.serial import SERIAL_TARGET
-from plugin_context import FakeServices, make_context, options_of
 from serial_asyncio_fast import open_serial_connection
+from support.plugin_context import FakeServices, make_context, options_of
 
 from esb import Delivery
 

@@ -4,9 +4,9 @@ A receiver renames, downloads and deletes."""
 from __future__ import annotations
 
 import asyncssh
-from file_server import ACCOUNT
-from remote_rates import BODY, compare
-from sshd_server import running_sshd
+from support.remote_rates import BODY, compare
+from support.servers.file_server import ACCOUNT
+from support.servers.sshd import running_sshd
 
 from esb import Accept, Incoming
 

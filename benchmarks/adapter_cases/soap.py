@@ -9,9 +9,17 @@ from adapter_cases.tcp import rate
 from aiohttp import web
 from esb_plugins.adapters.soap import SOURCE, TARGET
 from lxml import etree
-from plugin_context import FakeAccept, FakeServices, eventually, make_context, make_listener, options_of, running
-from ports import free_port
-from soap_server import FOLDER, envelope
+from support.plugin_context import (
+    FakeAccept,
+    FakeServices,
+    eventually,
+    make_context,
+    make_listener,
+    options_of,
+    running,
+)
+from support.ports import free_port
+from support.soap_server import FOLDER, envelope
 
 from esb import Delivery, Incoming
 

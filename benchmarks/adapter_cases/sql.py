@@ -20,8 +20,8 @@ import asyncpg
 import msgspec
 from esb_plugins.adapters.sql import SOURCE, TARGET
 from esb_plugins.formats.json import esb_codecs
-from plugin_context import FakeAccept, FakeServices, make_context, options_of, running
-from sql_server import PASSWORD, Server, mariadb_server, postgresql_server, sqlite_file
+from support.plugin_context import FakeAccept, FakeServices, make_context, options_of, running
+from support.servers.databases import PASSWORD, Server, mariadb_server, postgresql_server, sqlite_file
 
 from esb import Delivery, Incoming
 from esb.clock import VirtualClock

@@ -7,8 +7,8 @@ from contextlib import closing, suppress
 
 from adapter_cases._rates import rate
 from esb_plugins.adapters.stream.tcp import TCP_SOURCE, TCP_TARGET
-from plugin_context import FakeAccept, FakeServices, make_context, options_of, running
-from ports import free_port
+from support.plugin_context import FakeAccept, FakeServices, make_context, options_of, running
+from support.ports import free_port
 
 from esb import Delivery, Incoming
 

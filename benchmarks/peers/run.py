@@ -19,12 +19,12 @@ import uvloop
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
-sys.path[:0] = [str(path) for path in (HERE.parent, ROOT / "tests", ROOT / "tests" / "acceptance")]
+sys.path[:0] = [str(path) for path in (HERE.parent, ROOT / "tests")]
 
 from jobs import JOBS, Job  # noqa: E402
 from judge import Verdict  # noqa: E402
 from products import Product, found  # noqa: E402
-from rabbit import Rabbit, rabbit  # noqa: E402
+from support.servers.rabbit import Rabbit, rabbit  # noqa: E402
 from table import Result, table  # noqa: E402
 from trial import Figures, kill, measure  # noqa: E402
 
@@ -36,11 +36,11 @@ async def compare(job: Job, products: Sequence[Product], node: Rabbit, given: ar
     for _ in range(given.runs):
         for product in products:
             with tempfile.TemporaryDirectory(dir=given.folder) as name:
-                said, verdict = await measure(job, product, Path(name), node, given.count, given.count // 2)
+                output, verdict = await measure(job, product, Path(name), node, given.count, given.count // 2)
             if not verdict.equal:
                 raise SystemExit(f"{job.name}: what {product.name} made is not what the others make: {verdict}")
-            figures[product.name].append(said)
-            print(f"{job.name} {product.name}: {said}", file=sys.stderr, flush=True)
+            figures[product.name].append(output)
+            print(f"{job.name} {product.name}: {output}", file=sys.stderr, flush=True)
     for product in products:
         with tempfile.TemporaryDirectory(dir=given.folder) as name:
             verdicts[product.name] = await kill(job, product, Path(name), node, given.count, given.kills)

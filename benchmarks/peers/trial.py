@@ -13,12 +13,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from esb_plugins.adapters.http.client import Client
-from house_process import House, Peer, free_port
 from jobs import Job, files
 from judge import Came, Verdict, judge
 from products import Place, Product
 from queues import Queues, connected
-from rabbit import Rabbit
+from support.bus_process import BusProcess, Peer, free_port
+from support.servers.rabbit import Rabbit
 
 CONNECTIONS = 64
 HEADERS = {"Content-Type": "application/json"}
@@ -72,9 +72,11 @@ def peak_memory(pid: int) -> float:
 class Trial:
     """A product at work. `owed` are the numbers whose sender was told that they are taken."""
 
-    def __init__(self, job: Job, place: Place, house: House, queues: Queues, sink: Peer, node: Rabbit) -> None:
+    def __init__(
+        self, job: Job, place: Place, running_bus: BusProcess, queues: Queues, sink: Peer, node: Rabbit
+    ) -> None:
         self.job = job
-        self.house = house
+        self.running_bus = running_bus
         self.owed: set[int] = set()
         self._place = place
         self._queues = queues
@@ -116,10 +118,10 @@ class Trial:
     @contextmanager
     def standing_still(self) -> Iterator[None]:
         """The product does nothing, so that what is laid down for it costs the figures nothing."""
-        assert self.house.process is not None
-        os.killpg(self.house.process.pid, signal.SIGSTOP)
+        assert self.running_bus.process is not None
+        os.killpg(self.running_bus.process.pid, signal.SIGSTOP)
         yield
-        os.killpg(self.house.process.pid, signal.SIGCONT)
+        os.killpg(self.running_bus.process.pid, signal.SIGCONT)
 
     async def count(self) -> int:
         """Messages that have come out."""
@@ -131,15 +133,15 @@ class Trial:
         """When so many have come out."""
         ends = time.monotonic() + PATIENCE
         while (came := await self.count()) < count:
-            assert self.house.process is not None
-            if self.house.process.poll() is not None or time.monotonic() > ends:
-                raise RuntimeError(f"{self.job.name}: {came} of {count} came out\n{self.house.tail()}")
+            assert self.running_bus.process is not None
+            if self.running_bus.process.poll() is not None or time.monotonic() > ends:
+                raise RuntimeError(f"{self.job.name}: {came} of {count} came out\n{self.running_bus.tail()}")
             await asyncio.sleep(LOOK)
         return self.mark(came)
 
     def mark(self, count: int) -> Mark:
-        assert self.house.process is not None
-        return Mark(time.perf_counter(), cpu_seconds(self.house.process.pid), cpu_seconds(self._node.pid), count)
+        assert self.running_bus.process is not None
+        return Mark(time.perf_counter(), cpu_seconds(self.running_bus.process.pid), cpu_seconds(self._node.pid), count)
 
     async def quiet(self) -> None:
         """Until nothing new comes out any more."""
@@ -165,12 +167,12 @@ async def trial(job: Job, product: Product, folder: Path, node: Rabbit) -> Async
     async with Peer().serving() as sink, connected(node.url) as queues:
         await queues.fresh("orders", *job.queues)
         place = Place(folder, node.url, free_port(), f"{sink.address}/orders")
-        house = House(folder, product.command(job.name, place), place.environment)
+        running_bus = BusProcess(folder, product.command(job.name, place), place.environment)
         try:
-            yield Trial(job, place, house, queues, sink, node)
+            yield Trial(job, place, running_bus, queues, sink, node)
         finally:
-            if house.process is not None and house.process.poll() is None:
-                house.kill()
+            if running_bus.process is not None and running_bus.process.poll() is None:
+                running_bus.kill()
 
 
 async def measure(
@@ -180,7 +182,7 @@ async def measure(
     async with trial(job, product, folder, node) as run:
         began = time.perf_counter()
         if job.source == "http":
-            run.house.start()
+            run.running_bus.start()
             await run.post(1, connections=1)
             first = time.perf_counter()
             await run.post(warm)
@@ -189,15 +191,15 @@ async def measure(
         else:
             await run.offer(range(1, warm + 1))
             began = time.perf_counter()
-            run.house.start()
+            run.running_bus.start()
             first = (await run.reached(1)).at
             await run.reached(warm)
             with run.standing_still():
                 await run.offer(range(warm + 1, warm + count + 1))
             begins = run.mark(warm)
         ends = await run.reached(len(run.owed))
-        assert run.house.process is not None
-        memory = peak_memory(run.house.process.pid)
+        assert run.running_bus.process is not None
+        memory = peak_memory(run.running_bus.process.pid)
         made = ends.count - begins.count
         figures = Figures(
             rate=made / (ends.at - begins.at),
@@ -217,12 +219,12 @@ async def kill(job: Job, product: Product, folder: Path, node: Rabbit, count: in
         else:
             posting = asyncio.ensure_future(run.offer(range(1, count + 1)))
             await posting
-        run.house.start()
+        run.running_bus.start()
         for number in range(kills):
             await run.reached(count * (number + 1) // (kills + 1))
-            run.house.kill()
+            run.running_bus.kill()
             came = await run.count()
-            run.house.start()
+            run.running_bus.start()
         await posting
         await run.reached(came + 1)
         await run.quiet()

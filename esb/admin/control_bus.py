@@ -415,7 +415,7 @@ class ControlBus:
             "caller": journey.caller,
             "headers": redactor.redact_fields(journey.headers),
             "source": redactor.redact_source(journey.source),
-            "table": journey.table_hash,
+            "table": journey.config_hash,
             "trace": redactor.redact_decisions(decode_decision(journey.trace)),
             "cases": to_plain(await self.past_configs.recall_cases(journey)),
             "parent": journey.parent,

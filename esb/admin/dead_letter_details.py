@@ -124,7 +124,7 @@ class DeadLetterDetails:
                 {**redactor.redact_decisions(error), "rule": rule}
                 for error, rule in zip(record.errors, rules, strict=True)
             ],
-            "table": journey.table_hash,
+            "table": journey.config_hash,
             "headers": redactor.redact_fields(journey.headers),
             "source": redactor.redact_source(journey.source),
             "keys": redactor.redact_keys(letter.route, journey.message.keys),

@@ -41,7 +41,7 @@ async def replay_to_failure(bus: Bus, record: DeadLetterRecord, data: bytes) -> 
     journey = record.journey
     if error_class_of(record) in UNSAFE_CLASSES:
         return None
-    planner = await bus.planners.planner(journey.message.route, journey.table_hash)
+    planner = await bus.planners.planner(journey.message.route, journey.config_hash)
     if planner is None:
         return None
     json = bus.services.codec("json", {})

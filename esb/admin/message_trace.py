@@ -161,7 +161,7 @@ async def _open_config(
     if request.get("disk"):
         yield *await control.past_configs.read_disk(), "the configuration on disk"
         return
-    name = journey.table_hash if moment is None else await control.past_configs.hash_at(moment)
+    name = journey.config_hash if moment is None else await control.past_configs.hash_at(moment)
     async with control.past_configs.open_config(name) as config:
         yield (
             config,
@@ -190,7 +190,7 @@ def _explain_without_body(journey: Journey, cases: Sequence[CaseDecision]) -> Ex
     lines = [line for case in cases for line in _case_lines(case)]
     lines += [ExplainLine("delivery", item.target, item.state, True) for item in journey.deliveries]
     return Explanation(
-        tuple(lines), journey.message.state, journey.message.reason, None, table=journey.table_hash, bare=True
+        tuple(lines), journey.message.state, journey.message.reason, None, table=journey.config_hash, bare=True
     )  # fmt: skip
 
 

@@ -161,7 +161,7 @@ class PastConfigs(Struct, frozen=True):
         decisions = _decode_decisions(journey.trace) if journey.trace else DecisionLog()
         if not (decisions.cases or decisions.missing or decisions.step == "cases"):
             return ()
-        key = journey.table_hash, journey.message.route
+        key = journey.config_hash, journey.message.route
         if key not in self.routers:
             if len(self.routers) >= MAX_ROUTERS:
                 self.routers.clear()

@@ -11,15 +11,14 @@ import msgspec
 
 from esb.config.toml.diagnostics import suggest_word
 from esb.errors import EsbError
-from esb.late_patterns import compile_late
 from esb.message.scalar_format import read_moment
 from esb.store import HeldQueue, OperatorAction, Selection
 from esb.store.operator.message_queries import QUEUE_STATES
 
 KINDS: tuple[HeldQueue, ...] = tuple(QUEUE_STATES)
 
-_EPOCH_SECONDS = compile_late(r"0(\.0)?|\d{9,11}(\.\d*)?", re.ASCII)
-_TIME = compile_late(
+_EPOCH_SECONDS = re.compile(r"0(\.0)?|\d{9,11}(\.\d*)?", re.ASCII)
+_TIME = re.compile(
     r"(\d{4}-\d\d-\d\d|\d{8})([Tt ](\d\d:\d\d(:\d\d([.,]\d+)?)?|\d{4}(\d\d([.,]\d+)?)?)([Zz]|[+-]\d\d(:?\d\d)?)?)?",
     re.ASCII,
 )

@@ -6,12 +6,12 @@ Code names them with `extra=`, by the keys of `FIELDS`; `component` is a name su
 from __future__ import annotations
 
 import logging
+import re
 import zlib
 from functools import lru_cache
 from typing import Final
 
 from esb.errors import EsbError
-from esb.late_patterns import compile_late
 
 FIELDS: Final = {
     "route": "esb.route",
@@ -22,9 +22,9 @@ FIELDS: Final = {
     "code": "error.code",
 }
 _SUBJECTS: Final = {"route": "esb.route", "target": "esb.target", "message": "esb.message_id"}
-_PLACEHOLDER: Final = compile_late(r"%%|(?:\b(route|target|message) )?%")
-_COMPONENT: Final = compile_late(r"(route|target)[. ]([^. ]+)")
-_TRACEPARENT: Final = compile_late(r"[0-9a-f]{2}-([0-9a-f]{32})-([0-9a-f]{16})-")
+_PLACEHOLDER: Final = re.compile(r"%%|(?:\b(route|target|message) )?%")
+_COMPONENT: Final = re.compile(r"(route|target)[. ]([^. ]+)")
+_TRACEPARENT: Final = re.compile(r"[0-9a-f]{2}-([0-9a-f]{32})-([0-9a-f]{16})-")
 
 
 def subject_fields(record: logging.LogRecord) -> dict[str, str]:

@@ -11,10 +11,9 @@ from typing import Any, Final
 import click
 import msgspec
 
-from esb.late_patterns import compile_late
 from esb.redaction import printable
 
-_UNSAFE_IN_DOCUMENTS: Final = compile_late(r"[\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]")
+_UNSAFE_IN_DOCUMENTS: Final = re.compile(r"[\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]")
 """Control characters, direction marks and line separators that JSON and TOML allow in a string."""
 
 

@@ -16,13 +16,12 @@ from esb.expressions.conversions import read_decimal, to_decimal
 from esb.expressions.countries import DIALLING_RULES, IBAN_LENGTHS, DiallingRules
 from esb.expressions.operators import TypeMismatch, UnreadableValue
 from esb.expressions.values import describe_value
-from esb.late_patterns import compile_late
 
-_SPACES: Final = compile_late(r"\s+")
-_WORD: Final = compile_late(r"[^\W\d_]+(?:['’][^\W\d_]+)*")
+_SPACES: Final = re.compile(r"\s+")
+_WORD: Final = re.compile(r"[^\W\d_]+(?:['’][^\W\d_]+)*")
 _DIGIT_GROUPS: Final = r"(?:\d+|\d{{1,3}}(?:{mark}\d{{3}})+)"
-_PHONE_SEPARATORS: Final = compile_late(r"[\s().\-/\u2010-\u2015\u00a0\u202f]+")
-_OPTIONAL_TRUNK_ZERO: Final = compile_late(r"\(\s*0\s*\)")
+_PHONE_SEPARATORS: Final = re.compile(r"[\s().\-/\u2010-\u2015\u00a0\u202f]+")
+_OPTIONAL_TRUNK_ZERO: Final = re.compile(r"\(\s*0\s*\)")
 
 
 def _require_text(function: str, value: Any, argument: int = 0) -> str:

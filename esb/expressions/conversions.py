@@ -20,13 +20,12 @@ from esb.expressions.operators import (
 )
 from esb.expressions.time_functions import NS_PER_SECOND, read_duration, read_timestamp, write_duration, write_timestamp
 from esb.expressions.values import INT_MAX, INT_MIN, DoubleLiteral, Uint, timestamp_ns
-from esb.late_patterns import compile_late
 
-_INTEGER: Final = compile_late(r"[+-]?\d{1,40}", re.ASCII)
-_DOUBLE: Final = compile_late(
+_INTEGER: Final = re.compile(r"[+-]?\d{1,40}", re.ASCII)
+_DOUBLE: Final = re.compile(
     r"[+-]?(?:(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][+-]?\d+)?|NaN|nan|Inf(?:inity)?|inf(?:inity)?)", re.ASCII
 )
-_DECIMAL: Final = compile_late(r"[ \t\r\n]*[+-]?(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][+-]?\d{1,4})?[ \t\r\n]*", re.ASCII)
+_DECIMAL: Final = re.compile(r"[ \t\r\n]*[+-]?(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][+-]?\d{1,4})?[ \t\r\n]*", re.ASCII)
 _MAX_DIGITS: Final = 1000
 _TRUE: Final = frozenset(("true", "True", "TRUE", "t", "1"))
 _FALSE: Final = frozenset(("false", "False", "FALSE", "f", "0"))

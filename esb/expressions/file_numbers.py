@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from decimal import Decimal, InvalidOperation
 from typing import Any, Final, Literal
@@ -10,16 +11,15 @@ from esb.errors import ExpressionError
 from esb.expressions.cleansing import decimal
 from esb.expressions.conversions import read_decimal, to_double
 from esb.expressions.operators import UnreadableValue
-from esb.late_patterns import compile_late
 
 Mark = Literal["", ".", ","]
 """The decimal mark. "" means that none is declared: a point, unless it could also separate thousands."""
 _MAX_DIGITS: Final = 1000
 """Digits that a number may have when it is written out."""
-_THOUSANDS_OR_FRACTION: Final = compile_late(r"[+-]?[1-9]\d{0,2}(\.\d{3})+-?")
+_THOUSANDS_OR_FRACTION: Final = re.compile(r"[+-]?[1-9]\d{0,2}(\.\d{3})+-?")
 """Numbers such as 1.234, which mean thousands in some countries and a fraction in others. 0.125 is clear."""
-_SCIENTIFIC: Final = compile_late(r"[+-]?\d+(,\d+)?[eE][+-]?\d+")
-_MINUS_AT_END: Final = compile_late(r"\d+(\.\d+)?-")
+_SCIENTIFIC: Final = re.compile(r"[+-]?\d+(,\d+)?[eE][+-]?\d+")
+_MINUS_AT_END: Final = re.compile(r"\d+(\.\d+)?-")
 
 
 def cell_number(text: str, mark: Mark = "", delimiter: str = ",") -> Decimal | None:

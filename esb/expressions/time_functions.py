@@ -12,12 +12,11 @@ from zoneinfo import ZoneInfo
 
 from esb.expressions.operators import TypeMismatch, UnreadableValue, checked_duration, checked_timestamp
 from esb.expressions.values import duration_ns, in_zone, timestamp_ns
-from esb.late_patterns import compile_late
 
-_TIMESTAMP: Final = compile_late(
+_TIMESTAMP: Final = re.compile(
     r"(\d{4,5}-\d\d-\d\d)[Tt ](\d\d:\d\d:\d\d)(?:\.(\d{1,9}))?([Zz]|[+-]\d\d:\d\d)", re.ASCII
 )
-_DURATION_PART: Final = compile_late(r"(\d+(?:\.\d*)?|\.\d+)(h|ms|us|µs|μs|ns|m|s)", re.ASCII)
+_DURATION_PART: Final = re.compile(r"(\d+(?:\.\d*)?|\.\d+)(h|ms|us|µs|μs|ns|m|s)", re.ASCII)
 _UNIT_NS: Final = {
     "h": 3600 * 10**9,
     "m": 60 * 10**9,
@@ -28,9 +27,9 @@ _UNIT_NS: Final = {
     "μs": 1000,
     "ns": 1,
 }
-_OFFSET: Final = compile_late(r"([+-]?)(\d\d):(\d\d)", re.ASCII)
-_TIME_OF_DAY: Final = compile_late(r"%[HIcX]")
-_FRACTION: Final = compile_late(r"(?<=:\d\d)[.,](\d{1,9})", re.ASCII)
+_OFFSET: Final = re.compile(r"([+-]?)(\d\d):(\d\d)", re.ASCII)
+_TIME_OF_DAY: Final = re.compile(r"%[HIcX]")
+_FRACTION: Final = re.compile(r"(?<=:\d\d)[.,](\d{1,9})", re.ASCII)
 NS_PER_SECOND: Final = 10**9
 
 

@@ -124,6 +124,6 @@ class Acceptor:
         is_wanted = bool(messages) and messages[0].keep != "all" and self._context.store.unsaved.is_allowed
         if not is_wanted or not self._is_alone or self._preparer.is_closed:
             return None
-        if not self._committer.are_plain(messages, prepared):
+        if not self._committer.fit_one_commit(messages, prepared):
             return None
         return await self._first_sender.commit_all(messages, cast(Sequence[Acceptance], prepared), started, earlier)

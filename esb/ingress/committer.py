@@ -63,7 +63,7 @@ class Committer:
         self, messages: Sequence[Incoming], prepared: Sequence[Prepared], started: float
     ) -> Sequence[Accepted | Exception]:
         """Commits messages in their order. Returns a result for each; an error stays the result of its message."""
-        if self.are_plain(messages, prepared):
+        if self.fit_one_commit(messages, prepared):
             return await self.commit_plain(messages, cast(Sequence[Acceptance], prepared), started)
         # Large bodies are written before the first commit: a later message must not overtake one that still writes.
         prepared = await asyncio.gather(
@@ -75,7 +75,7 @@ class Committer:
         )
         return [self._count_refusal(result) for result in results]
 
-    def are_plain(self, messages: Sequence[Incoming], prepared: Sequence[Prepared]) -> bool:
+    def fit_one_commit(self, messages: Sequence[Incoming], prepared: Sequence[Prepared]) -> bool:
         """Whether one commit of this store is all that the messages need."""
         if self._reply_waiter is not None or self._spans is not None:
             return False

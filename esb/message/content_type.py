@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import codecs
+import re
 from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache
 from itertools import chain
@@ -11,11 +12,10 @@ from typing import Final
 from msgspec import Struct
 
 from esb.errors import DecodeError
-from esb.late_patterns import compile_late
 
-_PARAMETER: Final = compile_late(r';\s*([^\s=;]+)\s*=\s*("[^"]*"|[^;]*)')
-_FORMAT: Final = compile_late(r"[/+.-](json|xml|csv|yaml)(?:-rpc|-[\d.]+)?$")
-_DECLARATION: Final = compile_late(rb"""(\s*<\?xml\s[^>]{0,200}?\bencoding\s*=\s*["'])([\w.:-]{1,40})""")
+_PARAMETER: Final = re.compile(r';\s*([^\s=;]+)\s*=\s*("[^"]*"|[^;]*)')
+_FORMAT: Final = re.compile(r"[/+.-](json|xml|csv|yaml)(?:-rpc|-[\d.]+)?$")
+_DECLARATION: Final = re.compile(rb"""(\s*<\?xml\s[^>]{0,200}?\bencoding\s*=\s*["'])([\w.:-]{1,40})""")
 _NO_CHARSETS: Final = ("idna", "punycode", "unicode-escape", "raw-unicode-escape", "charmap")
 """Text codecs of Python that are no character sets."""
 _WIDE: Final = ("utf-16", "utf-32")

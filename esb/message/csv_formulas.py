@@ -11,12 +11,10 @@ import re
 from collections.abc import Callable
 from typing import Final
 
-from esb.late_patterns import compile_late
-
-_FORMULA: Final = compile_late(r"'*[ \n]*[=+\-@\t\r＝＋－＠]")
-_FRAGILE_DIGITS: Final = compile_late(r"0[0-9]+|[0-9]{12,}")
-_GUARDED_DIGITS: Final = compile_late(rf'=(""?)({_FRAGILE_DIGITS.pattern})\1')
-_HARMLESS: Final = compile_late(
+_FORMULA: Final = re.compile(r"'*[ \n]*[=+\-@\t\r＝＋－＠]")
+_FRAGILE_DIGITS: Final = re.compile(r"0[0-9]+|[0-9]{12,}")
+_GUARDED_DIGITS: Final = re.compile(rf'=(""?)({_FRAGILE_DIGITS.pattern})\1')
+_HARMLESS: Final = re.compile(
     r""" *[+-][-\d.,'()/ \xa0\u202f%$€£¥]*(?:(?<=\d)[eE][+-]?\d+|(?<=\d )[A-Z]{3})?|="[^"]*\""""
 )
 """A number, an amount, a phone number, a sign alone, and a text in the form of a formula."""

@@ -23,7 +23,6 @@ from typing import Any, Final, NamedTuple
 from msgspec import Struct
 
 from esb.errors import DecodeError
-from esb.late_patterns import compile_late
 from esb.message.csv_formulas import guard_formulas, unguard_formulas
 from esb.message.csv_recovery import LOOKAHEAD_LINES, ends_with_first_line
 from esb.message.line_encoding import LineEncoding
@@ -35,8 +34,8 @@ BLOCK_LINES: Final = 100
 """Lines that are read and checked at once."""
 
 _USUAL_DELIMITERS: Final = (";", "\t", ",", "|")
-_ADDED_CELLS: Final = compile_late(r'([^\w" ]) ?(\d+)\1 ?("(?:[^"]|"")*+"|(?:(?!\1)[^"])*+)\Z')
-_TEXT_FORMULA: Final = compile_late(r'="((?:[^"]|"")*)"')
+_ADDED_CELLS: Final = re.compile(r'([^\w" ]) ?(\d+)\1 ?("(?:[^"]|"")*+"|(?:(?!\1)[^"])*+)\Z')
+_TEXT_FORMULA: Final = re.compile(r'="((?:[^"]|"")*)"')
 """A text as programs write it for spreadsheets, which would remove the zeros of `00123` otherwise."""
 
 

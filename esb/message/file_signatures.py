@@ -6,7 +6,6 @@ import re
 from typing import Final
 
 from esb.errors import DecodeError
-from esb.late_patterns import compile_late
 
 SIGNATURE_BYTES: Final = 64
 _KINDS: Final = (
@@ -20,7 +19,7 @@ _KINDS: Final = (
     (rb"PAR1\x15", "a Parquet file: ask the sender for the data as text"),
     (rb"Obj\x01", 'an Avro file: write read = "avro"'),
 )
-_SIGNATURE: Final = compile_late(b"|".join(b"(%b)" % pattern for pattern, _ in _KINDS), re.DOTALL)
+_SIGNATURE: Final = re.compile(b"|".join(b"(%b)" % pattern for pattern, _ in _KINDS), re.DOTALL)
 
 
 def refuse_other_format(start: bytes) -> None:

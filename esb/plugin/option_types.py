@@ -9,8 +9,6 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from esb.late_patterns import compile_late
-
 _DURATION_UNITS_S: Final = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0, "w": 604800.0}
 _SIZE_UNITS: Final = {
     "B": 1,
@@ -21,12 +19,12 @@ _SIZE_UNITS: Final = {
     "MiB": 1024**2,
     "GiB": 1024**3,
 }
-_DURATION_PART: Final = compile_late(r"(\d+(?:\.\d+)?)\s*(ms|s|m|h|d|w)\s*")
-_SIZE_TEXT: Final = compile_late(r"(\d+(?:\.\d+)?)\s*(B|kB|MB|GB|KiB|MiB|GiB)")
-_RATE_TEXT: Final = compile_late(r"(\d+(?:\.\d+)?)\s*/\s*(s|m|h|d)")
-_PERCENT_TEXT: Final = compile_late(r"(\d+(?:\.\d+)?)\s*%")
-_TYPED_PART: Final = compile_late(r"\s*(?:and\s+)?(\d+(?:[.,]\d+)?)\s*([^\W\d]+)\.?\s*,?")
-_TYPED_RATE: Final = compile_late(r"(\d+(?:[.,]\d+)?)\s*(?:/|per|p|a|an)\s*([^\W\d]+)\.?")
+_DURATION_PART: Final = re.compile(r"(\d+(?:\.\d+)?)\s*(ms|s|m|h|d|w)\s*")
+_SIZE_TEXT: Final = re.compile(r"(\d+(?:\.\d+)?)\s*(B|kB|MB|GB|KiB|MiB|GiB)")
+_RATE_TEXT: Final = re.compile(r"(\d+(?:\.\d+)?)\s*/\s*(s|m|h|d)")
+_PERCENT_TEXT: Final = re.compile(r"(\d+(?:\.\d+)?)\s*%")
+_TYPED_PART: Final = re.compile(r"\s*(?:and\s+)?(\d+(?:[.,]\d+)?)\s*([^\W\d]+)\.?\s*,?")
+_TYPED_RATE: Final = re.compile(r"(\d+(?:[.,]\d+)?)\s*(?:/|per|p|a|an)\s*([^\W\d]+)\.?")
 _TIME_WORDS: Final = {
     "ms": ("ms", "msec", "msecs", "millis", "millisecond", "milliseconds"),
     "s": ("s", "sec", "secs", "second", "seconds"),
@@ -106,7 +104,7 @@ def _format_seconds(seconds: float) -> str:
     return "".join(parts) or f"{seconds * 1000:.3f}ms"
 
 
-_TIME_LIMIT: Final = compile_late(r"(.+_)?timeout|expires|max_age")
+_TIME_LIMIT: Final = re.compile(r"(.+_)?timeout|expires|max_age")
 """Names of options that end something after a time."""
 
 

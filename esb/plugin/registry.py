@@ -6,6 +6,7 @@ from __future__ import annotations
 import importlib
 import importlib.util
 import pkgutil
+import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from importlib.metadata import EntryPoint, entry_points
@@ -20,7 +21,6 @@ from msgspec.structs import replace
 import esb.plugin.hookspecs
 from esb.errors import ConfigError, OptionError, Problem, describe
 from esb.expressions.suggestions import did_you_mean
-from esb.late_patterns import compile_late
 from esb.plugin.interfaces import Component, Kind
 from esb.plugin.local_files import find_plugins, hash_plugin, source_files
 from esb.plugin.local_files import load_file as load_file
@@ -28,11 +28,11 @@ from esb.plugin.on_demand import Components, listed_contributions
 from esb.plugin.reserved_names import RESERVED_NAMES
 from esb.plugin.validation import Contributions, check_hooks, collect_contributions
 
-_QUOTED_WORD = compile_late(r"""["']([a-z0-9][a-z0-9_-]{0,47})["']""")
-_COMPONENT_NAME = compile_late(r"""(?:\bname\s*=\s*["']|["'](?=[a-z0-9_-]+["']\s*:))([a-z0-9][a-z0-9_-]{0,47})["']""")
+_QUOTED_WORD = re.compile(r"""["']([a-z0-9][a-z0-9_-]{0,47})["']""")
+_COMPONENT_NAME = re.compile(r"""(?:\bname\s*=\s*["']|["'](?=[a-z0-9_-]+["']\s*:))([a-z0-9][a-z0-9_-]{0,47})["']""")
 """`_QUOTED_WORD` finds any quoted word, `_COMPONENT_NAME` the `name` of a component and the keys of a dict of
 functions."""
-_DEFINED_NAME = compile_late(r"""\bname\s*=\s*["']([a-z0-9_-]{1,48})["']""")
+_DEFINED_NAME = re.compile(r"""\bname\s*=\s*["']([a-z0-9_-]{1,48})["']""")
 _COLLECTED: WeakKeyDictionary[object, Contributions] = WeakKeyDictionary()
 
 

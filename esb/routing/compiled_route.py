@@ -133,7 +133,7 @@ class CompiledRoute(Struct, frozen=True, kw_only=True):
     streaming: bool
     ignores_body: bool
     blocking: bool
-    table_hash: str
+    config_hash: str
     targets: frozenset[str]
     taps: Mapping[str, CompiledTarget] = {}
     hide: tuple[str, ...] = ()
@@ -229,7 +229,7 @@ class RouteCompiler:
             streaming=streaming,
             ignores_body=streaming or not (steps or asks_body or _uses_body(cases, always)),
             blocking=any(step.blocking for step in _all_steps(steps, cases, always)),
-            table_hash=self._config.hash,
+            config_hash=self._config.hash,
             namespaces=self._config.namespaces,
             targets=frozenset(
                 [*self._reachable_targets(spec, set()), *(name for step in steps for name in step.request_targets)]

@@ -116,36 +116,36 @@ class PlanRegistry:
         """The planners of the running configuration, by route."""
         return self._planners
 
-    async def planner(self, route: str, table_hash: str) -> Planner | None:
+    async def planner(self, route: str, config_hash: str) -> Planner | None:
         """The planner of a route in the configuration that accepted a message; the hash "" means the running one."""
-        if table_hash in ("", self._config.hash):
+        if config_hash in ("", self._config.hash):
             return self._planners.get(route)
-        if table_hash not in self._older:
+        if config_hash not in self._older:
             # Two rebuilds at once would write the same files, and one of them would read a broken configuration.
             async with self._rebuilding:
-                if table_hash not in self._older:
-                    self.add_older(*await self._rebuild(table_hash))
-        return self._older[table_hash].get(route)
+                if config_hash not in self._older:
+                    self.add_older(*await self._rebuild(config_hash))
+        return self._older[config_hash].get(route)
 
-    def is_stopped(self, route: str, table_hash: str) -> bool:
+    def is_stopped(self, route: str, config_hash: str) -> bool:
         """Whether this machine cannot run a route, so that its messages wait. For an older configuration call `planner`
         first."""
-        current = table_hash in ("", self._config.hash)
-        return route in (self._config.stopped_routes if current else self._stopped.get(table_hash, {}))
+        current = config_hash in ("", self._config.hash)
+        return route in (self._config.stopped_routes if current else self._stopped.get(config_hash, {}))
 
-    async def _rebuild(self, table_hash: str) -> tuple[Config, RoutePlanners]:
+    async def _rebuild(self, config_hash: str) -> tuple[Config, RoutePlanners]:
         """Builds an older configuration from its stored text; without planners when that is no longer possible. Raises
         OSError for a temporary lack of resources."""
-        unavailable = replace(self._config, hash=table_hash, stopped_routes={}), RoutePlanners(AsyncExitStack())
-        stored = await self._store.definition(table_hash)
+        unavailable = replace(self._config, hash=config_hash, stopped_routes={}), RoutePlanners(AsyncExitStack())
+        stored = await self._store.definition(config_hash)
         if stored is None:
             return unavailable
         try:
-            older = await asyncio.to_thread(restore_config, stored, self._config.data_folder / "tables" / table_hash)
+            older = await asyncio.to_thread(restore_config, stored, self._config.data_folder / "tables" / config_hash)
             loaded = load(self._config.file, self._registry, text_overrides=older.texts, snapshot_folder=older.folder)
             # With today's plugins the hash may differ, but the messages refer to the old one.
-            config = replace(loaded, hash=table_hash)
+            config = replace(loaded, hash=config_hash)
             return config, await self.build(config, BusServices(config, self._registry, self._clock))
         except (EsbError, msgspec.DecodeError) as error:
-            log.error("configuration %s cannot be loaded any more: %s", table_hash[:12], error)
+            log.error("configuration %s cannot be loaded any more: %s", config_hash[:12], error)
             return unavailable

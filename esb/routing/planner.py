@@ -531,7 +531,7 @@ class Planner:
             state=state,
             reason=reason,
             trace=self._encoder.encode(context, state),
-            table_hash=self.route.table_hash,
+            config_hash=self.route.config_hash,
             deliveries=context.deliveries,
             made_messages=made_messages,
         )

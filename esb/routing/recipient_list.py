@@ -122,7 +122,7 @@ class RecipientList:
             )
         context.counters[f"topic:{topic.name}"] = number = context.counters.get(f"topic:{topic.name}", 0) + 1
         new = NewBody(data=data, size=len(data), media=media)
-        context.handed_over.append(build_event(topic, message, new, number, source, self._route.table_hash))
+        context.handed_over.append(build_event(topic, message, new, number, source, self._route.config_hash))
 
     def _set_slip_order(self, context: PlanContext, first: int, uid: str) -> None:
         """Gives the deliveries from index `first` on one order key: they are the stops of one routing slip."""
@@ -234,7 +234,7 @@ class RecipientList:
             headers=copy.headers,
             source=copy.source,
             caller=copy.caller,
-            table_hash=self._route.table_hash,
+            config_hash=self._route.config_hash,
             deliveries=context.deliveries,
         )
 

@@ -23,7 +23,7 @@ class CompiledTopic(Struct, frozen=True, kw_only=True):
 
 
 def build_event(
-    topic: CompiledTopic, message: Message, body: NewBody, number: int, source: Mapping[str, str], table_hash: str
+    topic: CompiledTopic, message: Message, body: NewBody, number: int, source: Mapping[str, str], config_hash: str
 ) -> NewMessage:
     """The event with this `number` among those that the message publishes to the topic."""
     return NewMessage(
@@ -37,5 +37,5 @@ def build_event(
         caller=message.caller,
         state="done",
         reason=topic.about,
-        table_hash=table_hash,
+        config_hash=config_hash,
     )

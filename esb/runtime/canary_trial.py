@@ -156,7 +156,7 @@ class CanaryTrial:
         if not compared and (len(message.raw) != size or size > MAX_BODY_BYTES):
             self.evidence.missed += 1
         elif not compared:
-            self._enqueue(_as_stored(message, size), chosen.route.table_hash)
+            self._enqueue(_as_stored(message, size), chosen.route.config_hash)
         return chosen
 
     def on_answered(self, route: str, uid: str) -> None:
@@ -317,6 +317,6 @@ def _as_stored(message: Message, size: int) -> OpenMessage:
     """A message that is being accepted, in the form in which the store returns one."""
     return OpenMessage(
         row=0, uid=message.uid, made="source", route=message.route, caller=message.caller,
-        accepted_at=message.accepted_at, stage="", headers=message.headers, source=message.source, table_hash="",
+        accepted_at=message.accepted_at, stage="", headers=message.headers, source=message.source, config_hash="",
         body=message.raw, body_file=None, media=message.media_type, size=size,
     )  # fmt: skip

@@ -140,7 +140,7 @@ class NewMessage(Struct, frozen=True, kw_only=True):
     parent: str | None = None
     part: int | None = None
     last: bool = False
-    table_hash: str = ""
+    config_hash: str = ""
     expires: float | None = None
     deliveries: Sequence[NewDelivery] = ()
     made_messages: Sequence[NewMessage] = ()
@@ -384,7 +384,7 @@ class OpenMessage(Struct, frozen=True, kw_only=True):
     stage: str
     headers: Mapping[str, str]
     source: Mapping[str, Any]
-    table_hash: str
+    config_hash: str
     body: bytes | None
     body_file: Path | None
     media: str
@@ -423,6 +423,6 @@ class Progress(Struct, frozen=True, kw_only=True):
     shares_keys: bool = False
     has_part_keys: bool = False
     keeps_all_parts: bool = True
-    table_hash: str = ""  # the configuration that planned it again, and continues at its stage
+    config_hash: str = ""  # the configuration that planned it again, and continues at its stage
     file: SplitFile | None = None
     answer: Answer | None = None

@@ -7,8 +7,8 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from plugin_context import FakeServices, eventually, make_context
-from ports import free_port
+from support.plugin_context import FakeServices, eventually, make_context
+from support.ports import free_port
 
 from esb import (
     ConnectionPool,

@@ -6,9 +6,9 @@ import asyncio
 from contextlib import asynccontextmanager
 
 import pytest
-from certificates import Authority
-from plugin_context import FakeAccept, FakeServices, eventually, make_context, make_listener, running
-from ports import free_port
+from support.certificates import Authority
+from support.plugin_context import FakeAccept, FakeServices, eventually, make_context, make_listener, running
+from support.ports import free_port
 
 from esb import (
     Connection,

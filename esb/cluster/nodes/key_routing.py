@@ -215,7 +215,7 @@ class KeyOwnerSender:
             caller=sent.caller,
             stage=f"{OWNED_FOLD}:{stops[sent.step]}",
             trace=sent.trace,
-            table_hash=planner.route.table_hash,
+            config_hash=planner.route.config_hash,
         )
         if not await store.write(lambda transaction: key_owner_messages.accept_message(transaction, new, sent.answers)):
             raise NeedsAttention("conflict: an earlier message has the same idempotency key and another body")

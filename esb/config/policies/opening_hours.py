@@ -9,8 +9,6 @@ from typing import Final
 
 from msgspec import Struct
 
-from esb.late_patterns import compile_late
-
 WEEKDAYS: Final = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")
 DAY_MINUTES, WEEK_MINUTES = 1440, 7 * 1440
 """Minutes of a day and of a week."""
@@ -18,17 +16,17 @@ MAX_DAYS_AHEAD: Final = 400
 """Days in which the next change is searched. Without a change in them the state counts as permanent."""
 RECHECK_S: Final = 366 * 86_400.0
 """Seconds until hours that never open are checked again."""
-_SPAN: Final = compile_late(
+_SPAN: Final = re.compile(
     r"(?:(?P<first>[A-Z][a-z]{2})(?:-(?P<last>[A-Z][a-z]{2}))?)?\s*"
     r"(?:(?P<from>\d{1,2}:\d{2})-(?P<to>\d{1,2}:\d{2}))?"
 )
 
 _DATE: Final = r"\d{4}-\d{2}-\d{2}"
-_DATE_RANGE: Final = compile_late(rf"({_DATE})(?:\s*(?:-|–|\.{{2,3}}|to|until)\s*({_DATE}))?")
-_CLOSED_DAYS: Final = compile_late(
+_DATE_RANGE: Final = re.compile(rf"({_DATE})(?:\s*(?:-|–|\.{{2,3}}|to|until)\s*({_DATE}))?")
+_CLOSED_DAYS: Final = re.compile(
     rf"(?P<days>{_DATE_RANGE.pattern}(?:\s*[,;]\s*{_DATE_RANGE.pattern})*)(?P<remark>\b.*)?", re.DOTALL
 )
-_MORE_DAYS: Final = compile_late(rf"{_DATE}|^\s*[-–.,;/+&]+\s*\d{{1,2}}(?![\w.])")
+_MORE_DAYS: Final = re.compile(rf"{_DATE}|^\s*[-–.,;/+&]+\s*\d{{1,2}}(?![\w.])")
 """A remark that seems to name more days."""
 MAX_RANGE_DAYS: Final = 366
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -9,9 +10,8 @@ from esb.config.model import AuthSpec, Place
 from esb.config.toml import keys
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
-from esb.late_patterns import compile_late
 
-_REFERENCE: Final = compile_late(r"(env|file|credential):.+")
+_REFERENCE: Final = re.compile(r"(env|file|credential):.+")
 _KINDS: Final = ("bearer", "basic", "oauth2", "header", "api-key")
 _ALLOWED_KEYS: Final = {
     "bearer": {"bearer"},

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping
 from datetime import date, datetime, time
 from decimal import Decimal
@@ -20,12 +21,11 @@ from esb.config.sections.tracing import check_tracing
 from esb.config.sections.users import check_users
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
-from esb.late_patterns import compile_late
 
-_ADDRESS: Final = compile_late(r"(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]*):(\d{1,5})")
-_BROKER: Final = compile_late(r"amqps?://[^/@\s]+(/[^/\s]*)?|amqps?://[^/\s]*@[^/\s]+(/[^/\s]*)?")
-_NAMESPACE_PREFIX: Final = compile_late(r"[A-Za-z_][\w.-]*")
-_PAUSE_AFTER: Final = compile_late(r"[1-9]\d* in a row|never")
+_ADDRESS: Final = re.compile(r"(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]*):(\d{1,5})")
+_BROKER: Final = re.compile(r"amqps?://[^/@\s]+(/[^/\s]*)?|amqps?://[^/\s]*@[^/\s]+(/[^/\s]*)?")
+_NAMESPACE_PREFIX: Final = re.compile(r"[A-Za-z_][\w.-]*")
+_PAUSE_AFTER: Final = re.compile(r"[1-9]\d* in a row|never")
 _CANARY: Place = ("bus", "canary")
 
 

@@ -9,17 +9,16 @@ from typing import Any, Final
 
 from esb.config.tables.csv_cells import find_boolean
 from esb.config.tables.decision import Bound, Condition, type_name
-from esb.late_patterns import compile_late
 
 ParseNumber = Callable[[str], Decimal | None]
 """Returns None for a text that is not a number."""
 
-_COMPARISON: Final = compile_late(r"(>=|<=|>|<)\s*([^\s<>=]+)\s*")
-_COMMA_NUMBER: Final = compile_late(r"[\d.,']*,[\d.,']*")
-_DASH_RANGE: Final = compile_late(r"([\d.,']+)\s*[-\u2013\u2014]\s*([\d.,']+)")
-_DOTS_RANGE: Final = compile_late(r"([\d.,'-]*\d)\s*(?:\.\.\.?|\u2026)\s*(-?\d[\d.,'-]*)")
-_LOCAL_DATE: Final = compile_late(r"\d{1,2}([./])\d{1,2}\1\d{2,4}")
-_SLASH_LIST: Final = compile_late(r"[^\W\d_]{2,}(\s*/\s*[^\W\d_]{2,})+")
+_COMPARISON: Final = re.compile(r"(>=|<=|>|<)\s*([^\s<>=]+)\s*")
+_COMMA_NUMBER: Final = re.compile(r"[\d.,']*,[\d.,']*")
+_DASH_RANGE: Final = re.compile(r"([\d.,']+)\s*[-\u2013\u2014]\s*([\d.,']+)")
+_DOTS_RANGE: Final = re.compile(r"([\d.,'-]*\d)\s*(?:\.\.\.?|\u2026)\s*(-?\d[\d.,'-]*)")
+_LOCAL_DATE: Final = re.compile(r"\d{1,2}([./])\d{1,2}\1\d{2,4}")
+_SLASH_LIST: Final = re.compile(r"[^\W\d_]{2,}(\s*/\s*[^\W\d_]{2,})+")
 _SIGNS: Final = str.maketrans({"\u2265": ">=", "\u2264": "<=", "\u2260": "!=", "\u00a0": " ", "\u202f": " "})
 """Word processors and spreadsheets replace `>=` by one sign."""
 

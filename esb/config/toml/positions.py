@@ -9,20 +9,18 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from esb.late_patterns import compile_late
-
 KeyPath = tuple[str | int, ...]
 
-_BLANK_LINES: Final = compile_late(r"(?:[ \t\r\n]+|#[^\n]*)*")
-_SPACES: Final = compile_late(r"[ \t]*")
-_BARE_KEY: Final = compile_late(r"[A-Za-z0-9_-]+")
-_BASIC_STRING: Final = compile_late(r'"(?:[^"\\\n]|\\.)*"')
-_LITERAL_STRING: Final = compile_late(r"'[^'\n]*'")
-_MULTILINE_BASIC: Final = compile_late(r'"""(?:[^"\\]|\\.|"(?!""))*"{3,5}', re.DOTALL)
-_MULTILINE_LITERAL: Final = compile_late(r"'''(?:[^']|'(?!''))*'{3,5}", re.DOTALL)
-_SCALAR: Final = compile_late(r"\d{4}-\d\d-\d\d[ Tt]\d\d:\d\d[^\s,\]}#]*|[^\s,\]}#]+")
-_ESCAPE: Final = compile_late(r'\\(?:x[0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8}|[btnfre"\\])')
-_LINE_FOLD: Final = compile_late(r"(?:\\[ \t]*\r?\n[ \t\r\n]*)+")
+_BLANK_LINES: Final = re.compile(r"(?:[ \t\r\n]+|#[^\n]*)*")
+_SPACES: Final = re.compile(r"[ \t]*")
+_BARE_KEY: Final = re.compile(r"[A-Za-z0-9_-]+")
+_BASIC_STRING: Final = re.compile(r'"(?:[^"\\\n]|\\.)*"')
+_LITERAL_STRING: Final = re.compile(r"'[^'\n]*'")
+_MULTILINE_BASIC: Final = re.compile(r'"""(?:[^"\\]|\\.|"(?!""))*"{3,5}', re.DOTALL)
+_MULTILINE_LITERAL: Final = re.compile(r"'''(?:[^']|'(?!''))*'{3,5}", re.DOTALL)
+_SCALAR: Final = re.compile(r"\d{4}-\d\d-\d\d[ Tt]\d\d:\d\d[^\s,\]}#]*|[^\s,\]}#]+")
+_ESCAPE: Final = re.compile(r'\\(?:x[0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8}|[btnfre"\\])')
+_LINE_FOLD: Final = re.compile(r"(?:\\[ \t]*\r?\n[ \t\r\n]*)+")
 """A backslash at the end of a line: it removes the line end and the blanks after it from the string."""
 
 

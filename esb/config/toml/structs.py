@@ -18,13 +18,12 @@ from msgspec.structs import FieldInfo
 from esb.config.model import Place
 from esb.config.toml import keys
 from esb.config.toml.diagnostics import Diagnostics, closest_name, message_prefix, suggest_name, suggest_word
-from esb.late_patterns import compile_late
 from esb.plugin.option_types import Secret, check_time_limit, decode_option
 
 S = TypeVar("S", bound=Struct)
-NAME_PATTERN: Final = compile_late(r"[a-z0-9][a-z0-9_-]{0,47}")
-_ERROR_PATH: Final = compile_late(r" - at `\$([^`]*)`$")
-_TYPE_ERROR: Final = compile_late(r"Expected `([^`]+)`, got `([^`]+)`")
+NAME_PATTERN: Final = re.compile(r"[a-z0-9][a-z0-9_-]{0,47}")
+_ERROR_PATH: Final = re.compile(r" - at `\$([^`]*)`$")
+_TYPE_ERROR: Final = re.compile(r"Expected `([^`]+)`, got `([^`]+)`")
 _TYPE_NAMES: Final = {
     "str": "a text",
     "int": "a whole number",

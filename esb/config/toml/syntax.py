@@ -11,7 +11,6 @@ import tomli
 
 from esb.config.toml.positions import Positions
 from esb.errors import ConfigError, Problem
-from esb.late_patterns import compile_late
 
 _UNIT: Final = r"(ms|[smhdw]|[kMG]?B|[KMG]iB|%|/[smhd])"
 _HINTS: Final[tuple[tuple[str, str, str], ...]] = (
@@ -37,16 +36,16 @@ _HINTS: Final[tuple[tuple[str, str, str], ...]] = (
 )
 """The text of the line before the error, the text at the error (both as patterns), and the hint."""
 _BACKSLASH: Final = r"a backslash in double quotes is an escape: use single quotes, '\d' or 'C:\in'"
-_ESCAPED_PATH: Final = compile_late(r'"[A-Za-z]:(?:\\\\)*\\[btnfre][^"\n]*"')
-_DUPLICATE: Final = compile_late(r"cannot (declare|overwrite|redefine|mutate)|duplicate inline")
-_TOKEN: Final = compile_late(
+_ESCAPED_PATH: Final = re.compile(r'"[A-Za-z]:(?:\\\\)*\\[btnfre][^"\n]*"')
+_DUPLICATE: Final = re.compile(r"cannot (declare|overwrite|redefine|mutate)|duplicate inline")
+_TOKEN: Final = re.compile(
     r'"""(?:[^"\\]|\\.|"(?!""))*"{3,5}|\'\'\'(?:[^\']|\'(?!\'\'))*\'{3,5}'
     r"|\"(?:[^\"\\\n]|\\.)*\"|'[^'\n]*'|#[^\n]*|[\[\]{}]",
     re.DOTALL,
 )
-_UNTERMINATED: Final = compile_late(r"illegal character '\\[nr]'|unterminated string|expected \"'\"")
+_UNTERMINATED: Final = re.compile(r"illegal character '\\[nr]'|unterminated string|expected \"'\"")
 """The parser's messages for a string without an end. It reports the place where it stopped searching."""
-_QUOTE: Final = compile_late(r"[\"'#]")
+_QUOTE: Final = re.compile(r"[\"'#]")
 _CLOSES: Final = {"[": "]", "{": "}"}
 
 

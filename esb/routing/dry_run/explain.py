@@ -54,7 +54,7 @@ def example_message(route: str, body: bytes, headers: dict[str, str], now: float
     """A message that was never received, as if a source had accepted it. `name` is the name of its file."""
     return OpenMessage(
         row=0, uid=new_uid(now), made="source", route=route, caller="", accepted_at=now, stage="", headers=headers,
-        source={"name": name, "path": {}, "query": {}}, table_hash="", body=body, body_file=None, media="",
+        source={"name": name, "path": {}, "query": {}}, config_hash="", body=body, body_file=None, media="",
         size=len(body),
     )  # fmt: skip
 

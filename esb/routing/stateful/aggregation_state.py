@@ -167,10 +167,10 @@ class AggregationBatch:
         """During a canary two configurations plan messages side by side. All messages of one group are planned by the
         one that began it."""
         group = self._groups.get(arrival.name)
-        if group is None or group.table_hash == arrival.planner.route.table_hash:
+        if group is None or group.config_hash == arrival.planner.route.config_hash:
             return arrival
         beside = (
-            item for item in self._current_planners(arrival.row.route) if item.route.table_hash == group.table_hash
+            item for item in self._current_planners(arrival.row.route) if item.route.config_hash == group.config_hash
         )
         other = next(beside, None)
         return arrival if other is None else replan_arrival(arrival, other, self._json)
@@ -214,7 +214,7 @@ class AggregationBatch:
             group,
             held=group.held + is_stored,
             since=self._now if is_stored and group.since is None else group.since,
-            table_hash=planner.route.table_hash,
+            config_hash=planner.route.config_hash,
             about=pack(origin),
         )
         self._apply(group, planner, stop, folded, packed, {})
@@ -306,8 +306,8 @@ class AggregationBatch:
             new = NewMessage(
                 uid=origin.uid, made="gathered", route=group.name.route, accepted_at=self._now,
                 body=NewBody(data=data, size=len(data), media=self._json.media_type), headers=origin.headers,
-                source=origin.source, caller=origin.caller, state="unmatched", table_hash=group.table_hash,
-                reason=f"no-table: route {group.name.route} of configuration {group.table_hash[:12]} cannot be "
+                source=origin.source, caller=origin.caller, state="unmatched", config_hash=group.config_hash,
+                reason=f"no-table: route {group.name.route} of configuration {group.config_hash[:12]} cannot be "
                        "loaded any more",
                 trace=encode_decisions(DecisionLog(after=group.name.step, marks=origin.marks)),
             )  # fmt: skip
@@ -423,12 +423,12 @@ def aggregate_alone(
     return batch.progress, [new for _, new in batch.changes().made]
 
 
-def empty_group(name: GroupKey, row: OpenMessage, table_hash: str) -> AggregationGroup:
+def empty_group(name: GroupKey, row: OpenMessage, config_hash: str) -> AggregationGroup:
     """The group of a split message of which no part has arrived."""
     origin = GroupOrigin(
         derived_uid("gathered", *name[:3], row.uid), row.row, dict(row.headers), dict(row.source), row.caller
     )
-    return AggregationGroup(name=name, number=row.row, table_hash=table_hash, about=pack(origin))
+    return AggregationGroup(name=name, number=row.row, config_hash=config_hash, about=pack(origin))
 
 
 def _item_order(item: GroupItem) -> tuple[int, int]:

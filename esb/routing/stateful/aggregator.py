@@ -270,9 +270,9 @@ class Aggregator:
 
     async def _end_split_group(self, rows: Sequence[OpenMessage]) -> None:
         [row] = rows
-        planner = await self._context.find_planner(row.route, row.table_hash)
+        planner = await self._context.find_planner(row.route, row.config_hash)
         if planner is None:
-            if not self._context.is_stopped(row.route, row.table_hash):
+            if not self._context.is_stopped(row.route, row.config_hash):
                 await self._commit(self._batch_of([config_lost(row)]))
             return
         stop = step_index(row.stage)
@@ -287,7 +287,7 @@ class Aggregator:
         elif groups or not (
             _are_duplicates(lost_parts) or await self._store.read(aggregates.has_passed_parts, row.row)
         ):
-            group = groups.get(name) or empty_group(name, row, planner.route.table_hash)
+            group = groups.get(name) or empty_group(name, row, planner.route.config_hash)
             details = _describe_parts(row, lost_parts)
             await asyncio.to_thread(batch.close_group, group, planner, stop, details)
         state: MessageState = "quarantined" if input_error else "split"
@@ -301,8 +301,8 @@ class Aggregator:
         for group in due:
             if group.name.version == 0 and await self._keep_or_drop(batch, group):
                 continue
-            planner = await self._context.find_planner(group.name.route, group.table_hash)
-            if planner is None and self._context.is_stopped(group.name.route, group.table_hash):
+            planner = await self._context.find_planner(group.name.route, group.config_hash)
+            if planner is None and self._context.is_stopped(group.name.route, group.config_hash):
                 batch.postpone_group(group, POSTPONE_S)
             elif planner is None:
                 await self._park_group(batch, group)
@@ -356,7 +356,7 @@ class Aggregator:
 
     async def _release(self, row: OpenMessage, step: str) -> Progress:
         """Plans a released message from the step after, with the configuration that accepted it."""
-        planner = await self._context.find_planner(row.route, row.table_hash)
+        planner = await self._context.find_planner(row.route, row.config_hash)
         if planner is None:
             return config_lost(row)
         return await self._context.watchdog.run_in_thread(

@@ -6,11 +6,11 @@ Different rows can be alike. Likeness is therefore a reason to park a row, never
 from __future__ import annotations
 
 import hashlib
+import re
 from collections.abc import Iterator, Mapping
 from itertools import islice
 from typing import Any, NamedTuple
 
-from esb.late_patterns import compile_late
 from esb.store.outbox.faulty_files import DIGEST_BYTES, Cell
 
 DESCRIBED_ROWS = 20
@@ -18,11 +18,11 @@ DESCRIBED_ROWS = 20
 
 _MAX_NUMBER_CHARS = 64
 _MAX_CELLS = 1000
-_DECORATION = compile_late(r"""[\s'"=\u2019]""")
-_NUMBER = compile_late(r"([+-]?)[$€£]?([0-9.,]*[0-9])[$€£]?")
-_THOUSANDS = compile_late(r"[1-9][0-9]{0,2}([.,])[0-9]{3}(?:\1[0-9]{3})*")
-_DATE = compile_late(r"(\d{1,4})[-./](\d{1,2})[-./](\d{1,4})(?:[ T](\d\d?):(\d\d)(?::\d\d)?)?")
-_RUNS = ((compile_late(r"[A-Z]+"), "A"), (compile_late(r"[a-z]+"), "a"), (compile_late(r"[0-9]+"), "9"))
+_DECORATION = re.compile(r"""[\s'"=\u2019]""")
+_NUMBER = re.compile(r"([+-]?)[$€£]?([0-9.,]*[0-9])[$€£]?")
+_THOUSANDS = re.compile(r"[1-9][0-9]{0,2}([.,])[0-9]{3}(?:\1[0-9]{3})*")
+_DATE = re.compile(r"(\d{1,4})[-./](\d{1,2})[-./](\d{1,4})(?:[ T](\d\d?):(\d\d)(?::\d\d)?)?")
+_RUNS = ((re.compile(r"[A-Z]+"), "A"), (re.compile(r"[a-z]+"), "a"), (re.compile(r"[0-9]+"), "9"))
 
 
 class Rows(NamedTuple):

@@ -136,7 +136,7 @@ class Splitter:
         progress = Progress(message=row, state="quarantined", reason=reason, next_index=row.parts_done)
         try:
             planner = (
-                await self._context.find_planner(row.route, row.table_hash) if row.stage.startswith("split:") else None
+                await self._context.find_planner(row.route, row.config_hash) if row.stage.startswith("split:") else None
             )
             if planner is not None and row.parts_done and not self._holds_shared_keys(planner):
                 hint = f"{row.parts_done} parts are made already: release it, a new message would make them again"
@@ -148,8 +148,8 @@ class Splitter:
         return None
 
     async def _continue(self, row: OpenMessage) -> None:
-        planner = await self._context.find_planner(row.route, row.table_hash)
-        if planner is None and self._context.is_stopped(row.route, row.table_hash):
+        planner = await self._context.find_planner(row.route, row.config_hash)
+        if planner is None and self._context.is_stopped(row.route, row.config_hash):
             return
         if planner is None:
             await self._commit(config_lost(row))

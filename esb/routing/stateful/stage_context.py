@@ -29,7 +29,7 @@ class PlannerFinder(Protocol):
     """Returns the planner of a route in the configuration that accepted a message; None when it can no longer be
     built."""
 
-    async def __call__(self, route: str, table_hash: str, /) -> Planner | None: ...
+    async def __call__(self, route: str, config_hash: str, /) -> Planner | None: ...
 
 
 class StageContext(Struct, frozen=True, kw_only=True):
@@ -65,10 +65,10 @@ class StageContext(Struct, frozen=True, kw_only=True):
         planned: list[tuple[Planner, OpenMessage]] = []
         lost: list[Progress] = []
         for row in rows:
-            planner = await self.find_planner(row.route, row.table_hash)
+            planner = await self.find_planner(row.route, row.config_hash)
             if planner is not None:
                 planned.append((planner, row))
-            elif not self.is_stopped(row.route, row.table_hash):
+            elif not self.is_stopped(row.route, row.config_hash):
                 lost.append(config_lost(row))
         return planned, lost
 
@@ -120,7 +120,7 @@ def failure_reason(error: Exception) -> str:
 
 def config_lost(row: OpenMessage) -> Progress:
     """The progress of a message whose configuration can no longer be built: it needs attention."""
-    reason = f"no-table: route {row.route} of configuration {row.table_hash[:12]} cannot be loaded any more"
+    reason = f"no-table: route {row.route} of configuration {row.config_hash[:12]} cannot be loaded any more"
     return Progress(message=row, state="unmatched", reason=reason)
 
 

@@ -78,7 +78,7 @@ WHERE a.object LIKE 'plan %' AND a.what != 'approve' AND a.at > ? ORDER BY a.row
 _LAST = """SELECT at, what, object FROM action WHERE object LIKE 'plan %' AND what != 'approve'
 ORDER BY rowid DESC LIMIT 1"""
 _DEFINED = "SELECT hash, kind, body, at FROM definition WHERE hash = ?"
-_GO = "INSERT OR REPLACE INTO cursor (source, name, value) VALUES ('table', 'moved', ?)"
+_SAVE_MOVED_TARGETS = "INSERT OR REPLACE INTO cursor (source, name, value) VALUES ('table', 'moved', ?)"
 _READ = """SELECT a.at, a.actor, a.what, a.why, d.body FROM action a JOIN definition d ON d.hash = substr(a.object, 6)
 WHERE a.object LIKE 'plan %' AND a.what != 'approve' AND a.at <= ? ORDER BY a.rowid DESC LIMIT ?"""
 
@@ -93,7 +93,7 @@ def save_change(transaction: Transaction, plan: Plan, act: OperatorAction, moved
     """Saves a change to another configuration. `moved` is where deliveries for removed targets go, by all changes so
     far."""
     save_plan(transaction, plan, act)
-    transaction.db.execute(_GO, (msgspec.msgpack.encode(moved),))
+    transaction.db.execute(_SAVE_MOVED_TARGETS, (msgspec.msgpack.encode(moved),))
 
 
 def read_signers(db: sqlite3.Connection, before: str, after: str) -> dict[str, set[str]]:

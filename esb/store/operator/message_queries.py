@@ -89,7 +89,7 @@ class Journey(Struct, frozen=True, kw_only=True):
     headers: Mapping[str, str]
     source: Mapping[str, Any]
     caller: str
-    table_hash: str
+    config_hash: str
     trace: bytes
     body_id: int | None
     body: bytes | None
@@ -227,7 +227,7 @@ def journey(db: sqlite3.Connection, uid: str) -> Journey | None:
         headers=unpack_texts(more[0]),
         source=unpack_values(more[1]),
         caller=more[2],
-        table_hash=more[3],
+        config_hash=more[3],
         trace=more[4] or b"",
         body_id=more[5],
         body=more[6],

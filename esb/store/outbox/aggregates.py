@@ -60,7 +60,7 @@ class AggregationGroup(Struct, frozen=True, kw_only=True):
     due: float | None = None
     held: int = 0
     since: float | None = None
-    table_hash: str = ""
+    config_hash: str = ""
     about: bytes = b""
 
 
@@ -144,7 +144,7 @@ def _save_group(db: sqlite3.Connection, group: AggregationGroup) -> None:
         given = (name.route, name.step, name.key, group.number)
         db.execute("DELETE FROM state WHERE route = ? AND step = ? AND key = ? AND round = ?", given)
         return
-    row = (*name, group.number, group.state, group.due, group.held, group.since, group.table_hash, group.about)
+    row = (*name, group.number, group.state, group.due, group.held, group.since, group.config_hash, group.about)
     db.execute(_SAVE_GROUP, row)
 
 
@@ -172,7 +172,7 @@ def next_due_time(db: sqlite3.Connection) -> float | None:
 
 
 def _group(row: tuple[object, ...]) -> AggregationGroup:
-    route, step, key, version, number, state, due, held, since, table_hash, about = row
+    route, step, key, version, number, state, due, held, since, config_hash, about = row
     return AggregationGroup(
         name=GroupKey(route, step, key, version),  # type: ignore[arg-type]
         number=number,  # type: ignore[arg-type]
@@ -180,7 +180,7 @@ def _group(row: tuple[object, ...]) -> AggregationGroup:
         due=due,  # type: ignore[arg-type]
         held=held,  # type: ignore[arg-type]
         since=since,  # type: ignore[arg-type]
-        table_hash=table_hash,  # type: ignore[arg-type]
+        config_hash=config_hash,  # type: ignore[arg-type]
         about=about or b"",  # type: ignore[arg-type]
     )
 

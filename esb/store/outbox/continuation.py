@@ -168,8 +168,8 @@ def _message_cells(transaction: Transaction, chunk: Chunk, notes: Mapping[int, s
 def _save_new_plan(db: sqlite3.Connection, progress: Progress) -> None:
     """Saves the business keys of a message that is planned again, and the configuration that its stage belongs to."""
     row = progress.message.row
-    if progress.stage and progress.table_hash:
-        db.execute("UPDATE message SET table_hash = ? WHERE id = ?", (progress.table_hash, row))
+    if progress.stage and progress.config_hash:
+        db.execute("UPDATE message SET table_hash = ? WHERE id = ?", (progress.config_hash, row))
     if progress.keys:
         before = unpack_keys(db.execute("SELECT keys FROM message WHERE id = ?", (row,)).fetchone()[0])
         db.executemany("DELETE FROM keyed WHERE value = ? AND name = ? AND message = ?", keyed_rows(before, row))

@@ -138,7 +138,7 @@ def _open_message(row: Row, answers: Mapping[int, Mapping[str, Answer]], path: C
         stage=row[6],
         headers=unpack_texts(row[7]),
         source=unpack_values(row[8]),
-        table_hash=row[9],
+        config_hash=row[9],
         body=row[10],
         body_file=None if row[11] is None else path(row[11]),
         media=row[12] or "",

@@ -119,7 +119,9 @@ class PartKeys:
             return replace(unplanned, state=state, reason=reason)
         self._take(key, uid, holder)
         return (
-            replace(unplanned, stage=KEY_PENDING, table_hash=progress.table_hash) if progress.shares_keys else progress
+            replace(unplanned, stage=KEY_PENDING, config_hash=progress.config_hash)
+            if progress.shares_keys
+            else progress
         )
 
     def _find(self, name: ScopedKey) -> Holder | None:

@@ -12,7 +12,6 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 from msgspec import Struct
 
-from esb.late_patterns import compile_late
 from esb.plugin.remote_steps import ROUTE_PREFIX, Answer
 from esb.store.outbox.file_names import fold_text, received_name
 from esb.store.records import (
@@ -140,7 +139,7 @@ def add_messages(
         draft.messages.append(
             (
                 row, new.uid, new.made, parent, new.part, 1 if new.last else 0, root, new.caller, new.route,
-                new.table_hash, new.accepted_at, new.stage, state, new.reason, left, worst, body, packed_headers,
+                new.config_hash, new.accepted_at, new.stage, state, new.reason, left, worst, body, packed_headers,
                 packed_source, pack(new.keys) if new.keys else None, new.trace or None, new.expires,
                 fingerprint(new.reason) if new.state in HELD_STATES else None, None if state == "open" else now,
             )
@@ -285,8 +284,8 @@ def unpack_values(packed: bytes | None) -> dict[str, Any]:
     return {} if packed is None else _unpack(packed)
 
 
-_RULE = compile_late(r"(?:; it is .*)?(?: \(and \d+ more\))?$", re.DOTALL)
-_VARIES = compile_late(r"\"[^\"]*\"|'[^']*'|[0-9a-f]{8}-[0-9a-f-]{27}|(?<!status )(?<!\d)\d+")
+_RULE = re.compile(r"(?:; it is .*)?(?: \(and \d+ more\))?$", re.DOTALL)
+_VARIES = re.compile(r"\"[^\"]*\"|'[^']*'|[0-9a-f]{8}-[0-9a-f-]{27}|(?<!status )(?<!\d)\d+")
 
 
 def fingerprint(reason: str, cause: str = "") -> str:

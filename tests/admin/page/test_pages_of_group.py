@@ -1,0 +1,34 @@
+"""The pages of a target, the system and the configuration in a group."""
+
+from __future__ import annotations
+
+import re
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+import aiohttp
+from support.nodes import group, until
+from support.servers.rabbit import Rabbit
+
+
+async def test_one_node_shows_and_pauses_the_whole_group(broker: Rabbit, tmp_path: Path) -> None:
+    async with AsyncExitStack() as stack:
+        one, two = await group(stack, tmp_path, broker.url, "a", "b")
+        connector = aiohttp.UnixConnector(path=str(one.bus.config.data_folder / "admin.sock"))
+        session = await stack.enter_async_context(
+            aiohttp.ClientSession("http://localhost", connector=connector, raise_for_status=True)
+        )
+
+        async def shows(path: str, text: str) -> bool:
+            return text in await (await session.get(path)).text()
+
+        await (await session.post("/ui/targets/erp/pause", data={"reason": "moving"})).read()
+        await until(lambda: two.bus.outbound.lanes["erp"].flow.pause is not None)
+        for node in (one, two, two):
+            await node.send("{}")
+        await until(lambda: shows("/ui/routes/orders", "<strong>3</strong> messages"))
+        await until(lambda: shows("/ui/targets/erp", "<strong>3</strong> deliveries"))
+        await until(lambda: shows("/ui/system", "<h3>b</h3>"))
+        system = await (await session.get("/ui/system")).text()
+        assert re.findall(r'<tr><th scope="row">(\w)</th>', system) == ["a", "b"]
+        assert await shows("/ui/config", "<dt>Node</dt><dd>a</dd>")

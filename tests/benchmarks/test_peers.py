@@ -1,0 +1,119 @@
+"""The comparison with other products: what is equal, what is missing, and what the table says."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support.paths import ROOT
+
+from esb.config.loader import load
+from esb.plugin.registry import load_plugins
+
+PEERS = ROOT / "benchmarks" / "peers"
+
+
+@pytest.fixture(scope="module", autouse=True)
+def path() -> Iterator[None]:
+    """Benchmarks are scripts: their folders are where they find each other."""
+    added = [str(PEERS), str(PEERS.parent)]
+    sys.path[:0] = added
+    yield
+    for name in added:
+        sys.path.remove(name)
+
+
+def came(number: int, *, place: str = "", id: str = "a", **other: Any) -> Any:
+    from jobs import JOBS
+    from judge import Came
+
+    job = JOBS["from_queue"]
+    return Came(place or job.place(number), id, json.dumps({**job.made(number), **other}).encode())
+
+
+def verdict(*what: Any) -> tuple[int, int, int, int]:
+    from jobs import JOBS
+    from judge import judge
+
+    output = judge(JOBS["from_queue"], range(1, 4), what)
+    return output.lost, output.twice, output.unmarked, output.wrong
+
+
+def test_equal_is_every_message_once_with_the_same_values_in_its_place() -> None:
+    assert verdict(came(1), came(3), came(2)) == (0, 0, 0, 0)
+    assert verdict(came(1), came(3)) == (1, 0, 0, 0)
+    assert verdict(came(1), came(2), came(3, total=1.0)) == (1, 0, 0, 1)
+    assert verdict(came(1), came(2), came(3, place="big")) == (1, 0, 0, 1)
+
+
+def test_a_repeat_counts_as_one_and_is_told_apart_by_its_id() -> None:
+    assert verdict(came(1), came(2), came(3), came(3), came(3)) == (0, 1, 0, 0)
+    assert verdict(came(1), came(2), came(3), came(3, id="b")) == (0, 1, 1, 0)
+
+
+def test_what_came_without_an_answer_to_its_sender_is_no_fault_and_what_is_no_order_is() -> None:
+    from judge import Came
+
+    assert verdict(came(1), came(2), came(3), came(4)) == (0, 0, 0, 0)
+    assert verdict(came(1), came(2), came(3), Came("big", "x", b"{}"), Came("big", "x", b"<")) == (0, 0, 0, 2)
+
+
+def test_what_is_not_installed_is_named() -> None:
+    from products import bento, camel, faststream
+
+    assert camel(lambda name: None).missing == "mvn and java"
+    assert camel(lambda name: None if name == "mvn" else f"/bin/{name}").missing == "mvn"
+    assert camel(lambda name: f"/bin/{name}").missing == ""
+    assert bento("", lambda name: None).missing == "bento"
+    assert bento("/opt/bento", lambda name: name).missing == ""
+    assert faststream("python3", lambda python: "uvicorn").missing == "uvicorn"
+    assert faststream("/no/such/python").missing == "/no/such/python"
+
+
+def test_a_product_does_the_jobs_that_it_has_a_file_for() -> None:
+    from products import faststream
+
+    product = faststream("python3", lambda python: "")
+    assert (product.does("from_queue"), product.does("from_file")) == (True, False)
+
+
+@dataclass
+class Measured:
+    rate: float
+    cpu: float = 100.0
+    broker_cpu: float = 50.0
+    memory: float = 80.0
+    first: float = 1.0
+
+
+@dataclass
+class Killed:
+    lost: int
+    twice: int
+    unmarked: int = 0
+
+
+def test_the_table_has_what_was_lost_beside_the_rate_and_the_ratio_within_each_run() -> None:
+    from table import Result, table
+
+    ours = Result("from_queue", "esb", "its outbox", [Measured(1000), Measured(100), Measured(1000)], Killed(0, 7))
+    other = Result("from_queue", "Other", "hope", [Measured(500), Measured(200), Measured(600)], Killed(3, 5, 2))
+    lines = table([ours, other]).splitlines()
+    assert lines[2] == "| from_queue | esb | its outbox | 0 | 7 | 1,000 | 1.00 | 100 us | 50 us | 80 MB | 1.0 s |"
+    assert lines[3].startswith("| from_queue | Other | hope | 3 | 5 (2 under new ids) | 500 | 0.60 |")
+
+
+@pytest.mark.parametrize("table", sorted((PEERS / "routes").glob("*.toml")), ids=lambda path: path.stem)
+def test_our_own_side_of_a_job_is_a_valid_table_with_the_addresses_of_the_run(table: Path, tmp_path: Path) -> None:
+    from products import Place, with_addresses
+
+    place = Place(tmp_path, "amqp://guest:guest@127.0.0.1:1234/", 2345, "http://127.0.0.1:3456/in")
+    text = with_addresses(table.read_text(), place)
+    assert not {"5672", "8080", "9090"} & set(text.replace("/", ":").replace('"', ":").split(":"))
+    (tmp_path / "routes.toml").write_text(text)
+    load(tmp_path / "routes.toml", load_plugins())

@@ -1,0 +1,210 @@
+"""`esb apply`, `esb history`, `esb rollback`: another table at a running bus, by the word of a person."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+import pytest
+from support.command_bus import CommandBus, until
+from support.ports import free_port
+
+from esb.config.loader import load
+from esb.plugin.registry import load_plugins
+from esb.store.operator.config_history import plan_hash
+
+TABLE = """
+esb = 1
+[bus]
+name = "changing"
+[defaults]
+owner = "sales@example.org"
+[target.out]
+file = "out"
+[target.old]
+file = "old"
+paused = "moves out"
+[route.orders]
+from = { memory = "orders" }
+do = [{ read = "json" }, { set = { "body.by" = "'ONE'" } }, { write = "json" }]
+to = ["out"]
+[route.left]
+from = { memory = "left" }
+to = ["old"]
+"""
+
+
+class Shop(CommandBus):
+    """Its table is changed on disk first, and taken then."""
+
+    def write(self, text: str) -> str:
+        """The hash of the table that is on disk now."""
+        (self.folder / "routes.toml").write_text(text)
+        return load(self.folder / "routes.toml", load_plugins()).hash
+
+    def planned(self, text: str, **moved: str) -> str:
+        """The plan from what runs to this text."""
+        wanted = self.write(text)
+        return plan_hash(self.json("status")["hash"], wanted, moved)
+
+    def came(self, folder: str = "out") -> list[str]:
+        """What is there under its name: a file that is being written begins with a dot."""
+        return sorted(path.read_text() for path in (self.folder / folder).glob("[!.]*"))
+
+    def order(self) -> None:
+        """One more, delivered."""
+        before = len(self.came())
+        self.accepted("orders", "{}")
+        until(lambda: len(self.came()) > before)
+
+
+def by(*names: str) -> list[str]:
+    return sorted(f'{{"by":"{name}"}}' for name in names)
+
+
+def test_a_planned_table_is_taken_and_left_again_and_a_restart_takes_no_table_that_was_left(tmp_path: Path) -> None:
+    shop, two = Shop(tmp_path, TABLE), TABLE.replace("ONE", "TWO")
+    with shop.running():
+        shop.order()
+        first = shop.json("status")["hash"]
+        plan = shop.planned(two)
+        output = shop.call("apply", plan[:12], "--why", "a better name")
+        assert output.exit_code == 0, output.output
+        shop.order()
+        assert shop.came() == by("ONE", "TWO")
+        made = shop.json("history")["changes"]
+        assert [(item["what"], item["why"], item["table"], item["plan"]) for item in made[:1]] == [
+            ("apply", "a better name", shop.json("status")["hash"], plan)
+        ]
+        assert [item["what"] for item in made] == ["apply", "start"]
+        output = shop.call("apply", plan)
+        assert (output.exit_code, "S570" in output.output) == (1, True), "what runs has moved"
+
+        output = shop.call("rollback", "--why", "it was not")
+        assert output.exit_code == 0, output.output
+        assert "on disk" in output.output
+        assert shop.json("status")["hash"] == first
+        assert [item["component"] for item in shop.json("status")["problems"]] == ["table"]
+        shop.order()
+        assert shop.came() == by("ONE", "ONE", "TWO")
+        output = shop.call("rollback")
+        assert (output.exit_code, "S571" in output.output) == (1, True), "there was none before"
+    with shop.running():
+        assert shop.json("status")["hash"] == first, "the files on disk are the ones that were left"
+        assert "rolled back" in str(shop.json("status")["problems"])
+    shop.write(TABLE.replace("ONE", "THREE"))
+    with shop.running():
+        shop.order()
+        assert by("THREE")[0] in shop.came(), "another file on disk is taken"
+        assert shop.json("status")["problems"] == []
+
+
+def test_a_wrong_table_and_a_plan_for_another_are_refused_in_words_and_nothing_changes(tmp_path: Path) -> None:
+    shop = Shop(tmp_path, TABLE)
+    with shop.running():
+        before = shop.json("status")["hash"]
+        plan = shop.planned(TABLE.replace("ONE", "TWO"))
+        (tmp_path / "routes.toml").write_text(TABLE.replace('["out"]', '["uot"]').replace("read =", "raed ="))
+        output = shop.call("apply", plan)
+        assert output.exit_code == 1
+        assert all(word in output.output for word in ("routes.toml:14", "uot", "raed", "continues")), output.output
+        (tmp_path / "routes.toml").write_text(TABLE.replace("ONE", "FOUR"))
+        assert "S570" in shop.call("apply", plan).output
+        plan = shop.planned(TABLE.replace('name = "changing"', 'name = "other"'))
+        assert "E260" in shop.call("apply", plan).output
+        assert shop.json("status")["hash"] == before
+
+
+def test_what_waits_for_a_removed_target_goes_where_the_plan_said(tmp_path: Path) -> None:
+    shop = Shop(tmp_path, TABLE)
+    with shop.running():
+        shop.accepted("left", "x")
+        less = TABLE.replace('[target.old]\nfile = "old"\npaused = "moves out"\n', "").replace('["old"]', '["out"]')
+        plan = shop.planned(less, old="out")
+        assert "S570" in shop.call("apply", plan).output, "where they go is part of the plan"
+        output = shop.call("apply", plan, "--move", "old=out")
+        assert output.exit_code == 0, output.output
+        until(lambda: shop.came() == ["x"])
+        assert shop.json("account")["balanced"]
+
+
+def test_a_table_may_wait_until_its_new_targets_answer(tmp_path: Path) -> None:
+    shop = Shop(tmp_path, TABLE)
+    with shop.running(), socket.create_server(("127.0.0.1", 0)) as bank:
+        port = bank.getsockname()[1]
+        new = f'[target.bank]\nhttp = "POST http://127.0.0.1:{port}/in"\n'
+        there = shop.planned(TABLE.replace('to = ["out"]', 'to = ["out", "bank"]') + new)
+        before = shop.json("status")["hash"]
+        gone = free_port()
+        away = shop.planned(TABLE.replace('to = ["out"]', 'to = ["out", "bank"]') + new.replace(str(port), str(gone)))
+        output = shop.call("apply", away, "--probe")
+        assert (output.exit_code, "S586" in output.output, "bank (" in output.output) == (1, True, True), output.output
+        assert shop.json("status")["hash"] == before
+        assert shop.planned(TABLE.replace('to = ["out"]', 'to = ["out", "bank"]') + new) == there
+        output = shop.call("apply", there, "--probe")
+        assert output.exit_code == 0, output.output
+
+
+@pytest.mark.parametrize("words", [("apply", "12345678"), ("rollback",)])
+def test_a_stopped_bus_takes_no_table(tmp_path: Path, words: tuple[str, ...]) -> None:
+    assert Shop(tmp_path, TABLE).call(*words).exit_code == 3
+
+
+@pytest.mark.parametrize("words", [(), ("--workers", "2")])
+def test_a_table_is_taken_as_it_is_written_and_a_wrong_one_leaves_the_old_one_serving(
+    tmp_path: Path, words: tuple[str, ...]
+) -> None:
+    text = TABLE.replace("[bus]", '[bus]\nreload = "watch"')
+    shop = Shop(tmp_path, text)
+    with shop.running(*words) as running_bus:
+        until(lambda: "absent" not in shop.json("status"))
+        second = shop.write(text.replace("ONE", "TWO"))
+        until(lambda: shop.json("status")["hash"] == second)
+        shop.order()
+        assert shop.came() == by("TWO")
+        (tmp_path / "routes.toml").write_text(text.replace("read =", "raed ="))
+        until(lambda: bool(shop.json("status")["problems"]))
+        (problem,) = shop.json("status")["problems"]
+        assert problem["component"] == "table"
+        assert "routes.toml:15" in problem["reason"]
+        shop.order()
+        assert shop.came() == by("TWO", "TWO")
+        assert running_bus.tail().count("is not applied") == 1
+        third = shop.write(text.replace("ONE", "THREE"))
+        until(lambda: shop.json("status")["hash"] == third)
+        until(lambda: shop.json("status")["problems"] == [])
+        until(lambda: [item["what"] for item in shop.json("history")["changes"]] == ["reload", "reload", "start"])
+
+
+async def asked(folder: Path, worker: int, method: str, path: str) -> Any:
+    """One worker's own answer."""
+    connector = aiohttp.UnixConnector(path=str(folder / "var" / "workers" / str(worker) / "admin.sock"))
+    async with aiohttp.ClientSession(connector=connector) as session:
+        content = {"json": {}} if method == "POST" else {}
+        async with session.request(method, f"http://esb{path}", headers={"Esb-Ask": "here"}, **content) as answer:  # type: ignore[arg-type]
+            return await answer.json()
+
+
+def test_all_workers_of_a_machine_take_a_table_or_none_does(tmp_path: Path) -> None:
+    shop = Shop(tmp_path, TABLE)
+
+    def hashes() -> set[str]:
+        return {asyncio.run(asked(tmp_path, number, "GET", "/status"))["hash"] for number in (1, 2)}
+
+    with shop.running("--workers", "2"):
+        until(lambda: "absent" not in shop.json("status"))
+        first = hashes()
+        output = shop.call("apply", shop.planned(TABLE.replace("ONE", "TWO")))
+        assert output.exit_code == 0, output.output
+        second = hashes()
+        assert len(second) == 1
+        assert first != second
+        assert shop.call("rollback").exit_code == 0
+        assert hashes() == first
+        asyncio.run(asked(tmp_path, 2, "POST", "/drain"))
+        output = shop.call("apply", shop.planned(TABLE.replace("ONE", "THREE")))
+        assert (output.exit_code, "drained" in output.output) == (1, True), output.output
+        assert hashes() == first, "the other one could have"

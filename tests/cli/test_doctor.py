@@ -1,0 +1,79 @@
+"""`esb doctor` tells what it can, whatever is missing: a table, a store, workers, the broker."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner, Result
+from support.ports import free_port
+
+from esb.cli import esb
+from esb.clock import SystemClock
+from esb.store import open_store
+
+TABLE = """
+esb = 1
+[bus]
+name = "ward"
+[defaults]
+owner = "tests@example.org"
+[target.out]
+file = "out"
+[route.orders]
+from = { memory = "ward" }
+to = ["out"]
+"""
+
+
+def doctor(*words: str) -> tuple[Result, dict[str, str]]:
+    """What it finds, by what it looked at."""
+    output = CliRunner().invoke(esb, ["doctor", "--json", *words], prog_name="esb")
+    return output, {item["what"]: f"{item['state']}: {item['said']}" for item in json.loads(output.stdout)["findings"]}
+
+
+def test_without_a_table_it_tells_about_the_machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("ESB_TABLE", raising=False)
+    _, found = doctor()
+    assert {"disk", "file system", "open files", "clock", "SQLite"} <= found.keys()
+    assert found["configuration"].startswith("warning: ")
+    assert "E103" in found["configuration"] and "esb init" in found["configuration"]
+    output, found = doctor("-f", str(tmp_path / "gone.toml"))
+    assert (output.exit_code, found["configuration"].startswith("bad: ")) == (1, True), (
+        "a table that is named is to be there"
+    )
+
+
+async def made(folder: Path) -> None:
+    """A store that a bus has left."""
+    async with open_store(folder, clock=SystemClock()):
+        pass
+
+
+def test_it_looks_into_the_stores_of_all_workers(tmp_path: Path) -> None:
+    for number in (1, 2):
+        asyncio.run(made(tmp_path / "var" / "workers" / str(number)))
+    (tmp_path / "routes.toml").write_text(TABLE)
+    (tmp_path / "var" / "workers" / "2" / "esb.db").write_bytes(b"no database")
+    output, found = doctor("-f", str(tmp_path))
+    assert output.exit_code == 1
+    assert found["store of worker 1"] == "good: quick_check: ok"
+    assert found["accounting of worker 1"] == "good: balanced"
+    assert found["store of worker 2"].startswith("bad: ")
+    (tmp_path / "routes.toml").write_text(TABLE.replace("to =", "too ="))
+    _, found = doctor("-f", str(tmp_path))
+    assert found["configuration"].startswith("bad: ")
+    assert "disk" in found
+
+
+def test_it_tries_every_host_of_the_broker(tmp_path: Path) -> None:
+    port = free_port()
+    (tmp_path / "routes.toml").write_text(
+        TABLE.replace('name = "ward"', f'name = "ward"\nbroker = "amqp://127.0.0.1:{port}"')
+    )
+    output, found = doctor("-f", str(tmp_path))
+    assert output.exit_code == 1
+    assert found[f"broker 127.0.0.1:{port}"].startswith("bad: ")

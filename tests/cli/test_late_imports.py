@@ -1,0 +1,110 @@
+"""A bus loads the libraries that its configuration needs, and no others."""
+
+from __future__ import annotations
+
+import inspect
+import json
+from pathlib import Path
+
+import aiohttp
+import esb_plugins
+import pytest
+from aiohttp import web
+from support.bus_process import BusProcess
+from support.certificates import Authority
+from support.nodes import until
+from support.ports import free_port
+
+from esb.admin.endpoints import ENDPOINTS
+from esb.admin.endpoints.endpoint import LateHandler
+from esb.admin.page.site import PAGES
+from esb.plugin.registry import load_plugins
+
+LARGE_LIBRARIES = {
+    "aio_pika", "aioftp", "aiormq", "aiosmtplib", "asyncpg", "asyncssh", "cryptography", "fastavro", "jinja2",
+    "jsonschema_rs", "lxml", "opentelemetry", "re2", "rich", "tomlkit", "watchfiles", "xml", "yaml",
+    "httptools", "pamqp", "prometheus_client", "tarfile",
+}  # fmt: skip
+UNUSED_PARTS = {
+    "esb.admin.page.overview", "esb.admin.replays", "esb.cli.supervisor", "esb.testing.harness",
+    "esb_plugins.adapters.file.source", "esb_plugins.adapters.http.target", "esb_plugins.formats.csv",
+    "esb_plugins.steps.saga",
+}  # fmt: skip
+TABLE = """
+esb = 1
+[bus]
+name = "small"
+http = "127.0.0.1:{port}"
+plugins = "plugins"
+[defaults]
+owner = "shop"
+[target.out]
+file = "out"
+name = "{{message.id}}"
+[route.orders]
+from = {{ http = "POST /orders" }}
+do = [{{ read = "json" }}, {{ python = "look:look" }}, {{ write = "json" }}]
+to = ["out"]
+"""
+PLUGIN = """
+import asyncio, sys
+import aiohttp
+from esb import blocking
+
+async def get(url):
+    try:
+        async with aiohttp.ClientSession() as session, session.get(url) as answer:
+            return answer.status
+    except aiohttp.ClientConnectorCertificateError:
+        return "not trusted"
+
+@blocking
+def look(message):
+    found = {"modules": sorted(sys.modules)}
+    return message.with_body(found | {"answers": [asyncio.run(get(url)) for url in message.body]})
+"""
+
+
+async def test_a_small_bus_loads_no_large_library_and_its_plugins_still_check_certificates(tmp_path: Path) -> None:
+    trusted, unknown, port = Authority(tmp_path / "trusted"), Authority(tmp_path / "unknown"), free_port()
+    (tmp_path / "routes.toml").write_text(TABLE.format(port=port))
+    (tmp_path / "plugins").mkdir()
+    (tmp_path / "plugins" / "look.py").write_text(PLUGIN)
+    runner = web.AppRunner(web.Application())
+    await runner.setup()
+    try:
+        urls = []
+        for authority in (trusted, unknown):
+            site = web.TCPSite(runner, "127.0.0.1", free_port(), ssl_context=authority.issue("server").server())
+            await site.start()
+            urls.append(site.name)
+        running_bus = BusProcess(tmp_path, env={"SSL_CERT_FILE": str(trusted.cert)})
+        async with running_bus.running(port), aiohttp.ClientSession() as session:
+            async with session.post(f"http://127.0.0.1:{port}/orders", json=urls) as answer:
+                assert answer.status == 202, await answer.text()
+            await until(lambda: list((tmp_path / "out").glob("[!.]*")))
+    finally:
+        await runner.cleanup()
+    found = json.loads(next((tmp_path / "out").glob("[!.]*")).read_text())
+    assert (LARGE_LIBRARIES | UNUSED_PARTS) & set(found["modules"]) == set()
+    assert found["answers"] == [404, "not trusted"]
+
+
+def test_plugins_on_demand_are_valid_and_have_exactly_the_listed_components(monkeypatch: pytest.MonkeyPatch) -> None:
+    listed, modules = load_plugins(), {f"esb_plugins.{name}" for name in esb_plugins.ON_DEMAND}
+    monkeypatch.setattr(esb_plugins, "ON_DEMAND", {})
+    imported = load_plugins()
+    assert modules <= {plugin.name for plugin in imported.plugins}
+    assert (listed.plugins, listed.yielding) == (imported.plugins, imported.yielding)
+    assert [(key, item.options) for key, item in listed.components.items()] == [
+        (key, item.options) for key, item in imported.components.items()
+    ]
+
+
+def test_every_function_that_is_named_by_a_text_exists_and_takes_its_arguments() -> None:
+    handlers = [item.handler.resolve() for item in ENDPOINTS if isinstance(item.handler, LateHandler)]
+    assert handlers
+    for handler in handlers:
+        assert inspect.iscoroutinefunction(handler) and inspect.signature(handler).bind("control", "request")
+    for view in (page.view.resolve() for page in PAGES):
+        assert inspect.iscoroutinefunction(view) and inspect.signature(view).bind("visit")

@@ -1,0 +1,42 @@
+"""`esb mock` stands in for a target: the bus takes its answers as those of the real one."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+import pytest
+from support.bus_process import ESB
+from support.command_bus import CommandBus, until
+from support.ports import free_port
+
+TABLE = """
+esb = 1
+[defaults]
+owner = "tests@example.org"
+[target.prices]
+http = "GET http://127.0.0.1:PORT/{body}"
+[target.out]
+file = "out"
+name = "it"
+[route.orders]
+from = { memory = "orders" }
+do = [
+  { read = "json" },
+  { enrich = "prices", with = "{body.sku}", into = "body.price" },
+  { set = { "body.price" = 'body.price.eur' } },
+  { write = "json" },
+]
+to = ["out"]
+"""
+
+
+@pytest.mark.parametrize("reply", ['{"eur": "1.25"}', "<eur>1.25</eur>"])
+def test_a_scripted_reply_is_read_as_what_it_is(reply: str, tmp_path: Path) -> None:
+    bus = CommandBus(tmp_path, TABLE.replace("PORT", str(free_port())))
+    words = [*ESB, "mock", "prices", "--reply", reply, "--count", "1", "-f", str(tmp_path / "routes.toml")]
+    with subprocess.Popen(words) as stand_in, bus.running():
+        bus.accepted("orders", '{"sku": "A"}')
+        until(lambda: bus.json("status")["targets"][1]["delivered"] == 1)
+        assert stand_in.wait() == 0
+    assert (tmp_path / "out" / "it").read_text() == '{"sku":"A","price":"1.25"}'

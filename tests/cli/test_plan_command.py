@@ -1,0 +1,236 @@
+"""`esb plan`: what a change of the table would do, told before it does, at a running bus and at a stopped one."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support.command_bus import CommandBus, until
+
+from esb.store.operator.config_history import plan_hash
+
+TABLE = """
+esb = 1
+[bus]
+name = "planned"
+[defaults]
+owner = "sales@example.org"
+[target.erp]
+file = "erp"
+[target.bank]
+file = "bank"
+[target.old]
+file = "nowhere"
+paused = "moves out"
+[map.order]
+id = "body.id"
+total = "body.total"
+[route.orders]
+from = { memory = "plan-orders" }
+owner = "orders@example.org"
+do = [{ read = "json" }]
+cases = [
+  { name = "big", when = "body.total >= 100", to = ["bank"] },
+  { name = "rest", otherwise = true, do = [{ map = "order" }, { write = "json" }], to = ["erp"] },
+]
+[route.lines]
+from = { memory = "plan-lines" }
+do = [{ read = "json" }, { split = "body.lines" }, { write = "json" }]
+to = ["erp"]
+[route.left]
+from = { memory = "plan-left" }
+to = ["old"]
+"""
+CONTRACT = '{"type": "object", "properties": {"total": {"type": "integer", "maximum": %d}}}'
+
+
+class Shop(CommandBus):
+    """A bus that took some orders."""
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__(folder, TABLE)
+        self.orders: dict[int, str] = {}
+
+    def fill(self) -> None:
+        for total in (10, 50, 100, 200):
+            self.orders[total] = self.accepted("orders", json.dumps({"id": total, "total": total, "token": "s3cret"}))
+        self.accepted("lines", '{"lines": [{"n": 1}, {"n": 2}]}')
+        self.accepted("left", "x")
+        until(lambda: sum(item["delivered"] for item in self.json("status")["targets"]) == 6)
+
+    def plan(self, *changes: tuple[str, str], words: tuple[str, ...] = ()) -> Any:
+        """What `esb plan` says of the table with these texts in place of others."""
+        self.change(*changes)
+        return self.json("plan", *words)
+
+    def change(self, *changes: tuple[str, str]) -> None:
+        text = TABLE
+        for old, new in changes:
+            assert old in text
+            text = text.replace(old, new)
+        (self.folder / "routes.toml").write_text(text)
+
+
+@pytest.fixture(scope="module")
+def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
+    made = Shop(tmp_path_factory.mktemp("shop"))
+    with made.running():
+        made.fill()
+        yield made
+
+
+def counts(answer: Any) -> dict[str, int]:
+    return {kind: n for kind, n in answer["impact"]["counts"].items() if n}
+
+
+def test_a_table_that_runs_changes_nothing(shop: Shop) -> None:
+    answer = shop.plan()
+    assert (answer["changes"], answer["hash"], counts(answer)) == ([], None, {})
+
+
+def test_a_case_that_takes_more_says_which_messages_go_elsewhere_and_whose_they_are_r20(shop: Shop) -> None:
+    before = shop.json("account")
+    answer = shop.plan(("total >= 100", "total >= 50"))
+    assert answer["changes"] == [
+        {
+            "kind": "route", "name": "orders", "how": "in place",
+            "said": "case big: when: body.total >= 50, was body.total >= 100",
+        }
+    ]  # fmt: skip
+    (group,) = answer["impact"]["groups"]
+    assert (group["what"], group["owner"], group["examples"]) == (
+        "to bank, was to erp", "orders@example.org", [shop.orders[50]]
+    )  # fmt: skip
+    assert (answer["impact"]["looked"], answer["impact"]["same"]) == (6, 5)
+    assert answer["hash"] == plan_hash(answer["running"], answer["wanted"], {})
+    assert answer["running"] == shop.json("status")["hash"]
+    assert shop.json("account") == before, "nothing was stored or sent"
+
+
+def test_a_topic_is_a_place_that_messages_go_to(shop: Shop) -> None:
+    answer = shop.plan(('{ write = "json" }], to = ["erp"]', '{ write = "json" }], to = ["topic:order.small"]'))
+    (group,) = answer["impact"]["groups"]
+    assert (group["what"], group["count"]) == ("to topic:order.small, was to erp", 2)
+
+
+def test_a_map_that_changes_shows_the_bodies_side_by_side(shop: Shop) -> None:
+    answer = shop.plan(('total = "body.total"', 'total = "body.total * 2"\nnew = "1"\ntoken = "body.token"'))
+    assert [(item["kind"], item["said"]) for item in answer["changes"]] == [
+        ("map", "total: body.total * 2, was body.total"), ("map", "new is new: 1"), ("map", "token: changed, the value is hidden"),
+    ]  # fmt: skip
+    (group,) = answer["impact"]["groups"]
+    assert (group["kind"], group["count"], group["what"]) == ("body", 2, "to erp")
+    assert set(group["details"]) == {"total: 100, was 50", "new: 1", "token: changed, the value is hidden"}
+
+
+def test_messages_that_now_fail_a_check_are_counted_by_what_they_fail_of(shop: Shop) -> None:
+    (shop.folder / "contracts").mkdir()
+    (shop.folder / "contracts" / "order@1.json").write_text(CONTRACT % 50)
+    answer = shop.plan(('do = [{ read = "json" }]', 'do = [{ read = "json" }, { check = "order@1" }]'))
+    assert {"kind": "file", "name": "contracts/order@1.json", "said": "is new", "how": "in place"} in answer["changes"]
+    assert counts(answer) == {"fails": 2}
+    (group,) = answer["impact"]["groups"]
+    assert group["what"].startswith("quarantined M231")
+    (shop.folder / "contracts" / "order@1.json").unlink()
+
+
+def test_the_parts_of_a_split_are_compared_too(shop: Shop) -> None:
+    answer = shop.plan(
+        ('{ split = "body.lines" }, {', '{ split = "body.lines" }, { set = { "body.n" = "body.n + 1" } }, {')
+    )
+    assert counts(answer) == {"body": 1}
+    assert answer["impact"]["groups"][0]["details"] == ["n: 2, was 1"]
+
+
+def test_a_part_that_no_longer_fails_is_told_by_its_own_reason(tmp_path: Path) -> None:
+    steps = """{ set = { "body.n" = 'int(body.n)' } }, { enrich = "articles", with = "{body.sku}", into = "body.it" }"""
+    table = TABLE.replace('{ split = "body.lines" }', f'{{ split = "body.lines" }}, {steps}')
+    bus = CommandBus(tmp_path, f'{table}[lookup.articles]\ncsv = "articles.csv"\nkey = "sku"\n')
+    (tmp_path / "lookups").mkdir()
+    (tmp_path / "lookups" / "articles.csv").write_text("sku,name\nA,Bolt\n")
+    with bus.running():
+        lines = [{"sku": "A", "n": "x"}, {"sku": "B", "n": 1}, {"sku": "C", "n": 1}]
+        bus.accepted("lines", json.dumps({"lines": lines}))
+        until(lambda: len(bus.json("quarantine", "list")["messages"]) == 3)
+        (tmp_path / "lookups" / "articles.csv").write_text("sku,name\nA,Bolt\nB,Nut\n")
+        (group,) = bus.json("plan")["impact"]["groups"]
+    assert (group["kind"], "lookup articles has no" in group["what"]) == ("passes", True), group
+
+
+def test_a_target_that_goes_tells_what_waits_for_it_and_takes_another(shop: Shop) -> None:
+    gone = ('[target.old]\nfile = "nowhere"\npaused = "moves out"\n', ""), ('to = ["old"]', 'to = ["erp"]')
+    answer = shop.plan(*gone)
+    assert answer["waiting"] == [{"target": "old", "waiting": 1, "to": "", "has": 0}]
+    moved = shop.plan(*gone, words=("--move", "old=erp"))
+    assert moved["waiting"] == [{"target": "old", "waiting": 1, "to": "erp", "has": 0}]
+    assert moved["hash"] != answer["hash"], "where they go is part of the plan"
+    for move, code in (("old=nobody", "C431"), ("erp=bank", "C430"), ("old", "write --move old=NAME")):
+        output = shop.call("plan", "--move", move)
+        assert (output.exit_code, code in output.output) == (2, True), output.output
+    shop.change(*gone, ('name = "planned"', 'name = "planned"\nhttp = "127.0.0.1:8099"'))
+    output = shop.call("plan", "--move", "old=erp")
+    assert (output.exit_code, "C455" in output.output) == (2, True), "a start would park what waits"
+
+
+def test_a_person_reads_it_in_words(shop: Shop) -> None:
+    mended = ("total >= 100", "total >= 50")
+    shop.change(mended)
+    assert "next: esb apply " in shop.call("plan").output
+    shop.change(mended, ('name = "planned"', 'name = "planned"\nhttp = "127.0.0.1:8099"'))
+    output = shop.call("plan")
+    assert output.exit_code == 0, output.output
+    for line in (
+        "restart needed\tbus\t\thttp: 127.0.0.1:8099, was 127.0.0.1:8080",
+        "of the last 6 messages 1 go to other targets",
+        "1 go to other targets, route orders (orders@example.org): to bank, was to erp",
+        f"    for example {shop.orders[50]}",
+        "! restart needed",
+        "next: esb run",
+    ):
+        assert line in output.output
+
+
+def test_a_stopped_bus_is_compared_with_the_table_that_ran_last(tmp_path: Path) -> None:
+    made = Shop(tmp_path)
+    output = made.call("plan")
+    assert (output.exit_code, "nothing to compare with" in output.output) == (1, True)
+    with made.running():
+        made.fill()
+    answer = made.plan(("total >= 100", "total >= 50"))
+    assert counts(answer) == {"elsewhere": 1}
+    made.change(('to = ["bank"]', 'to = ["banc"]'))
+    output = made.call("plan")
+    assert (output.exit_code, "E206" in output.output) == (2, True)
+
+
+def test_what_waits_for_a_target_that_goes_is_not_sent_again_to_one_that_has_it_r13(shop: Shop) -> None:
+    shop.change(('to = ["old"]', 'to = ["old", "erp"]'))
+    assert shop.call("apply", shop.json("plan")["hash"]).exit_code == 0
+    both = shop.accepted("left", "both")
+    until(lambda: len(list((shop.folder / "erp").glob(f"{both}*"))) == 1)
+    gone = ('[target.old]\nfile = "nowhere"\npaused = "moves out"\n', ""), ('to = ["old"]', 'to = ["erp"]')
+    answer = shop.plan(*gone, words=("--move", "old=erp"))
+    assert answer["waiting"] == [{"target": "old", "waiting": 2, "to": "erp", "has": 1}]
+    assert (
+        "1 of them are not sent (superseded): erp has these messages already"
+        in shop.call("plan", "--move", "old=erp").output
+    )
+    assert shop.call("apply", answer["hash"], "--move", "old=erp").exit_code == 0
+    until(lambda: all(item["waiting"] == 0 for item in shop.json("status")["targets"]))
+    journey = {
+        item["target"]: (item["state"], item["reason"]) for item in shop.json("messages", "show", both)["deliveries"]
+    }
+    assert journey == {"erp": ("delivered", ""), "old": ("superseded", "erp has this message already")}
+    assert len(list((shop.folder / "erp").glob(f"{both}*"))) == 1
+    assert shop.json("account")["balanced"]
+
+
+def test_a_wrong_table_is_told_once_when_it_is_to_be_taken(shop: Shop) -> None:
+    shop.change(('to = ["old"]', 'to = ["nobody"]'))
+    output = shop.call("apply", "0123456789")
+    assert (output.exit_code, output.output.count('"nobody"'), "1 problems" in output.output) == (1, 1, False), (
+        output.output
+    )

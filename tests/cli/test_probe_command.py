@@ -1,0 +1,67 @@
+"""`esb probe` and `esb doctor` say of a target what a delivery would find."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support.file_bus import file_bus, until
+from support.http_peer import Silence, answer, peer
+
+from esb import Incoming
+from esb.admin.control_bus import ControlBus
+from esb.admin.store_access import writable_access
+from esb.cli.doctor import merge_findings
+
+TABLE = """
+esb = 1
+[defaults]
+owner = "tests@example.org"
+[retry.patient]
+transient = { first = "1h" }
+[target.api]
+http = "POST URL/{message.id}?a=1"
+headers = { X-Key = "k", X-Id = "{message.id}" }
+[route.r]
+from = { file = "drop" }
+to = ["api"]
+"""
+
+
+async def probed(folder: Path, *script: Any, table: str = TABLE) -> tuple[Any, Any]:
+    """The result and the request of a probe. With two answers a delivery gets the first one."""
+    async with peer(*script) as there, file_bus(folder, table.replace("URL", there.url())) as bus:
+        if len(script) > 1:
+            await bus.inbound.inject("r", Incoming(body=b"1"))
+            await until(lambda: bool(there.seen) and bus.outbound.lanes["api"].is_idle)
+        return await ControlBus(bus.config, writable_access(bus.store), bus).probe({"target": "api"}), there.seen
+
+
+@pytest.mark.parametrize(("status", "ok"), [(200, True), (405, True), (501, True), (401, False), (500, False)])
+async def test_the_status_decides(status: int, ok: bool, tmp_path: Path) -> None:
+    result, [seen] = await probed(tmp_path, answer(status))
+    assert (result["ok"], str(status) in result["said"]) == (ok, True)
+    assert (seen.line, seen.headers["x-key"], "x-id" in seen.headers) == ("HEAD /orders/ HTTP/1.1", "k", False)
+
+
+async def test_a_target_that_hangs_fails(tmp_path: Path) -> None:
+    result, _ = await probed(tmp_path, Silence(), table=TABLE.replace("headers", 'timeout = "300ms"\nheaders'))
+    assert result["ok"] is False
+
+
+async def test_a_get_is_not_carried_out(tmp_path: Path) -> None:
+    _, [seen] = await probed(tmp_path, answer(), table=TABLE.replace("POST", "GET"))
+    assert seen.line.startswith("OPTIONS ")
+
+
+@pytest.mark.parametrize(("status", "ok"), [(405, False), (200, True)])
+async def test_the_last_delivery_counts_where_the_answer_proves_nothing(status: int, ok: bool, tmp_path: Path) -> None:
+    result, _ = await probed(tmp_path, answer(401), answer(status))
+    assert (result["ok"], "answered 401" in result["said"]) == (ok, True)
+
+
+def test_the_doctor_has_one_verdict_for_a_target() -> None:
+    bad = {"what": "target.api", "state": "bad", "said": "paused"}
+    good = {"what": "target api", "state": "good", "said": "answers"}
+    assert merge_findings([bad, good]) == [{"what": "target api", "state": "bad", "said": "paused; answers"}]

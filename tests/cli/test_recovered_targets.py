@@ -1,0 +1,121 @@
+"""A target that is back, or that the bus has paused: whoever looks or acts is told, with the command that goes on."""
+
+from __future__ import annotations
+
+import urllib.request
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from support.command_bus import CommandBus, until
+from support.ports import free_port
+
+HEAD = """
+esb = 1
+[bus]
+name = "back"
+http = "127.0.0.1:PORT"
+[defaults]
+owner = "tests@example.org"
+[retry.strict]
+permanent = { pause_after = "3 in a row" }
+[target.wms]
+file = "wms"
+name = "{message.id}"
+"""
+ERP = """
+[target.erp]
+file = "erp"
+name = "{header.name}"
+retry = "strict"
+"""
+ROUTE = """
+[route.orders]
+from = [{ memory = "back-orders" }, { http = "POST /orders" }]
+do = [{ read = "json" }, { write = "json" }]
+to = ["%s"]
+"""
+
+
+class Shop(CommandBus):
+    def __init__(self, folder: Path) -> None:
+        self.port = free_port()
+        super().__init__(folder, "")
+        self.write(HEAD + ERP + ROUTE % "erp")
+        (folder / "erp").mkdir()
+
+    def write(self, table: str) -> None:
+        (self.folder / "routes.toml").write_text(table.replace("PORT", str(self.port)))
+
+    def send(self, *names: str) -> list[str]:
+        """Orders that the ERP takes as files of these names; gives the ids of their deliveries."""
+        return [f"{self.accepted('orders', '{}', '-H', f'name={name}')}.erp" for name in names]
+
+    def told(self, *words: str) -> list[str]:
+        """What a command prints for a person, line by line."""
+        output = self.call(*words)
+        return [*output.stdout.splitlines(), *output.stderr.splitlines()]
+
+    def follow(self, lines: list[str]) -> list[str]:
+        """Types the command that an answer ends with."""
+        return self.told(*lines[-1].removeprefix("next: esb ").split())
+
+
+@pytest.fixture(scope="module")
+def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
+    made = Shop(tmp_path_factory.mktemp("back"))
+    with made.running():
+        yield made
+
+
+def test_what_was_parked_for_a_target_that_is_back_is_told_and_released_r11(shop: Shop) -> None:
+    assert shop.call("pause", "target", "erp", "--reason", "moves out").exit_code == 0
+    shop.send("one", "two")
+    shop.write(HEAD + ROUTE % "wms")
+    assert shop.call("apply", shop.json("plan")["hash"]).exit_code == 0
+    until(lambda: "! target.erp has parked deliveries: 2" in shop.told("status"))
+    assert shop.told("status")[-1] == f"next: esb parked list {shop.option}"
+    output = shop.told("rollback")
+    assert "! 2 deliveries are parked for erp, which exists again: esb parked release --target erp" in output
+    assert output[-1] == f"next: esb parked release --target erp {shop.option}"
+    assert "any more" not in " ".join(shop.told("parked", "list")), "it has one again"
+    assert shop.follow(output)[0] == "2 released"
+    assert shop.call("resume", "target", "erp").exit_code == 0
+    until(lambda: sorted(path.name for path in (shop.folder / "erp").iterdir()) == ["one", "two"])
+    shop.write(HEAD + ERP + ROUTE % "erp")
+    assert shop.json("account")["balanced"]
+
+
+def test_a_target_that_paused_itself_says_so_wherever_one_looks_or_sends(shop: Shop) -> None:
+    for name in ("a", "b", "c"):
+        (shop.folder / "erp" / name).touch()
+    dead = shop.send("a", "b", "c")
+    until(lambda: len(shop.json("dead", "list")["deliveries"]) == 3)
+    until(lambda: shop.told("status")[-1] == f"next: esb dead list --target erp {shop.option}")
+    (line,) = [line for line in shop.told("status") if line.startswith("! target.erp is ")]
+    assert line.startswith("! target.erp is paused by the bus: 3 messages rejected in a row: ")
+    assert "fix the target, then esb resume target erp" in line
+    for words in (("waiting", "now", "erp"), ("now", "erp")):
+        output = shop.told(*words)
+        assert output[0] == "0 deliveries are sent now"
+        assert output[1].startswith("! nothing is sent: paused by the bus: 3 messages rejected in a row: ")
+        assert output[-1] == f"next: esb dead list --target erp {shop.option}"
+    ended = shop.call("dead", "replay", "--target", "erp", "--through", "now")
+    assert (ended.exit_code, ended.stdout) == (1, "")
+    assert ended.stderr.startswith("erp accepts nothing now, paused by the bus: 3 messages rejected in a row: ")
+    assert ended.stderr.endswith(f": nothing was sent\nnext: esb resume target erp {shop.option}\n")
+    assert {item["id"] for item in shop.json("dead", "list")["deliveries"]} == set(dead), "they stay as they are"
+    for name in ("a", "b", "c"):
+        (shop.folder / "erp" / name).unlink()
+    assert shop.follow(ended.stderr.splitlines())[0] == "resumed target erp"
+    assert shop.json("dead", "replay", "--target", "erp", "--through", "now")["replayed"] == 3
+
+
+def test_json_that_came_as_a_form_goes_out_and_is_shown_as_json(shop: Shop) -> None:
+    (shop.folder / "erp" / "form").touch()
+    posted = urllib.request.Request(f"http://127.0.0.1:{shop.port}/orders", b'{"id": 1}', {"name": "form"})
+    with urllib.request.urlopen(posted, timeout=30):
+        until(lambda: bool(shop.json("dead", "list")["deliveries"]))
+    (shown,) = shop.json("dead", "show", "--all")["letters"]
+    assert shown["original"]["media"] == "application/x-www-form-urlencoded", "as it was sent"
+    assert shown["failing"]["media"] == "application/json", "as it went out"

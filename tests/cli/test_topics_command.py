@@ -1,0 +1,77 @@
+"""`esb topics`: what subscribers have yet to get, and one of them gets it again; at a running bus and at a stopped one."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from support.bus_process import ESB, BusProcess
+from support.command_bus import CommandBus, until
+
+TABLE = """
+esb = 1
+[bus]
+name = "told"
+[defaults]
+owner = "sales@example.org"
+[target.bank]
+file = "bank"
+[topic."order.created"]
+about = "An order was taken"
+[route.orders]
+from = { memory = "topic-orders" }
+to = ["topic:order.created"]
+[route.billing]
+from = { topic = "order.*" }
+to = ["bank"]
+"""
+
+
+def test_a_person_sees_who_lags_behind_and_gives_events_again(tmp_path: Path) -> None:
+    made = CommandBus(tmp_path, TABLE)
+    bank = tmp_path / "bank"
+    with made.running():
+        made.accepted("orders", "one")
+        until(lambda: len(list(bank.glob("[!.]*"))) == 1)
+        assert made.call("pause", "route", "billing", "--reason", "closed").exit_code == 0
+        made.accepted("orders", "two")
+        (behind,) = made.json("topics")["subscriptions"]
+        assert (behind["name"], behind["lag"]) == ("billing", 1)
+        assert "billing has 1 unread events" in made.call("status").output
+        (tmp_path / "routes.toml").write_text(TABLE.replace("[route.billing]", "[route.invoices]"))
+        output = '! subscription billing is removed and has 1 unread events; if it was renamed, name = "billing" keeps its position'
+        assert output in made.call("plan").output
+        (tmp_path / "routes.toml").write_text(TABLE)
+    assert "order.created\t2\t" in made.call("topics").output
+    assert "billing gets 2 events again" in made.call("topics", "replay", "billing", "--from", "earliest").output
+    with made.running():
+        assert made.call("resume", "route", "billing").exit_code == 0
+        until(lambda: len(list(bank.glob("[!.]*"))) == 3)
+        assert made.json("account")["balanced"]
+
+
+def test_a_plan_says_how_many_old_events_a_new_subscriber_begins_with(tmp_path: Path) -> None:
+    made = CommandBus(tmp_path, TABLE)
+    later = '[route.shipping]\nfrom = { topic = "order.created", start = "%s" }\nto = ["bank"]\n'
+    with made.running():
+        made.accepted("orders", "one")
+        made.accepted("orders", "two")
+        (tmp_path / "routes.toml").write_text(TABLE + later % "new")
+        assert made.json("plan")["begins"] == []
+        (tmp_path / "routes.toml").write_text(TABLE + later % "earliest")
+        output = made.call("plan")
+        told = "subscription shipping is new: it begins with the 2 stored events of order.created"
+        assert told in output.stdout.splitlines()
+        assert made.call(*output.stderr.split()[-4:]).exit_code == 0
+        until(lambda: len(list((tmp_path / "bank").glob("[!.]*"))) == 4)
+        (tmp_path / "routes.toml").write_text(TABLE)
+        assert made.json("plan")["begins"] == []
+
+
+def test_a_message_is_sent_right_behind_the_start_of_the_bus(tmp_path: Path) -> None:
+    made = CommandBus(tmp_path, TABLE)
+    running_bus = BusProcess(tmp_path, [*ESB, "run", "-f", str(tmp_path / "routes.toml")])
+    running_bus.start()
+    try:
+        made.accepted("orders", "one")
+    finally:
+        assert running_bus.stop() == 0

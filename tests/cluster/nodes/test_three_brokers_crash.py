@@ -1,0 +1,40 @@
+"""The crash matrix on three nodes of RabbitMQ: a majority keeps every queue, and without one the bus waits (FAULTS 31)."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+from support.cluster_run import ClusterRun, broker_dies
+from support.servers.rabbit import cluster
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.rabbitmq
+async def test_a_leader_stands_still_and_one_and_two_of_three_brokers_die_faults_31(tmp_path: Path) -> None:
+    with cluster(tmp_path / "brokers") as brokers:
+        hosts = ",".join(f"127.0.0.1:{node.port}" for node in brokers)
+        run = ClusterRun(tmp_path / "nodes", f"amqp://guest:guest@{hosts}/?heartbeat=2", pause=0.1, enough=2_000)
+
+        async def leader_stands_still(run: ClusterRun) -> None:
+            """It keeps its connections, and says nothing for longer than the heartbeat."""
+            queues = await asyncio.to_thread(brokers[0].ctl, "list_queues", "name", "leader")
+            (line,) = [line for line in queues.splitlines() if ".target.one" in line]
+            (leader,) = [node for node in brokers if node.node in line]
+            leader.pause()
+            await asyncio.sleep(8)
+            leader.go_on()
+
+        async def two_die(run: ClusterRun) -> None:
+            for node in brokers[:2]:
+                await asyncio.to_thread(node.kill)
+            await asyncio.sleep(2)
+            for node in brokers[:2]:
+                await asyncio.to_thread(node.launch)
+            for node in brokers[:2]:
+                await asyncio.to_thread(node.ready)
+
+        events = [leader_stands_still, broker_dies(brokers[0], by="kill"), two_die, lambda run: run.acknowledging(200)]
+        await run.run(events, patience=300)
+        run.judge(200)

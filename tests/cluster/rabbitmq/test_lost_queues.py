@@ -1,0 +1,73 @@
+"""A queue that went while a node was not there to see it (R23)."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Any
+from uuid import uuid4
+
+import pytest
+from support.nodes import PLAIN, Node, node, until
+from support.servers.rabbit import Rabbit
+
+from esb.cluster.nodes.sent_deliveries import SentDeliveries
+from esb.errors import StoreFull
+
+
+@pytest.fixture(autouse=True)
+def only_the_start_looks(monkeypatch: pytest.MonkeyPatch) -> None:
+    """No later check of the queues comes to the rescue within a test."""
+    monkeypatch.setattr("esb.cluster.rabbitmq.queues.IDENTITY_INTERVAL_S", 3600.0)
+
+
+async def _done(one: Node, uid: str) -> bool:
+    return await one.state(uid) == "done"
+
+
+async def forwarded(broker: Rabbit, folder: Path, name: str) -> str:
+    """A message whose delivery is in the broker when its node stops, and whose queue is deleted then."""
+    queue = f"{name}.target.erp"
+    async with node(folder, broker.url, PLAIN, name, "a") as one:
+        assert one.bus.cluster.node is not None
+        first = await one.send("{}")
+        await until(lambda: _done(one, first.id))
+        await one.bus.cluster.node.broker.cancel(queue)
+        sent = await one.send("{}")
+
+        async def gone() -> bool:
+            return await one.forwarded() == 1
+
+        await until(gone)
+    await asyncio.to_thread(broker.ctl, "delete_queue", queue)
+    return sent.id
+
+
+async def test_what_was_in_a_queue_that_another_node_made_anew_goes_out_again_r23(
+    broker: Rabbit, tmp_path: Path
+) -> None:
+    name = f"g{uuid4().hex[:8]}"
+    sent = await forwarded(broker, tmp_path, name)
+    async with node(tmp_path, broker.url, PLAIN, name, "b") as two:
+        await until(lambda: two.bus.cluster.node is not None and two.bus.cluster.node.broker.connected)
+        async with node(tmp_path, broker.url, PLAIN, name, "a") as one:
+            await until(lambda: _done(one, sent))
+
+
+async def test_what_the_broker_lost_goes_out_again_also_when_the_store_was_full_just_then_r23(
+    broker: Rabbit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    name = f"g{uuid4().hex[:8]}"
+    sent = await forwarded(broker, tmp_path, name)
+    reclaim, failed = SentDeliveries.reclaim, []
+
+    async def once(home: SentDeliveries, targets: Any = None) -> int:
+        if not failed:
+            failed.append(targets)
+            raise StoreFull("no room")
+        return await reclaim(home, targets)
+
+    monkeypatch.setattr(SentDeliveries, "reclaim", once)
+    async with node(tmp_path, broker.url, PLAIN, name, "a") as one:
+        await until(lambda: _done(one, sent))
+        assert failed

@@ -1,0 +1,31 @@
+"""Which tables ran is known whatever the number of workers was then."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from support.command_bus import CommandBus
+
+TABLE = """
+esb = 1
+[bus]
+name = "crew"
+drain = "3s"
+[defaults]
+owner = "%s@example.org"
+[target.out]
+file = "out"
+[route.orders]
+from = { memory = "history-orders" }
+to = ["out"]
+"""
+
+
+def test_history_and_rollback_reach_back_before_the_workers(tmp_path: Path) -> None:
+    bus = CommandBus(tmp_path, TABLE % "first")
+    with bus.running():
+        first = bus.json("status")["hash"]
+    (tmp_path / "routes.toml").write_text(TABLE % "second")
+    with bus.running("--workers", "2"):
+        assert [item["table"] for item in bus.json("history")["changes"]][1:] == [first]
+        assert bus.json("rollback")["table"] == first

@@ -1,0 +1,129 @@
+"""A lookup finds a row by its key, and says at the line and column of its file what is wrong there."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from esb.config.loader import find_problems, load
+from esb.config.model import Config
+from esb.config.tools.affected_routes import affected_routes
+from esb.config.tools.diff import compare_configs
+from esb.errors import MessageError, MissingField, Problem
+from esb.plugin.registry import load_plugins
+
+REGISTRY = load_plugins()
+TABLE = """esb = 1
+[defaults]
+owner = "tests@example.org"
+unmatched = "park"
+[target.erp]
+memory = "erp"
+[lookup.products]
+csv = "products.csv"
+key = "sku"
+types = { price = "decimal", stock = "int", active = "bool" }
+[route.orders]
+from = { memory = "in" }
+cases = [{ name = "known", when = 'lookup("products", "A-1").active', to = ["erp"] }]
+"""
+PRODUCTS = "sku,name,price,stock,active\nA-1,Bolt,1.10,7,true\n7,Nut,,0,false\n"
+
+
+def written(folder: Path, products: str | bytes = PRODUCTS, table: str = TABLE) -> Path:
+    (folder / "lookups").mkdir(exist_ok=True)
+    (folder / "lookups" / "products.csv").write_bytes(products if isinstance(products, bytes) else products.encode())
+    (folder / "routes.toml").write_text(table)
+    return folder / "routes.toml"
+
+
+def table_of(folder: Path, **given: Any) -> Config:
+    return load(written(folder, **given), REGISTRY)
+
+
+def found(folder: Path, **given: Any) -> list[Problem]:
+    return find_problems(written(folder, **given), REGISTRY)
+
+
+def output(problems: list[Problem]) -> list[str]:
+    return [f"{Path(item.file or '').name}:{item.line}:{item.column} {item.code}" for item in problems]
+
+
+def test_a_row_is_found_by_its_key_with_the_types_of_its_columns(tmp_path: Path) -> None:
+    products = table_of(tmp_path).lookups["products"]
+    bolt = {"sku": "A-1", "name": "Bolt", "price": Decimal("1.10"), "stock": 7, "active": True}
+    assert products.find("A-1") == bolt
+    assert products.find(7) == {"sku": "7", "name": "Nut", "price": None, "stock": 0, "active": False}
+    with pytest.raises(MissingField, match='has no row "A-2"'):
+        products.find("A-2")
+
+
+@pytest.mark.parametrize("key", [None, {"sku": "A-1"}, ["A-1"]])
+def test_what_is_no_key_is_no_row_that_is_missing(key: Any, tmp_path: Path) -> None:
+    with pytest.raises(MessageError) as error:
+        table_of(tmp_path).lookups["products"].find(key)
+    assert error.value.code == "M351"
+
+
+def test_a_key_may_have_several_columns_and_a_row_be_one_value(tmp_path: Path) -> None:
+    table = TABLE.replace('key = "sku"', 'key = ["sku", "name"]\nvalue = "stock"')
+    assert table_of(tmp_path, table=table).lookups["products"].find(["A-1", "Bolt"]) == 7
+
+
+@pytest.mark.parametrize(
+    ("products", "place"),
+    [
+        ("sku,name,price,stock,active\nA-1,Bolt,1,10,7,true\n", "products.csv:2:15 E351"),
+        ("sku,name,price,stock,active\nA-1,Bolt,cheap,7,true\n", "products.csv:2:10 E351"),
+        ('sku,name,price,stock,active\nA-1,"Bolt,\nlong",x,7,true\n', "products.csv:3:7 E351"),
+        ("sku,name,price,stock,active\nA-1,a,1,7,true\nB,b,1,7,true\nA-1,c,1,7,true\n", "products.csv:4:1 E352"),
+        ("sku,name,price,stock,sku\n", "products.csv:1:22 E351"),
+        ('sku,name,price,stock,active\nA-1,"Bolt,1,7,true\n', "products.csv:2:1 E351"),
+        ("", "products.csv:1:1 E351"),
+        (b"sku,name\nA-1,M\xfcller\n", "routes.toml:8:7 E350"),
+        ("sku;name;price;stock;active\n", "routes.toml:9:7 E353"),
+    ],
+)
+def test_what_is_wrong_in_the_file_is_told_at_its_place(products: str | bytes, place: str, tmp_path: Path) -> None:
+    assert output(found(tmp_path, products=products))[:1] == [place]
+
+
+def test_a_file_beside_the_folder_is_told_how_to_get_there(tmp_path: Path) -> None:
+    file = written(tmp_path)
+    (tmp_path / "lookups" / "products.csv").rename(tmp_path / "products.csv")
+    (problem,) = find_problems(file, REGISTRY)
+    assert (problem.code, problem.hint) == ("E350", "mv products.csv lookups/")
+
+
+def test_a_file_that_is_named_with_its_folder_is_told_that_its_name_is_enough(tmp_path: Path) -> None:
+    (problem,) = found(tmp_path, table=TABLE.replace('"products.csv"', '"lookups/products.csv"'))
+    assert (problem.code, problem.hint) == ("E350", 'write only its name: "products.csv"')
+
+
+def test_a_long_file_of_faults_is_told_by_its_first_ones(tmp_path: Path) -> None:
+    rows = "".join(f"{number},a,x,7,true\n" for number in range(500))
+    assert len(found(tmp_path, products=f"sku,name,price,stock,active\n{rows}")) == 10
+
+
+def test_an_expression_that_names_no_lookup_is_told_where(tmp_path: Path) -> None:
+    (problem,) = found(tmp_path, table=TABLE.replace('lookup("products"', 'lookup("product"'))
+    assert (problem.code, problem.line, problem.hint) == ("E355", 13, 'did you mean "products"?')
+
+
+def test_a_lookup_that_nothing_uses_is_a_warning(tmp_path: Path) -> None:
+    table = TABLE.replace('lookup("products", "A-1").active', "true")
+    assert [item.message for item in found(tmp_path, table=table)] == ['nothing uses lookup "products"']
+
+
+def test_other_rows_are_another_table_whose_plan_names_them(tmp_path: Path) -> None:
+    before = table_of(tmp_path)
+    assert table_of(tmp_path).hash == before.hash
+    after = table_of(tmp_path, products=PRODUCTS.replace("1.10", "1.20").replace("7,Nut", "8,Nut"))
+    assert after.hash != before.hash
+    assert [(item.name, item.said) for item in compare_configs(before, after)] == [
+        ("products", "rows: 1 new: 8"), ("products", "rows: 1 removed: 7"), ("products", "A-1: price: 1.20, was 1.10")
+    ]  # fmt: skip
+    assert affected_routes(before, after) == {"orders"}

@@ -1,0 +1,39 @@
+"""What a message may choose from is known before there is one: to the check, the graph and the plan of a change."""
+
+from __future__ import annotations
+
+from support.small_configs import HEAD, lint_messages, loaded
+
+from esb.config.tools.diff import compare_configs
+from esb.config.tools.graph import build_graph
+
+TARGETS = '[target.a]\nmemory = "a"\n[target.b]\nmemory = "b"\n'
+READS = 'do = [{ read = "json" }]\n'
+
+
+def table(allow: str, by: str = "{body.to}", do: str = READS) -> str:
+    route = f'[route.r]\nfrom = {{ memory = "in" }}\n{do}to = {{ from = "{by}", allow = {allow} }}\n'
+    return HEAD + TARGETS + route
+
+
+def test_what_is_allowed_is_led_to_and_drawn() -> None:
+    assert lint_messages(table('["a", "b"]')) == []
+    assert build_graph(loaded(table('["a", "b"]'))).routes[0].to == {"a": [], "b": []}
+
+
+def test_a_wrong_choice_is_told_where_it_stands() -> None:
+    assert lint_messages(table('["a", "x"]')) == [
+        '11:43 E206 route "r": no target named "x"; there is a, b',
+    ]
+    assert lint_messages(table('["a", "b"]', do="")) == [
+        '10:17 E178 route "r": this uses body.to, but the body has not been read; '
+        'add { read = "json" } (or xml, csv) before it'
+    ]
+    assert [line.split(": ")[1] for line in lint_messages(table('["a", "b"]', by="a"))] == [
+        'from is "a" for every message; write an expression in braces'
+    ]
+
+
+def test_a_plan_says_what_a_message_may_name_now() -> None:
+    (change,) = compare_configs(loaded(table('["a"]')), loaded(table('["a", "b"]')))
+    assert change.said == "to: added b if named by {body.to}"

@@ -1,0 +1,66 @@
+"""The example of an error page is real: its files and its commands give exactly what the page shows, with its code.
+Those of A and D codes need a bus: tests/docs/test_error_answers.py and test_error_attempts.py."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from support.documents import blocks
+from support.page_in_process import followed
+from support.paths import ROOT
+
+PAGES = ROOT / "docs" / "errors"
+SHOWN = sorted(page.stem for page in PAGES.glob("[!AD]*.md") if any(block.kind == "console" for block in blocks(page)))
+WITHOUT = {
+    "E150": "a plugin whose step waits",
+    "E100": "stands for the whole",
+    "E260": "needs a running bus",
+    "E261": "needs a running bus",
+    "E292": "needs a running bus; tests/runtime/test_canary.py has one",
+    "E330": "needs a running bus; tests/runtime/test_canary.py has one",
+    "E344": "needs a plugin that is wrong",
+    "E731": "needs a bus that starts; tests/admin/test_users.py has one",
+    "E900": "a fault of esb has no input",
+    "M200": "the root of others",
+    "M219": "found when the parts are made",
+    "M221": "the check of the table finds it before, as E175",
+    "M230": "the root of others",
+    "M260": "takes as long as step_timeout",
+    "M354": "needs a system that is asked; tests/routing/stateful/test_requests.py has one",
+    "M355": "needs a system that is asked; tests/routing/stateful/test_requests.py has one",
+    "M660": "needs a system that is asked; the pattern saga has one",
+    "M662": "needs a store; tests/plugins/steps/test_store_body.py has one",
+    "M661": "needs a system that is asked; tests/routing/stateful/test_sagas.py has one",
+    "M270": "needs a running bus: the job partner-keys-and-dedupe shows it",
+    "M281": "the check of the table finds it before, as E179",
+    "M283": "found when the parts are made",
+    "M284": "needs a source",
+    "M286": "no input is known that gives it",
+    "M291": "found when the parts are made",
+    "M295": "needs three deaths",
+    "M296": "needs a source",
+    "M297": "needs a broker",
+    "M700": "needs a source; tests/network/test_serving.py has one",
+    "W356": "tells of days to come; tests/config/contracts/test_contract_versions.py has some",
+    **dict.fromkeys(("M340", "M341", "M342", "M343", "M344", "M345"), "found when a stored message is planned on"),
+}
+"""Codes of tables and messages whose pages have no example that can be run, and why."""
+
+
+@pytest.mark.parametrize("code", SHOWN)
+def test_the_example_of_a_page_gives_what_the_page_shows(
+    code: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    tmp_path.chmod(0o755)
+    assert code in followed(PAGES / f"{code}.md")
+
+
+def test_every_code_of_a_table_or_a_message_has_an_example_or_a_reason_why_not() -> None:
+    bare = {
+        page.stem
+        for page in PAGES.glob("[EMW]*.md")
+        if page.stem not in SHOWN and "Wrong:\n\n```toml" not in page.read_text()
+    }
+    assert bare == WITHOUT.keys()

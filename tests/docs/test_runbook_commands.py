@@ -1,0 +1,207 @@
+"""What `docs/3am.md`, `docs/commands.md` and every other page and error page tell to type within a sentence is typed in a
+bad night: it runs, and ends as it should."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+
+import click
+import pytest
+from click.testing import CliRunner
+from support.documents import Terminal, blocks, commands
+from support.incident_bus import Night, bad_night
+from support.paths import ROOT
+
+from esb.cli import esb
+
+DOCS = ROOT / "docs"
+NIGHT = DOCS / "3am.md"
+PAGES = [ROOT / "README.md", *sorted(path for path in DOCS.rglob("*.md") if path != NIGHT)]
+ENDS = {
+    "esb status --fail-if-any": 1,
+    "esb alerts test CHANNEL": 2,
+    "esb alerts test ops": 2,
+    "esb doctor": 1,
+    "esb doctor --json": 1,
+    "esb probe TARGET": 1,
+    "esb restore nightly/esb-2027-03-01T020000Z": 3,
+    "esb sources reset orders --set since=2026-03-01": 2,
+    "esb sources reset orders --set id=1000": 2,
+    "esb restore SRC": 3,
+    "esb dead list --fail-if-any": 1,
+    "esb test --coverage --fail-under 80": 1,
+    "esb convert --from csv --to json rows.csv": 1,
+    "esb reclaim TARGET": 2,
+    "esb reclaim erp": 2,
+    "esb nodes forget mq-3": 2,
+    "esb nodes forget NODE": 2,
+    "esb nodes forget HOST/NUMBER": 2,
+    'esb apply 3f9c1a7e --why "new partner"': 1,
+    "esb apply": 2,
+    "esb apply HASH": 1,
+    "esb apply HASH --break-glass REASON": 1,
+    "esb approve 3f9c1a7e": 2,
+    "esb approve HASH": 2,
+    "esb key new approvers ann": 2,
+    "esb key new privacy ann": 2,
+    "esb user password NAME": 2,
+    "esb user password ann": 2,
+    'esb quarantine waive ID --rule body.total --why "agreed by phone"': 1,
+    'esb quarantine waive ID --rule body.total --why "agreed with the sender"': 1,
+    "esb lookups NAME": 2,
+    "esb lookups products": 2,
+    "esb topics replay billing --from 2026-03-01T02:10:00+01:00": 2,
+    "esb compare erp": 2,
+    "esb compare erp --anew": 2,
+    "esb new route --openapi shop.yaml --operation createOrder --target erp": 2,
+    "esb rollback": 1,
+    "esb canary start": 1,
+    "esb canary undo": 1,
+    'esb canary undo --why "wrong prices"': 1,
+    "esb canary promote": 1,
+    "esb rollback HASH": 1,
+    "esb plan --move OLD=NEW": 2,
+    "esb plan --move old-erp=erp": 2,
+    "esb nodes forget NODE --though-it-may-live": 2,
+    'esb key new partners "Smith, Jones"': 2,
+    "esb render --env prod": 2,
+    "esb library list": 2,
+    "esb library list 'contracts/*'": 2,
+    "esb library diff": 2,
+    "esb library diff maps/order.xsl": 2,
+    "esb library update": 2,
+    "esb library update partner.toml 'contracts/*'": 2,
+    "esb new --target": 2,
+    "esb apply HASH --probe": 1,
+    "esb plan --move": 2,
+    "esb parked release GROUP": 1,
+    "esb messages replay --route ROUTE --target TARGET --table HASH --diff": 1,
+    "esb waiting replay erp --through now --diff": 1,
+    "esb replays show NAME": 1,
+    "esb replays stop NAME": 1,
+    "esb test --live --target TARGET=REPLACEMENT": 2,
+}
+"""What does not end with 0 in such a night: something is wrong, a target is away, something is dead, the name that a page
+shows as wrong, no target and no group of that name, no other plan, no table before and nobody who signs, one test for a
+whole table, nothing that breaks the rule of a page, no lookup of that name, no subscription, no target that is compared, no
+document of another shop, no other environment and no library, a restore over the store that is there, and a broker where there is none."""
+NOT_HERE = {
+    "esb run": "the bus runs; every other test of documents begins with it",
+    "esb run -f routes.toml": "the same",
+    "esb run --broker amqp://...": "needs a broker; tests/broker and `make demo-rabbit` run it",
+    "esb run --workers 4": "tests/cluster/workers/test_workers.py runs it",
+    "esb run --last-good": "has a test of its own below",
+    "esb tail": "ends with Ctrl-C; with --count it is typed",
+    "esb mock shop --script '503 Retry-After=5' --script 'down for 1m' --script 200": "the same, on the page of tests",
+    "esb contracts diff order@1 order@2": "this table has no such contracts; docs/contracts.md has, and is typed by its test",
+    "esb contracts diff order@1 order@2 --hold backward": "the same",
+    "esb schemas http://127.0.0.1:8081 --subject orders-value": "needs a registry; the test of its codec has one",
+    "esb COMMAND --help": "every command's help is asked for by the test of the reference",
+}
+"""What is not typed as it stands, and why."""
+
+
+def names_only(line: str) -> bool:
+    """Whether a sentence names a command that nobody types without more words: `esb dead show`."""
+    context = click.Context(esb)
+    command: click.Command | None = esb
+    words = line.split()[1:]
+    while words and isinstance(command, click.Group):
+        command = command.get_command(context, words.pop(0))
+    if words or command is None:
+        return False
+    lone = isinstance(command, click.Group) and not command.invoke_without_command
+    return lone or any(item.required for item in command.params)
+
+
+def inline(page: Path) -> list[str]:
+    """Commands within sentences and tables, `new NAME` after `esb plugin list` not among them."""
+    text = re.sub(r"^```.*?^```", "", page.read_text(), flags=re.DOTALL | re.MULTILINE)
+    return [" ".join(found.replace("\\|", "|").split()) for found in re.findall(r"`(esb [a-zA-Z][^`]*)`", text)]
+
+
+def told() -> list[str]:
+    """Everything but 3am, each once; what takes all that is held comes last."""
+    found = [line for page in PAGES for line in inline(page)]
+    found += [item.text for block in blocks(DOCS / "commands.md") if block.kind == "sh" for item in commands(block)]
+    once = dict.fromkeys(line for line in found if line not in NOT_HERE and not names_only(line))
+    return sorted(
+        once, key=lambda line: ("drain" in line, _takes(line), "--all" in line or "--target" in line, "check" in line)
+    )
+
+
+def _takes(line: str) -> bool:
+    """Whether nothing is held any more when it has been typed."""
+    return "dead" in line and "--target" in line and "--diff" not in line
+
+
+@pytest.fixture(scope="module")
+def night(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Night]:
+    with bad_night(tmp_path_factory.mktemp("night")) as made:
+        yield made
+
+
+def typed(night: Night, line: str) -> str:
+    """What a command of a page prints, run in this process; it ends as it should."""
+    words = shlex.split(re.sub(r"\s+(>|#) ?.*", "", night.filled(line)))
+    output = CliRunner().invoke(esb, words[1:], prog_name="esb")
+    assert output.exception is None or isinstance(output.exception, SystemExit), output.exception
+    assert output.exit_code == ENDS.get(line, 0), f"{shlex.join(words)} ended with {output.exit_code}\n{output.output}"
+    return output.output
+
+
+def test_the_page_for_three_in_the_morning(night: Night, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Every command of it, in its order."""
+    monkeypatch.chdir(night.folder)
+    lines = [line for line in inline(NIGHT) if line not in NOT_HERE]
+    assert len(lines) > 15
+    output = {}
+    for line in lines:
+        text = typed(night, line)
+        output.setdefault(line, text)
+    assert "! target.bank is paused by the bus: login refused" in output["esb status"]
+    assert re.search(r"bad\s+target bank\s.*login", output["esb doctor"])
+    assert re.search(r"3\s+crm", output["esb waiting"])
+    assert "cannot be reached" in output["esb probe TARGET"]
+    assert "resumed target" in output["esb resume target TARGET"]
+    assert "paused route orders" in output["esb pause route ROUTE --reason WHY"]
+    assert "14" in output["esb dead list"].split()
+    assert "balanced" in output["esb account"].splitlines()
+    assert "done" in output["esb trace order=4711"]
+    assert "by the configuration that accepted it" in output["esb explain ID"]
+    typed(night, "esb resume route orders")
+    assert "not XML" in (night.folder / "drop" / "bad" / "away.xml.reason.txt").read_text()
+
+
+def test_the_broken_table_of_three_in_the_morning(tmp_path: Path) -> None:
+    """`esb check` says 2, and `esb run --last-good` runs the last one that ran, loudly."""
+    terminal = Terminal(tmp_path)
+    try:
+        for line in ("esb init shop", "cd shop", "esb run &", "esb send orders sample.xml", "kill %1; wait %1"):
+            assert terminal.type(line).code == 0, line
+        assert terminal.type("sed -i 's/read =/raed =/' routes.toml; esb check").code == 2
+        assert terminal.type("esb run").code == 2
+        loud = terminal.type("esb run --last-good & until test -S var/admin.sock; do sleep 0.1; done").text
+        for _ in range(200):
+            if "next: esb status" in loud:
+                break
+            loud += terminal.type("sleep 0.1").text
+        assert "THE CONFIGURATION ON DISK IS INVALID" in loud
+        assert terminal.type("curl -s --fail --unix-socket var/admin.sock http://esb/ready").code == 0
+    finally:
+        terminal.close()
+
+
+@pytest.mark.parametrize("line", told())
+def test_a_command_of_a_page_runs(night: Night, line: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(night.folder)
+    typed(night, line)
+
+
+def test_what_is_not_typed_still_stands_somewhere() -> None:
+    found = {line for page in [*PAGES, NIGHT] for line in inline(page)}
+    found |= {item.text for block in blocks(DOCS / "commands.md") if block.kind == "sh" for item in commands(block)}
+    assert NOT_HERE.keys() - found == set()

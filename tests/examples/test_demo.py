@@ -1,0 +1,94 @@
+"""`make demo` and `make demo-rabbit` as a user runs them, to the end and cut short: they leave nothing behind."""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import subprocess
+import sys
+import time
+import urllib.request
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from support.paths import ROOT
+
+ROOM = ROOT / ".build"
+VENV = Path(sys.executable).parents[1]
+
+
+@contextmanager
+def made(job: str) -> Iterator[subprocess.Popen[str]]:
+    """`make JOB KEEP=1` in a session of its own, as a terminal has one."""
+    with subprocess.Popen(
+        ["make", "--no-print-directory", f"VENV={VENV}", "-o", f"{VENV}/.run", job, "KEEP=1"],
+        cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, start_new_session=True,
+    ) as process:  # fmt: skip
+        try:
+            yield process
+        finally:
+            if process.poll() is None:
+                process.kill()
+
+
+def read_until(process: subprocess.Popen[str], words: str) -> str:
+    """What it says up to the line with these words."""
+    assert process.stdout is not None
+    output = ""
+    for line in process.stdout:
+        output += line
+        if words in line:
+            return output
+    raise AssertionError(f"it ended without {words!r}:\n{output}")
+
+
+def left_over(*names: str) -> list[str]:
+    """Processes that work in these folders of the demo."""
+    found = []
+    for entry in Path("/proc").glob("[0-9]*"):
+        try:
+            folder = str((entry / "cwd").readlink())
+        except OSError:
+            continue
+        if any(Path(folder).is_relative_to(ROOM / name) for name in names):
+            found.append((entry / "cmdline").read_text().replace("\0", " "))
+    return found
+
+
+def all_gone(*names: str) -> list[str]:
+    """The same, when they had time to end: the helpers of an Erlang machine do so once they see that it is gone."""
+    until = time.monotonic() + 60
+    while (found := left_over(*names)) and time.monotonic() < until:
+        time.sleep(0.1)
+    return found
+
+
+def test_the_demo_on_rabbitmq_loses_nothing_and_ends_by_ctrl_c_with_all_its_processes() -> None:
+    with made("demo-rabbit") as process:
+        output = read_until(process, "The bus goes on running")
+        assert "60 orders were acknowledged, 60 arrived in the archive, 0 are lost." in output
+        assert "balanced = true" in output
+        address, password = re.findall(r"Open (\S+) and .*\n.*password is (\w+)", output)[0]
+        browser = urllib.request.build_opener(urllib.request.HTTPCookieProcessor())
+        with browser.open(f"{address}login", f"user=viewer&key={password}".encode(), timeout=60) as page:
+            assert b"order-files" in page.read()
+        assert any("rabbitmq" in name for name in left_over("demo-rabbit", "demo-broker"))
+        os.killpg(process.pid, signal.SIGINT)
+        assert process.stdout is not None
+        rest = process.stdout.read()
+    assert "the bus drained and ended with exit code 0" in rest
+    assert "Traceback" not in rest
+    assert all_gone("demo-rabbit", "demo-broker") == []
+
+
+def test_a_demo_that_is_cut_short_leaves_no_process_and_no_traceback() -> None:
+    with made("demo") as process:
+        read_until(process, "A branch office drops a CSV")
+        assert left_over("demo")
+        os.killpg(process.pid, signal.SIGTERM)
+        assert process.stdout is not None
+        rest = process.stdout.read()
+    assert "Traceback" not in rest
+    assert all_gone("demo") == []

@@ -1,0 +1,16 @@
+"""The example `factory` runs from end to end."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+from support.paths import ROOT
+
+SCRIPT = ROOT / "examples" / "factory" / "run.py"
+
+
+def test_the_weights_of_a_scale_and_the_lots_of_a_table_reach_the_api_once() -> None:
+    done = subprocess.run([sys.executable, SCRIPT], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert done.stdout.endswith("ok  the MES has each weight and each lot once\n")

@@ -1,0 +1,16 @@
+"""The example `hospital` works end to end."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+from support.paths import ROOT
+
+SCRIPT = ROOT / "examples" / "hospital" / "run.py"
+
+
+def test_admissions_and_results_reach_the_portal_and_the_host() -> None:
+    done = subprocess.run([sys.executable, SCRIPT], capture_output=True, encoding="utf-8", check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert [line.split()[0] for line in done.stdout.splitlines()] == ["ok"] * 5

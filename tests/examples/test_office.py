@@ -1,0 +1,16 @@
+"""The example `office` works end to end."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+from support.paths import ROOT
+
+SCRIPT = ROOT / "examples" / "office" / "run.py"
+
+
+def test_a_deal_becomes_an_order_an_invoice_and_a_payment() -> None:
+    done = subprocess.run([sys.executable, SCRIPT], capture_output=True, encoding="utf-8", check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert [line.split()[0] for line in done.stdout.splitlines()] == ["ok"] * 7

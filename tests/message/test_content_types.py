@@ -1,0 +1,146 @@
+"""The charset of a Content-Type means the same for requests, answers and queues, in each text format."""
+
+from __future__ import annotations
+
+import gzip
+import json
+import random
+import zlib
+from pathlib import Path
+
+import pytest
+from esb_plugins.adapters.amqp.incoming import media_type_of
+from esb_plugins.adapters.http.connection import Response
+from esb_plugins.adapters.http.response_content import parse_body
+from esb_plugins.adapters.http.unpacking import unpack
+from support.file_bus import file_bus, until
+from support.http_peer import ask
+from support.open_codecs import json_codec, xml_codec
+from support.ports import free_port
+
+from esb import Answer, ContentType, DecodeError, Decompressor, Incoming
+from esb.testing.harness import Received, open_harness
+
+NAME = "Müller €"
+XML = f"<a><row><name>{NAME}</name></row></a>"
+JSON = f'[{{"name": "{NAME}"}}]'
+CSV = f"name\r\n{NAME}\r\n"
+
+
+def declared(encoding: str) -> str:
+    return f'<?xml version="1.0" encoding="{encoding}"?>{XML}'
+
+
+BODIES = {
+    "xml that declares utf-16": ("xml", "text/xml; charset=utf-8", declared("utf-16").encode()),
+    "xml that declares latin-1": ("xml", "text/xml; charset=utf-8", declared("ISO-8859-1").encode()),
+    "xml that declares utf-8": ("xml", "text/xml; charset=iso-8859-15", declared("UTF-8").encode("iso-8859-15")),
+    "xml that agrees": ("xml", "text/xml; charset=iso-8859-15", declared("ISO-8859-15").encode("iso-8859-15")),
+    "xml of windows": ("xml", 'Application/SOAP+XML; action="a;charset=x"; Charset="ISO-8859-1"', XML.encode("cp1252")),
+    "xml in utf-16": ("xml", "text/xml; charset=utf-16", XML.encode("utf-16-be")),
+    "xml with a mark": ("xml", "text/xml; charset=iso-8859-1", XML.encode("utf-16")),
+    "xml that is not utf-8": ("xml", "text/xml; charset=utf-8", declared("windows-1252").encode("cp1252")),
+    "xml that is utf-8": ("xml", "text/xml; charset=iso-8859-1", XML.encode()),
+    "json": ("json", "application/json; charset=windows-1252", JSON.encode("cp1252")),
+    "json that is utf-8": ("json", "application/json;charset=ISO-8859-1", JSON.encode()),
+    "csv": ("csv", "text/csv; header=present; charset=iso-8859-15", CSV.encode("iso-8859-15")),
+}
+SPLITS = {"xml": "body.a.row", "json": "body", "csv": "rows"}
+HEAD = 'esb = 1\n[defaults]\nowner = "tests@example.org"\n'
+
+
+async def sent(steps: str, media: str, body: bytes) -> Received:
+    table = f'[target.out]\nmemory = "out"\n[route.r]\nfrom = {{ memory = "in" }}\ndo = [{steps}]\nto = ["out"]'
+    async with open_harness(HEAD + table) as bus:
+        await bus.bus.inbound.inject("r", Incoming(body=body, media_type=media))
+        await bus.settled()
+        return bus.targets["out"].taken[0]
+
+
+@pytest.mark.parametrize("is_split", [False, True])
+@pytest.mark.parametrize("case", BODIES)
+async def test_a_message_is_read_in_its_charset(case: str, is_split: bool) -> None:
+    format, media, body = BODIES[case]
+    split = f'{{ split = "{SPLITS[format]}" }},' * is_split
+    out = await sent(f'{{ read = "{format}" }}, {split} {{ write = "json" }}', media, body)
+    assert NAME in out.body.decode()
+
+
+@pytest.mark.parametrize(
+    ("more", "encoding"), [("", "iso8859-15"), ('{ write = "csv" }', ""), ('{ split = "rows" }', "")]
+)
+async def test_a_target_is_told_the_charset_that_it_gets(more: str, encoding: str) -> None:
+    out = await sent(f'{{ read = "csv" }}, {more}', *BODIES["csv"][1:])
+    assert (ContentType.parse(out.media).encoding, out.body) == (encoding, CSV.encode(encoding or "utf-8"))
+
+
+async def test_xml_that_agrees_with_its_header_keeps_its_bytes() -> None:
+    _, media, body = BODIES["xml that agrees"]
+    assert (await sent('{ read = "xml" }', media, body)).body == body
+
+
+async def test_the_option_encoding_comes_before_the_header() -> None:
+    steps = '{ read = "csv", encoding = "iso-8859-15" }, { write = "json" }'
+    assert NAME in (await sent(steps, "text/csv; charset=cp850", BODIES["csv"][2])).body.decode()
+
+
+@pytest.mark.parametrize("case", BODIES)
+def test_polled_and_asked_answers_are_read_in_their_charset(case: str) -> None:
+    _, media, body = BODIES[case]
+    codecs = {"json": json_codec(), "xml": xml_codec()}
+    assert NAME in str(Answer(status=200, body=body, media_type=media).tree(codecs.__getitem__))
+    assert NAME in str(parse_body(Response(200, {"content-type": media}, body), media, codecs))
+
+
+async def test_a_request_is_read_in_its_charset(tmp_path: Path) -> None:
+    port = free_port()
+    table = f'{HEAD}[bus]\nhttp = "127.0.0.1:{port}"\n[target.out]\nfile = "out"\nname = "{{message.id}}.json"\n'
+    for name in SPLITS:
+        table += f'[route.{name}]\nfrom = {{ http = "POST /{name}" }}\nto = ["out"]\n'
+        table += f'do = [{{ read = "{name}" }}, {{ write = "json" }}]\n'
+    async with file_bus(tmp_path, table):
+        for format, media, body in BODIES.values():
+            assert (await ask(port, f"POST /{format}", body, content_type=media))[0] == 202
+        for charset in ("zlib", "unicode_escape", "klingon"):
+            assert (await ask(port, "POST /xml", b"<a/>", content_type=f"text/xml; charset={charset}"))[0] == 415
+        await until(lambda: len(list(tmp_path.glob("out/*.json"))) == len(BODIES))
+    assert all(NAME in str(json.loads(file.read_bytes())) for file in tmp_path.glob("out/*.json"))
+
+
+def test_bytes_that_are_not_in_the_charset_are_an_error() -> None:
+    with pytest.raises(DecodeError, match="line 2 is not cp1252"):
+        ContentType.parse("text/csv; charset=windows-1252").to_utf_8(b"a\n\xfc\x81")
+
+
+@pytest.mark.parametrize(
+    "media", ["application/vnd.openxmlformats-officedocument.spreadsheetml.sheet", 'multipart/related; type="text/xml"']
+)
+def test_a_type_that_only_mentions_xml_is_no_xml(media: str) -> None:
+    assert ContentType.parse(media).format == ""
+
+
+@pytest.mark.parametrize("size", [1, 7, 100_000])
+def test_packed_data_is_unpacked_in_pieces_of_any_size(size: int) -> None:
+    plain = random.Random(size).randbytes(300) + b"a" * 524_000
+    joined = gzip.compress(plain[:9]) + gzip.compress(plain[9:]) + b"\0\0"
+    for coding, packed in (
+        ("gzip", joined),
+        ("deflate", zlib.compress(plain)),
+        ("deflate", zlib.compress(plain)[2:-4]),
+    ):
+        chunks = [packed[at : at + size] for at in range(0, len(packed), size)]
+        assert b"".join(Decompressor(coding).unpack(chunks)) == plain
+        with pytest.raises(ValueError, match="ends too early"):
+            list(Decompressor(coding).unpack([packed[:-5]]))
+
+
+def test_the_transfer_coding_of_an_answer_is_unpacked() -> None:
+    assert unpack(Response(200, {"transfer-encoding": "gzip, chunked"}, gzip.compress(b"ok")), 100).body == b"ok"
+
+
+@pytest.mark.parametrize(
+    ("media", "coding", "encoding"),
+    [("text/csv", "ISO-8859-15", "iso8859-15"), ("text/csv; charset=cp850", "ascii", "cp850"), ("text/csv", "zip", "")],
+)
+def test_a_queue_names_the_charset_in_either_property(media: str, coding: str, encoding: str) -> None:
+    assert ContentType.parse(media_type_of(media, coding)).encoding == encoding

@@ -1,0 +1,61 @@
+"""What the amqp source acknowledges: what is stored, and nothing else (R24)."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from esb_plugins.adapters.amqp.client import ReceivedMessage
+from esb_plugins.adapters.amqp.properties import Properties
+from esb_plugins.adapters.amqp.source import SOURCE, AmqpConsumer, acknowledge
+from support.plugin_context import FakeAccept, FakeServices, make_context, options_of
+
+from esb.errors import Busy, Invalid
+
+
+class Client:
+    """Remembers what was acknowledged."""
+
+    def __init__(self) -> None:
+        self.said: list[tuple[int, bool]] = []
+        self.ended: asyncio.Future[None] = asyncio.Future()
+
+    def acknowledge(self, tag: int, *, multiple: bool = False) -> None:
+        self.said.append((tag, multiple))
+
+
+@pytest.mark.parametrize(
+    ("stored", "kept", "output"),
+    [
+        ([1, 2, 3], [], [(3, True)]),
+        ([4, 5], [2], [(4, False), (5, False)]),
+        ([4, 5, 7, 8], [6], [(5, True), (7, False), (8, False)]),
+        ([], [6], []),
+    ],
+)
+async def test_several_are_acknowledged_at_once_only_up_to_the_first_that_stays_open_r24(
+    stored: list[int], kept: list[int], output: list[tuple[int, bool]]
+) -> None:
+    client = Client()
+    acknowledge(client, stored, kept)  # type: ignore[arg-type]
+    assert client.said == output
+
+
+FATES = {
+    "no room": Busy("full"),
+    "refused": Invalid("bad"),
+    "a fault of the bus's own": RuntimeError("broken"),
+}
+
+
+@pytest.mark.parametrize("case", FATES)
+async def test_a_message_that_is_not_stored_is_never_acknowledged_with_its_neighbours_r24(case: str) -> None:
+    client = Client()
+    source = AmqpConsumer(options_of(SOURCE, url="amqp://mq/", queue="q"), make_context(FakeServices()))
+    messages = [ReceivedMessage(tag, False, "", "q", Properties(), b"%d" % tag) for tag in (1, 2, 3)]
+    accept = FakeAccept([None, FATES[case], None])
+    try:
+        await source._store(client, messages, accept.many)  # type: ignore[arg-type]
+    except RuntimeError:
+        assert case == "a fault of the bus's own"
+    assert client.said == [(1, True), (3, False)]

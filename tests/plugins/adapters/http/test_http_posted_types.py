@@ -1,0 +1,71 @@
+"""A request has the Content-Type of its body, also when no step has read the message."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from esb_plugins.adapters.http.connection import Response
+from esb_plugins.adapters.http.outcome import delivery_error
+from esb_plugins.adapters.http.request_type import type_of_body
+from support.file_bus import file_bus, until
+from support.http_peer import answer, peer
+
+TABLE = """
+esb = 1
+[defaults]
+owner = "tests@example.org"
+[target.shop]
+http = "POST URL"
+id_header = "Idempotency-Key"
+MORE
+[route.sent]
+from = { file = "drop" }
+STEPS
+to = ["shop"]
+"""
+PARTS = 'do = [{ read = "json" }, { split = "body" }]'
+
+
+@pytest.mark.parametrize(
+    ("body", "steps", "more", "media"),
+    [
+        (b"<Order><No>1</No></Order>", "", "", "application/xml"),
+        (b'<?xml version="1.0"?>\n<Lines>' + b"<Line/>" * 20_000 + b"</Lines>", "", "", "application/xml"),
+        (b'{"no": 1}', "", "", "application/json"),
+        (b'[{"no": 1}]', PARTS, "", "application/json"),
+        (b"no;name\n1;Bolt\n", "", "", None),
+        (b'{"no": 1}', "", 'headers = { Content-Type = "text/x-order" }', "text/x-order"),
+    ],
+)
+async def test_a_posted_file_has_its_type(
+    body: bytes, steps: str, more: str, media: str | None, tmp_path: Path
+) -> None:
+    async with peer(answer()) as there:
+        table = TABLE.replace("URL", there.url()).replace("STEPS", steps).replace("MORE", more)
+        async with file_bus(tmp_path, table):
+            (tmp_path / "drop" / "one").write_bytes(body)
+            await until(lambda: bool(there.seen), "nothing is sent")
+    assert there.seen[0].headers.get("content-type") == media
+    assert there.seen[0].body == (b'{"no": 1}' if steps else body)
+
+
+@pytest.mark.parametrize(
+    ("begin", "media"),
+    [
+        (b"\xef\xbb\xbf  {}", "application/json"),
+        (b"[section]\nkey = 1", ""),
+        (b"[1] a note", ""),
+        (b"{name} is a template", ""),
+        (b"<!DOCTYPE html><p>", "text/html"),
+        (b"< 5 pieces", ""),
+        (b"%PDF-1.7", ""),
+        (b"", ""),
+    ],
+)
+def test_only_a_body_that_begins_so_has_a_type(begin: bytes, media: str) -> None:
+    assert type_of_body(begin) == media
+
+
+def test_a_refused_type_is_told_with_what_to_write() -> None:
+    assert "set headers = { Content-Type" in str(delivery_error(Response(415, {}, b""), "permanent", 0.0))

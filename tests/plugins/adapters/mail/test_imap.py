@@ -1,0 +1,156 @@
+"""The source `imap` against Dovecot."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+from esb_plugins.adapters.mail import IMAP_SOURCE
+from esb_plugins.adapters.mail.mailbox import Mailbox
+from msgspec.structs import replace
+from support.mails import mail_with
+from support.plugin_context import FakeAccept, FakeServices, eventually, make_context, options_of, running
+from support.servers.dovecot import PASSWORD, Dovecot, dovecot
+
+from esb import Busy, OptionError, Unauthorized, Unavailable
+from esb.testing.harness import open_harness
+
+
+@pytest.fixture(scope="module")
+def server() -> Iterator[Dovecot]:
+    with dovecot() as started:
+        yield started
+
+
+def prepared(server: Dovecot, user: str, password: str = PASSWORD, **given: Any) -> tuple[Any, Any]:
+    options = {"imap": f"imap://127.0.0.1:{server.port}", "user": user, "password": "secret:mail"} | given
+    return options_of(IMAP_SOURCE, **options), make_context(FakeServices(secrets={"mail": password}))
+
+
+async def one_round(server: Dovecot, user: str, accept: FakeAccept, **given: Any) -> tuple[str, str]:
+    """Runs a new source until it has read the folder once. Returns its health."""
+    options, context = prepared(server, user, **given)
+    async with IMAP_SOURCE.open(options, context) as source, running(source, accept) as task:
+        await eventually(lambda: task.done() or (context.services.healths and not context.services.open_connections))
+    return context.services.healths[0][1:]
+
+
+@pytest.mark.parametrize(("after", "inbox", "done"), [("move", 0, 1), ("mark", 1, 0), ("delete", 0, 0)])
+async def test_a_mail_is_put_away_only_when_all_of_it_is_stored(
+    server: Dovecot, after: str, inbox: int, done: int
+) -> None:
+    user, accept = server.new_user(), FakeAccept([None, Busy("the disk is full")])
+    server.put(user, mail_with({"a.csv": b"1", "logo.png": b"2", "b.csv": b"3"}), flags="\\Seen")
+    options = {"after": after, "match": "*.csv"}
+    assert await one_round(server, user, accept, **options) == ("degraded", "mail 1 stays: the disk is full")
+    assert server.mails(user, search="UNDELETED UNKEYWORD esb-done") == 1
+    for _ in range(2):
+        assert await one_round(server, user, accept, **options) == ("up", "")
+    assert [item.body for item in accept.taken] == [b"1", b"1", b"3"]
+    first, again, other = (item.incoming.claim for item in accept.taken)
+    assert first == again != other
+    assert (server.mails(user), server.mails(user, "esb-done")) == (inbox, done)
+
+
+async def test_a_source_that_ends_before_the_commit_leaves_the_mail_unread(server: Dovecot) -> None:
+    user, accept = server.new_user(), FakeAccept()
+    accept.hold = asyncio.Event()
+    server.put(user, mail_with({"a.csv": b"1"}))
+    async with IMAP_SOURCE.open(*prepared(server, user)) as source, running(source, accept):
+        await accept.arrived.wait()
+    assert server.mails(user, search="UNSEEN UNDELETED") == 1
+
+
+async def test_bad_mails_are_set_aside_and_shown_and_hold_up_nothing(server: Dovecot) -> None:
+    user, accept = server.new_user(), FakeAccept()
+    good = mail_with({"a.csv": b"good"})
+    server.put(user, mail_with({"a.csv": b"1" * 9000}), good[:-30], mail_with({"a.pdf": b"1"}), good)
+    options = {"match": "*.csv", "max_body": "5kB", "bad": "Prüfen & Co"}
+    state, reason = await one_round(server, user, accept, **options)
+    assert state == "degraded" and reason.endswith("an attachment *.csv is expected, and the mail has only a.pdf")
+    assert [item.body for item in accept.taken] == [b"good"]
+    assert (server.mails(user), server.mails(user, '"Pr&APw-fen &- Co"')) == (0, 3)
+    assert await one_round(server, user, accept, **options) == ("degraded", 'bad mails in the folder "Prüfen & Co": 3')
+
+
+async def test_a_mail_that_cannot_be_moved_is_named_and_holds_up_nothing(server: Dovecot) -> None:
+    user, accept = server.new_user(), FakeAccept()
+    server.put(user, mail_with(), mail_with({"a.csv": b"1"}), mail_with(subject="Holiday"))
+    state, reason = await one_round(server, user, accept, bad="no/such/name", search="NOT SUBJECT Holiday")
+    assert state == "degraded" and reason.startswith("mail 1 stays: M200") and "mail 3" not in reason
+    assert (len(accept.taken), server.mails(user)) == (1, 2)
+
+
+async def test_a_mail_at_which_the_connection_ends_holds_up_nothing(server: Dovecot, monkeypatch: Any) -> None:
+    user, accept, fetch = server.new_user(), FakeAccept(), Mailbox.fetch
+    server.put(user, *(mail_with({"a.csv": b"%d" % uid}) for uid in (1, 2, 3, 4)))
+
+    def hang_up_at_some(mailbox: Mailbox, uids: list[int]) -> Any:
+        if {1, 3} & set(uids):
+            mailbox.interrupt()
+        return fetch(mailbox, uids)
+
+    monkeypatch.setattr(Mailbox, "fetch", hang_up_at_some)
+    options, context = prepared(server, user)
+    async with IMAP_SOURCE.open(options, replace(context, every=0.01)) as source, running(source, accept):
+        await eventually(lambda: len(accept.taken) == 2)
+    assert [item.body for item in accept.taken] == [b"2", b"4"]
+    assert context.services.healths[1][2].endswith("(mail 1)")
+
+
+async def test_a_route_quarantines_one_attachment_and_delivers_the_other(server: Dovecot, monkeypatch: Any) -> None:
+    user = server.new_user()
+    server.put(user, mail_with({"a.json": b"wrong", "b.json": b'{"id": 1}'}))
+    monkeypatch.setenv("MAIL_PASSWORD", PASSWORD)
+    table = IMAP_SOURCE.example.replace("imaps://mail.example.org", f"imap://127.0.0.1:{server.port}")
+    table = table.replace('"orders"', f'"{user}"').replace(".csv", ".json") + 'do = [{ read = "json" }]'
+    async with open_harness(table, sources=True) as bus:
+        while not await asyncio.to_thread(server.mails, user, "esb-done"):
+            await asyncio.sleep(0.05)
+        await bus.settled()
+        assert bus.targets["out"].bodies == [b'{"id": 1}']
+        rows = await bus.bus.store.read(lambda db: db.execute("SELECT state FROM message").fetchall())
+    assert [row[0] for row in rows].count("quarantined") == 1
+
+
+async def test_the_same_uid_in_a_folder_that_was_made_again_is_another_mail(server: Dovecot) -> None:
+    user, accept, mail = server.new_user(), FakeAccept(), mail_with({"a.csv": b"1"})
+    for _ in range(2):
+        with server.client(user) as client:
+            client.delete("orders")
+            client.create("orders")
+            client.append("orders", "", "", mail)
+        await one_round(server, user, accept, imap=f"imap://127.0.0.1:{server.port}/orders")
+    first, second = (item.incoming for item in accept.taken)
+    assert first.about["uid"] == second.about["uid"] and first.claim != second.claim
+
+
+async def test_an_old_server_loses_no_mail_that_another_program_has_flagged_as_deleted() -> None:
+    with dovecot("imap_capability = IMAP4rev1") as old:
+        user, accept = old.new_user(), FakeAccept()
+        old.put(user, mail_with({"a.csv": b"1"}), flags="\\Deleted")
+        old.put(user, mail_with({"a.csv": b"2"}))
+        for _ in range(2):
+            assert await one_round(old, user, accept) == ("up", "")
+        assert (len(accept.taken), old.mails(user, search="DELETED"), old.mails(user, "esb-done")) == (1, 2, 1)
+
+
+async def test_the_login_goes_over_tls_to_a_trusted_server_only(server: Dovecot) -> None:
+    user, probe = server.new_user(), IMAP_SOURCE.probe
+    for url in (f"imap://127.0.0.1:{server.port}", f"imaps://127.0.0.1:{server.tls_port}"):
+        assert (await probe(*prepared(server, user, imap=url, tls={"ca": str(server.ca)}))).endswith('"INBOX": 0')
+        with pytest.raises(Unavailable, match="is not trusted"):
+            await probe(*prepared(server, user, imap=url, tls={"ca": str(server.ca), "server_name": "other.test"}))
+    with pytest.raises(Unauthorized, match="does not accept the login"):
+        await probe(*prepared(server, user, "wrong"))
+
+
+@pytest.mark.parametrize(
+    ("given", "output"),
+    [({"done": "inbox"}, "of its own"), ({"flag": "seen"}, "no effect"), ({"search": "ALL\r\nx"}, "one line")],
+)
+def test_wrong_options_are_named(given: dict[str, Any], output: str) -> None:
+    with pytest.raises(OptionError, match=output):
+        options_of(IMAP_SOURCE, imap="imaps://host", user="u", password="secret:p", **given).check()

@@ -1,0 +1,144 @@
+"""The source `smtp`, with Python's smtplib as the sender."""
+
+from __future__ import annotations
+
+import asyncio
+import smtplib
+import ssl
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+import uvloop
+from esb_plugins.adapters.mail import SMTP_SOURCE
+from support.certificates import Authority
+from support.mails import mail_with
+from support.plugin_context import FakeAccept, FakeServices, eventually, make_context, options_of, running
+
+from esb import Busy, Invalid, StoreError
+
+
+@asynccontextmanager
+async def listening(accept: FakeAccept, services: FakeServices | None = None, **given: Any) -> AsyncIterator[int]:
+    services = services or FakeServices()
+    options = options_of(SMTP_SOURCE, **{"smtp": "127.0.0.1:0"} | given)
+    async with SMTP_SOURCE.open(options, make_context(services)) as source, running(source, accept):
+        await eventually(lambda: source.port)
+        yield source.port
+    await eventually(lambda: services.open_connections == 0)
+
+
+async def send(
+    port: int, mail: bytes, to: str = "orders@example.org", *, ca: Path | None = None, implicit: bool = False, password: str = ""
+) -> str:  # fmt: skip
+    """The last answer of the server."""
+
+    def talk() -> str:
+        secure = ssl.create_default_context(cafile=ca) if ca else None
+        kind, more = (smtplib.SMTP_SSL, {"context": secure}) if implicit else (smtplib.SMTP, {})
+        try:
+            with closing(kind("127.0.0.1", port, "test", timeout=120, **more)) as client:
+                if secure and not implicit:
+                    client.starttls(context=secure)
+                if password:
+                    client.login("scanner", password)
+                client.ehlo_or_helo_if_needed()
+                for step in (lambda: client.mail("jo@example.org"), lambda: client.rcpt(to), lambda: client.data(mail)):
+                    code, text = step()
+                    if code != 250:
+                        break
+        except smtplib.SMTPResponseException as error:
+            code, text = error.smtp_code, error.smtp_error
+        except OSError:
+            return "closed"
+        return f"{code} {text.decode()}"
+
+    return await asyncio.to_thread(talk)
+
+
+async def test_a_mail_is_confirmed_only_after_its_attachments_are_stored() -> None:
+    accept = FakeAccept()
+    accept.hold = asyncio.Event()
+    async with listening(accept, match="*.csv") as port:
+        sending = asyncio.create_task(send(port, mail_with({"ä.CSV": b"a\n.\n", "logo.png": b"x", "b.csv": b"\xff"})))
+        await accept.arrived.wait()
+        assert not (await asyncio.wait([sending], timeout=0.1))[0]
+        accept.hold.set()
+        assert await sending == "250 2.0.0 Stored as id-1 id-2"
+    assert [(item.incoming.about["name"], item.body) for item in accept.taken] == [
+        ("ä.CSV", b"a\n.\n"),
+        ("b.csv", b"\xff"),
+    ]
+    about = accept.taken[0].incoming.about
+    assert (about["from"], about["subject"], about["recipients"]) == (
+        "jo@example.org",
+        "Größen",
+        ["orders@example.org"],
+    )
+
+
+async def test_only_a_mail_that_comes_again_has_the_same_source_id() -> None:
+    accept, mail = FakeAccept(), mail_with(text="alarm")
+    async with listening(accept, take="text") as port:
+        for item in (mail, b"Received: by relay\r\n" + mail, mail.replace(b"alarm", b"other"), b"\r\nno headers"):
+            await send(port, item)
+    first, again, other, bare = (item.incoming.claim for item in accept.taken)
+    assert first == again != other and bare is None
+    assert accept.taken[0].body == b"alarm\n"
+
+
+async def test_the_sender_and_the_operator_learn_of_each_refusal() -> None:
+    accept = FakeAccept([Busy("full"), StoreError("disk"), Invalid("no\r\n250 total")])
+    services, mail = FakeServices(), mail_with({"a.csv": b"1"})
+    async with listening(accept, services, match="*.csv", recipients=["*@example.org"], max_body="10kB") as port:
+        for item, to, answer, health in (
+            (mail, "a@example.org", "451 4.3.0 A301", "full"),
+            (mail, "a@example.org", "451 4.3.0 S500", "disk"),
+            (mail, "a@example.org", "550 5.6.0 M230 no", "total"),
+            (mail, "a@example.com", "550 5.1.1", "not in recipients"),
+            (
+                mail_with({"a.pdf": b"1"}),
+                "a@example.org",
+                "550 5.6.0 M200 an attachment *.csv is expected",
+                "only a.pdf",
+            ),
+            (mail_with({"a.csv": b"1" * 20_000}), "a@example.org", "552", "max_body"),
+            (b"1" * 3_000_000, "a@example.org", ("552", "closed"), "max_body"),
+        ):
+            services.healths.clear()
+            assert (await send(port, item, to)).startswith(answer)
+            assert health in services.healths[-1][2]
+        assert accept.taken == []
+        assert (await send(port, mail, "A@Example.org")).startswith("250")
+        assert services.healths[-1][1] == "up"
+
+
+async def test_a_sender_outside_of_allow_is_refused() -> None:
+    async with listening(FakeAccept(), allow=["192.0.2.0/24"]) as port:
+        assert (await send(port, b"x")).startswith("421")
+
+
+@pytest.mark.parametrize("implicit", [False, True])
+@pytest.mark.parametrize("loop", [asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
+def test_a_sender_needs_tls_and_the_login(implicit: bool, loop: Any, tmp_path: Path) -> None:
+    authority, accept = Authority(tmp_path), FakeAccept()
+    authority.issue("esb")
+    options = {
+        "tls": {"cert": "esb.pem", "key": "esb.key"},
+        "user": "scanner",
+        "password": "secret:mail",
+        "take": "mail",
+    }
+    services, mail = FakeServices(folder=tmp_path, secrets={"mail": "right"}), mail_with({"a": b"1" * 300_000})
+
+    async def answers() -> list[str]:
+        async with listening(accept, services, smtp=f"smtp{'s' * implicit}://127.0.0.1:0", **options) as port:
+            assert implicit or (await send(port, mail)).startswith("530 Must issue a STARTTLS")
+            secure = {"ca": authority.cert, "implicit": implicit}
+            return [(await send(port, mail, password=word, **secure))[:3] for word in ("", "wrong", "right")]
+
+    with asyncio.Runner(loop_factory=loop) as runner:
+        assert runner.run(answers()) == ["530", "535", "250"]
+    assert [(item.body, item.incoming.caller) for item in accept.taken] == [(mail, "scanner")]

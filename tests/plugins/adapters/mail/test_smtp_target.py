@@ -1,0 +1,160 @@
+"""The target `smtp` against aiosmtpd; Python's own mail parser reads what arrives."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+from esb_plugins.adapters.mail import SMTP_TARGET
+from support.certificates import Authority
+from support.plugin_context import FakeServices, make_context, options_of
+from support.smtp_server import smtp_server
+
+from esb import Delivery, MaybeSent, OptionError, Rejected, Unauthorized, Unavailable
+from esb.routing.compiled_route import iter_templates
+from esb.testing.harness import open_harness
+
+BASE = {"from": "esb@example.org", "to": "ann@example.org", "subject": "Order"}
+
+
+@asynccontextmanager
+async def sending(url: str, folder: Path = Path(), secret: str = "right", **given: Any) -> AsyncIterator[Any]:
+    """Yields a function that delivers a body; its keywords are the filled templates."""
+    options = options_of(SMTP_TARGET, smtp=url, **BASE | given)
+    services = FakeServices(folder=folder, secrets={"mail": secret})
+    async with SMTP_TARGET.open(options, make_context(services)) as target:
+
+        async def send(body: bytes = b"hello", **values: str) -> Any:
+            values = dict(iter_templates(options)) | values
+            delivery = Delivery(id="d-1", message_id="m", route="r", target="t", content=body, values=values)
+            return await target.deliver(delivery)
+
+        yield send
+    assert services.open_connections == 0
+
+
+async def test_a_route_sends_text_html_and_its_body_as_an_attachment() -> None:
+    async with smtp_server() as box:
+        table = f"""esb = 1
+[defaults]
+owner = "a@example.org"
+[target.customer]
+smtp = "smtp://127.0.0.1:{box.port}"
+from = "Shop <shop@example.org>"
+to = "{{body.name}} <{{body.email}}>"
+bcc = "archive@example.org"
+subject = "Bestellung {{body.id}} für {{body.name}}"
+text = "Dear {{body.name}},\\n.\\nthanks"
+html = "<p>Dear {{body.name}}</p>"
+attachment = "größe-{{body.id}}.json"
+[route.orders]
+from = {{ memory = "in" }}
+do = [{{ read = "json" }}]
+to = ["customer"]
+"""
+        body = '{"id": 7, "name": "Müller, <b>Jo</b>", "email": "jo@bücher.example"}'.encode()
+        async with open_harness(table, real=["customer"]) as bus:
+            await bus.send("orders", body)
+            await bus.settled()
+    mail = box.mail()
+    assert box.envelopes[0].rcpt_tos == ["jo@xn--bcher-kva.example", "archive@example.org"]
+    assert b"archive" not in box.envelopes[0].content
+    assert [item.display_name for item in mail["to"].addresses] == ["Müller, <b>Jo</b>"]
+    assert mail["subject"] == "Bestellung 7 für Müller, <b>Jo</b>"
+    assert mail.get_body(["plain"]).get_content() == "Dear Müller, <b>Jo</b>,\r\n.\r\nthanks"
+    assert mail.get_body(["html"]).get_content() == "<p>Dear Müller, &lt;b&gt;Jo&lt;/b&gt;</p>"
+    assert [(file.get_filename(), file.get_content()) for file in mail.iter_attachments()] == [("größe-7.json", body)]
+
+
+@pytest.mark.parametrize(
+    "subject",
+    ["=?utf-8?q?a=0D=0ABcc:_x@example.org?=", "a\r\nBcc: x@example.org", "a\u2028b\x0bc", "long " * 400 + "."],
+)
+async def test_a_value_stays_the_text_of_its_header(subject: str) -> None:
+    async with smtp_server() as box, sending(f"smtp://127.0.0.1:{box.port}") as send:
+        await send(subject=subject)
+    assert (box.mail()["subject"], box.mail()["bcc"]) == (subject, None)
+    assert (box.mail()["message-id"], box.mail().get_content()) == ("<d-1@example.org>", "hello")
+
+
+async def test_a_value_adds_recipients_only_with_address_lists() -> None:
+    async with smtp_server() as box:
+        async with sending(f"smtp://127.0.0.1:{box.port}", to="{body.to}") as send:
+            for to in ("a@x.org, b@x.org", "a@x.org, B <b@x.org>", "a@x.org> NOTIFY=NEVER", "", "a@straße.de", "ann"):
+                with pytest.raises(Rejected, match="to"):
+                    await send(to=to)
+        async with sending(f"smtp://127.0.0.1:{box.port}", to="{body.to}", address_lists=True) as send:
+            await send(to='a@x.org; "Lee, B" <b@x.org>,')
+    assert [envelope.rcpt_tos for envelope in box.envelopes] == [["a@x.org", "b@x.org"]]
+
+
+async def test_answers_are_classified_and_a_refused_recipient_stops_the_whole_mail() -> None:
+    async with smtp_server() as box, sending(f"smtp://127.0.0.1:{box.port}", cc="bob@example.org") as send:
+        for answer, kind in (("550 Unknown", Rejected), ("450 Greylisted", Unavailable), ("530 Log in", Unauthorized)):
+            box.refusals = {"bob@example.org": answer}
+            with pytest.raises(kind, match=f"bob@example.org, so that no recipient got the mail: {answer}"):
+                await send()
+        box.refusals = {}
+        for answer, kind in (
+            ("554 Spam", Rejected),
+            ("451 Later", Unavailable),
+            ("close", MaybeSent),
+            ("?", MaybeSent),
+        ):
+            box.answers = [answer]
+            with pytest.raises(kind):
+                await send()
+        assert box.envelopes == []
+        assert (await send()).note == "250 Queued"
+
+
+async def test_a_connection_is_used_again_and_replaced_when_the_server_has_closed_it() -> None:
+    async with smtp_server() as box, sending(f"smtp://127.0.0.1:{box.port}") as send:
+        await send()
+        await send()
+        box.hang_up()
+        await send()
+    assert (len(box.envelopes), len(box.sessions)) == (3, 2)
+
+
+@pytest.mark.parametrize("scheme", ["smtp", "smtps"])
+async def test_the_login_goes_over_tls_to_a_trusted_server_only(scheme: str, tmp_path: Path) -> None:
+    secure = Authority(tmp_path).issue("server", "mail.test").server()
+    login = {"user": "esb", "password": "secret:mail", "tls": {"ca": "ca.pem", "server_name": "mail.test"}}
+    async with smtp_server(password="right", **{"starttls" if scheme == "smtp" else "tls": secure}) as box:
+        url = f"{scheme}://127.0.0.1:{box.port}"
+        async with sending(url, tmp_path, **login) as send:
+            await send()
+        async with sending(url, tmp_path, secret="wrong", **login) as send:
+            with pytest.raises(Unauthorized, match="refused the login of esb: 535"):
+                await send()
+        async with sending(url, tmp_path, **login | {"tls": {"ca": "ca.pem"}}) as send:
+            with pytest.raises(Unavailable, match="is not trusted"):
+                await send()
+    assert [envelope.has_login for envelope in box.envelopes] == [True]
+
+
+async def test_nothing_is_sent_to_a_server_without_the_required_starttls() -> None:
+    async with smtp_server() as box, sending(f"smtp://127.0.0.1:{box.port}", starttls=True) as send:
+        with pytest.raises(Unavailable, match="offers no STARTTLS"):
+            await send()
+    assert options_of(SMTP_TARGET, smtp="smtp://mail.example.org", **BASE).server().security == "starttls"
+
+
+@pytest.mark.parametrize(
+    ("given", "output"),
+    [
+        ({"smtp": "smtp://me:pw@host"}, "the URL has a login"),
+        ({"smtp": "host:25"}, "not the URL of a mail server"),
+        ({"to": "ann(at)example.org"}, "not one mail address"),
+        ({"from": "Lee, Ann <ann@example.org>"}, "double quotes"),
+        ({"headers": {"Bcc": "x"}}, "not a header"),
+        ({"user": "esb"}, "go together"),
+    ],
+)
+def test_wrong_options_are_named(given: dict[str, Any], output: str) -> None:
+    with pytest.raises(OptionError, match=output):
+        options_of(SMTP_TARGET, **{"smtp": "smtp://host"} | BASE | given).check()

@@ -1,0 +1,232 @@
+"""A bus between MLLP, SFTP, SQL and mail is killed twenty times: every acknowledged message arrives, and one that comes
+twice has the same id."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import random
+import re
+import smtplib
+import time
+from collections import defaultdict
+from contextlib import ExitStack, closing, suppress
+from email.message import EmailMessage
+
+import pytest
+from hl7.mllp import open_hl7_connection, start_hl7_server
+from support.bus_process import BusProcess, Peer, typed
+from support.ports import free_port
+from support.servers import databases, dovecot
+from support.servers.sshd import running_sshd
+from support.smtp_server import smtp_server
+
+KILLS = 20
+SOURCES = ("mllp", "sftp", "sql", "imap", "smtp")
+MARK = re.compile(rb"mark-[a-z]+-\d+")
+CONFIG = """esb = 1
+[bus]
+drain = "2s"
+[defaults]
+owner = "tests@example.org"
+[secrets]
+key = "file:{sshd.key}"
+sql = "env:SQL_PASSWORD"
+imap = "env:IMAP_PASSWORD"
+[retry.patient]
+transient = {{ first = "50ms", factor = 2, cap = "400ms" }}
+
+[target.all]
+http = "POST {witness}/in"
+id_header = "Idempotency-Key"
+[target.lab]
+mllp = "127.0.0.1:{lab}"
+control_id = "delivery"
+[target.partner]
+sftp = "{outgoing}"
+host_key = "{sshd.host_key}"
+key = "secret:key"
+name = "{{message.id}}.txt"
+[target.reports]
+sql = "{database.url}"
+password = "secret:sql"
+table = "copies"
+id_column = "delivery"
+[target.office]
+smtp = "smtp://127.0.0.1:{postbox}"
+from = "esb@example.org"
+to = "office@example.org"
+subject = "A copy"
+
+[route.mllp]
+from = {{ mllp = "127.0.0.1:{mllp}" }}
+to = ["all", "lab"]
+[route.sftp]
+from = {{ sftp = "{incoming}", host_key = "{sshd.host_key}", key = "secret:key", every = "100ms", settled = "100ms" }}
+to = ["all", "partner"]
+[route.sql]
+from = {{ sql = "{database.url}", password = "secret:sql", table = "outbox", delete = true, every = "100ms" }}
+to = ["all", "reports"]
+[route.imap]
+from = {{ imap = "imap://127.0.0.1:{imap}", user = "{user}", password = "secret:imap", take = "text", every = "100ms" }}
+to = ["all", "office"]
+[route.smtp]
+from = {{ smtp = "127.0.0.1:{smtp}", recipients = ["in@example.org"], take = "text" }}
+to = ["all", "office"]
+"""
+
+
+def mail(mark):
+    message = EmailMessage()
+    message["From"], message["To"], message["Message-ID"] = "a@example.org", "in@example.org", f"<{mark}@example.org>"
+    message.set_content(mark)
+    return message
+
+
+class Systems:
+    """The systems around the bus. A sender repeats its message until it is acknowledged."""
+
+    def __init__(self, stack):
+        self.sshd = stack.enter_context(running_sshd())
+        self.database = stack.enter_context(databases.postgresql_server())
+        self.imap = stack.enter_context(dovecot.dovecot())
+        self.user = self.imap.new_user()
+        self.incoming, self.outgoing = self.sshd.folder(), self.sshd.folder()
+        self.database.run(
+            "CREATE TABLE outbox (id serial PRIMARY KEY, mark text);"
+            "CREATE TABLE copies (id int, mark text, delivery text UNIQUE);"
+        )
+        self.ports = {name: free_port() for name in ("mllp", "smtp", "lab")}
+        self.witness = Peer(0.05)
+        self.at_lab = []
+        self.acknowledged = set()
+        self.is_over = False
+
+    def config(self, postbox):
+        urls = {name: self.sshd.url(getattr(self, name)) for name in ("incoming", "outgoing")}
+        return CONFIG.format(
+            sshd=self.sshd, database=self.database, witness=self.witness.address, imap=self.imap.port, user=self.user,
+            postbox=postbox.port, **self.ports, **urls,
+        )  # fmt: skip
+
+    async def keep_sending(self, source):
+        for number in itertools.count():
+            mark = f"mark-{source}-{number}"
+            while not await self.send(source, mark):
+                await asyncio.sleep(0.05)
+            self.acknowledged.add(mark.encode())
+            if self.is_over:
+                return
+            await asyncio.sleep(0.1 if source in self.ports else 0.5)
+
+    async def send(self, source, mark):
+        if source == "mllp":
+            return await self.send_hl7(mark)
+        send = {
+            "sftp": lambda: self.sshd.put(self.incoming / f"{mark}.txt", mark.encode()),
+            "sql": lambda: self.database.run(f"INSERT INTO outbox (mark) VALUES ('{mark}')"),
+            "imap": lambda: self.imap.put(self.user, bytes(mail(mark))),
+            "smtp": lambda: self.send_mail(mark),
+        }[source]
+        return await asyncio.to_thread(send) is not False
+
+    def send_mail(self, mark):
+        with suppress(OSError), closing(smtplib.SMTP(local_hostname="test", timeout=120)) as client:
+            client.connect("127.0.0.1", self.ports["smtp"])
+            client.send_message(mail(mark))
+            return True
+        return False
+
+    async def send_hl7(self, mark):
+        with suppress(OSError, asyncio.IncompleteReadError):
+            reader, writer = await open_hl7_connection("127.0.0.1", self.ports["mllp"])
+            with closing(writer):
+                writer.writeblock(f"MSH|^~\\&|A|B|C|D|20260301||ADT^A01|1|P|2.5\rPID|1||{mark}\r".encode())
+                return b"MSA|AA" in await reader.readblock()
+        return False
+
+    async def be_lab(self, reader, writer):
+        with suppress(OSError, asyncio.IncompleteReadError), closing(writer):
+            while True:
+                message = await reader.readmessage()
+                self.at_lab.append((str(message.segment("MSH")[10]), str(message).encode()))
+                writer.writemessage(message.create_ack())
+
+    def at_witness(self):
+        return [(name, body) for name, bodies in self.witness.bodies.items() for body in bodies]
+
+    def at_own_targets(self, postbox):
+        """Each id with its body, as the target of its own protocol has it."""
+        files = [(file.name, file.read_bytes()) for file in self.outgoing.glob("*.txt")]
+        rows = [(row, row.encode()) for row in self.database.run("SELECT delivery, mark FROM copies")]
+        mails = [postbox.mail(number) for number in range(len(postbox.envelopes))]
+        return [*self.at_lab, *files, *rows, *((item["Message-ID"], item.get_content().encode()) for item in mails)]
+
+
+def ids_by_mark(arrived):
+    found = defaultdict(set)
+    for name, body in arrived:
+        found[MARK.search(body)[0]].add(name)
+    return found
+
+
+async def wait_for(running_bus, condition):
+    """What three kills have found under way is parked (R15), and is released as an operator would."""
+    until = time.monotonic() + 300
+    for turn in itertools.count(1):
+        if await condition():
+            return
+        assert time.monotonic() < until, ((await running_bus.ask("/status"))[1], running_bus.tail())
+        if turn % 50 == 0 and any(item["parked"] for item in (await running_bus.ask("/status"))[1]["targets"]):
+            await typed(running_bus.folder, "parked", "release", "--all")
+        await asyncio.sleep(0.02)
+
+
+async def kill_at_random(running_bus, systems):
+    """Each kill comes shortly after a message of one source, so that it meets that source at work."""
+    chance = random.Random(17)
+    for source in SOURCES * (KILLS // len(SOURCES)):
+        await running_bus.ready()
+        known = len(systems.witness.bodies)
+
+        async def has_arrived(source=source, known=known):
+            return any(
+                f"mark-{source}".encode() in bodies[0] for bodies in list(systems.witness.bodies.values())[known:]
+            )
+
+        await wait_for(running_bus, has_arrived)
+        await asyncio.sleep(chance.uniform(0, 0.4))
+        running_bus.kill()
+        running_bus.start()
+    await running_bus.ready()
+
+
+@pytest.mark.timeout(1200)
+async def test_twenty_kills_lose_nothing_between_mllp_sftp_sql_and_mail_and_keep_the_ids(tmp_path):
+    passwords = {"SQL_PASSWORD": databases.PASSWORD, "IMAP_PASSWORD": dovecot.PASSWORD}
+    with ExitStack() as stack:
+        systems, running_bus = Systems(stack), BusProcess(tmp_path, env=passwords)
+        lab = await start_hl7_server(systems.be_lab, "127.0.0.1", systems.ports["lab"])
+        async with lab, systems.witness.serving(), smtp_server() as postbox:
+            running_bus.table.write_text(systems.config(postbox))
+            async with running_bus.running(), asyncio.TaskGroup() as tasks:
+                senders = [tasks.create_task(systems.keep_sending(source)) for source in SOURCES]
+                await kill_at_random(running_bus, systems)
+                systems.is_over = True
+                await asyncio.gather(*senders)
+
+                async def has_all():
+                    await asyncio.sleep(0.1)
+                    if any(book["left"] for book in (await running_bus.ask("/account"))[1]["books"]):
+                        return False
+                    return ids_by_mark(systems.at_witness()).keys() >= systems.acknowledged
+
+                await wait_for(running_bus, has_all)
+                await wait_for(running_bus, has_all)  # a message may have come between its two questions
+                assert await running_bus.balanced()
+                assert await asyncio.to_thread(running_bus.stop) == 0
+            for arrived in (systems.at_witness(), systems.at_own_targets(postbox)):
+                ids = ids_by_mark(arrived)
+                assert ids.keys() == systems.acknowledged
+                assert {mark: names for mark, names in ids.items() if len(names) > 1} == {}
+                print(f"{len(ids)} messages, {len(arrived) - len(ids)} repeats")

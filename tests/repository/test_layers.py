@@ -1,0 +1,210 @@
+"""The layers of esb: a module imports its own layer or a lower one, never up, never in a circle, never inside a function.
+
+`docs/architecture.md` says what each layer holds.
+"""
+
+import ast
+import re
+from functools import cache
+from graphlib import CycleError, TopologicalSorter
+from pathlib import Path
+
+import pytest
+from support.paths import ROOT
+
+LAYERS = (
+    "errors clock redaction",
+    "message expressions",
+    "plugin",
+    "network",
+    "config",
+    "store",
+    "metrics auth",
+    "routing",
+    "ingress delivery",
+    "cluster",
+    "runtime",
+    "testing",
+    "admin",
+    "cli",
+)
+"""The packages and files directly in `esb/`, from the lowest layer to the highest."""
+LAYER = {name: number for number, names in enumerate(LAYERS) for name in names.split()}
+
+PAGE = (ROOT / "docs" / "architecture.md").read_text()
+PACKAGES = PAGE.split("## Packages")[1].split("## ")[0]
+
+LIBRARY_OWNERS = {
+    "aiosqlite": {"store"},
+    "aio_pika": {"cluster"},  # esb_plugins.adapters.amqp has its own client
+    "uvloop": {"cli"},
+    "pluggy": {"plugin"},
+}
+
+IMPORTED_LATE = (
+    "esb.admin.workers_api",
+    "esb.cluster.nodes.group_node",
+    "esb.cluster.nodes.topic_bridge",
+    "esb.config.contracts.json_checker",
+    "esb.config.contracts.xsd_checker",
+    "esb.config.contracts.xsd_converter",
+    "esb.testing.config_tests",
+)
+"""They load a large library or many modules, and so are imported when a configuration needs them."""
+
+
+def module_name(path: Path) -> str:
+    """`esb/store/writer.py` is `esb.store.writer`, `plugins/steps/__init__.py` is `esb_plugins.steps`."""
+    parts = path.relative_to(ROOT).with_suffix("").parts
+    parts = ("esb_plugins", *parts[1:]) if parts[0] == "plugins" else parts
+    return ".".join(parts[:-1] if parts[-1] == "__init__" else parts)
+
+
+TREES = {
+    module_name(path): ast.parse(path.read_text())
+    for top in ("esb", "plugins")
+    for path in sorted((ROOT / top).rglob("*.py"))
+}
+CORE = {name: tree for name, tree in TREES.items() if name.startswith("esb.")}
+
+
+@cache
+def imports(tree: ast.AST) -> list[tuple[str, int]]:
+    """Every imported module of ours, or name in it, with its line."""
+    found = []
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Import):
+            found += [(alias.name, node.lineno) for alias in node.names]
+        elif isinstance(node, ast.ImportFrom) and node.module:
+            found += [(f"{node.module}.{alias.name}", node.lineno) for alias in node.names]
+    return found
+
+
+def imported_modules(tree: ast.AST, known: set[str]) -> set[str]:
+    """The modules that an import needs: `from esb.store import Store` needs `esb.store`."""
+    return {name if name in known else name.rpartition(".")[0] for name, _ in imports(tree)} & known
+
+
+def upward(module: str, tree: ast.AST) -> list[str]:
+    """Every import of a higher layer, and of the public interface `esb`."""
+    own = LAYER[module.split(".")[1]]
+    faults = []
+    for name, line in imports(tree):
+        parts = name.split(".")
+        if parts[0] == "esb" and (len(parts) == 1 or parts[1] not in LAYER):
+            faults.append(f"{module}:{line} imports the public interface")
+        elif parts[0] == "esb" and LAYER[parts[1]] > own:
+            faults.append(f"{module}:{line} imports {name} from a higher layer")
+    return faults
+
+
+def inside_functions(module: str, tree: ast.AST) -> list[str]:
+    """Every import of esb inside a function. The command line may import late, so that it starts quickly."""
+    functions = [node for node in ast.walk(tree) if isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef))]
+    return [
+        f"{module}:{line} imports {name} inside {function.name}"
+        for function in functions
+        for name, line in imports(function)
+        if name.split(".")[0] == "esb" and not module.startswith("esb.cli") and not name.startswith(IMPORTED_LATE)
+    ]
+
+
+def circle(trees: dict[str, ast.AST]) -> list[str]:
+    """One circle of modules that import each other, [] when there is none."""
+    known = set(trees)
+    graph = {name: imported_modules(tree, known) - {name} for name, tree in trees.items()}
+    try:
+        TopologicalSorter(graph).prepare()
+    except CycleError as error:
+        return error.args[1]
+    return []
+
+
+def test_every_package_has_a_layer():
+    assert {name.split(".")[1] for name in CORE} == set(LAYER)
+
+
+def test_no_module_imports_esb_inside_a_function():
+    assert [fault for name, tree in CORE.items() for fault in inside_functions(name, tree)] == []
+
+
+def test_no_module_imports_a_higher_layer():
+    assert [fault for name, tree in CORE.items() for fault in upward(name, tree)] == []
+
+
+def test_no_modules_import_each_other_in_a_circle():
+    assert circle(CORE) == []
+    assert circle({name: tree for name, tree in TREES.items() if name not in CORE}) == []
+
+
+@pytest.mark.parametrize("library", sorted(LIBRARY_OWNERS))
+def test_one_package_uses_a_heavy_library(library):
+    users = {
+        name.split(".")[1]
+        for name, tree in CORE.items()
+        for imported, _ in imports(tree)
+        if imported.split(".")[0] == library
+    }
+    assert users <= LIBRARY_OWNERS[library]
+
+
+def test_plugins_import_only_the_public_interface():
+    faults = [
+        f"{name}:{line} imports {imported}"
+        for name, tree in TREES.items()
+        if name.startswith("esb_plugins")
+        for imported, line in imports(tree)
+        if imported.startswith("esb.") and imported.count(".") > 1
+    ]
+    assert faults == []
+
+
+def test_the_packages_of_plugins_import_only_lower_ones():
+    """A format knows no step and no adapter, a step no adapter."""
+    order = ["formats", "steps", "adapters"]
+    faults = [
+        f"{name}:{line} imports {imported}"
+        for name, tree in TREES.items()
+        if name.startswith("esb_plugins.")
+        for imported, line in imports(tree)
+        if imported.startswith("esb_plugins.") and order.index(imported.split(".")[1]) > order.index(name.split(".")[1])
+    ]
+    assert faults == []
+
+
+def test_loggers_are_named_by_subject():
+    """A filter for `esb.delivery` goes on working when a module moves."""
+    calls = [node for tree in TREES.values() for node in ast.walk(tree) if isinstance(node, ast.Call)]
+    named = [call.args[0] for call in calls if ast.unparse(call.func) == "logging.getLogger" and call.args]
+    assert named
+    assert [name.id for name in named if isinstance(name, ast.Name) and name.id == "__name__"] == []
+
+
+def test_the_rules_find_what_they_forbid():
+    tree = ast.parse("import esb\nfrom esb.runtime.bus import Bus\ndef f():\n    from esb.store import Store\n")
+    assert len(upward("esb.config.retry", tree)) == 3
+    assert len(inside_functions("esb.config.retry", tree)) == 1
+    assert circle({"a": ast.parse("import b"), "b": ast.parse("from a import c")}) == ["a", "b", "a"]
+
+
+def test_the_table_lists_the_packages_in_the_order_of_their_layers():
+    listed = [name.strip("/").removesuffix(".py") for name in re.findall(r"^\| (`.*?) \|", PACKAGES, re.MULTILINE)]
+    rows = [row.replace("`", "").replace("/", "").replace(".py", "") for row in listed]
+    assert [row for row in rows if not row.startswith("plugins")] == list(LAYERS)
+
+
+def test_the_tree_is_as_the_table_says():
+    """A newcomer who lists `esb/` sees the architecture."""
+    entries = [path for path in (ROOT / "esb").iterdir() if path.name != "__pycache__"]
+    packages = {path.name for path in entries if path.is_dir()}
+    assert packages == {name for names in LAYERS for name in names.split() if (ROOT / "esb" / name).is_dir()}
+    assert len(packages) <= 14
+    assert len(entries) - len(packages) <= 8
+    plugins = {path.name for path in (ROOT / "plugins").iterdir() if path.is_dir() and path.name != "__pycache__"}
+    assert plugins == {name.removeprefix("plugins/") for name in re.findall(r"`(plugins/\w+)/`", PACKAGES)}
+
+
+def test_every_file_that_the_page_names_exists():
+    files = re.findall(r"`((?:esb|plugins|tests|docs)/[\w./-]+?)/?`", PAGE)
+    assert files
+    assert [file for file in files if not (ROOT / file).exists()] == []

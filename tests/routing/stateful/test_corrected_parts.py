@@ -1,0 +1,58 @@
+"""Parts of a file that are mended and released: what comes of them is what would have come of a good file."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from support.command_bus import CommandBus, until
+
+TABLE = """
+esb = 1
+[defaults]
+owner = "tests@example.org"
+[target.out]
+file = "out"
+name = "{body.sku}"
+[route.rows]
+from = { memory = "rows" }
+do = [{ read = "FORMAT" }, { split = "PATH" }, { check = "row@1" }, { set = { "body.seen" = '"yes"' } }, WRITE]
+to = ["out"]
+"""
+CONTRACT = """
+[field]
+sku = { type = "text", required = true, pattern = '[A-Z]\\d' }
+qty = { type = "int", required = true }
+"""
+XML = "<Rows><Row><sku>b2</sku><qty>2</qty></Row></Rows>"
+KEYS = """keys = { first = "{default(body.Rows.none, '')}" }\n"""
+
+
+@pytest.mark.parametrize(
+    ("format", "path", "keys", "write", "came", "mended", "out"),
+    [
+        ("csv", "rows", "", '{ write = "json" }', "sku,qty\r\nb2,2\r\n", "sku,qty\r\nB2,2\r\n", '{"sku":"B2","qty":"2","seen":"yes"}'),
+        ("xml", "body.Rows.Row", "", "", XML, "<Row><sku>B2</sku><qty>2</qty></Row>", "<Row><sku>B2</sku><qty>2</qty><seen>yes</seen></Row>"),
+        ("xml", "body.Rows.Row", KEYS, '{ write = "xml", root = "Row" }', XML, '{"sku": "B2", "qty": "2"}', "<Row><sku>B2</sku><qty>2</qty><seen>yes</seen></Row>"),
+    ],
+    ids=["csv", "xml", "xml held whole"],
+)  # fmt: skip
+def test_a_mended_part_keeps_the_contract_that_its_neighbours_keep(
+    tmp_path: Path, format: str, path: str, keys: str, write: str, came: str, mended: str, out: str
+) -> None:
+    (tmp_path / "contracts").mkdir()
+    (tmp_path / "contracts" / "row@1.toml").write_text(CONTRACT)
+    bus = CommandBus(tmp_path, TABLE.replace("FORMAT", format).replace("PATH", path).replace("WRITE", write) + keys)
+    (tmp_path / "mended").write_text(mended)
+    with bus.running():
+        bus.accepted("rows", came)
+        until(lambda: bool(bus.json("quarantine", "list")["messages"]))
+        (held,) = bus.json("quarantine", "list")["messages"]
+        (shown,) = bus.json("quarantine", "show", held["id"])["letters"]
+        assert "b2" in shown["failing"]["text"], "as it was in front of the check"
+        assert bus.call("quarantine", "edit", held["id"], str(tmp_path / "mended")).exit_code == 0
+        assert bus.call("quarantine", "release", held["id"]).exit_code == 0
+        until(lambda: bus.json("quarantine", "list")["messages"] != [held])
+        assert bus.json("quarantine", "list")["messages"] == []
+        until((tmp_path / "out" / "B2").is_file)
+    assert out in (tmp_path / "out" / "B2").read_text()

@@ -1,0 +1,83 @@
+"""Steps that ask others, undo what they did, or leave a part behind, in a bus that dies after any of its commits: every
+system gets the same, once (R1, R13, R20)."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support.kills_after_commits import deaths, taken
+
+from esb.clock import VirtualClock
+from esb.message.message import Delivery
+from esb.plugin.interfaces import Reply
+from esb.testing.harness import Answer, Harness, open_config_harness, open_harness
+
+NAMES = ("x", "y", "stock", "unstock", "bank", "crm")
+HEAD = 'esb = 1\n[bus]\nname = "deaths"\n[defaults]\nowner = "tests@example.org"\n' + "".join(
+    f'[target.{name}]\nhttp = "POST http://127.0.0.1:1/{name}"\n' for name in NAMES
+)
+PRICE = """[route.price]
+from = { route = true }
+do = [
+  { read = "json" },
+  { set = { "body" = '{"n": body.n}' } },
+  { enrich = "crm", with = "{body.n}", into = "body.told" },
+  { reply = "{body.told}" },
+]
+"""
+ENTER = """[route.rest]
+from = { route = true }
+do = [{ fetch_body = true }]
+to = ["x"]
+"""
+DO = {
+    "saga": '{ saga = [{ ask = "stock", undo = "unstock" }, { ask = "bank" }], bad = "dead" }',
+    "ask": '{ ask = ["crm", "bank"], with = "{body.n}", need = "all", into = "body.told" }, { write = "json" }',
+    "call": '{ ask = ["route:price"], with = "{body}", into = "body.price" }, { write = "json" }',
+    "loop": """{ loop = "crm", into = "body.job", while = 'body.job.said < 3', every = "1m", most = 9 }, { write = "json" }""",
+    "delay": '{ delay = "10m" }',
+    "claim": '{ store_body_over = "5B" }',
+    "branch": '{ tap = "bank" }',
+}
+TO = {"claim": '"route:rest"', "branch": '"x", { target = "y", do = [{ set = { "body.half" = "body.n / body.by" } }] }'}
+
+
+def table(name: str) -> str:
+    do, to = DO[name], TO.get(name, '"x"')
+    return f'{HEAD}[route.r]\nfrom = {{ memory = "r" }}\ndo = [{{ read = "json" }}, {do}]\nto = [{to}]\n{PRICE}{ENTER}'
+
+
+async def says(delivery: Delivery) -> Answer:
+    """Whoever is asked tells which question of its message it was. Nobody sells the second one."""
+    body: Any = json.loads(await delivery.body())
+    if delivery.target == "bank" and isinstance(body, dict) and body["n"] == 2:
+        return "409"
+    number = int(delivery.id.rpartition(".")[2]) % 1000 if delivery.id.count(".") > 1 else 0
+    return Reply(status=200, body=json.dumps({"said": number, "of": body}).encode())
+
+
+async def come(bus: Harness) -> None:
+    """Three messages, each with a claim: a source that had no answer reads its message again (R2)."""
+    for name in ("crm", "bank"):
+        bus.targets[name].answer(*[says] * 100)
+    for n in (1, 2, 3):
+        await bus.send("r", json.dumps({"n": n, "by": n % 3}), claim=str(n))
+    await bus.advance(900)
+
+
+@pytest.mark.parametrize("name", DO)
+async def test_whenever_the_process_is_killed_every_system_gets_the_same_once(name: str, tmp_path: Path) -> None:
+    async with open_harness(table(name)) as bus:
+        left = await deaths(bus, tmp_path, asyncio.ensure_future(come(bus)), NAMES)
+        made, end = taken(bus, NAMES), bus.clock.now()
+        assert len({item for item in made if item.endswith((".x", ".unstock.2002"))}) == 3
+        assert len(left) > 3
+        for place, before in left:
+            async with open_config_harness(bus.bus.config, bus.bus.registry, place, clock=VirtualClock(end)) as again:
+                await come(again)
+                assert {**before, **taken(again, NAMES)} == made
+                assert (await again.bus.store.check_accounting()).balanced

@@ -1,0 +1,47 @@
+"""A message that runs in an endless loop ends dead, by name (FAULTS 56)."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import aiohttp
+import pytest
+from support.bus_process import BusProcess
+from support.faulty_bus import running
+from support.ports import free_port
+
+TABLE = """
+esb = 1
+[bus]
+http = "127.0.0.1:{port}"
+[defaults]
+owner = "tests@example.org"
+[target.itself]
+http = "POST http://127.0.0.1:{port}/round"
+[route.round]
+from = {{ http = "POST /round" }}
+to = ["itself"]
+"""
+
+
+@pytest.mark.parametrize("sent", ["0", "7", "nonsense"])
+async def test_a_route_whose_target_posts_to_itself_ends_dead_after_sixteen_hops_faults_56(
+    tmp_path: Path, sent: str
+) -> None:
+    port = free_port()
+    running_bus = BusProcess(tmp_path)
+    running_bus.table.write_text(TABLE.format(port=port))
+    async with running(running_bus, port), aiohttp.ClientSession() as client:
+        async with client.post(f"http://127.0.0.1:{port}/round", data=b"x", headers={"esb-hops": sent}) as answer:
+            assert answer.status == 202
+        for _ in range(1200):
+            _, listed = await running_bus.ask("/messages?state=dead")
+            if listed["messages"]:
+                break
+            await asyncio.sleep(0.05)
+        (dead,) = listed["messages"]
+        assert dead["reason"] == "loop: more than 16 hops"
+        _, listed = await running_bus.ask("/messages?limit=100")
+        assert len(listed["messages"]) == 18 - (int(sent) if sent.isdigit() else 0)
+        assert await running_bus.balanced()

@@ -1,0 +1,114 @@
+"""Messages that are no longer as they used to be: told until a person agrees, learnt without their payload."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.data_quality import accept_drift, score_routes
+from esb.admin.store_access import writable_access
+from esb.clock import VirtualClock
+from esb.config.loader import load
+from esb.plugin.registry import load_plugins
+from esb.runtime import drift_detector as noticing
+from esb.store.quality import field_profile
+from esb.store.quality.field_profile import BLOCK_MESSAGES, LEARNING_MESSAGES, Baseline
+from esb.testing.harness import Harness, open_config_harness
+
+TABLE = """
+esb = 1
+[defaults]
+owner = "tests@example.org"
+[target.erp]
+memory = "erp"
+[route.orders]
+from = { memory = "orders" }
+do = [{ read = "json" }]
+to = ["erp"]
+"""
+
+
+def order(number: int, **other: Any) -> dict[str, Any]:
+    return {"id": f"order {number}", "state": "new" if number % 2 else "paid", "lines": [{"qty": number}], **other}
+
+
+def learnt() -> Baseline:
+    baseline = Baseline()
+    for number in range(LEARNING_MESSAGES):
+        baseline.learn(order(number, note="x"), b"key", 1.0)
+    assert baseline.news == {}
+    return baseline
+
+
+@pytest.mark.parametrize(
+    ("other", "output"),
+    [
+        ({}, []),
+        ({"colour": "red"}, ["body.colour is new"]),
+        ({"lines": [{"qty": 1}, {"qty": "2"}]}, ["body.lines[].qty is a text, was a number"]),
+        ({"state": "lost"}, ["body.state has a value that is new"]),
+        ({"id": "another"}, []),
+    ],
+)
+def test_what_is_new_in_a_message_is_told_once(other: dict[str, Any], output: list[str]) -> None:
+    baseline = learnt()
+    for _ in range(2):
+        baseline.learn({**order(1, note="x"), **other}, b"key", 2.0)
+    assert list(baseline.news) == output
+
+
+def test_a_field_that_goes_missing_is_told_with_its_share() -> None:
+    baseline = learnt()
+    for number in range(BLOCK_MESSAGES):
+        baseline.learn(order(number, note=None if number % 2 else "x"), b"key", 2.0)
+    assert list(baseline.news) == ["body.note is missing in 50% of messages, was 0%"]
+
+
+def test_an_hour_with_many_more_or_fewer_messages_is_told() -> None:
+    for last, output in ((100, []), (501, ["501 messages arrived in an hour; usual: 100"]), (0, ["0 messages"])):
+        baseline = Baseline(hour=99)
+        baseline.compare_volume({**dict.fromkeys(range(76, 100), 100), 100: last}, 100, 1.0)
+        assert [new[: len(text)] for new, text in zip(baseline.news, output, strict=True)] == output
+
+
+def control_of(bus: Harness) -> ControlBus:
+    return ControlBus(bus.bus.config, writable_access(bus.bus.store), bus.bus)
+
+
+async def send(bus: Harness, *bodies: Any) -> None:
+    for body in bodies:
+        await bus.send("orders", json.dumps(body))
+    await bus.settled()
+    await bus.bus.drift_detector.check()
+
+
+async def test_drift_is_in_status_until_a_person_agrees_also_after_a_restart_and_no_payload_is_kept(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(field_profile, "LEARNING_MESSAGES", 20)
+    monkeypatch.setattr(noticing, "MAX_PER_ROUTE", 50)
+    (tmp_path / "routes.toml").write_text(TABLE)
+    registry, clock = load_plugins(), VirtualClock()
+    table = load(tmp_path / "routes.toml", registry)
+    async with open_config_harness(table, registry, tmp_path, clock=clock) as bus:
+        await send(bus, *(order(number) for number in range(30)))
+        await send(bus, order(30, colour="red"))
+    async with open_config_harness(table, registry, tmp_path, clock=clock) as bus:
+        control = control_of(bus)
+        [told] = (await score_routes(control, {}))["drift"]
+        assert (told["name"], [new["name"] for new in told["news"]]) == ("orders", ["body.colour is new"])
+        problems = (await control.status({}))["problems"]
+        assert ("drift.orders", "body.colour is new: esb quality") in [
+            (item["component"], item["reason"]) for item in problems
+        ]
+        kept = await bus.bus.store.checkpoint("drift.orders")
+        assert kept is not None
+        assert not any(word in kept for word in (b"paid", b"red", b"order 1"))
+        assert (await accept_drift(control, {"route": "orders", "actor": "ann"}))["agreed"] == 1
+        await send(bus, order(31, colour="blue"))
+        assert (await score_routes(control, {}))["drift"] == []
+        assert [act["what"] for act in (await control.list_actions({}))["actions"]] == ["agree"]

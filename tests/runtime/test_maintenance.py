@@ -1,0 +1,127 @@
+"""What a bus does now and then beside its messages: none of it waits for another part that fails."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from contextlib import nullcontext
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec import Struct
+from support.file_bus import until
+
+from esb import Component, Decoded, hook
+from esb.admin.http_api import create_control_bus
+from esb.config.loader import load
+from esb.errors import StoreError
+from esb.plugin.registry import load_plugins
+from esb.runtime.bus import Bus, open_bus
+from esb.store.outbox import shadow_answers
+from esb.testing.harness import Harness, open_harness
+
+TABLE = """
+esb = 1
+[defaults]
+owner = "tests@example.org"
+[target.old]
+memory = "old"
+[target.new]
+memory = "new"
+[target.erp]
+any_of = ["old", "new"]
+by = "share:{body.id}"
+shares = { new = "100%" }
+compare = true
+[route.orders]
+from = { memory = "orders" }
+do = [{ read = "json" }]
+to = ["erp"]
+[route.odd]
+from = { memory = "odd" }
+do = [{ read = "odd" }]
+to = ["old"]
+"""
+
+
+class Options(Struct, frozen=True, forbid_unknown_fields=True):
+    odd: str = ""
+
+
+class Odd:
+    media_type = "text/odd"
+
+    def decode(self, data: bytes) -> Decoded:
+        raise KeyError("it knows no such letter")
+
+    def encode(self, tree: Any, memory: Any = None) -> bytes:
+        return b""
+
+
+class Plugin:
+    @hook
+    def esb_codecs(self) -> list[Component[Any]]:
+        return [
+            Component(
+                kind="codec", name="odd", about="Chokes.", options=Options, main="odd",
+                open=lambda options, context: nullcontext(Odd()), example='do = [{ read = "odd" }]',
+            )
+        ]  # fmt: skip
+
+
+async def rounds(bus: Harness) -> None:
+    """Several of them; nobody waits for one."""
+    for _ in range(10):
+        await bus.advance(10)
+        await asyncio.sleep(0.01)
+
+
+async def test_a_message_that_a_codec_chokes_on_ends_nothing_but_itself() -> None:
+    async with open_harness(TABLE, plugins=[Plugin()]) as bus:
+        await bus.send("odd", "?")
+        await bus.send("orders", json.dumps({"id": 1}))
+        while not await bus.bus.store.query(shadow_answers.read_differences):
+            await rounds(bus)
+        assert [item.n for item in await bus.bus.store.query(shadow_answers.read_differences)] == [1]
+
+
+async def test_status_says_what_of_it_fails_for_as_long_as_it_does(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def fails() -> None:
+        raise StoreError("no room")
+
+    async def problems(bus: Harness) -> list[str]:
+        await rounds(bus)
+        found = (await create_control_bus(bus.bus).status({}))["problems"]
+        return [item["reason"] for item in found if item["component"] == "upkeep"]
+
+    async with open_harness(TABLE, plugins=[Plugin()]) as bus:
+        with monkeypatch.context() as patch:
+            patch.setattr(bus.bus.store, "run_maintenance", lambda retains, space: fails())
+            assert await problems(bus) == ["pruning: no room"]
+        assert await problems(bus) == []
+
+
+async def test_status_says_that_the_clock_of_the_machine_was_set_since_the_start_r12(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def often(bus: Bus) -> None:
+        bus.maintenance.interval_s = 0.01
+
+    async def told() -> list[str]:
+        return [
+            item["reason"]
+            for item in (await create_control_bus(bus).status({}))["problems"]
+            if "clock" in item["reason"]
+        ]
+
+    (tmp_path / "routes.toml").write_text(TABLE.partition("[route.odd]")[0])
+    registry, real = load_plugins(), time.time
+    async with open_bus(load(tmp_path / "routes.toml", registry), registry, durable=False, before_start=often) as bus:
+        await asyncio.sleep(0.05)
+        assert await told() == []
+        monkeypatch.setattr(time, "time", lambda: real() + 7200)
+        await until(lambda: "the clock" in bus.maintenance.errors)
+        [output] = await told()
+        assert "the machine's clock was set forward by 2h" in output

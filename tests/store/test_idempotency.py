@@ -1,0 +1,37 @@
+"""Once-keys that a group is asked for (R27): what waits to hear about its key never waits for ever."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from support.store_builders import NOW, accept, opened, rows_of
+
+from esb.clock import VirtualClock
+from esb.store.cluster import cluster_keys
+
+
+async def test_a_message_whose_key_has_outlived_its_time_before_anybody_answered_goes_on(tmp_path: Path) -> None:
+    clock = VirtualClock(NOW)
+    async with opened(tmp_path, clock) as store:
+        first = await accept(store, key="4711", payload=b"p" * 32, once_for=60.0, stage=cluster_keys.KEY_PENDING)
+        assert len(await store.query(cluster_keys.read_pending, store.node, 10, ())) == 1
+        assert not await store.query(cluster_keys.has_expired)
+        clock.advance(61)
+        again = await accept(store, key="4711", payload=b"p" * 32, once_for=60.0, stage=cluster_keys.KEY_PENDING)
+        assert not again.duplicate
+        assert len(await store.query(cluster_keys.read_pending, store.node, 10, ())) == 1, (
+            "the first one has lost its key"
+        )
+        assert await store.query(cluster_keys.has_expired)
+        assert await store.write(cluster_keys.release_expired) == 1
+        stages = dict(rows_of(tmp_path, "SELECT uid, stage FROM message"))
+        assert stages == {first.uid: cluster_keys.KEY_OWNED, again.uid: cluster_keys.KEY_PENDING}
+
+
+async def test_to_ask_for_keys_walks_only_through_what_waits_not_through_all_keys(tmp_path: Path) -> None:
+    async with opened(tmp_path) as store:
+        for query in (cluster_keys._PENDING, f"SELECT 1 FROM message WHERE {cluster_keys._EXPIRED} LIMIT ?"):
+            steps = await store.query(
+                lambda db, asked: db.execute(f"EXPLAIN QUERY PLAN {asked}", (1,)).fetchall(), query
+            )
+            assert steps[0][3].endswith("USING INDEX message_staged")

@@ -1,0 +1,54 @@
+"""Writes the table of docs/adapters/README.md from `esb plugin check`: `make docs`."""
+
+from __future__ import annotations
+
+from support.paths import ROOT
+
+from esb.plugin.registry import load_plugins
+from esb.testing.plugin_checks import Finding, check_shipped
+
+PAGE = ROOT / "docs" / "adapters" / "README.md"
+HEAD = "| component | `pip install` | tested against | rules kept | not tried |\n| --- | --- | --- | --- | --- |\n"
+KNOWN = {
+    "amqp": ("../amqp.md", "RabbitMQ 3.10 and 4"),
+    "edifact": ("../edi.md", "pydifact, public sample files"),
+    "file": ("../files.md", "the file system"),
+    "form": ("text.md", "curl"),
+    "ftp": ("sftp.md", "vsftpd"),
+    "hl7": ("hl7.md", "public sample files"),
+    "http": ("../http.md", "curl, aiohttp"),
+    "imap": ("mail.md", "Dovecot"),
+    "jsonl": ("text.md", "curl"),
+    "mllp": ("mllp.md", "python-hl7, a raw socket"),
+    "poll": ("../http.md", "aiohttp"),
+    "run": ("../recipes.md", "programs of Debian"),
+    "serial": ("serial.md", "socat"),
+    "sftp": ("sftp.md", "OpenSSH"),
+    "smtp": ("mail.md", "aiosmtpd, smtplib"),
+    "soap": ("soap.md", "zeep, xmlsec"),
+    "sql": ("sql.md", "PostgreSQL, MariaDB, SQLite, ODBC with SQLite"),
+    "tcp": ("tcp.md", "socat"),
+    "text": ("text.md", "curl"),
+    "x12": ("../edi.md", "pyx12, public sample files"),
+}
+"""The page of each component in the table, and its peers in the tests."""
+REGISTRY = load_plugins()
+
+
+def row(kind: str, name: str, findings: list[Finding]) -> str:
+    page, peers = KNOWN[name]
+    extras = ", ".join(f"`esb[{extra}]`" for extra in dict.fromkeys(REGISTRY.components[kind, name].needs.values()))
+    tried = [item for item in findings if item.tried]
+    kept = f"{sum(item.passed for item in tried)} of {len(tried)}"
+    extras = "by database" if name == "sql" else extras
+    return f"| [{kind} `{name}`]({page}) | {extras} | {peers} | {kept} | {len(findings) - len(tried)} |\n"
+
+
+def main() -> None:
+    keys = sorted((name, kind) for kind, name in REGISTRY.components if name in KNOWN and kind != "step")
+    rows = [row(kind, name, check_shipped(kind, name)) for name, kind in keys]
+    PAGE.write_text(PAGE.read_text().partition(HEAD)[0] + HEAD + "".join(rows))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,246 @@
+"""Two nodes on RabbitMQ under load, and what dies meanwhile: what was acknowledged is counted at the targets."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import random
+import sqlite3
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import closing
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import aiohttp
+from support.bus_process import ESB, BusProcess, Peer, typed
+from support.ports import free_port
+from support.servers.rabbit import Rabbit
+
+TABLE = """
+esb = 1
+[bus]
+name = "{group}"
+http = "127.0.0.1:{http}"
+drain = "2s"
+[defaults]
+owner = "tests@example.org"
+[retry.patient]
+transient = {{ first = "50ms", factor = 2, cap = "400ms" }}
+throttled = {{ cap = "200ms" }}
+[target.one]
+http = "POST {one}/in"
+id_header = "Idempotency-Key"
+timeout = "3s"
+concurrency = 16
+[target.two]
+http = "POST {two}/in"
+id_header = "Idempotency-Key"
+timeout = "3s"
+concurrency = 16
+order_by = "{{body.key}}"
+[route.orders]
+from = {{ http = "POST /orders" }}
+do = [{{ read = "json", bad = "reply 422" }}]
+to = ["one", "two"]
+"""
+
+PAUSE = 0.02
+"""Seconds between two messages of a sender: what a broker that is away leaves waiting must drain in time."""
+
+Event = Callable[["ClusterRun"], Awaitable[None]]
+
+
+@dataclass
+class ClusterRun:
+    """One run in one folder: `names` are its nodes. After `enough` acknowledged messages the senders slow down, so that
+    a slow machine does not get more to drain."""
+
+    folder: Path
+    url: str
+    names: Sequence[str] = ("a", "b")
+    seed: int = 7
+    pause: float = PAUSE
+    enough: int = 10_000
+    program: Sequence[str] = (*ESB, "run")
+    acknowledged: dict[str, float] = field(default_factory=dict)
+    unbalanced: list[str] = field(default_factory=list)
+    events: int = 0
+    set_aside: int = 0
+
+    def __post_init__(self) -> None:
+        self.random = random.Random(self.seed)
+        self.peers = {"one": Peer(0.1, self.seed), "two": Peer(0.1, self.seed + 1)}
+        self.ports = {name: free_port() for name in self.names}
+        self.houses: dict[str, BusProcess] = {}
+        self.down: set[str] = set()
+        self._stop = False
+        group = f"crash{self.random.randrange(1 << 30)}"
+        for name in self.names:
+            place = self.folder / name
+            place.mkdir(parents=True)
+            one, two = (self.peers[peer].address for peer in ("one", "two"))
+            text = TABLE.format(group=group, http=self.ports[name], one=one, two=two)
+            (place / "routes.toml").write_text(text)
+            command = [*self.program, "-f", str(place / "routes.toml"), "--broker", self.url]
+            self.houses[name] = BusProcess(place, command)
+
+    async def run(self, events: Sequence[Event], patience: float = 300) -> None:
+        """Load, one event after the other, then a drain; `lost` and `disorder` tell how it went."""
+        async with self.peers["one"].serving(), self.peers["two"].serving():
+            try:
+                for running_bus in self.houses.values():
+                    running_bus.start()
+                for name, running_bus in self.houses.items():
+                    await running_bus.ready(self.ports[name])
+                # RabbitMQ 3.10 loses the use of a queue that was declared less than a second before a SIGKILL.
+                await asyncio.sleep(1.5)
+                senders = [asyncio.ensure_future(self._send(number)) for number in range(8)]
+                try:
+                    for event in events:
+                        await asyncio.sleep(self.random.uniform(0.2, 0.7))
+                        await event(self)
+                        self.events += 1
+                finally:
+                    self._stop = True
+                    await asyncio.gather(*senders)
+                for peer in self.peers.values():
+                    peer.failing = 0.0
+                await self._drained(patience)
+                for name, running_bus in self.houses.items():
+                    if not await running_bus.balanced():
+                        self.unbalanced.append(name)
+            finally:
+                for running_bus in self.houses.values():
+                    if running_bus.process is not None and running_bus.process.poll() is None:
+                        running_bus.kill()
+
+    async def kill(self, *names: str) -> None:
+        """SIGKILL; a start and the books after it."""
+        self.down |= set(names)
+        for name in names:
+            self.houses[name].kill()
+        await asyncio.sleep(self.random.uniform(0.0, 0.4))
+        for name in names:
+            self.houses[name].start()
+        for name in names:
+            await self.houses[name].ready(self.ports[name])
+            if not await self.houses[name].balanced():
+                self.unbalanced.append(name)
+        self.down -= set(names)
+
+    async def acknowledging(self, count: int) -> None:
+        """Returns when so many messages are acknowledged."""
+        while len(self.acknowledged) < count:
+            await asyncio.sleep(0.05)
+
+    async def _send(self, sender: int) -> None:
+        """One message after the other, each to one of the nodes; what is not acknowledged is not counted."""
+        count = 0
+        async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=10)) as session:
+            while not self._stop:
+                count += 1
+                name = f"s{sender}-{count}"
+                place = self.names[sender % len(self.names)]
+                body = json.dumps({"id": name, "key": f"s{sender}.{count % 13}", "n": count, "pad": "x" * 100}).encode()
+                if await self._post(session, place, body):
+                    self.acknowledged[name] = time.monotonic()
+                    await asyncio.sleep(self.pause * (1 if len(self.acknowledged) < self.enough else 15))
+                else:
+                    await asyncio.sleep(0.1)
+
+    async def _post(self, session: aiohttp.ClientSession, place: str, body: bytes) -> bool:
+        try:
+            async with session.post(f"http://127.0.0.1:{self.ports[place]}/orders", data=body) as answer:
+                await answer.read()
+                return answer.status < 300
+        except (aiohttp.ClientError, OSError, TimeoutError):
+            return False
+
+    async def _drained(self, patience: float) -> None:
+        """Returns when all has arrived, or when nothing has moved for `patience` seconds; then it prints why."""
+        until, before = 0.0, None
+        while True:
+            # The books first: looking through all bodies takes the time that the targets need to answer.
+            left = await self._left()
+            if not left and not self.lost():
+                return
+            if left != before:
+                until, before = time.monotonic() + patience, left
+            elif time.monotonic() > until:
+                break
+            await self._let_go_on()
+            await asyncio.sleep(0.5)
+        for name, running_bus in self.houses.items():
+            print(
+                name,
+                (await running_bus.ask("/status"))[1]["targets"],
+                _waiting(running_bus.folder),
+                running_bus.tail(),
+                sep="\n",
+            )
+
+    async def _let_go_on(self) -> None:
+        """What three deaths have found under way waits for a person (R15), who lets it go on."""
+        for running_bus in self.houses.values():
+            _, status = await running_bus.ask("/status")
+            parked = sum(target["parked"] for target in status["targets"])
+            if parked:
+                self.set_aside += parked
+                await typed(running_bus.folder, "parked", "release", "--all")
+
+    async def _left(self) -> int:
+        left = 0
+        for running_bus in self.houses.values():
+            _, account = await running_bus.ask("/account")
+            left += sum(book["left"] for book in account["books"])
+        return left
+
+    def lost(self) -> set[str]:
+        """Acknowledged, and not at both targets."""
+        found = [{json.loads(body)["id"] for bodies in peer.bodies.values() for body in bodies} for peer in
+                 self.peers.values()]  # fmt: skip
+        return {name for name in self.acknowledged if not all(name in arrived for arrived in found)}
+
+    def disorder(self) -> dict[str, list[int]]:
+        """Keys whose messages first arrived at the ordered target in another order than they were acknowledged, with that
+        order. What was not acknowledged has none: it may be accepted after the next one was sent."""
+        first: dict[str, dict[int, None]] = {}
+        for bodies in self.peers["two"].bodies.values():
+            body = json.loads(bodies[0])
+            if body["id"] in self.acknowledged:
+                first.setdefault(body["key"], {}).setdefault(body["n"])
+        return {key: list(numbers) for key, numbers in first.items() if list(numbers) != sorted(numbers)}
+
+    def judge(self, least: int) -> None:
+        """Nothing is lost, nothing out of order, the accounting balances."""
+        assert self.lost() == set(), f"{len(self.lost())} of {len(self.acknowledged)} acknowledged are lost"
+        assert self.disorder() == {}
+        assert self.set_aside <= 2 * self.events, "a death sets aside one delivery a target at most"
+        assert self.unbalanced == []
+        assert len(self.acknowledged) >= least, len(self.acknowledged)
+
+
+def _waiting(folder: Path) -> list[tuple]:
+    """Target, state, queue, whether they wait for their turn, and number of the deliveries that have not ended."""
+    with closing(sqlite3.connect(f"file:{folder}/var/esb.db?mode=ro", uri=True)) as db:
+        return db.execute(
+            "SELECT target, state, holder, due IS NULL, count(*) FROM delivery WHERE ended_at IS NULL GROUP BY 1, 2, 3, 4"
+        ).fetchall()
+
+
+def killing(*names: str) -> Event:
+    async def event(run: ClusterRun) -> None:
+        await run.kill(*names)
+
+    return event
+
+
+def broker_dies(node: Rabbit, *, by: str, meanwhile: Event | None = None) -> Event:
+    async def event(run: ClusterRun) -> None:
+        await asyncio.to_thread(node.kill if by == "kill" else node.stop)
+        await asyncio.sleep(run.random.uniform(0.1, 1.0))
+        await asyncio.gather(asyncio.to_thread(node.start), *([] if meanwhile is None else [meanwhile(run)]))
+        await asyncio.sleep(2)
+
+    return event

@@ -1,0 +1,17 @@
+"""The schema that `esb check --schema` prints, asked as an editor does."""
+
+from __future__ import annotations
+
+import jsonschema_rs
+import msgspec
+import tomli
+from support.small_configs import registry
+
+from esb.config.tools.json_schema import build_schema
+
+_VALIDATOR = jsonschema_rs.validator_for(build_schema(registry()))
+
+
+def fits(text: str) -> bool:
+    """Whether an editor finds a table right; dates are texts to a schema."""
+    return bool(_VALIDATOR.is_valid(msgspec.json.decode(msgspec.json.encode(tomli.loads(text)))))

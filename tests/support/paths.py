@@ -1,0 +1,9 @@
+"""The folders that tests read."""
+
+import os
+from pathlib import Path
+
+SUPPORT = Path(__file__).resolve().parent
+ROOT = SUPPORT.parents[1]
+CORPORA = Path(os.environ.get("ESB_CORPORA", ROOT.parent / "shared" / "corpora"))
+"""Public test files of other projects. They lie outside the repository."""

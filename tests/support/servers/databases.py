@@ -1,0 +1,138 @@
+"""Debian's PostgreSQL and MariaDB on a port of the loopback, and an SQLite file. Each has one user, `esb`. Tests reach
+them through clients that the adapter does not use."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+import sqlite3
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+from msgspec import Struct
+from support.certificates import Pair
+from support.ports import free_port
+
+PASSWORD = "k4tze"
+
+
+class Server(Struct, frozen=True):
+    """`client` is the command that runs the statements of its standard input. SQLite has a `file` instead."""
+
+    kind: str
+    url: str
+    port: int = 0
+    client: Sequence[str] = ()
+    file: Path | None = None
+
+    def run(self, sql: str) -> list[str]:
+        """Runs statements. Returns the rows, with `|` between their values."""
+        if self.file is not None:
+            with closing(sqlite3.connect(self.file, timeout=60)) as database:
+                rows = database.execute(sql) if sql.startswith("SELECT") else database.executescript(sql)
+                return ["|".join("NULL" if value is None else str(value) for value in row) for row in rows]
+        done = subprocess.run(self.client, input=sql, capture_output=True, text=True, check=False, env=_environment())
+        if done.returncode:
+            raise RuntimeError(done.stderr)
+        return done.stdout.replace("\t", "|").splitlines()
+
+
+def sqlite_file(file: Path, *, odbc: bool = False) -> Server:
+    """An empty database, addressed directly or through the ODBC driver of libsqliteodbc."""
+    file.touch()
+    url = f"odbc:Driver=SQLite3;Database={file};BigInt=1" if odbc else f"sqlite:///{file}"
+    return Server("odbc" if odbc else "sqlite", url, file=file)
+
+
+@contextmanager
+def postgresql_server(tls: Pair | None = None) -> Iterator[Server]:
+    programs = max(Path("/usr/lib/postgresql").glob("*/bin"), key=lambda path: int(path.parent.name))
+    port = free_port()
+    with _folder("postgres", tls, password=PASSWORD) as (folder, user):
+        login = ["-U", "esb", "-A", "scram-sha-256", f"--pwfile={folder}/password"]
+        _prepare([*user, f"{programs}/initdb", *login, "--no-sync", "-D", f"{folder}/data"])
+        command = [
+            *user,
+            f"{programs}/postgres",
+            "-D",
+            f"{folder}/data",
+            "-k",
+            "",
+            "-h",
+            "127.0.0.1",
+            f"-p{port}",
+            "-F",
+        ]
+        command += ["-l", f"--ssl_cert_file={folder}/cert", f"--ssl_key_file={folder}/key"] if tls else []
+        url = f"postgresql://esb@127.0.0.1:{port}/postgres"
+        client = [f"{programs}/psql", "-XqAt", "-v", "ON_ERROR_STOP=1", "-P", "null=NULL", url]
+        yield from _serve(command, Server("postgresql", url, port, client))
+
+
+@contextmanager
+def mariadb_server(tls: Pair | None = None) -> Iterator[Server]:
+    """The server is not strict and has a time zone of its own, as many old ones do."""
+    port = free_port()
+    setup = f"CREATE DATABASE shop CHARSET utf8mb4;\nGRANT ALL ON *.* TO esb@'127.0.0.1' IDENTIFIED BY '{PASSWORD}';\n"
+    with _folder("mysql", tls, setup=setup) as (folder, user):
+        common = ["--no-defaults", f"--datadir={folder}/data", f"--tmpdir={folder}", "--skip-name-resolve"]
+        common += ["--innodb-log-file-size=4M", "--innodb-buffer-pool-size=16M", "--innodb-flush-log-at-trx-commit=0"]
+        _prepare([*user, "mariadb-install-db", *common, "--skip-test-db"])
+        command = [*user, "/usr/sbin/mariadbd", *common, "--bind-address=127.0.0.1", f"--port={port}", "--sql-mode="]
+        command += [f"--socket={folder}/socket", f"--init-file={folder}/setup", "--default-time-zone=+02:00"]
+        command += [f"--ssl-cert={folder}/cert", f"--ssl-key={folder}/key"] if tls else []
+        client = ["mariadb", "--no-defaults", "-NBr", "-h127.0.0.1", f"-P{port}", "-uesb", "--skip-ssl", "shop"]
+        yield from _serve(command, Server("mariadb", f"mariadb://esb@127.0.0.1:{port}/shop", port, client))
+
+
+def _environment() -> dict[str, str]:
+    secrets = {"PGPASSWORD": PASSWORD, "MYSQL_PWD": PASSWORD}
+    return {"PATH": "/usr/sbin:/usr/bin:/bin", "LC_ALL": "C.UTF-8", "PGTZ": "UTC", "PGSSLMODE": "disable", **secrets}
+
+
+@contextmanager
+def _folder(owner: str, tls: Pair | None, **files: str) -> Iterator[tuple[str, list[str]]]:
+    """A folder with these files, and the command that runs a program as its owner. The servers do not run as root, and
+    their own users could not reach a folder among those of pytest."""
+    user = ["setpriv", f"--reuid={owner}", f"--regid={owner}", "--clear-groups"] if os.getuid() == 0 else []
+    files |= {"cert": tls.cert.read_text(), "key": tls.key.read_text()} if tls else {}
+    with tempfile.TemporaryDirectory() as folder:
+        for name, text in files.items():
+            Path(folder, name).touch(0o600)
+            Path(folder, name).write_text(text)
+        for path in (folder, *Path(folder).iterdir()) if user else ():
+            shutil.chown(path, owner, owner)
+        yield folder, user
+
+
+def _prepare(command: Sequence[str]) -> None:
+    done = subprocess.run(command, capture_output=True, text=True, check=False, cwd="/", env=_environment())
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def _serve(command: Sequence[str], server: Server) -> Iterator[Server]:
+    with (
+        tempfile.TemporaryFile("w+") as log,
+        subprocess.Popen(command, stdout=log, stderr=log, cwd="/", env=_environment()) as process,
+    ):
+        try:
+            end = time.monotonic() + 200
+            while not _answers(server):
+                assert process.poll() is None and time.monotonic() < end, (log.seek(0), log.read())
+                time.sleep(0.1)
+            yield server
+        finally:
+            # SIGINT lets PostgreSQL end without waiting for its clients.
+            process.send_signal(signal.SIGINT if server.kind == "postgresql" else signal.SIGTERM)
+
+
+def _answers(server: Server) -> bool:
+    try:
+        return server.run("SELECT 1") == ["1"]
+    except RuntimeError:
+        return False

@@ -1,0 +1,43 @@
+"""A RabbitMQ that only takes TLS with a certificate of ours, with a virtual host and a password that need escaping."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from msgspec import Struct
+from support.certificates import Authority
+from support.ports import free_port
+from support.servers.rabbit import Rabbit, rabbit
+
+VHOST = "plant/7 é"
+QUOTED = "plant%2F7%20%C3%A9"
+PASSWORD = "pass:w/rd@é%41"
+
+
+class Guarded(Struct, frozen=True):
+    """A broker that takes TLS with a client's certificate only, and the folder of the certificates."""
+
+    node: Rabbit
+    port: int
+    folder: Path
+
+
+@contextmanager
+def guard(folder: Path) -> Iterator[Guarded]:
+    """One that runs, with a virtual host and a user of ours."""
+    ours, other = Authority(folder / "tls"), Authority(folder / "tls", "stranger")
+    server = ours.issue("server")
+    ours.issue("client")
+    other.issue("unknown")
+    port = free_port()
+    config = (
+        f"listeners.ssl.1 = 127.0.0.1:{port}\nssl_options.cacertfile = {ours.cert}\nssl_options.certfile = {server.cert}\n"
+        f"ssl_options.keyfile = {server.key}\nssl_options.verify = verify_peer\nssl_options.fail_if_no_peer_cert = true"
+    )
+    with rabbit(folder, config) as node:
+        node.ctl("add_vhost", VHOST)
+        node.ctl("add_user", "plant", PASSWORD)
+        node.ctl("set_permissions", "-p", VHOST, "plant", ".*", ".*", ".*")
+        yield Guarded(node, port, ours.folder)

@@ -1,0 +1,95 @@
+"""What `esb plugin new` writes keeps every rule and passes its own test; a step that breaks a rule is told which."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+from support.dry_runs import run_command
+from support.paths import ROOT
+
+from esb.cli import esb
+from esb.cli.plugin_templates import PLUGIN_KINDS
+
+
+def create(folder: Path, kind: str, name: str = "mine") -> Path:
+    code, output = run_command("plugin", "new", name, "--kind", kind, "--folder", str(folder))
+    assert code == 0, output
+    return folder / f"{name}.py"
+
+
+def checked(folder: Path, kind: str, *changes: tuple[str, str]) -> tuple[int, list[dict[str, Any]]]:
+    """The exit code and the findings for a new plugin after these changes."""
+    path = create(folder, kind)
+    for old, new in changes:
+        assert old in path.read_text()
+        path.write_text(path.read_text().replace(old, new))
+    printed = CliRunner().invoke(esb, ["plugin", "check", str(path), "--json"])
+    return printed.exit_code, json.loads(printed.stdout)["findings"]
+
+
+@pytest.mark.parametrize("kind", PLUGIN_KINDS)
+def test_a_new_plugin_keeps_every_rule(tmp_path: Path, kind: str) -> None:
+    code, findings = checked(tmp_path, kind)
+    assert (code, [item for item in findings if not item["kept"]]) == (0, [])
+    expected = {"source": ["its protocol has no acknowledgement"], "codec": ["its sample names no parts"]}
+    assert [item["said"] for item in findings if not item["tried"]] == expected.get(kind, [])
+
+
+def test_the_tests_of_new_plugins_pass(tmp_path: Path) -> None:
+    """That of the source rotates and replaces its file."""
+    for kind in PLUGIN_KINDS:
+        create(tmp_path, kind, f"my_{kind}")
+    result = subprocess.run([sys.executable, "-m", "pytest", "-q"], cwd=tmp_path, capture_output=True, text=True)
+    assert f"{len(PLUGIN_KINDS)} passed" in result.stdout, result.stdout
+
+
+def test_nothing_is_written_when_one_of_the_files_exists(tmp_path: Path) -> None:
+    (tmp_path / "test_mine.py").write_text("")
+    code, _ = run_command("plugin", "new", "mine", "--folder", str(tmp_path))
+    assert (code, (tmp_path / "mine.py").exists()) == (2, False)
+
+
+@pytest.mark.parametrize(
+    ("change", "rule", "printed"),
+    [
+        (("not isinstance(message.body, dict)", "not message.body['id']"), "with bytes gives messages", "(line 21)"),
+        (("return [message.with", "return message or [message.with"), "with a tree gives messages", "not a sequence"),
+        (("return [message", "message.body['id'] = 'other'\n        return [message"), "leaves the body", "other"),
+        (('{ mine = "stamp" }', "{ mine = 7 }"), "its example is accepted", "7"),
+    ],
+)
+def test_a_rule_that_a_step_breaks_is_named(tmp_path: Path, change: tuple[str, str], rule: str, printed: str) -> None:
+    code, findings = checked(tmp_path, "step", change)
+    assert code == 1
+    assert [item for item in findings if not item["kept"] and rule in item["law"] and printed in item["said"]], findings
+
+
+@pytest.mark.parametrize("name", ["ask", "saga", "loop"])
+def test_steps_that_ask_and_those_with_steps_in_them_keep_every_law(name: str, tmp_path: Path) -> None:
+    """As a stranger would write them: those of the house, under another name."""
+    text = (ROOT / "plugins" / "steps" / f"{name}.py").read_text()
+    for old, new in ((f'name="{name}"', 'name="mine"'), (f"{{ {name} = ", "{ mine = "), (f'("{name}",)', '("mine",)')):
+        text = text.replace(old, new)
+    (tmp_path / "mine.py").write_text(text)
+    printed = CliRunner().invoke(esb, ["plugin", "check", str(tmp_path / "mine.py"), "--json"])
+    assert printed.exit_code == 0, printed.output
+
+
+def test_a_hook_that_is_not_marked_is_told_and_not_passed_by(tmp_path: Path) -> None:
+    (tmp_path / "mine.py").write_text("def esb_targets():\n    return []\n")
+    printed = CliRunner().invoke(esb, ["plugin", "check", str(tmp_path / "mine.py")])
+    assert printed.exit_code == 1
+    assert "E134 esb_local.mine: esb_targets has no @hook above it, and would never be called" in printed.output
+
+
+def test_a_file_without_a_hook_says_that_it_brings_nothing(tmp_path: Path) -> None:
+    (tmp_path / "mine.py").write_text("def discount(message):\n    return message\n")
+    printed = CliRunner().invoke(esb, ["plugin", "check", str(tmp_path / "mine.py")])
+    assert (printed.exit_code, printed.stdout) == (0, "")
+    assert "has no component to check" in printed.stderr

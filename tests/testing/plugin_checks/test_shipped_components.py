@@ -1,0 +1,50 @@
+"""Every shipped source, target and codec passes `esb plugin check`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+
+import pytest
+from support.adapter_overview import PAGE
+from support.dry_runs import run_command
+
+from esb.plugin.registry import load_plugins
+from esb.testing.plugin_checks import Finding, check_shipped
+
+SHIPPED = sorted(key for key in load_plugins().components if key[0] != "step")
+TEST = "test_a_shipped_component_keeps_every_rule"
+WITHOUT_PEER = {"memory", "timer", "topic", "any_of"}
+"""These have no other side."""
+
+
+@pytest.fixture(scope="module")
+def checks(request: pytest.FixtureRequest) -> Iterator[dict[tuple[str, str], Future[list[Finding]]]]:
+    """The checks of the selected tests. They mostly wait, so several run at once."""
+    selected = [item.callspec.params for item in request.session.items if item.name.startswith(TEST)]
+    pool = ThreadPoolExecutor(4)
+    yield {(given["kind"], given["name"]): pool.submit(check_shipped, **given) for given in selected}
+    pool.shutdown(cancel_futures=True)
+
+
+@pytest.mark.parametrize(("kind", "name"), SHIPPED)
+def test_a_shipped_component_keeps_every_rule(checks, kind: str, name: str) -> None:
+    findings = checks[kind, name].result()
+    assert [f"{item.rule}: {item.detail}" for item in findings if not item.passed] == []
+    untried = [item.detail for item in findings if not item.tried]
+    assert (
+        name in WITHOUT_PEER or [text for text in untried if re.search("no sample|_peer|needs|not opened", text)] == []
+    )
+
+
+def test_a_shipped_component_is_checked_by_its_name() -> None:
+    code, output = run_command("plugin", "check", "codec:json")
+    assert (code, "ok\tcodec json\tits example is accepted" in output) == (0, True)
+    code, output = run_command("plugin", "check", "codec:jsn")
+    assert (code, "E203 there is no codec jsn" in output) == (1, True)
+
+
+def test_the_table_of_adapters_has_every_source_and_target() -> None:
+    wanted = [f"[{kind} `{name}`]" for kind, name in SHIPPED if kind != "codec" and name not in WITHOUT_PEER]
+    assert [name for name in wanted if name not in PAGE.read_text()] == [], "run make docs"

@@ -1,0 +1,162 @@
+"""Marked messages: they go the way of every other through a running bus, to stand-ins or to no target, and no figure
+counts them (R19: the books do)."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import logging
+from collections.abc import AsyncIterator, Coroutine
+from contextlib import asynccontextmanager
+from typing import Any
+
+import pytest
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.metrics import Metrics
+from esb.admin.run_test import InvalidStandIn, run_test
+from esb.admin.store_access import writable_access
+from esb.config.model import Retention
+from esb.plugin.option_types import Duration
+from esb.routing.probe_mark import ProbeResult
+from esb.testing.harness import Harness, open_harness
+from esb.testing.scheduled_probes import run_probes
+
+TABLE = """
+esb = 1
+[defaults]
+owner = "tests@example.org"
+[target.erp]
+memory = "erp"
+[target.sandbox]
+memory = "sandbox"
+[target.archive]
+memory = "archive"
+[route.orders]
+from = { memory = "orders" }
+do = [{ read = "json", bad = "reply 422" }]
+once = "{body.id}"
+to = ["archive"]
+cases = [{ name = "all", otherwise = true, to = ["erp", "route:lines"] }]
+[route.lines]
+from = { route = true }
+do = [{ read = "json" }, { split = "body.lines" }, { remove = ["header.esb-probe"] }]
+to = ["erp"]
+[[probe]]
+name = "alive"
+route = "orders"
+every = "1m"
+given = { text = '{"id": 1, "lines": [{"n": 1}, {"n": 2}]}' }
+"""
+WELL = """to = { erp = "sandbox" }
+expect = { case = "all", state = "done", delivered = { erp = 3, archive = 1 }, holds = { archive = 'body.id == 1' } }
+"""
+
+
+@asynccontextmanager
+async def probed(lines: str) -> AsyncIterator[Harness]:
+    """A bus that runs the one probe, with these lines."""
+    async with open_harness(TABLE + lines) as harness:
+        harness.bus.tasks.start(run_probes(harness.bus), name="probes")
+        yield harness
+
+
+async def run_of(harness: Harness) -> ProbeResult:
+    """The next run, when it has ended."""
+    before = harness.bus.probes.get("alive")
+    while harness.bus.probes.get("alive") is before:
+        await harness.advance(5)
+    return harness.bus.probes["alive"]
+
+
+async def test_a_probe_goes_the_real_way_again_and_again_to_stand_ins_and_no_further() -> None:
+    async with probed(WELL) as harness:
+        assert [(await run_of(harness)).failures for _ in range(2)] == [(), ()]
+        assert {name: len(double.taken) for name, double in harness.targets.items()} == {
+            "erp": 0, "sandbox": 6, "archive": 0
+        }  # fmt: skip
+        assert {item.headers["esb-probe"] for item in harness.targets["sandbox"].taken} == {"alive"}
+
+
+async def test_a_failed_probe_is_told_once_and_leaves_nothing_for_people(caplog: pytest.LogCaptureFixture) -> None:
+    wrong = 'to = { erp = "erp" }\nexpect = { delivered = { erp = 3, archive = 1 }, within = "10s" }\n'
+    async with probed(wrong) as harness:
+        harness.targets["erp"].answer("422", "ok", "ok", "down for 5m")
+        with caplog.at_level(logging.WARNING, "esb.probes"):
+            failed = 0
+            while (await run_of(harness)).failures:
+                failed += 1
+        assert failed > 1
+        output = [record.getMessage() for record in caplog.records if record.name == "esb.probes"]
+        assert [line.split(":")[0] for line in output] == [
+            "probe alive of route orders fails", "probe alive of route orders passes again"
+        ]  # fmt: skip
+        assert "delivered: expected archive 1, erp 3, it was archive 1, erp 2" in output[0]
+        assert {row.state for row in await harness.bus.store.with_reader(lambda reader: reader.deliveries())} <= {
+            "delivered", "dropped", "expired"
+        }  # fmt: skip
+
+
+async def test_the_books_have_a_probe_in_and_no_figure_has() -> None:
+    """R19. Also when its rows have been let go."""
+    async with probed(WELL) as harness:
+        control = ControlBus(harness.bus.config, writable_access(harness.bus.store), harness.bus)
+        await harness.send("orders", '{"id": 1, "lines": []}')
+        await run_of(harness)
+        gone = Retention(body=Duration(0), journey=Duration(0))
+        for kept in ({}, {"orders": gone, "lines": gone}):
+            pruned = await harness.bus.store.run_maintenance(kept)
+            assert bool(pruned.journeys) is bool(kept)
+            status, account = await control.status({}), await control.check_accounting({})
+            figures = {item["name"]: (item["accepted"], item["open"], item["states"]) for item in status["routes"]}
+            assert figures == {"orders": (1, 0, {"done": 1}), "lines": (1, 0, {"split": 1})}, kept
+            assert {item["name"]: item["delivered"] for item in status["targets"]} == {
+                "erp": 1, "sandbox": 0, "archive": 1
+            }  # fmt: skip
+            came = {item["name"]: item["came"] for item in account["books"] if item["book"] == "messages"}
+            assert (account["balanced"], came) == (True, {"orders": 2, "lines": 4}), kept
+
+
+async def test_only_the_control_bus_marks_a_message() -> None:
+    async with open_harness(TABLE + WELL) as harness:
+        await harness.send(
+            "orders", '{"id": 1, "lines": []}', headers={"ESB-Probe": "x", "esb-probe-to": "erp=sandbox"}
+        )
+        await harness.settled()
+        assert (len(harness.targets["erp"].taken), len(harness.targets["sandbox"].taken)) == (1, 0)
+
+
+async def test_what_a_probe_finds_is_shown_and_measured() -> None:
+    async with probed('expect = { case = "all", delivered = { erp = 4 } }\n') as harness:
+        control = ControlBus(harness.bus.config, writable_access(harness.bus.store), harness.bus)
+        await run_of(harness)
+        status = await control.status({})
+        assert [(item["name"], item["ok"]) for item in status["probes"]] == [("alive", False)]
+        assert b'esb_probe{probe="alive"} 0.0' in Metrics().render(status)
+        assert "probe.alive" in {item["component"] for item in (await control.ready({}))["problems"]}
+
+
+async def test_a_test_is_tried_in_the_running_bus() -> None:
+    """R20: what came is what the route made of it, for the targets that the table names."""
+    async with open_harness(TABLE + WELL) as harness:
+        control = ControlBus(harness.bus.config, writable_access(harness.bus.store), harness.bus)
+        body = base64.b64encode(b'{"id": 1.10, "lines": []}').decode()
+        ask = {"name": "a", "route": "orders", "body": body, "given": "{}", "to": {"archive": "sandbox"}}
+        good = '{"delivered": {"erp": 1, "archive": 1}, "bodies": {"archive": {"id": 1.10}}}'
+        assert await in_time(harness, run_test(control, {**ask, "expect": good})) == {"failures": []}
+        assert [item.body for item in harness.targets["sandbox"].taken] == [b'{"id": 1.10, "lines": []}']
+        bad = '{"case": "none", "reply": 202}'
+        found = await in_time(harness, run_test(control, {**ask, "expect": bad}))
+        assert found == {"failures": ["case: expected none, it was all"]}
+        refused = {**ask, "body": base64.b64encode(b"{").decode(), "expect": '{"reply": 422}'}
+        assert await in_time(harness, run_test(control, refused)) == {"failures": []}
+        with pytest.raises(InvalidStandIn, match="replaces several"):
+            await run_test(control, {**ask, "expect": good, "to": {"archive": "sandbox", "erp": "sandbox"}})
+
+
+async def in_time(harness: Harness, work: Coroutine[Any, Any, Any]) -> Any:
+    """What it gives, while the clock is moved."""
+    task = asyncio.ensure_future(work)
+    while not task.done():
+        await harness.advance(1)
+    return task.result()
