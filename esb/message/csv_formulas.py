@@ -50,4 +50,4 @@ def _change_cells(text: str, delimiter: str, change: Callable[[str, str], str]) 
         return before + change(cell, '""' if before.endswith('"') else '"') + after
 
     mark = re.escape(delimiter)
-    return re.sub(rf'(?<![^{mark}\r\n])(?:( *")((?:[^"]|"")*+)"|( *"?)([^{mark}\r\n]*))', replace, text)
+    return re.sub(rf'(?<![^{mark}\r\n])(?:( *")((?>[^"]|"")*+)"|( *"?)([^{mark}\r\n]*))', replace, text)

@@ -34,7 +34,7 @@ BLOCK_LINES: Final = 100
 """Lines that are read and checked at once."""
 
 _USUAL_DELIMITERS: Final = (";", "\t", ",", "|")
-_ADDED_CELLS: Final = re.compile(r'([^\w" ]) ?(\d+)\1 ?("(?:[^"]|"")*+"|(?:(?!\1)[^"])*+)\Z')
+_ADDED_CELLS: Final = re.compile(r'([^\w" ]) ?(\d+)\1 ?("(?>[^"]|"")*+"|(?>(?!\1)[^"])*+)\Z')
 _TEXT_FORMULA: Final = re.compile(r'="((?:[^"]|"")*)"')
 """A text as programs write it for spreadsheets, which would remove the zeros of `00123` otherwise."""
 

@@ -11,11 +11,11 @@ from typing import Final
 from esb.errors import DecodeError
 
 _SECTION: Final = rb"<\?.*?\?>|<!--.*?-->"
-_PROLOG: Final = re.compile(rb"(?:\xef\xbb\xbf|[ \t\r\n]+|%b)*+" % _SECTION, re.DOTALL)
+_PROLOG: Final = re.compile(rb"(?>\xef\xbb\xbf|[ \t\r\n]+|%b)*+" % _SECTION, re.DOTALL)
 _QUOTED: Final = rb"""(?:"[^"]*+"|'[^']*+')"""
-_DECLARATION: Final = rb"""<!(?:ELEMENT|ATTLIST|NOTATION)\s(?:[^<>"'%%]++|%b)*+>""" % _QUOTED
+_DECLARATION: Final = rb"""<!(?:ELEMENT|ATTLIST|NOTATION)\s(?>[^<>"'%%]++|%b)*+>""" % _QUOTED
 _DOCTYPE: Final = re.compile(
-    rb"""<!DOCTYPE\s++[^\s<>\[\]"']++(?:\s++(?:SYSTEM|PUBLIC\s*+%b)\s*+%b)?\s*+(?:\[(?:\s++|%b|%b)*+\]\s*+)?>"""
+    rb"""<!DOCTYPE\s++[^\s<>\[\]"']++(?:\s++(?:SYSTEM|PUBLIC\s*+%b)\s*+%b)?\s*+(?:\[(?>\s++|%b|%b)*+\]\s*+)?>"""
     % (_QUOTED, _QUOTED, _SECTION, _DECLARATION),
     re.DOTALL,
 )

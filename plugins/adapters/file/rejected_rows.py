@@ -10,8 +10,8 @@ from itertools import count
 from esb import CsvDialect
 
 DELIMITERS = "\t;|,^~\x01\x1f"
-_QUOTED = r'(?<!\w)"(?:[^"]|"")*+"'
-_FIRST_RECORD = re.compile(rf"((?:{_QUOTED}|[^\r\n])*+)(?:\r\n?|\n)")
+_QUOTED = r'(?<!\w)"(?>[^"]|"")*+"'
+_FIRST_RECORD = re.compile(rf"((?>{_QUOTED}|[^\r\n])*+)(?:\r\n?|\n)")
 _BYTE_ORDER_MARKS = ((codecs.BOM_UTF8, "utf-8-sig"), (codecs.BOM_UTF16_LE, "utf-16"), (codecs.BOM_UTF16_BE, "utf-16"))
 
 

@@ -22,7 +22,7 @@ MAX_SEGMENT_BYTES: Final = 1_000_000
 BYTE_ORDER_MARK: Final = "\xef\xbb\xbf"
 _OPENING_BYTES: Final = 512
 _RUN_BYTES: Final = 65_536
-_GAP: Final = re.compile(r"(?:[ \t\r\n\0\x1a]++|\xef\xbb\xbf)*+")
+_GAP: Final = re.compile(r"(?>[ \t\r\n\0\x1a]++|\xef\xbb\xbf)*+")
 _LINE_BREAK: Final = re.compile(r"[\r\n]")
 
 FaultKind = Tolerated | Literal["cut", "syntax", "letter"]
@@ -243,10 +243,10 @@ class _Patterns(NamedTuple):
 def _patterns(separators: Separators, envelope_tags: frozenset[str]) -> _Patterns:
     end, release, element = map(re.escape, (separators.terminator, separators.release, separators.element))
     special = r"\r\n\x80-\xff"
-    anything = f"(?:[^{end}{release}]++|{release}.)*+" if release else f"[^{end}]*+"
-    plain = f"(?:[^{end}{release}{special}]++|{release}[^{special}])*+" if release else f"[^{end}{special}]*+"
+    anything = f"(?>[^{end}{release}]++|{release}.)*+" if release else f"[^{end}]*+"
+    plain = f"(?>[^{end}{release}{special}]++|{release}[^{special}])*+" if release else f"[^{end}{special}]*+"
     other = "|".join(sorted(filter(None, envelope_tags)))
     sound = rf"[ \r\n]*+(?!(?:{other})[{element}{end}]){TAG.pattern}(?=[{element}{end}]){plain}{end}"
     return _Patterns(
-        re.compile(anything + end, re.DOTALL), re.compile(f"(?:{sound})++"), re.compile(rf"[ \r\n]*+({anything}){end}")
+        re.compile(anything + end, re.DOTALL), re.compile(f"(?>{sound})++"), re.compile(rf"[ \r\n]*+({anything}){end}")
     )

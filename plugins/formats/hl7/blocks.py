@@ -17,7 +17,7 @@ HEADERS: Final = ("MSH", "BHS", "FHS")
 """The segments that declare the separators."""
 TRAILERS: Final = ("BTS", "FTS")
 SEGMENT_NAME: Final = re.compile("[A-Z][A-Z0-9]{2}")
-LEAD: Final = re.compile(rb"(?:\xef\xbb\xbf|[ \t\r\n\x0b])*+")
+LEAD: Final = re.compile(rb"(?>\xef\xbb\xbf|[ \t\r\n\x0b])*+")
 """A byte order mark, blank lines, and the start of a frame in captured traffic."""
 
 _BOUNDARY: Final = re.compile(rb"[\r\n\x1c](?=(?:\xef\xbb\xbf[\r\n]{0,4}|[ \t\x0b]){0,4}(?:MSH|[BF][HT]S)(?![\w ]))")

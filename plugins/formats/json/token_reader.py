@@ -13,10 +13,10 @@ MAX_LEVELS: Final = 1000
 
 WHITESPACE: Final = b" \t\r\n"
 _TOKEN: Final = re.compile(rb'[ \t\r\n]*(?:("[^"\\]*(?:\\.[^"\\]*)*")|([{}\[\],:])|([^\s{}\[\],:"]+))', re.DOTALL)
-_NO_BRACKETS: Final = rb'[^"{}\[\]]++|"[^"\\]*+(?:\\.[^"\\]*+)*+"'
-_ONE_LEVEL: Final = rb"%b|\{(?:%b)*+\}|\[(?:%b)*+\]" % (_NO_BRACKETS, _NO_BRACKETS, _NO_BRACKETS)
+_NO_BRACKETS: Final = rb'[^"{}\[\]]++|"[^"\\]*+(?>\\.[^"\\]*+)*+"'
+_ONE_LEVEL: Final = rb"%b|\{(?>%b)*+\}|\[(?>%b)*+\]" % (_NO_BRACKETS, _NO_BRACKETS, _NO_BRACKETS)
 _TWO_LEVELS: Final = re.compile(
-    rb"(?:%b|\{(?:%b)*+\}|\[(?:%b)*+\])*+" % (_NO_BRACKETS, _ONE_LEVEL, _ONE_LEVEL), re.DOTALL
+    rb"(?>%b|\{(?>%b)*+\}|\[(?>%b)*+\])*+" % (_NO_BRACKETS, _ONE_LEVEL, _ONE_LEVEL), re.DOTALL
 )
 """Matches up to the first bracket that is not closed within two levels. One match replaces a Python loop over texts."""
 

@@ -19,7 +19,7 @@ from esb import EncodeError, levels_of, spell_moment
 _encode_json: Final = msgspec.json.Encoder(decimal_format="number").encode
 _NOT_ASCII: Final = re.compile(r"[^\x00-\x7f]")
 _EXPONENT: Final = re.compile(rb"E[+-](?<=\d..)\d++(?![^,\]}])")
-_TEXT_OR_NUMBER: Final = re.compile(rb'"[^"\\]*+(?:\\.[^"\\]*+)*+"|[\d.]++(?:E[+-](\d++))?')
+_TEXT_OR_NUMBER: Final = re.compile(rb'"[^"\\]*+(?>\\.[^"\\]*+)*+"|[\d.]++(?:E[+-](\d++))?')
 _N, _I, _E = b"NIE"
 """A search for one byte, given as a number, takes a fraction of the time of any other."""
 MAX_ZEROS: Final = 40
