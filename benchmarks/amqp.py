@@ -31,7 +31,7 @@ from esb_plugins.adapters.amqp.client import Client, Login, ReceivedMessage, pub
 from esb_plugins.adapters.amqp.properties import encode_content_header, encode_short_string
 from pamqp import commands
 
-from esb.admin.metrics import Metrics
+from esb.admin.monitoring.metrics import Metrics
 from esb.cli.run import SWITCH_INTERVAL_S
 from esb.config.loader import load
 from esb.plugin.registry import load_plugins

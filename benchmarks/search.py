@@ -18,7 +18,7 @@ from pathlib import Path
 from onebox import HERE, WORKLOADS, interleaved, median, run
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.search import search_messages
+from esb.admin.messages.search import search_messages
 from esb.admin.store_access import open_read_access
 from esb.config.loader import load
 from esb.config.model import Config

@@ -12,16 +12,20 @@ from contextlib import suppress
 from time import time
 from typing import Any, TypeVar, get_args
 
+from esb.admin.access.redactor import Redactor, masking_redactor, open_redactor
 from esb.admin.alerts.records import channel_problems, incident_json, read_incidents
-from esb.admin.backlog import Backlog
-from esb.admin.backup import describe_backup, parse_folder
-from esb.admin.cluster_status import count_lost_queues, dead_node_problems, list_node_states, polling_nodes
-from esb.admin.dead_letter_commands import DeadLetterCommands
-from esb.admin.dead_letter_details import PREVIEW_BYTES, DeadLetterDetails
-from esb.admin.failing_step import replay_to_failure
-from esb.admin.next_steps import journey_next_step
-from esb.admin.past_configs import LoadedConfig, PastConfigs
-from esb.admin.redactor import Redactor, masking_redactor, open_redactor
+from esb.admin.held.dead_letter_commands import DeadLetterCommands
+from esb.admin.held.dead_letter_details import PREVIEW_BYTES, DeadLetterDetails
+from esb.admin.held.failing_step import replay_to_failure
+from esb.admin.messages.backlog import Backlog
+from esb.admin.messages.next_steps import journey_next_step
+from esb.admin.messages.past_configs import LoadedConfig, PastConfigs
+from esb.admin.messages.sent_view import describe_sent
+from esb.admin.messages.waiting_reasons import halt_json, last_error_text
+from esb.admin.monitoring.cluster_status import count_lost_queues, dead_node_problems, list_node_states, polling_nodes
+from esb.admin.monitoring.route_activity import list_route_recipients, read_activity
+from esb.admin.monitoring.subscription_lag import list_lag, overdue_problems
+from esb.admin.operation.backup import describe_backup, parse_folder
 from esb.admin.request_parsing import (
     BadRequest,
     BusNotRunning,
@@ -32,12 +36,8 @@ from esb.admin.request_parsing import (
     parse_limit,
     parse_time,
 )
-from esb.admin.route_activity import list_route_recipients, read_activity
-from esb.admin.sent_view import describe_sent
 from esb.admin.serializers import body_json, decode_decision, format_time, message_json, to_plain, with_whole_size
 from esb.admin.store_access import StoreAccess
-from esb.admin.subscription_lag import list_lag, overdue_problems
-from esb.admin.waiting_reasons import halt_json, last_error_text
 from esb.config.locations import rejection_reason
 from esb.config.model import Config, RouteSpec, TargetSpec
 from esb.config.tools.body_encoding import named_encoding

@@ -14,7 +14,7 @@ from esb.store.operator import dead_letter_queries, message_queries
 
 
 class TextRedactor(Protocol):
-    """Hides values in texts and keys (see esb.admin.redactor)."""
+    """Hides values in texts and keys (see esb.admin.access.redactor)."""
 
     def redact_text(self, text: str, /) -> str: ...
 

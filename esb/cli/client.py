@@ -13,7 +13,7 @@ from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import Any
 
-from esb.admin.addresses import Address, admin_addresses, format_address, short_socket_path
+from esb.admin.api.addresses import Address, admin_addresses, format_address, short_socket_path
 from esb.admin.request_parsing import check_unicode
 from esb.cli.config_files import load_config, load_last_good
 from esb.cli.local_time import use_zone, with_local_times

@@ -14,7 +14,7 @@ from typing import Any
 
 import click
 
-from esb.admin.incidents import component_name
+from esb.admin.monitoring.incidents import component_name
 from esb.cli.config_files import load_config, load_last_good
 from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, print_response, print_table

@@ -84,8 +84,8 @@ def _explain_file(
 async def _explain_body(
     today: Config, registry: Registry, route: str, body: BinaryIO, headers: dict[str, str], at: str | None, steps: bool
 ) -> Any:
-    from esb.admin.redactor import Redactor
-    from esb.admin.step_view import explain_steps
+    from esb.admin.access.redactor import Redactor
+    from esb.admin.messages.step_view import explain_steps
     from esb.clock import SystemClock
     from esb.plugin.watchdog import Watchdog
     from esb.routing.dry_run.explain import example_message, explain
@@ -112,7 +112,7 @@ async def _open_config_at(today: Config, at: str | None) -> AsyncIterator[Config
     if at is None:
         yield today
         return
-    from esb.admin.past_configs import ConfigUnavailable, PastConfigs
+    from esb.admin.messages.past_configs import ConfigUnavailable, PastConfigs
     from esb.admin.request_parsing import parse_time
     from esb.admin.store_access import open_read_access
     from esb.store.operator.config_history import history

@@ -10,7 +10,7 @@ from typing import Any
 
 import click
 
-from esb.admin.message_words import MADE_WORDS, format_case, format_decision, format_failure
+from esb.admin.messages.message_words import MADE_WORDS, format_case, format_decision, format_failure
 from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option, table_options, unmask_option
 from esb.cli.output import CommandError, print_next, print_response, print_table
@@ -80,7 +80,7 @@ def search_messages(context: click.Context, /, file: Path | None, as_json: bool,
     attempt. If one message has the ID, key or file name, its whole way is printed.
 
     Exits with 1 when the search ran out of time, so that messages may be missing."""
-    from esb.admin.search import single_hit
+    from esb.admin.messages.search import single_hit
 
     response = call_api(file or context.obj, "GET", "/search", criteria)
     uid = None if as_json or criteria["before"] else single_hit(response)

@@ -8,10 +8,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from esb.admin.backup import back_up_workers, describe_backup, parse_folder
+from esb.admin.api.merge_responses import merge_values
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import ENDPOINTS
-from esb.admin.merge_responses import merge_values
+from esb.admin.operation.backup import back_up_workers, describe_backup, parse_folder
 from esb.admin.request_parsing import NotFound
 from esb.admin.store_access import open_read_access, writable_access
 from esb.clock import SystemClock

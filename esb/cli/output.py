@@ -10,7 +10,7 @@ from typing import Any
 
 import click
 
-from esb.admin.message_words import format_outcome
+from esb.admin.messages.message_words import format_outcome
 from esb.cli.local_time import with_local_times
 from esb.cli.terminal import print_json, print_line, print_text
 from esb.redaction import printable

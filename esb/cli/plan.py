@@ -10,7 +10,7 @@ from typing import Any
 
 import click
 
-from esb.admin.config_plan import (
+from esb.admin.changes.config_plan import (
     DEFAULT_LAST,
     EFFECT_WORDS,
     IMPACT_WORDS,

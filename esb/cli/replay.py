@@ -16,7 +16,7 @@ import click
 import msgspec
 from msgspec import Struct
 
-from esb.admin.replay_trials import (
+from esb.admin.held.replay_trials import (
     DEFAULT_RATE,
     DEFAULT_WAIT,
     VERDICT_WORDS,

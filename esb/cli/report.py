@@ -10,8 +10,8 @@ from typing import Any, Final
 
 import click
 
+from esb.admin.monitoring.period_report import BUCKET_NAMES, DEFAULT_PERIOD
 from esb.admin.page.formats import format_count, format_duration, format_percent
-from esb.admin.period_report import BUCKET_NAMES, DEFAULT_PERIOD
 from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option
 from esb.cli.output import print_response, print_table

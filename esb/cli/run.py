@@ -18,9 +18,9 @@ import click
 from msgspec.structs import replace
 
 from esb.admin.alerts.watcher import run_alerts
-from esb.admin.http_api import serve_api
-from esb.admin.metrics import Metrics
-from esb.admin.recent_log import RecentLog
+from esb.admin.api.http_api import serve_api
+from esb.admin.monitoring.metrics import Metrics
+from esb.admin.monitoring.recent_log import RecentLog
 from esb.cli.config_files import load_config, load_last_good
 from esb.cli.logging_setup import configure_logging
 from esb.cli.options import config_option

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from esb.admin.plan_basis import NothingToCompare, PlanBasis, load_stored_config, open_plan_basis
+from esb.admin.changes.plan_basis import NothingToCompare, PlanBasis, load_stored_config, open_plan_basis
 from esb.cli.client import NoResponse, call_http
 from esb.cli.output import CommandError
 from esb.config.model import Config

@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from esb.admin.incidents import restore_reasons
+from esb.admin.monitoring.incidents import restore_reasons
 from esb.cli.client import call_api
 from esb.cli.local_time import current_zone, format_age
 from esb.cli.options import config_option, table_options

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from esb.admin.incidents import find_incidents
+from esb.admin.monitoring.incidents import find_incidents
 
 STATE_OF_KIND = {"dead": "dead", "parked": "parked", "quarantine": "quarantined"}
 """The state of an item for each kind of dead letters."""

@@ -14,8 +14,8 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from esb.admin.addresses import page_address
-from esb.admin.workers_api import WorkersClient, serve_workers_api
+from esb.admin.api.addresses import page_address
+from esb.admin.api.workers_api import WorkersClient, serve_workers_api
 from esb.clock import SystemClock
 from esb.cluster.workers.retired_stores import count_contents, find_orphan_stores, read_checkpoints, retire_store
 from esb.cluster.workers.worker_group import WorkerGroup

@@ -26,7 +26,7 @@ LARGE_LIBRARIES = {
     "httptools", "pamqp", "prometheus_client", "tarfile",
 }  # fmt: skip
 UNUSED_PARTS = {
-    "esb.admin.page.overview", "esb.admin.replays", "esb.cli.supervisor", "esb.testing.harness",
+    "esb.admin.page.overview", "esb.admin.held.replays", "esb.cli.supervisor", "esb.testing.harness",
     "esb_plugins.adapters.file.source", "esb_plugins.adapters.http.target", "esb_plugins.formats.csv",
     "esb_plugins.steps.saga",
 }  # fmt: skip

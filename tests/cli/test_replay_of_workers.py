@@ -14,7 +14,7 @@ from support.command_bus import CommandBus
 from support.http_peer import answer, peer
 from support.nodes import until
 
-from esb.admin.workers_api import WorkersClient
+from esb.admin.api.workers_api import WorkersClient
 from esb.store.sqlite.locations import worker_folder
 
 CONFIG = """

@@ -20,8 +20,8 @@ from support.amqp_bus import running
 from support.nodes import until
 
 from esb import Delivery, Receipt, Rejected, Reply, Script
-from esb.admin.exposition import write_metrics
-from esb.admin.metrics import Metrics
+from esb.admin.monitoring.exposition import write_metrics
+from esb.admin.monitoring.metrics import Metrics
 from esb.clock import VirtualClock
 from esb.errors import StoreError
 from esb.message.exchange import Exchange

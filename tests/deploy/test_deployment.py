@@ -27,7 +27,7 @@ from support.ports import free_port
 from support.servers.rabbit import rabbit
 
 from esb.admin.alerts.gauges import Details
-from esb.admin.metrics import Metrics
+from esb.admin.monitoring.metrics import Metrics
 from esb.cli import esb
 from esb.config.loader import load
 from esb.plugin.option_types import Duration

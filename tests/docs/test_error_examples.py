@@ -20,7 +20,7 @@ WITHOUT = {
     "E292": "needs a running bus; tests/runtime/test_canary.py has one",
     "E330": "needs a running bus; tests/runtime/test_canary.py has one",
     "E344": "needs a plugin that is wrong",
-    "E731": "needs a bus that starts; tests/admin/test_users.py has one",
+    "E731": "needs a bus that starts; tests/admin/access/test_users.py has one",
     "E900": "a fault of esb has no input",
     "M200": "the root of others",
     "M219": "found when the parts are made",

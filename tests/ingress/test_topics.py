@@ -11,11 +11,11 @@ import pytest
 from support.kills_after_commits import deaths, taken
 from support.nodes import until
 
-from esb.admin.http_api import create_control_bus
-from esb.admin.message_trace import trace_message
-from esb.admin.metrics import Metrics
+from esb.admin.api.http_api import create_control_bus
+from esb.admin.messages.message_trace import trace_message
+from esb.admin.monitoring.metrics import Metrics
+from esb.admin.operation.topics import list_topics, replay_subscription
 from esb.admin.request_parsing import UnknownName
-from esb.admin.topics import list_topics, replay_subscription
 from esb.clock import VirtualClock
 from esb.config.sections.topics import retention_by_name
 from esb.ingress.source_runner import SourceState

@@ -14,8 +14,8 @@ from support.command_bus import CommandBus, until
 from support.ports import free_port
 from support.servers.socat import is_listening
 
-from esb.admin.http_api import create_control_bus
-from esb.admin.metrics import Metrics
+from esb.admin.api.http_api import create_control_bus
+from esb.admin.monitoring.metrics import Metrics
 from esb.cli import esb
 from esb.cli.config_files import load_config
 from esb.config.loader import load_with_problems

@@ -42,7 +42,7 @@ LIBRARY_OWNERS = {
 }
 
 IMPORTED_LATE = (
-    "esb.admin.workers_api",
+    "esb.admin.api.workers_api",
     "esb.cluster.nodes.group_node",
     "esb.cluster.nodes.topic_bridge",
     "esb.config.contracts.json_checker",

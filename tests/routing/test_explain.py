@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.message_trace import explain_message, trace_message
-from esb.admin.past_configs import ConfigUnavailable
+from esb.admin.messages.message_trace import explain_message, trace_message
+from esb.admin.messages.past_configs import ConfigUnavailable
 from esb.admin.store_access import writable_access
 from esb.testing.harness import Harness, open_harness
 

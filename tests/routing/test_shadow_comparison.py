@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from esb import Reply
-from esb.admin import shadow_comparison as comparing
+from esb.admin.changes import shadow_comparison as comparing
 from esb.admin.control_bus import ControlBus
-from esb.admin.metrics import Metrics
+from esb.admin.monitoring.metrics import Metrics
 from esb.admin.request_parsing import UnknownName
 from esb.admin.store_access import writable_access
 from esb.config.loader import load, load_with_problems

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.message_trace import explain_message
+from esb.admin.messages.message_trace import explain_message
 from esb.admin.request_parsing import BadRequest
 from esb.admin.store_access import writable_access
 from esb.testing.harness import Harness, open_harness

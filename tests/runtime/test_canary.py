@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 from support.plugin_context import eventually
 
-from esb.admin import config_versions as tables
-from esb.admin.canary import canary_status
-from esb.admin.http_api import create_control_bus
-from esb.admin.metrics import Metrics
+from esb.admin.api.http_api import create_control_bus
+from esb.admin.changes import config_versions as tables
+from esb.admin.changes.canary import canary_status
+from esb.admin.monitoring.metrics import Metrics
 from esb.auth import new_key
 from esb.clock import VirtualClock
 from esb.config.loader import load

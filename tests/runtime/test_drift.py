@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.data_quality import accept_drift, score_routes
+from esb.admin.monitoring.data_quality import accept_drift, score_routes
 from esb.admin.store_access import writable_access
 from esb.clock import VirtualClock
 from esb.config.loader import load

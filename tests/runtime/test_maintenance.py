@@ -14,7 +14,7 @@ from msgspec import Struct
 from support.file_bus import until
 
 from esb import Component, Decoded, hook
-from esb.admin.http_api import create_control_bus
+from esb.admin.api.http_api import create_control_bus
 from esb.config.loader import load
 from esb.errors import StoreError
 from esb.plugin.registry import load_plugins

@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.data_quality import score_routes
+from esb.admin.monitoring.data_quality import score_routes
 from esb.admin.store_access import writable_access
 from esb.clock import VirtualClock
 from esb.config.loader import load

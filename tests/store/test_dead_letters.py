@@ -10,9 +10,9 @@ import pytest
 from support import held_items
 from support.store_builders import NOW, accept, attempt, check_books, delivery, opened, rows_of, settle, state_of
 
-from esb.admin.dead_letter_commands import DeadLetterCommands
-from esb.admin.dead_letter_details import DeadLetterDetails
-from esb.admin.redactor import Redactor
+from esb.admin.access.redactor import Redactor
+from esb.admin.held.dead_letter_commands import DeadLetterCommands
+from esb.admin.held.dead_letter_details import DeadLetterDetails
 from esb.admin.store_access import StoreAccess
 from esb.clock import VirtualClock
 from esb.errors import StoreError

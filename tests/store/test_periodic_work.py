@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 from support.page_client import read_page
 
-from esb.admin.http_api import create_control_bus
+from esb.admin.api.http_api import create_control_bus
 from esb.config.loader import load
 from esb.plugin.registry import load_plugins
 from esb.store import reader

@@ -16,8 +16,8 @@ import pytest
 from click.testing import CliRunner, Result
 from msgspec.structs import replace
 
-from esb.admin.http_api import serve_api
-from esb.admin.metrics import Metrics
+from esb.admin.api.http_api import serve_api
+from esb.admin.monitoring.metrics import Metrics
 from esb.cli import esb
 from esb.config.loader import load
 from esb.plugin.interfaces import Accepted, Incoming

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from esb.admin.http_api import create_control_bus
+from esb.admin.api.http_api import create_control_bus
 from esb.cli import esb
 from esb.config.loader import load
 from esb.config.sections.topics import retention_by_name

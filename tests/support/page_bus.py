@@ -14,8 +14,8 @@ from msgspec import Struct
 from playwright.async_api import Browser, ConsoleMessage, Page, expect
 from support.ports import free_port
 
-from esb.admin.http_api import AdminApi
-from esb.admin.metrics import Metrics
+from esb.admin.api.http_api import AdminApi
+from esb.admin.monitoring.metrics import Metrics
 from esb.config.loader import load
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, write_config

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from aiohttp.test_utils import TestClient, TestServer
 
-from esb.admin.http_api import AdminApi
-from esb.admin.metrics import Metrics
+from esb.admin.api.http_api import AdminApi
+from esb.admin.monitoring.metrics import Metrics
 from esb.runtime.bus import Bus
 
 

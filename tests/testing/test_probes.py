@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.metrics import Metrics
-from esb.admin.run_test import InvalidStandIn, run_test
+from esb.admin.messages.run_test import InvalidStandIn, run_test
+from esb.admin.monitoring.metrics import Metrics
 from esb.admin.store_access import writable_access
 from esb.config.model import Retention
 from esb.plugin.option_types import Duration

@@ -13,8 +13,8 @@ from msgspec import Struct
 from esb.admin.alerts.figures import compared_hours
 from esb.admin.alerts.records import Finding, FindingKey, Kind
 from esb.admin.alerts.trends import Trends
-from esb.admin.incidents import Status, halt_kind, is_paused_on_purpose, list_incidents
-from esb.admin.waiting_reasons import code_title
+from esb.admin.messages.waiting_reasons import code_title
+from esb.admin.monitoring.incidents import Status, halt_kind, is_paused_on_purpose, list_incidents
 from esb.config.model import Config
 from esb.config.policies.alerts import Alert, AlertSpec
 from esb.config.policies.opening_hours import OpeningHours

@@ -12,8 +12,8 @@ from msgspec import Struct
 from esb.admin.alerts.figures import list_certificates
 from esb.admin.alerts.trends import latest_message_time
 from esb.admin.control_bus import ControlBus
-from esb.admin.exposition import Gauge
-from esb.admin.incidents import Status, is_paused_on_purpose
+from esb.admin.monitoring.exposition import Gauge
+from esb.admin.monitoring.incidents import Status, is_paused_on_purpose
 from esb.redaction import printable
 from esb.store.operator.dead_letter_queries import count_held_deliveries
 from esb.store.operator.route_figures import read_oldest_open

@@ -10,8 +10,8 @@ from typing import Any, Final
 
 from msgspec import Struct, to_builtins
 
-from esb.admin.addresses import page_address
 from esb.admin.alerts.records import AlertIncident, Event, Finding, Notice, list_other_titles
+from esb.admin.api.addresses import page_address
 from esb.admin.serializers import format_time
 from esb.config.model import Config
 from esb.redaction import one_line

@@ -9,7 +9,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from esb.admin.incidents import Status
+from esb.admin.monitoring.incidents import Status
 from esb.store.outbox.accounting import HOUR_S
 
 

@@ -21,8 +21,8 @@ from esb.admin.alerts.lifecycle import after_attempt, date_findings, update_inci
 from esb.admin.alerts.notification import describe_incident
 from esb.admin.alerts.records import AlertIncident, Finding, FindingKey, Notice, list_forgotten, read_incidents
 from esb.admin.alerts.trends import Trends
-from esb.admin.cluster_query import ClusterQuery, find_endpoint
-from esb.admin.http_api import create_control_bus
+from esb.admin.api.cluster_query import ClusterQuery, find_endpoint
+from esb.admin.api.http_api import create_control_bus
 from esb.admin.serializers import to_plain
 from esb.clock import sleep_or_event
 from esb.cluster.rabbitmq.interfaces import Disconnected
@@ -69,7 +69,7 @@ def group_reader(bus: Bus) -> ReadGroup:
         if workers.own_folder is None or bus.cluster.node.is_clustered:
             _, response = await nodes.query(find_endpoint("GET", path), {})
         else:
-            from esb.admin.workers_api import WorkersClient
+            from esb.admin.api.workers_api import WorkersClient
 
             numbers = {*range(1, workers.count + 1), *await asyncio.to_thread(find_stores, workers.folder)}
             sockets = {str(number): worker_folder(workers.folder, number) / SOCKET_NAME for number in sorted(numbers)}

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from esb.admin.canary import canary_status, promote_canary, start_canary, undo_canary
-from esb.admin.config_versions import (
+from esb.admin.changes.canary import canary_status, promote_canary, start_canary, undo_canary
+from esb.admin.changes.config_versions import (
     apply_plan,
     approve_plan,
     list_versions,
@@ -13,6 +13,7 @@ from esb.admin.config_versions import (
     replan_deliveries,
     roll_back_config,
 )
+from esb.admin.changes.shadow_comparison import list_comparisons, reset_comparison
 from esb.admin.endpoints.endpoint import Endpoint, LateHandler, Parameter
 from esb.admin.endpoints.parameters import (
     ACTOR_FIELDS,
@@ -23,14 +24,13 @@ from esb.admin.endpoints.parameters import (
     TEXT_MAP,
     body_parameters,
 )
-from esb.admin.shadow_comparison import list_comparisons, reset_comparison
 
 CONFIGURATION_ENDPOINTS: Final = (
     Endpoint(
         method="GET",
         path="/config",
         about="The running configuration: its hash, its files, and the rules for changing it",
-        handler=LateHandler("config_view:show_config"),
+        handler=LateHandler("changes.config_view:show_config"),
         is_local=True,
     ),
     Endpoint(
@@ -38,7 +38,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         path="/config/text",
         role="admin",
         about="The running configuration with all defaults and the origin of each value, masked",
-        handler=LateHandler("config_view:show_config_text"),
+        handler=LateHandler("changes.config_view:show_config_text"),
         parameters=(Parameter("filter", "query", TEXT), Parameter("offset", "query", {"type": "integer"}), LIMIT),
         is_local=True,
     ),
@@ -46,7 +46,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         method="GET",
         path="/config/route",
         about="Sources, steps, cases and settings of a running route",
-        handler=LateHandler("config_view:show_route"),
+        handler=LateHandler("changes.config_view:show_route"),
         parameters=(NAME,),
         is_local=True,
     ),
@@ -54,7 +54,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         method="GET",
         path="/config/target",
         about="Address, steps, routes and settings of a running target",
-        handler=LateHandler("config_view:show_target"),
+        handler=LateHandler("changes.config_view:show_target"),
         parameters=(NAME,),
         is_local=True,
     ),
@@ -63,7 +63,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         path="/config/earlier",
         role="admin",
         about="What a rollback to the configuration with this hash would change",
-        handler=LateHandler("config_view:compare_earlier"),
+        handler=LateHandler("changes.config_view:compare_earlier"),
         parameters=(Parameter("table", "query", TEXT, True),),
         is_local=True,
     ),
@@ -74,7 +74,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         payloads="partly",
         payload_field="details",
         about="What the configuration on disk would change; move is OLD=NEW, several with commas between them",
-        handler=LateHandler("plan_process:show_plan"),
+        handler=LateHandler("changes.plan_process:show_plan"),
         parameters=(Parameter("last", "query", COUNT), Parameter("move", "query", TEXT)),
         is_local=True,
     ),

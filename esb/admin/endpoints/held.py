@@ -6,7 +6,6 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.dead_letter_commands import DeadLetterCommands
 from esb.admin.endpoints.endpoint import Endpoint, Handler, LateHandler, Parameter
 from esb.admin.endpoints.parameters import (
     ACTOR_FIELDS,
@@ -17,6 +16,7 @@ from esb.admin.endpoints.parameters import (
     WITH_BODY,
     body_parameters,
 )
+from esb.admin.held.dead_letter_commands import DeadLetterCommands
 from esb.admin.request_parsing import KINDS
 
 _KIND: Final = Parameter("kind", "path", {"type": "string", "enum": list(KINDS)}, True)
@@ -126,7 +126,7 @@ HELD_ENDPOINTS: Final = (
         method="GET",
         path="/held/{kind}/preview",
         about="What a replay would send now; nothing is changed",
-        handler=LateHandler("replays:preview_replay"),
+        handler=LateHandler("held.replays:preview_replay"),
         payloads="partly",
         parameters=(_KIND, LIMIT, *_SELECTION_PARAMETERS, Parameter("through", "query", TEXT)),
     ),
@@ -134,7 +134,7 @@ HELD_ENDPOINTS: Final = (
         method="POST",
         path="/replays",
         about="Starts a replay at a rate, slowly at first; the same name starts it only once",
-        handler=LateHandler("replays:start_replay"),
+        handler=LateHandler("held.replays:start_replay"),
         parameters=body_parameters(
             name=(TEXT, True),
             kind=({"type": "string", "enum": [*KINDS, "delivered"]}, True),
@@ -147,20 +147,20 @@ HELD_ENDPOINTS: Final = (
         method="GET",
         path="/replays",
         about="The replays with their progress",
-        handler=LateHandler("replays:list_replays"),
+        handler=LateHandler("held.replays:list_replays"),
     ),
     Endpoint(
         method="GET",
         path="/replays/{name}",
         about="The progress of one replay",
-        handler=LateHandler("replays:show_replay"),
+        handler=LateHandler("held.replays:show_replay"),
         parameters=(Parameter("name", "path", TEXT, True),),
     ),
     Endpoint(
         method="POST",
         path="/replays/{name}/stop",
         about="Stops a replay; what was sent is still delivered",
-        handler=LateHandler("replays:stop_replay"),
+        handler=LateHandler("held.replays:stop_replay"),
         parameters=(Parameter("name", "path", TEXT, True), *body_parameters(**ACTOR_FIELDS)),
     ),
     Endpoint(

@@ -41,7 +41,7 @@ MESSAGES_ENDPOINTS: Final = (
         payloads="partly",
         payload_field="match",
         about="Finds messages by id, business key, file name, text of a reason, route, target, state and time",
-        handler=LateHandler("search:search_messages"),
+        handler=LateHandler("messages.search:search_messages"),
         parameters=(
             *(Parameter(name, "query", TEXT) for name in ("q", "route", "target", "state", "before")),
             *(Parameter(name, "query", TIME) for name in ("since", "until")),
@@ -54,7 +54,7 @@ MESSAGES_ENDPOINTS: Final = (
         path="/playground",
         about="Explains how a route would treat a message (base64), with the output of each step; nothing is stored "
         "or sent",
-        handler=LateHandler("playground:explain_pasted"),
+        handler=LateHandler("messages.playground:explain_pasted"),
         is_local=True,
         parameters=body_parameters(
             route=(TEXT, True),
@@ -77,7 +77,7 @@ MESSAGES_ENDPOINTS: Final = (
         payloads="partly",
         about="Explains the route of a message, with the configuration that accepted it, the one on "
         "disk, or that of a time",
-        handler=LateHandler("message_trace:explain_message"),
+        handler=LateHandler("messages.message_trace:explain_message"),
         parameters=(
             _ID,
             *(Parameter(name, "query", WITH_BODY.schema) for name in ("disk", "steps")),
@@ -90,7 +90,7 @@ MESSAGES_ENDPOINTS: Final = (
         path="/trace/{id}",
         payloads="partly",
         about="The way of one message over all workers and nodes",
-        handler=LateHandler("message_trace:trace_message"),
+        handler=LateHandler("messages.message_trace:trace_message"),
         parameters=(_ID, Parameter("actor", "query", TEXT)),
     ),
     Endpoint(
@@ -124,7 +124,7 @@ MESSAGES_ENDPOINTS: Final = (
         path="/try",
         payloads="always",
         about="Runs a test in the running bus: its message (base64) is sent to other targets, or to none",
-        handler=LateHandler("run_test:run_test"),
+        handler=LateHandler("messages.run_test:run_test"),
         is_local=True,
         parameters=body_parameters(
             name=(TEXT, True),

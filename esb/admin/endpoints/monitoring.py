@@ -7,7 +7,6 @@ from typing import Final
 from esb.admin.alerts.api import list_alerts, send_test
 from esb.admin.alerts.figures import read_figures
 from esb.admin.control_bus import ControlBus
-from esb.admin.data_quality import accept_drift, score_routes
 from esb.admin.endpoints.endpoint import Endpoint, LateHandler, Parameter
 from esb.admin.endpoints.parameters import (
     ACTOR_FIELDS,
@@ -19,10 +18,11 @@ from esb.admin.endpoints.parameters import (
     WITH_BODY,
     body_parameters,
 )
-from esb.admin.part_activity import show_activity
-from esb.admin.recent_log import LEVELS, list_log_lines
-from esb.admin.system_view import show_system
-from esb.admin.traffic import read_graph, read_traffic
+from esb.admin.monitoring.data_quality import accept_drift, score_routes
+from esb.admin.monitoring.part_activity import show_activity
+from esb.admin.monitoring.recent_log import LEVELS, list_log_lines
+from esb.admin.monitoring.system_view import show_system
+from esb.admin.monitoring.traffic import read_graph, read_traffic
 
 MONITORING_ENDPOINTS: Final = (
     Endpoint(
@@ -60,7 +60,7 @@ MONITORING_ENDPOINTS: Final = (
         method="GET",
         path="/report",
         about="Volume, failures, causes, delays and cases since a time or a duration",
-        handler=LateHandler("period_report:report_period"),
+        handler=LateHandler("monitoring.period_report:report_period"),
         parameters=(Parameter("since", "query", TEXT),),
     ),
     Endpoint(

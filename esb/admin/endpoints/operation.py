@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from esb.admin.cluster_members import forget_node, list_nodes
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.endpoints.parameters import (
@@ -16,8 +15,9 @@ from esb.admin.endpoints.parameters import (
     TIME,
     body_parameters,
 )
-from esb.admin.sources import list_sources, reset_source
-from esb.admin.topics import list_topics, replay_subscription
+from esb.admin.operation.cluster_members import forget_node, list_nodes
+from esb.admin.operation.sources import list_sources, reset_source
+from esb.admin.operation.topics import list_topics, replay_subscription
 
 _RESUME_FIELDS: Final[Mapping[str, tuple[Mapping[str, Any], bool]]] = {
     **PAUSE_FIELDS,

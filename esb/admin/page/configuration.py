@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from esb.admin.config_plan import IMPACT_WORDS, MAX_SHOWN, describe_impact, describe_warnings
+from esb.admin.changes.config_plan import IMPACT_WORDS, MAX_SHOWN, describe_impact, describe_warnings
 from esb.admin.page.formats import format_count
 from esb.admin.page.overview import parse_paging, read_problems_of
 from esb.admin.page.rendering import command, url

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from esb.admin.incidents import SEVERITIES
+from esb.admin.monitoring.incidents import SEVERITIES
 from esb.admin.page.problems import Problem, list_problems
 from esb.runtime.traffic_meter import KEPT_MINUTES
 

@@ -9,10 +9,10 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.admin.held.replay_trials import selection_command
 from esb.admin.page.rendering import url
 from esb.admin.page.time_fields import as_local, with_offset
 from esb.admin.page.visit import Visit
-from esb.admin.replay_trials import selection_command
 from esb.admin.request_parsing import parse_kind
 
 TITLES: Final = {"dead": "Dead letters", "quarantine": "Quarantine", "parked": "Parked"}

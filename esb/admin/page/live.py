@@ -15,7 +15,7 @@ from aiohttp import web
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.access import Principal, authorize, principal_of
+from esb.admin.access.rights import Principal, authorize, principal_of
 from esb.admin.endpoints import Endpoint
 from esb.admin.page.visit import Page, Refused, Site, Visit
 from esb.errors import EsbError

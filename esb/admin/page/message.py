@@ -7,13 +7,13 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from esb.admin.failing_step import UNSAFE_CLASSES
-from esb.admin.message_words import format_case, format_decision, format_outcome
-from esb.admin.next_steps import class_of_code
+from esb.admin.held.failing_step import UNSAFE_CLASSES
+from esb.admin.messages.message_words import format_case, format_decision, format_outcome
+from esb.admin.messages.next_steps import class_of_code
+from esb.admin.messages.step_view import MAX_BODY_CHARS
 from esb.admin.page.rendering import url
 from esb.admin.page.timeline import list_events
 from esb.admin.page.visit import Notice, Refused, Visit
-from esb.admin.step_view import MAX_BODY_CHARS
 
 MAX_RERUN_BYTES: Final = 256_000
 """The steps of a larger message run again only on request."""

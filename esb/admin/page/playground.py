@@ -9,10 +9,10 @@ from typing import Any
 
 from aiohttp import web
 
-from esb.admin.message_words import format_outcome
+from esb.admin.messages.message_words import format_outcome
+from esb.admin.messages.playground import MAX_PASTED_BYTES
 from esb.admin.page.rendering import command
 from esb.admin.page.visit import Notice, Refused, Visit
-from esb.admin.playground import MAX_PASTED_BYTES
 from esb.message.header_lines import parse_header_lines
 
 

@@ -8,7 +8,7 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.incidents import SEVERITIES, Incident, list_incidents
+from esb.admin.monitoring.incidents import SEVERITIES, Incident, list_incidents
 from esb.admin.page.formats import format_count
 from esb.admin.page.rendering import command, url
 

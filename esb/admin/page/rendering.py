@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote, urlencode
 
-from esb.admin.body_editing import readable_text
+from esb.admin.held.body_editing import readable_text
 from esb.admin.page import formats
 
 if TYPE_CHECKING:

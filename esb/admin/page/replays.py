@@ -8,10 +8,10 @@ from typing import Final
 
 from aiohttp import web
 
+from esb.admin.held.replay_trials import DEFAULT_WAIT
 from esb.admin.page.held_selection import TITLES, HeldSelection, read_selection
 from esb.admin.page.rendering import command, url
 from esb.admin.page.visit import Notice, Refused, Visit
-from esb.admin.replay_trials import DEFAULT_WAIT
 
 PAGE_RATE: Final = "10/s"
 """The rate that the form proposes."""

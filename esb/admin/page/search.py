@@ -7,10 +7,10 @@ from typing import Final
 
 from aiohttp import web
 
+from esb.admin.messages.search import SEARCH_STATES, single_hit
 from esb.admin.page.rendering import command, url
 from esb.admin.page.time_fields import as_local, with_offset
 from esb.admin.page.visit import Notice, Refused, Visit
-from esb.admin.search import SEARCH_STATES, single_hit
 
 _CRITERIA: Final = ("q", "route", "target", "state", "since", "until")
 

@@ -8,11 +8,11 @@ from typing import Final
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-from esb.admin.access import is_from_other_site
+from esb.admin.access.rights import is_from_other_site
+from esb.admin.api.problem_responses import error_response
 from esb.admin.page.live import LivePages
 from esb.admin.page.rendering import STATIC_PATH, read_static_files
 from esb.admin.page.visit import LateView, Page, Refused, Site, Visit
-from esb.admin.problem_responses import error_response
 from esb.errors import EsbError
 
 PAGES: Final = (

@@ -7,9 +7,9 @@ from typing import Final
 
 from aiohttp import web
 
+from esb.admin.monitoring.recent_log import MAX_LINES
 from esb.admin.page.overview import read_problems_of
 from esb.admin.page.visit import Visit
-from esb.admin.recent_log import MAX_LINES
 
 SHIPPED_PREFIX: Final = "esb_plugins."
 

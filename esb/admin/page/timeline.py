@@ -7,7 +7,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from esb.admin.message_words import MADE_WORDS, format_case, format_failure
+from esb.admin.messages.message_words import MADE_WORDS, format_case, format_failure
 from esb.admin.page.formats import to_seconds
 from esb.store.outbox.file_names import received_name
 

@@ -11,10 +11,10 @@ from typing import Any, Final, Literal
 from aiohttp import web
 from msgspec import Struct
 
-from esb.admin.access import Principal, authorize, principal_of
+from esb.admin.access.rights import Principal, authorize, principal_of
+from esb.admin.api.problem_responses import error_response
 from esb.admin.endpoints import ENDPOINTS, Endpoint
 from esb.admin.page.rendering import render
-from esb.admin.problem_responses import error_response
 from esb.admin.request_parsing import BadRequest
 from esb.errors import EsbError
 

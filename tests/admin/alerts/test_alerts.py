@@ -17,8 +17,8 @@ from support.http_peer import Peer, answer, peer
 
 from esb.admin.alerts.api import list_alerts
 from esb.admin.alerts.watcher import AlertWatcher, group_reader
-from esb.admin.http_api import create_control_bus
-from esb.admin.incidents import list_incidents
+from esb.admin.api.http_api import create_control_bus
+from esb.admin.monitoring.incidents import list_incidents
 from esb.cli.status_problems import list_problems, needs_attention, next_command
 from esb.clock import VirtualClock
 from esb.errors import Rejected, StoreError, Unavailable

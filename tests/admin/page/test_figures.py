@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from lxml import html
 from support.page_bus import PageBus, open_page_bus
 
-from esb.admin.merge_responses import merge_values
+from esb.admin.api.merge_responses import merge_values
 from esb.admin.page import formats
 from esb.admin.page.figures import read_rates
 from esb.admin.page.map_layout import spread

@@ -15,7 +15,7 @@ from playwright.async_api import Browser, Page, expect
 from support.page_bus import PageBus, check_accessibility, open_page_bus, open_tab, take_screenshots
 from support.users import USERS, bearer
 
-from esb.admin.body_editing import fingerprint
+from esb.admin.held.body_editing import fingerprint
 from esb.admin.serializers import body_bytes
 from esb.errors import Rejected
 

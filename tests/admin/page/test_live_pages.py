@@ -12,7 +12,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
-from esb.admin.access import FIND_PRINCIPAL, Principal
+from esb.admin.access.rights import FIND_PRINCIPAL, Principal
 from esb.admin.endpoints import Endpoint
 from esb.admin.page import live
 from esb.admin.page.visit import Page, Site, Visit

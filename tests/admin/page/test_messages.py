@@ -15,7 +15,7 @@ from support.page_bus import PageBus, check_accessibility, open_page_bus, open_t
 from support.users import PASSWORD, USERS, bearer
 
 from esb import Incoming
-from esb.admin import search
+from esb.admin.messages import search
 from esb.admin.page import message
 from esb.store.operator import message_search
 

@@ -11,9 +11,9 @@ from aiohttp.test_utils import TestClient, TestServer
 from playwright.async_api import async_playwright
 from prometheus_client.parser import text_string_to_metric_families
 
-from esb.admin.http_api import AdminApi, create_control_bus
-from esb.admin.metrics import Metrics
-from esb.admin.workers_api import WorkersApi, WorkersClient, merge_metrics
+from esb.admin.api.http_api import AdminApi, create_control_bus
+from esb.admin.api.workers_api import WorkersApi, WorkersClient, merge_metrics
+from esb.admin.monitoring.metrics import Metrics
 from esb.config.loader import load
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness

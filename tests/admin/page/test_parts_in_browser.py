@@ -14,7 +14,7 @@ from support.page_bus import check_accessibility, open_page_bus, open_tab, take_
 from support.plant import FILES, PLANT, SECRET, change_file, send_orders
 from support.users import PASSWORD, USERS
 
-from esb.admin.recent_log import RecentLog
+from esb.admin.monitoring.recent_log import RecentLog
 from esb.runtime.config_versions import begin
 from esb.store.operator.disk_usage import DAY_S, DiskSample, save_samples
 

@@ -19,13 +19,13 @@ from support.ports import free_port
 from support.users import USERS, bearer, sign_in, user_section
 
 from esb import Reply
-from esb.admin.access import ROLES, Principal
+from esb.admin.access.payload_audit import describe_view
+from esb.admin.access.quoted_values import hide_quoted
+from esb.admin.access.rights import ROLES, Principal
 from esb.admin.endpoints import ENDPOINTS, Endpoint
 from esb.admin.page.live import LivePages
 from esb.admin.page.site import PAGES
 from esb.admin.page.visit import Site
-from esb.admin.payload_audit import describe_view
-from esb.admin.quoted_values import hide_quoted
 from esb.errors import Rejected, StoreError, Unavailable
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

@@ -14,7 +14,7 @@ from lxml import html
 from support.page_bus import open_page_bus
 from support.plant import FILES, PLANT, send_orders
 
-from esb.admin.redactor import WITHHELD
+from esb.admin.access.redactor import WITHHELD
 from esb.cli import esb
 
 TYPED = {"--until": "2099-01-01T00:00Z", "--rate": "5/s", "--wait": "5s"}

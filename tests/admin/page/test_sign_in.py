@@ -11,8 +11,8 @@ import pytest
 from support.page_bus import PageBus, open_page_bus
 from support.users import PASSWORD, SECTIONS, USERS, bearer, key_of, sign_in, user_section
 
-from esb.admin.logins import Login, LoginCheck
-from esb.admin.sessions import MAX_SESSIONS_PER_USER, SESSION_S, Sessions
+from esb.admin.access.logins import Login, LoginCheck
+from esb.admin.access.sessions import MAX_SESSIONS_PER_USER, SESSION_S, Sessions
 from esb.clock import VirtualClock
 from esb.config.credentials import PasswordHash, ScryptCost, hash_password
 from esb.config.model import UserSpec
@@ -65,7 +65,7 @@ async def test_the_form_returns_to_the_page_that_was_asked_for_and_never_to_anot
 async def test_a_refused_login_is_counted_and_logged_without_what_was_typed(
     bus: PageBus, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("esb.admin.logins.REFUSAL_DELAY_S", 0.0)
+    monkeypatch.setattr("esb.admin.access.logins.REFUSAL_DELAY_S", 0.0)
     forms = [
         b"key=mistyped\xff", {"user": "otto", "key": "mistyped"}, {"user": "mistyped", "key": PASSWORD},
         {"user": "ada", "key": key_of("otto")}, {"key": ""}, {"key": PASSWORD},

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from support.nodes import Node, until
 from support.servers.rabbit import Rabbit
 
-from esb.admin.http_api import serve_api
-from esb.admin.metrics import Metrics
+from esb.admin.api.http_api import serve_api
+from esb.admin.monitoring.metrics import Metrics
 from esb.config.loader import load
 from esb.config.model import Config
 from esb.plugin.registry import load_plugins

@@ -13,7 +13,7 @@ from support.fault_proxy import Proxy
 from support.nodes import PLAIN, Node, controlled, group, until
 from support.servers.rabbit import Rabbit
 
-from esb.admin.replay_members import has_failed_elsewhere
+from esb.admin.held.replay_members import has_failed_elsewhere
 from esb.cluster.rabbitmq.interfaces import ControlMessage
 
 

@@ -15,7 +15,7 @@ from support.fault_proxy import Proxy
 from support.nodes import PLAIN, Node, controlled, group, until
 from support.servers.rabbit import Rabbit
 
-from esb.admin.metrics import Metrics
+from esb.admin.monitoring.metrics import Metrics
 
 ONCE = PLAIN.replace("do = [{{ read", "once = '{{body.id}}'\ndo = [{{ read") + (
     '[route.files]\nfrom = {{ file = "drop", match = "*.json" }}\nto = ["erp"]\n'

@@ -11,7 +11,7 @@ from support.nodes import BEGIN, group, node, until
 from support.servers.rabbit import Rabbit
 
 from esb import Reply
-from esb.admin.http_api import create_control_bus
+from esb.admin.api.http_api import create_control_bus
 
 CONFIG = BEGIN + '[target.erp]\nmemory = "erp"\n[route.orders]\nfrom = {{ memory = "nodes" }}\nto = ["erp"]\n'
 

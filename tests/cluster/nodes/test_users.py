@@ -10,8 +10,8 @@ from support.nodes import BEGIN, controlled, until
 from support.servers.rabbit import Rabbit
 from support.users import USERS, bearer
 
-from esb.admin.http_api import AdminApi
-from esb.admin.metrics import Metrics
+from esb.admin.api.http_api import AdminApi
+from esb.admin.monitoring.metrics import Metrics
 from esb.store.operator import message_queries
 
 CONFIG = BEGIN + '[target.erp]\nmemory = "erp"\n[route.orders]\nfrom = {{ memory = "nodes" }}\nto = ["erp"]\n'

@@ -8,9 +8,9 @@ from pathlib import Path
 
 from support.nodes import until
 
-from esb.admin.http_api import serve_api
-from esb.admin.metrics import Metrics
-from esb.admin.workers_api import WorkersClient
+from esb.admin.api.http_api import serve_api
+from esb.admin.api.workers_api import WorkersClient
+from esb.admin.monitoring.metrics import Metrics
 from esb.cli.supervisor import worker_config
 from esb.cluster.workers.worker_group import WorkerGroup
 from esb.config.loader import load

@@ -8,8 +8,8 @@ from pathlib import Path
 from hypothesis import given
 from hypothesis import strategies as some
 
-from esb.admin.merge_responses import merge_values
-from esb.admin.workers_api import merge_metrics
+from esb.admin.api.merge_responses import merge_values
+from esb.admin.api.workers_api import merge_metrics
 from esb.cluster.workers.worker_group import WorkerGroup
 
 

@@ -1,0 +1,72 @@
+"""Writes to the journal who has seen the content of messages."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any, Final
+
+from esb.admin.access.rights import Principal
+from esb.admin.endpoints import Endpoint
+from esb.clock import Clock
+from esb.errors import Busy, EsbError
+
+log = logging.getLogger("esb.admin")
+
+VIEW_ACTION: Final = "view payloads"
+REPEAT_S: Final = 600.0
+"""A page that renews itself shows the same again and again: the same view is recorded once in this time."""
+MAX_NAMED_IDS: Final = 100
+_SUBJECT_PARAMETERS: Final = ("route", "target", "name")
+
+
+class PayloadAudit:
+    """`write` commits one record with its actor and its object."""
+
+    def __init__(self, write: Callable[[str, str], Awaitable[None]], clock: Clock) -> None:
+        self._write = write
+        self._clock = clock
+        self._recorded: dict[tuple[str, str], float] = {}
+
+    async def record(self, caller: Principal, endpoint: Endpoint, parameters: Mapping[str, Any], response: Any) -> None:
+        """Records a response with payloads. Raises Busy when it must not be shown for lack of a record. The admin key
+        is then only logged: somebody must be able to look into a bus with a full disk."""
+        if endpoint.payloads == "never" or "withhold" in parameters or not caller.is_remote:
+            return
+        if _is_empty(response) or (endpoint.payload_field and not _has_field(response, endpoint.payload_field)):
+            return
+        view, now = (caller.actor, describe_view(endpoint, parameters, response)), self._clock.now()
+        self._recorded = {known: at for known, at in self._recorded.items() if now - at < REPEAT_S}
+        if view in self._recorded:
+            return
+        try:
+            await self._write(*view)
+        except EsbError as error:
+            if caller.name:
+                raise Busy(f"payloads are not shown, because the view cannot be recorded: {error}") from error
+            log.warning("the admin key views %r without a record: %s", view[1], error)
+        else:
+            self._recorded[view] = now
+
+
+def describe_view(endpoint: Endpoint, parameters: Mapping[str, Any], response: Mapping[str, Any]) -> str:
+    """The object of a record: the path of the request, and the ids of the items that the response lists."""
+    subjects = [f"{name} {parameters[name]}" for name in _SUBJECT_PARAMETERS if parameters.get(name)]
+    rows = [row for value in response.values() if isinstance(value, list) for row in value if isinstance(row, Mapping)]
+    lists_items = "id" not in parameters and "log" not in response  # the ids of log lines name no message
+    ids = list(dict.fromkeys(str(row["id"]) for row in rows if "id" in row)) if lists_items else []
+    more = [f"and {len(ids) - MAX_NAMED_IDS} more"] if len(ids) > MAX_NAMED_IDS else []
+    return " ".join([endpoint.path.format_map(parameters), *subjects, *ids[:MAX_NAMED_IDS], *more])
+
+
+def _is_empty(response: Mapping[str, Any]) -> bool:
+    """Whether the response has lists, and all of them are empty."""
+    lists = [value for value in response.values() if isinstance(value, list)]
+    return bool(lists) and not any(value for value in response.values() if isinstance(value, (list, str, Mapping)))
+
+
+def _has_field(value: Any, name: str) -> bool:
+    """Whether a field of this name, at any depth, is not empty."""
+    if isinstance(value, Mapping):
+        return bool(value.get(name)) or any(_has_field(item, name) for item in value.values())
+    return isinstance(value, (list, tuple)) and any(_has_field(item, name) for item in value)

@@ -1,0 +1,265 @@
+"""Hides values of messages in responses: pseudonyms take their place. Authorised persons can see them; each view is
+recorded."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Mapping
+from copy import copy
+from pathlib import Path
+from typing import Any, Final
+from urllib.parse import unquote
+
+from esb.admin.access.quoted_values import hide_quoted
+from esb.admin.held.body_editing import readable_text
+from esb.admin.request_parsing import BadRequest
+from esb.admin.serializers import body_json, to_plain
+from esb.admin.store_access import StoreAccess
+from esb.auth import ApiKeyFile
+from esb.clock import SystemClock
+from esb.config.model import Config
+from esb.config.pseudonyms import build_mask
+from esb.config.sections.part_keys import part_keys
+from esb.redaction import HIDDEN, MAX_SEARCHED_BYTES, Mask, spellings_of
+from esb.store import OperatorAction
+from esb.store.operator import dead_letters
+
+MAX_HEADER_CHARS: Final = 200
+"""Characters of a header that are shown."""
+WITHHELD: Final = "(may repeat hidden values; esb messages show ID --unmask --why REASON shows it)"
+NO_RIGHT: Final = "(not shown: this needs the right to see payloads)"
+_SOURCE_FACTS: Final = frozenset({"name", "topic", "event", "size", "sha256"})
+"""Fields of a source that say which message it is, and nothing of its content."""
+_BATCH_NOTE: Final = re.compile(r"\d+ in batch [^\s:]+")
+_READABLE_FORMATS: Final = ("json", "xml", "csv", "html", "x-www-form-urlencoded")
+"""Media types of bodies in which a field can be found by its name."""
+_SEGMENTS: Final = re.compile(rb"(?:\xef\xbb\xbf)?\s*(?:(?:MSH|FHS|BHS|UNA|UNB|UNH|ISA)[^\w\s,;])")
+"""The beginning of HL7, EDIFACT and X12. Their fields have numbers, so that a hidden one cannot be found."""
+
+
+class Redactor:
+    """Hides the values in one response. With `unmasked` they are shown. `knows_hidden_values` is false
+    while a value of a contract could stand under another name, and this redactor would not recognise it."""
+
+    def __init__(self, config: Config, *, unmasked: bool = False) -> None:
+        self.unmasked = unmasked
+        self.hidden_fields = config.hidden_fields
+        self._config = config
+        self._mask = Mask() if unmasked else build_mask(config)
+        self.knows_hidden_values = unmasked or not config.field_classes
+        self._placeholders: dict[str, str] = {}
+
+    def with_message(self, body: bytes | None, media: str) -> Redactor:
+        """A redactor for all that was made of a message, from the body that came in; None when that was pruned."""
+        redactor = self.with_body(body)
+        if body is not None and self._hides_segments(body):
+            redactor.knows_hidden_values = False
+        elif body is not None and not self.knows_hidden_values and len(body) <= MAX_SEARCHED_BYTES:
+            text = body.decode("utf-8", "replace")
+            has_fields = _is_readable(body, media) or bool(self._mask.csv_delimiter(text))
+            redactor.knows_hidden_values = has_fields and "\ufffd" not in text
+        return redactor
+
+    def with_pasted(self, body: bytes) -> Redactor:
+        """A redactor for all that is made of a body which the person has given. Nothing of it is withheld."""
+        redactor = copy(self.with_body(body))
+        redactor.knows_hidden_values = True
+        return redactor
+
+    def _hides_segments(self, body: bytes) -> bool:
+        return bool(self._config.bus.hide) and not self.unmasked and _SEGMENTS.match(body) is not None
+
+    def with_placeholders(self, values: Mapping[str, str]) -> Redactor:
+        """A redactor that also hides the values of a target's `{CEL}` parts that may be hidden ones, also within a
+        word such as a file name."""
+        redactor = copy(self)
+        redactor._placeholders = {
+            text: alias
+            for expression, value in values.items()
+            if value and not self.unmasked and (alias := self._redact_placeholder(expression, value)) != value
+            for text in spellings_of(value)
+        }
+        return redactor
+
+    def _redact_placeholder(self, expression: str, value: str) -> str:
+        field = self._mask.hidden_field_in(expression)
+        if field is not None:
+            return self._mask.alias(field, unquote(value))
+        return self._mask.values(value) if self.knows_hidden_values else HIDDEN
+
+    def _hide_placeholders(self, text: str) -> str:
+        values = "|".join(map(re.escape, sorted(self._placeholders, key=len, reverse=True)))
+        return re.sub(values, lambda found: self._placeholders[found[0]], text) if values else text
+
+    def redact_note(self, text: str) -> str:
+        """What a target said about a message. The response to a batch may have hidden values of the other messages."""
+        if self._config.field_classes and not self.unmasked and (batch := _BATCH_NOTE.match(text)):
+            return batch[0]
+        if not self.knows_hidden_values and text and not (len(text) == 3 and text.isdigit()):
+            return WITHHELD
+        return self._hide_placeholders(self._mask.body(text))
+
+    def with_body(self, body: bytes | None) -> Redactor:
+        """A redactor that also hides the hidden values of this body wherever they occur."""
+        if self.unmasked or body is None:
+            return self
+        redactor = copy(self)
+        redactor._mask = self._mask.with_values_of(
+            body[:MAX_SEARCHED_BYTES].decode("utf-8", "replace")
+        ).with_spellings()
+        return redactor
+
+    def redact_text(self, text: str) -> str:
+        return self._hide_placeholders(self._mask.text(text))
+
+    def redact_tree(self, value: Any) -> Any:
+        """Plain values, redacted by the names of their fields."""
+        return self.redact_decisions(value)
+
+    def redact_answer(self, text: str) -> str:
+        """What a target answered to a failed attempt."""
+        return self.redact_text(text)
+
+    def redact_example(self, text: str) -> str:
+        """Values of a message in a text that was masked when it was made."""
+        return text
+
+    def redact_decisions(self, value: Any) -> Any:
+        """Plain values that esb has recorded about a message: its cases and its errors."""
+        return value if self.unmasked else self._mask.tree(to_plain(value))
+
+    def redact_source(self, source: Mapping[str, Any]) -> Any:
+        """What the source knew about a message."""
+        return self.redact_decisions(source)
+
+    def redact_fields(self, values: Mapping[str, str]) -> dict[str, str]:
+        """Headers, or the values of a target's placeholders."""
+        return {
+            name: self._hide_placeholders(value)[:MAX_HEADER_CHARS]
+            for name, value in self._mask.headers(values).items()
+        }
+
+    def redact_keys(self, route: str, keys: Mapping[str, str]) -> dict[str, str]:
+        """Business keys. A key that is made of a hidden field is hidden too."""
+        spec = self._config.routes.get(route)
+        whole, part = ({}, {}) if spec is None else (spec.keys, part_keys(spec))
+        return {
+            name: self._redact_key(name, f"{whole.get(name, '')} {part.get(name, '')}", value)
+            for name, value in keys.items()
+        }
+
+    def redact_order_key(self, order_by: str, key: str) -> str:
+        """The order key of a delivery. It is hidden when it is made of a hidden field."""
+        return self._redact_key("", order_by, key)
+
+    def shows_key(self, route: str, keys: Mapping[str, str], key: str) -> bool:
+        """Whether a key that is not hidden has this value, given as `NAME=VALUE` or alone."""
+        return any(
+            {key, key.removeprefix(f"{name}=")} & {value, *value.split(", ")}
+            for name, value in self.redact_keys(route, keys).items()
+        )
+
+    def _redact_key(self, name: str, template: str, value: str) -> str:
+        field = self._mask.hidden_field_in(f"{name} {template}")
+        return self._mask.values(value) if field is None or self.unmasked else self._mask.alias(field, value)
+
+    async def redact_body(self, body: bytes | None, media: str = "", cut: int | None = None) -> dict[str, Any] | None:
+        """A body in JSON. `masked` says that values were hidden. Where contracts hide fields, a body without readable
+        fields is not shown at all; with `[bus] hide`, a body of segments."""
+        if body is None or self.unmasked:
+            return body_json(body, media, cut)
+        plain = body_json(body, media, None if cut is None else 4 * cut)
+        assert plain is not None
+        if self._hides_segments(body) or (
+            self._config.field_classes
+            and not ("text" in plain and (_is_readable(body, media) or self._mask.csv_delimiter(plain["text"])))
+        ):
+            notice = "(bytes in which no field can be found; --unmask shows them)"
+            return {"text": notice, "masked": True, "size": len(body), **({"media": media} if media else {})}
+        if "text" not in plain and not self._config.bus.hide:
+            return body_json(body, media, cut)
+        text = readable_text(plain)
+        redacted = await asyncio.to_thread(self._mask.body, text)
+        if "text" not in plain and redacted == text:
+            return body_json(body, media, cut)
+        plain.pop("base64", None)
+        masked = {"masked": True} if redacted != text else {}
+        short = {"cut": True} if cut is not None and len(redacted) > cut else {}
+        return {**plain, "text": redacted[:cut], **short, **masked}
+
+
+class WithholdingRedactor(Redactor):
+    """Shows nothing of the content of messages, for a user without the right to see payloads."""
+
+    def with_message(self, body: bytes | None, media: str) -> Redactor:
+        redactor = copy(self.with_body(body))
+        redactor.knows_hidden_values = True
+        return redactor
+
+    def with_placeholders(self, values: Mapping[str, str]) -> Redactor:
+        redactor = copy(self)
+        redactor._placeholders = {text: HIDDEN for value in values.values() if value for text in spellings_of(value)}
+        return redactor
+
+    def redact_text(self, text: str) -> str:
+        return hide_quoted(super().redact_text(text))
+
+    def redact_note(self, text: str) -> str:
+        if batch := _BATCH_NOTE.match(text):
+            return batch[0]
+        return text if len(text) == 3 and text.isdigit() else self.redact_answer(text)
+
+    def redact_answer(self, text: str) -> str:
+        return text and NO_RIGHT
+
+    def redact_example(self, text: str) -> str:
+        return text and NO_RIGHT
+
+    def redact_order_key(self, order_by: str, key: str) -> str:
+        return HIDDEN
+
+    def redact_tree(self, value: Any) -> Any:
+        return NO_RIGHT
+
+    def redact_source(self, source: Mapping[str, Any]) -> Any:
+        return {
+            name: value if name in _SOURCE_FACTS or not value else HIDDEN
+            for name, value in super().redact_source(source).items()
+        }
+
+    def redact_fields(self, values: Mapping[str, str]) -> dict[str, str]:
+        return dict.fromkeys(values, HIDDEN)
+
+    async def redact_body(self, body: bytes | None, media: str = "", cut: int | None = None) -> dict[str, Any] | None:
+        if body is None:
+            return None
+        about = {"size": len(body), **({"media": media} if media else {})}
+        return {"text": NO_RIGHT, "masked": True, "withheld": True, **about}
+
+
+def masking_redactor(config: Config, request: Mapping[str, Any]) -> Redactor:
+    """The redactor for a response that cannot be unmasked."""
+    return WithholdingRedactor(config) if request.get("withhold") else Redactor(config)
+
+
+def _is_readable(body: bytes, media: str) -> bool:
+    return any(form in media for form in _READABLE_FORMATS) or body.lstrip()[:1] in (b"{", b"[", b"<", b"")
+
+
+async def open_redactor(config: Config, access: StoreAccess, request: Mapping[str, Any], object: str) -> Redactor:
+    """The redactor for a request. To `unmask`, the person needs the right to, and the reason is on disk before anything
+    is shown. Raises Unauthorized, and BusNotRunning where nothing can be written."""
+    if request.get("unmask") is None or request.get("withhold"):
+        return masking_redactor(config, request)
+    reason = str(request["unmask"]).strip()
+    if not reason:
+        raise BadRequest("showing hidden values needs a reason")
+    actor = str(request.get("actor") or "")
+    if config.bus.unmask:
+        spec = config.auth[config.bus.unmask]
+        keys = ApiKeyFile(spec, config.folder / Path(spec.value.removeprefix("file:")), SystemClock())
+        actor = keys.caller({"x-api-key": str(request.get("key") or "")})
+    action = OperatorAction(what="unmask", actor=actor, why=reason)
+    await access.commit(lambda transaction: dead_letters.log_action(transaction, action, object))
+    return Redactor(config, unmasked=True)

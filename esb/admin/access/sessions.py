@@ -1,0 +1,51 @@
+"""The sessions of browsers. They are in memory only: a restart ends them."""
+
+from __future__ import annotations
+
+import secrets
+from typing import Final
+
+from msgspec import Struct
+
+from esb.admin.access.logins import Login
+from esb.clock import Clock
+from esb.config.credentials import hash_key
+
+SESSION_S: Final = 12 * 3600
+MAX_SESSIONS_PER_USER: Final = 100
+"""With one more session the oldest of this user ends."""
+
+
+class Session(Struct, frozen=True):
+    """One signed-in browser."""
+
+    login: Login
+    csrf_token: str
+    ends: float
+
+
+class Sessions:
+    """The sessions by the hash of their tokens."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._sessions: dict[str, Session] = {}
+
+    def begin(self, login: Login) -> str:
+        """Returns the token of a new session."""
+        now = self._clock.now()
+        self._sessions = {name: item for name, item in self._sessions.items() if item.ends > now}
+        own = [name for name, item in self._sessions.items() if item.login.user == login.user]
+        if len(own) >= MAX_SESSIONS_PER_USER:
+            del self._sessions[own[0]]
+        token = secrets.token_urlsafe(32)
+        self._sessions[hash_key(token)] = Session(login, secrets.token_urlsafe(32), now + SESSION_S)
+        return token
+
+    def find(self, token: str) -> Session | None:
+        """The session of a token; None when it has ended."""
+        session = self._sessions.get(hash_key(token))
+        return session if session is not None and session.ends > self._clock.now() else None
+
+    def end(self, token: str) -> None:
+        self._sessions.pop(hash_key(token), None)

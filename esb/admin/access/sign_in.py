@@ -1,0 +1,160 @@
+"""Signing in at `[bus] admin`: finds the caller of each request by its key or its session, and refuses forged
+requests."""
+
+from __future__ import annotations
+
+import hmac
+import logging
+import re
+from datetime import UTC
+from functools import partial
+from typing import Final
+from urllib.parse import parse_qs
+
+from aiohttp import web
+from aiohttp.typedefs import Handler
+
+from esb.admin.access.logins import Login, LoginCheck
+from esb.admin.access.rights import CSRF_FIELD, FIND_PRINCIPAL, Principal, is_from_other_site
+from esb.admin.access.sessions import Sessions
+from esb.admin.page.rendering import render
+from esb.admin.request_parsing import Forbidden
+from esb.clock import Clock
+from esb.config.credentials import hash_key
+from esb.errors import Busy
+
+log = logging.getLogger("esb.admin")
+
+MAX_FORM_BYTES: Final = 16_000
+FORM_PATHS: Final = frozenset({"/login", "/logout"})
+CSRF_HEADER: Final = "X-CSRF-Token"
+_OPEN_PATH: Final = re.compile(r"/login|/style\.css|/static/.+")
+_PAGE_ADDRESS: Final = re.compile(r"/(ui/[!-~]*|\?[!-~]*)?")
+"""A page of this site, with its query."""
+
+
+class SignIn:
+    """Decides who gets a response. `may_unmask` is false where hidden values are shown to nobody."""
+
+    def __init__(self, logins: LoginCheck, clock: Clock, *, may_unmask: bool) -> None:
+        self._logins = logins
+        self._sessions = Sessions(clock)
+        self._may_unmask = may_unmask
+
+    def add_to(self, app: web.Application) -> None:
+        """Protects all routes of an application."""
+        app.middlewares.append(self._guard)
+        app.router.add_get("/login", self._serve_form)
+        app.router.add_post("/login", self._sign_in)
+        app.router.add_post("/logout", self._sign_out)
+
+    @web.middleware
+    async def _guard(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        if _OPEN_PATH.fullmatch(request.path):
+            return await handler(request)
+        token, key = session_token(request), request.headers.get("Authorization")
+        if (principal := self._find_in_session(token)) is not None:
+            await _refuse_forgery(request, principal)
+            request[FIND_PRINCIPAL] = lambda: self._find_in_session(token)
+        elif key is not None and (login := await self._logins.check(key.removeprefix("Bearer "), _address(request))):
+            request[FIND_PRINCIPAL] = lambda: self._find_principal(login)
+        elif request.path == "/logout":
+            return _redirect("/login")
+        elif _PAGE_ADDRESS.fullmatch(request.raw_path) and "text/html" in request.headers.get("Accept", ""):
+            is_read = request.method == "GET"
+            error = "" if is_read else "Your session has ended, and nothing was changed. Sign in and try again."
+            return _form(401, error, request.raw_path if is_read else "/")
+        else:
+            raise web.HTTPUnauthorized
+        return await handler(request)
+
+    def _find_in_session(self, token: str) -> Principal | None:
+        session = self._sessions.find(token)
+        principal = None if session is None else self._find_principal(session.login, session.csrf_token)
+        if principal is None:
+            self._sessions.end(token)
+        return principal
+
+    def _find_principal(self, login: Login, csrf_token: str = "") -> Principal | None:
+        """The rights that a login has now; None when its user is gone or has another key or password."""
+        caller = partial(Principal, name=login.user, csrf_token=csrf_token, may_unmask=self._may_unmask, is_remote=True)
+        if not login.user:
+            return caller(role="admin", sees_payloads=True)
+        user = self._logins.users().get(login.user)
+        if user is None or login.credential_hash not in (user.key_hash, user.password_hash):
+            return None
+        return caller(role=user.role, sees_payloads=user.payloads)
+
+    async def _serve_form(self, request: web.Request) -> web.Response:
+        return _form(200)
+
+    async def _sign_in(self, request: web.Request) -> web.Response:
+        if is_from_other_site(request):
+            raise web.HTTPUnauthorized
+        form = parse_qs((await request.clone(client_max_size=MAX_FORM_BYTES).read()).decode("utf-8", "replace"))
+        name, secret, page = (form.get(field, [""])[0] for field in ("user", "key", "next"))
+        page = page if _PAGE_ADDRESS.fullmatch(page) else "/"
+        try:
+            login = await self._logins.check(secret, _address(request), name.strip().lower())
+        except Busy:
+            return _form(429, "Too many wrong attempts. Try again in a few seconds.", page, name)
+        if login is None:
+            error = "The user or the password is wrong." if name else "This is no key. A password needs its user."
+            return _form(401, error, page, name)
+        log.info("admin login from %s as %s", _address(request), login.user or "the admin key")
+        self._sessions.end(session_token(request))
+        response = _redirect(page)
+        response.set_cookie(
+            _cookie_name(request), self._sessions.begin(login), httponly=True, samesite="Lax",
+            secure=request.secure or request.headers.get("X-Forwarded-Proto") == "https",
+        )  # fmt: skip
+        return response
+
+    async def _sign_out(self, request: web.Request) -> web.Response:
+        self._sessions.end(session_token(request))
+        response = _redirect("/login")
+        response.del_cookie(_cookie_name(request))
+        return response
+
+
+def session_token(request: web.Request) -> str:
+    """The token that a browser has sent; "" without one."""
+    return request.cookies.get(_cookie_name(request), "")
+
+
+def _cookie_name(request: web.Request) -> str:
+    """Browsers share cookies between the ports of a host, and each port may be another bus."""
+    port = request.host.rpartition(":")[2]
+    return f"esb_session_{port}" if port.isascii() and port.isdigit() else "esb_session"
+
+
+async def _refuse_forgery(request: web.Request, principal: Principal) -> None:
+    """A browser sends its cookie with requests that other sites cause. Those may only open a page."""
+    if request.method in ("GET", "HEAD"):
+        if is_from_other_site(request) and not (_PAGE_ADDRESS.fullmatch(request.raw_path) and _is_link(request)):
+            raise Forbidden("another site may only link to a page")
+        return
+    try:
+        sent = request.headers.get(CSRF_HEADER) or (await request.post()).get(CSRF_FIELD)
+    except (ValueError, LookupError):
+        sent = None
+    is_right = isinstance(sent, str) and hmac.compare_digest(hash_key(sent), hash_key(principal.csrf_token))
+    if not is_right or is_from_other_site(request):
+        raise Forbidden("the request lacks the token of this session; load the page again")
+
+
+def _is_link(request: web.Request) -> bool:
+    return request.headers.get("Sec-Fetch-Dest") == "document" and "unmask" not in request.query
+
+
+def _address(request: web.Request) -> str:
+    return request.remote or "the socket"
+
+
+def _redirect(page: str) -> web.Response:
+    return web.Response(status=303, headers={"Location": page})
+
+
+def _form(status: int, error: str = "", page: str = "/", name: str = "") -> web.Response:
+    text = render("sign_in.html", now=0, zone=UTC, error=error, page=page, name=name)
+    return web.Response(status=status, text=text, content_type="text/html")

@@ -1,0 +1,297 @@
+"""The admin API over HTTP: on a Unix socket with mode 0600, and on TCP with a key. Requests that a browser could be
+tricked into are refused."""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+import re
+import ssl
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from importlib.metadata import version
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from aiohttp import web
+from aiohttp.typedefs import Handler
+
+from esb.admin.access.logins import LoginCheck, Users
+from esb.admin.access.payload_audit import VIEW_ACTION, PayloadAudit
+from esb.admin.access.quoted_values import hide_in_reasons
+from esb.admin.access.rights import FIND_PRINCIPAL, SOCKET_OWNER, Principal, authorize, principal_of, require_role
+from esb.admin.access.sign_in import FORM_PATHS, SignIn
+from esb.admin.alerts.gauges import read_details
+from esb.admin.api.addresses import Address, admin_addresses, format_address, short_socket_path
+from esb.admin.api.cluster_query import SCOPE_HEADER, ClusterQuery
+from esb.admin.api.problem_responses import error_response, problem
+from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints import ENDPOINTS, Endpoint
+from esb.admin.endpoints.openapi import openapi_document
+from esb.admin.monitoring.metrics import FailedLogins, Metrics
+from esb.admin.page.site import add_pages
+from esb.admin.page.visit import Site
+from esb.admin.request_parsing import BadRequest
+from esb.admin.serializers import to_plain
+from esb.admin.store_access import writable_access
+from esb.clock import SystemClock
+from esb.config.model import Config
+from esb.config.sections.expressions import bus_time_zone
+from esb.errors import ConfigError, EsbError, Problem, describe
+from esb.network.server_tls import ServerTls
+from esb.runtime.bus import Bus
+from esb.store import OperatorAction
+
+log = logging.getLogger("esb.admin")
+
+MAX_BODY_BYTES = 64_000_000
+USERS_PATH, VIEWS_PATH = "/worker/users", "/worker/views"
+"""For the supervisor of a worker, on the socket only: it has neither the running configuration nor a store."""
+_SECURITY_HEADERS = {
+    "Content-Security-Policy": "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; "
+    "connect-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'",
+    "X-Content-Type-Options": "nosniff",
+    "Referrer-Policy": "no-referrer",
+    "X-Frame-Options": "DENY",
+}
+
+
+class AdminApi:
+    """The web application of one running bus. With a `key` or `hosts` callers must sign in; without both it belongs on
+    a socket that only its owner can open."""
+
+    def __init__(
+        self, bus: Bus, metrics: Metrics, *, key: str | None = None, hosts: frozenset[str] = frozenset()
+    ) -> None:
+        self._metrics = metrics
+        self._control = create_control_bus(bus)
+        self._cluster = ClusterQuery(self._control, bus.cluster)
+        self._set_access(bus.config, key, hosts, lambda: bus.config.users, metrics.failed_logins)
+
+    def _set_access(
+        self, config: Config, key: str | None, hosts: frozenset[str], users: Users, failed: FailedLogins
+    ) -> None:
+        clock = SystemClock()
+        self._name = config.bus.name
+        self._hosts = hosts
+        self._audit = PayloadAudit(self._record_view, clock)
+        self._sign_in = None
+        if key is not None or hosts:
+            logins = LoginCheck(key, users, clock, failed.add)
+            self._sign_in = SignIn(logins, clock, may_unmask=not hosts or bool(config.bus.unmask))
+
+    def build_application(self) -> web.Application:
+        app = web.Application(client_max_size=MAX_BODY_BYTES, middlewares=[self._guard_request])
+        if self._sign_in is None:
+            app.router.add_get(USERS_PATH, self._serve_users)
+            app.router.add_post(VIEWS_PATH, self._serve_view)
+        else:
+            self._sign_in.add_to(app)
+        app.middlewares.append(self._check_request)
+        for endpoint in ENDPOINTS:
+            app.router.add_route(endpoint.method, endpoint.path, self._handler(endpoint))
+        app.router.add_get("/metrics", self._serve_metrics)
+        app.router.add_get("/openapi.json", self._serve_openapi)
+        add_pages(app, self._site())
+        app.on_response_prepare.append(_add_security_headers)
+        return app
+
+    def _site(self) -> Site:
+        control = self._control
+        return Site(
+            name=self._name,
+            call=self._call,
+            now=lambda: control.current_time,
+            zone=lambda: bus_time_zone(control.config),
+        )
+
+    async def _call(self, caller: Principal, endpoint: Endpoint, fields: Mapping[str, Any]) -> tuple[int, Any]:
+        """Status and JSON values of an endpoint for the whole group, for a page."""
+        status, response = await self._answer(caller, endpoint, fields)
+        return status, to_plain(response)
+
+    @web.middleware
+    async def _guard_request(self, request: web.Request, handler: Any) -> web.StreamResponse:
+        """Checks the host. Every error becomes problem+json without internal details."""
+        try:
+            if self._hosts and re.sub(r":\d*$", "", request.host).lower() not in self._hosts:
+                raise web.HTTPMisdirectedRequest(reason="this host name is not in [bus] admin_hosts")
+            response: web.StreamResponse = await handler(request)
+        except web.HTTPException as error:
+            response = json_response(error.status, problem(error.status, f"C{error.status}", error.reason))
+            if "Allow" in error.headers:
+                response.headers["Allow"] = error.headers["Allow"]
+        except EsbError as error:
+            response = json_response(*error_response(error))
+        except Exception:
+            log.exception("the admin API failed at %s", request.path)
+            response = json_response(500, problem(500, "C500", "the admin API failed; see the log"))
+        return response
+
+    @web.middleware
+    async def _check_request(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        """Checks the content type, after the login."""
+        if self._sign_in is None:
+            request[FIND_PRINCIPAL] = lambda: SOCKET_OWNER
+        is_form = request.path in FORM_PATHS or request.path.startswith("/ui/")
+        if request.method == "POST" and request.content_type != "application/json" and not is_form:
+            raise web.HTTPUnsupportedMediaType
+        return await handler(request)
+
+    def _handler(self, endpoint: Endpoint) -> Any:
+        async def handle(request: web.Request) -> web.Response:
+            caller = principal_of(request)
+            require_role(caller, endpoint.needed_role)
+            fields = await parse_request(endpoint, request)
+            status, response = await self._answer(caller, endpoint, fields, request.headers.get(SCOPE_HEADER, ""))
+            if endpoint.path == "/ready" and status == 200 and response["state"] != "ready":
+                status = 503
+            return json_response(status, response)
+
+        return handle
+
+    async def _answer(
+        self, caller: Principal, endpoint: Endpoint, fields: Mapping[str, Any], scope: str = ""
+    ) -> tuple[int, Any]:
+        """Status and response of the whole group, with the rights of the caller. Raises EsbError."""
+        allowed = authorize(caller, endpoint, fields)
+        status, response = await self._query(endpoint, allowed, scope)
+        if status == 200:
+            await self._audit.record(caller, endpoint, allowed, response)
+        return status, response if caller.sees_payloads else hide_in_reasons(to_plain(response))
+
+    async def _query(self, endpoint: Endpoint, fields: Mapping[str, Any], scope: str) -> tuple[int, Any]:
+        return await self._cluster.query(endpoint, fields, scope)
+
+    async def _record_view(self, actor: str, object: str) -> None:
+        await self._control.record_action(OperatorAction(what=VIEW_ACTION, actor=actor), object)
+
+    async def _serve_view(self, request: web.Request) -> web.Response:
+        await self._record_view(*msgspec.json.decode(await request.read(), type=tuple[str, str]))
+        return json_response(200, {})
+
+    async def _serve_users(self, request: web.Request) -> web.Response:
+        return json_response(200, self._control.config.users)
+
+    async def _serve_metrics(self, request: web.Request) -> web.Response:
+        body = self._metrics.render(await self._control.status({}), await read_details(self._control))
+        return web.Response(body=body, headers={"Content-Type": "text/plain; version=0.0.4; charset=utf-8"})
+
+    async def _serve_openapi(self, request: web.Request) -> web.Response:
+        return web.json_response(openapi_document(self._name, version("esb")))
+
+
+async def _add_security_headers(request: web.Request, response: web.StreamResponse) -> None:
+    response.headers.update(_SECURITY_HEADERS)
+    response.headers.setdefault("Cache-Control", "no-store")
+
+
+def create_control_bus(bus: Bus) -> ControlBus:
+    """The control bus of a running bus."""
+    return ControlBus(bus.config, writable_access(bus.store), bus)
+
+
+async def parse_request(endpoint: Endpoint, request: web.Request) -> Mapping[str, Any]:
+    """The checked parameters of a request. Raises BadRequest."""
+    body: Any = {}
+    if request.method == "POST":
+        try:
+            body = json.loads(await request.text() or "{}")
+        except (ValueError, RecursionError) as error:
+            raise BadRequest(f"the body is not JSON: {describe(error)[:80]}") from None
+        if not isinstance(body, dict):
+            raise BadRequest("the body is not a JSON object")
+        extra = set(body) - {item.name for item in endpoint.parameters if item.place == "body"}
+        if extra:
+            raise BadRequest(f"unknown: {', '.join(sorted(map(repr, extra)))[:80]}")
+    places: dict[str, Mapping[str, Any]] = {
+        "path": request.match_info,
+        "query": _parse_query(endpoint, request),
+        "body": body,
+    }
+    return endpoint.parse(places)
+
+
+def _parse_query(endpoint: Endpoint, request: web.Request) -> Mapping[str, Any]:
+    """The query; a list is a name that stands there once for each of its items."""
+    lists = {item.name for item in endpoint.parameters if item.place == "query" and item.schema["type"] == "array"}
+    return {name: request.query.getall(name) if name in lists else value for name, value in request.query.items()}
+
+
+def json_response(status: int, response: Any) -> web.Response:
+    """A response as JSON; an error as problem+json (RFC 9457)."""
+    refused = isinstance(response, Mapping) and "title" in response and status >= 400
+    media = "application/problem+json" if refused else "application/json"
+    return web.Response(status=status, body=msgspec.json.encode(response, enc_hook=str), content_type=media)
+
+
+def serve_api(bus: Bus, metrics: Metrics) -> AbstractAsyncContextManager[str]:
+    """Serves the admin API of a bus and gives its address."""
+    key = None if bus.config.bus.admin_key is None else bus.services.secret(bus.config.bus.admin_key)
+    addresses = admin_addresses(bus.config)
+    is_worker = bus.cluster.workers.own_folder is not None  # the socket of the whole bus is its supervisor's
+    return serve_application(
+        bus.config,
+        addresses[-1:] if is_worker else addresses,
+        key,
+        lambda key, hosts: AdminApi(bus, metrics, key=key, hosts=hosts).build_application(),
+    )
+
+
+@asynccontextmanager
+async def serve_application(
+    config: Config,
+    addresses: Sequence[Address],
+    key: str | None,
+    application: Callable[[str | None, frozenset[str]], web.Application],
+) -> AsyncIterator[str]:
+    """Serves an application at each address, and gives the addresses as text. The key is for the last address, which
+    is the configured one. A socket beside it is protected by its file mode."""
+    async with AsyncExitStack() as stack:
+        for address in reversed(addresses):  # commands use the first one: when it responds, all are open
+            if isinstance(address, Path):
+                own_key = key if address == addresses[-1] else None
+                runner = await stack.enter_async_context(_open_runner(application(own_key, frozenset())))
+                await _listen_on_socket(runner, address)
+                continue
+            host, _, port = address.rpartition(":")
+            hosts = frozenset(map(str.lower, {"127.0.0.1", "localhost", "[::1]", host, *config.bus.admin_hosts}))
+            runner = await stack.enter_async_context(_open_runner(application(key, hosts)))
+            await web.TCPSite(runner, host.strip("[]"), int(port), ssl_context=_load_tls(config)).start()
+        yield " and ".join(map(format_address, reversed(addresses)))
+
+
+def _load_tls(config: Config) -> ssl.SSLContext | None:
+    """The context of `[bus] admin_tls`; it follows changes of the files. Raises ConfigError."""
+    tls, folder = config.bus.admin_tls, config.folder
+    if tls is None:
+        return None
+    client_ca = None if tls.client_ca is None else folder / tls.client_ca
+    try:
+        return ServerTls(folder / tls.cert, folder / tls.key, client_ca, SystemClock(), ["http/1.1"]).context()
+    except OSError as error:
+        fault = Problem("E731", f"admin_tls cannot be used: {error}", "name PEM files that belong together")
+        raise ConfigError(config.locate(("bus", "admin_tls"), fault)) from error
+
+
+@asynccontextmanager
+async def _open_runner(application: web.Application) -> AsyncIterator[web.AppRunner]:
+    runner = web.AppRunner(application, access_log=None, shutdown_timeout=1.0)
+    await runner.setup()
+    try:
+        yield runner
+    finally:
+        await runner.cleanup()
+
+
+async def _listen_on_socket(runner: web.AppRunner, path: Path) -> None:
+    """The socket of a killed process is replaced."""
+    path.unlink(missing_ok=True)
+    before = os.umask(0o177)
+    try:
+        with short_socket_path(path) as name:
+            await web.UnixSite(runner, name).start()
+    finally:
+        os.umask(before)

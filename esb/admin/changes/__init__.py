@@ -1,0 +1,1 @@
+"""Changes of the configuration: plan, apply, rollback, canary and shadow comparison."""

@@ -1,0 +1,95 @@
+"""Endpoints for the canary: its status, and the commands that start, undo and promote it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from msgspec import to_builtins
+
+from esb.admin.access.quoted_values import hide_in_impact
+from esb.admin.control_bus import ControlBus
+from esb.admin.request_parsing import parse_action
+from esb.admin.serializers import format_time
+from esb.runtime import canary_control, config_versions
+from esb.runtime.bus import Bus
+from esb.runtime.canary_trial import CanaryTrial
+from esb.store.quality import canary
+from esb.store.quality.canary import TargetMessages
+
+
+async def canary_status(control: ControlBus, request: Mapping[str, Any]) -> Any:
+    """The state of the trial: the compared messages, the differences, and the messages sent by the canary's
+    configuration."""
+    bus = control.require_bus()
+    trial = bus.canary.trial
+    if trial is None:
+        return {"state": "none", "next": "esb plan"}
+    sent = await control.query(canary.count_sent, trial.row, trial.config.hash)
+    impact = trial.evidence.impact
+    shown = hide_in_impact(to_builtins(impact)) if request.get("withhold") else to_builtins(impact)
+    compared = impact.same + sum(impact.counts.values())
+    return {
+        "state": trial.state,
+        "why": trial.why,
+        "file": trial.spec.table,
+        "table": trial.config.hash,
+        "tables": [trial.config.hash],
+        "plan": trial.requested_plan.hash,
+        "signed": trial.is_signed,
+        "share": str(trial.spec.share),
+        "since": format_time(trial.began),
+        "until": format_time(trial.until),
+        "proven": trial.is_proven,
+        "missed": trial.evidence.missed,
+        "impact": {**shown, "looked": compared, "counts": dict(impact.counts)},
+        "sent": [_sent_row(item, trial) for item in sent],
+        "next": _next_command(bus, trial, sent),
+    }
+
+
+def _sent_row(item: TargetMessages, trial: CanaryTrial) -> dict[str, Any]:
+    """How many messages went to a target, and the command that sends them again as the running configuration plans
+    them."""
+    again = f"esb messages replay --route {item.route} --target {item.target} --table {trial.config.hash[:12]}"
+    return {"route": item.route, "target": item.target, "messages": item.messages, "again": again}
+
+
+def _next_command(bus: Bus, trial: CanaryTrial, sent: list[TargetMessages]) -> str:
+    if trial.state == "tried" and not trial.is_signed:
+        return f"esb approve {trial.requested_plan.hash[:12]}"
+    if trial.state == "tried":
+        return "esb canary promote" if trial.is_proven else "esb canary status"
+    if sent:
+        return f"{_sent_row(sent[0], trial)['again']} --diff"
+    return (
+        f"esb messages --table {trial.config.hash[:12]}" if bus.cluster.membership.is_clustered else "esb canary start"
+    )
+
+
+async def start_canary(control: ControlBus, request: Mapping[str, Any]) -> Any:
+    """Starts the trial with the current content of the file."""
+    action, file = parse_action(request, "canary start"), str(request.get("table") or "")
+    trial = await canary_control.start(control.require_bus(), action, file, dry=bool(request.get("dry")))
+    return _state_response(trial.state, trial.config.hash)
+
+
+async def undo_canary(control: ControlBus, request: Mapping[str, Any]) -> Any:
+    """Ends the trial, at every node of the group."""
+    trial = config_versions.running_trial(control.require_bus())
+    await trial.undo(parse_action(request, "canary undo"))
+    return _state_response(trial.state, trial.config.hash)
+
+
+async def promote_canary(control: ControlBus, request: Mapping[str, Any]) -> Any:
+    """Makes the canary's configuration the running one: on request of a person, or because the trial has passed."""
+    bus, dry = control.require_bus(), bool(request.get("dry"))
+    if request.get("proven"):
+        plan = await config_versions.promote_proven(bus, dry=dry)
+    else:
+        plan = await config_versions.promote(bus, parse_action(request, "promote"), dry=dry)
+    return {**_state_response("promoted", plan.after), "disk": bus.files_notice.text, "next": "esb history"}
+
+
+def _state_response(state: str, table: str) -> dict[str, Any]:
+    return {"state": state, "table": table, "disk": "", "next": "esb canary status"}

@@ -1,0 +1,210 @@
+"""The plan: what the configuration on disk would change, and its effect on waiting and recent messages."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from msgspec import Struct, to_builtins
+
+from esb.admin.changes.plan_basis import PlanBasis
+from esb.config.locations import read_companion_files
+from esb.config.model import Config
+from esb.config.sections.topics import local_subscriptions
+from esb.config.tools.affected_routes import affected_routes, affected_targets
+from esb.config.tools.diff import compare_configs, compare_files
+from esb.errors import EsbError
+from esb.ingress.topic_subscriptions import subscription_specs
+from esb.plugin.registry import Registry
+from esb.routing.dry_run.impact import DifferenceKind, Impact, impact_on
+from esb.routing.stateful.part_reader import MAX_CHUNK_PARTS
+from esb.store import open_reader
+from esb.store.operator.config_history import requested_plan
+from esb.store.operator.retarget import count_duplicates
+from esb.store.outbox import topic_events
+from esb.store.outbox.engine_queries import waiting_by_target
+from esb.store.sqlite.locations import find_stores
+
+IMPACT_WORDS: Mapping[DifferenceKind, str] = {
+    "fails": "now fail", "passes": "no longer fail", "elsewhere": "go to other targets", "body": "change body",
+    "otherwise": "have other differences",
+}  # fmt: skip
+"""The changes in the outcome of messages, in words."""
+
+EFFECT_WORDS = {"refuse": "restart needed"}
+"""The effects of a change that are printed in other words than `--json` has."""
+
+DEFAULT_LAST = 5000
+"""The newest messages that a change is tested with."""
+MAX_SHOWN = 20
+"""Groups of changed messages that are shown."""
+
+
+class OrphanedDeliveries(Struct, frozen=True):
+    """Deliveries that wait for a removed target. They move to the target `to`, or wait for a person where it is "".
+    `has` of them end, because that target already has their messages."""
+
+    target: str
+    waiting: int
+    to: str = ""
+    has: int = 0
+
+
+class BadMove(EsbError):
+    """Waiting deliveries cannot be moved like this."""
+
+    def __init__(self, code: str, message: str) -> None:
+        super().__init__(message)
+        self.code = code
+
+
+def parse_moves(moves: Sequence[str], before: Config, after: Config) -> dict[str, str]:
+    """The new target for each removed one, from `--move`. Raises BadMove when the old target still exists or the new
+    one does not."""
+    targets: dict[str, str] = {}
+    for move in moves:
+        old, _, new = move.partition("=")
+        if not new:
+            raise BadMove("C431", f"--move {move}: write --move {old}=NAME; there is {', '.join(after.targets)}")
+        if old not in before.targets or old in after.targets:
+            gone = ", ".join(name for name in before.targets if name not in after.targets) or "none"
+            raise BadMove("C430", f"--move {move}: {old} is not a removed target; removed targets: {gone}")
+        if new not in after.targets:
+            raise BadMove("C431", f"--move {move}: there is no target {new}; there is {', '.join(after.targets)}")
+        targets[old] = new
+    return targets
+
+
+def build_plan(
+    running: PlanBasis, config: Config, registry: Registry, last: int, moves: Mapping[str, str]
+) -> dict[str, Any]:
+    """The whole response: changes, backlog, impact and hash. Raises BadMove, ConfigError and StoreError."""
+    files = compare_files(read_companion_files(running.config), read_companion_files(config))
+    differences = [*compare_configs(running.config, config), *files]
+    folders = list(find_stores(config.data_folder).values())
+    routes = affected_routes(running.config, config, files_changed=bool(files))
+    impact = asyncio.run(impact_on(folders, last, (running.config, running.registry), (config, registry), routes))
+    sums = _count_waiting(folders)
+    left = _count_orphaned(folders, sums, running.config, config, moves)
+    unread, begins = _count_unread_events(folders, running.config, config), _count_replayed_events(folders, config)
+    names = sorted(affected_targets(running.config, config, files_changed=bool(files)))
+    others = [{"target": name, "waiting": sums[name]} for name in names if sums.get(name)]
+    is_same = running.config.hash == config.hash
+    refused = any(change.how == "refuse" for change in differences)
+    can_apply = running.running and not refused
+    if moves and not can_apply:
+        why = "this change needs a restart" if running.running else "the bus is stopped"
+        raise BadMove("C455", f"--move: {why}; a start parks the waiting deliveries, only esb apply can move them")
+    name = requested_plan(running.config, config, moves).hash
+    return {
+        "running": running.config.hash, "wanted": config.hash, "exact": running.exact,
+        "changes": to_builtins(differences), "waiting": to_builtins(left), "begins": begins,
+        "events": [{"subscription": name, "events": number} for name, number in unread.items()], "as_planned": others,
+        "impact": _impact_json(impact), "hash": None if is_same else name,
+        "next": "esb status" if is_same else _next_command(name, moves, running, config, can_apply=can_apply),
+        "refused": running.running and refused,
+    }  # fmt: skip
+
+
+def _next_command(name: str, moves: Mapping[str, str], running: PlanBasis, config: Config, *, can_apply: bool) -> str:
+    """The command that applies this plan: `esb apply` for a running bus, else a start. When the running bus reads
+    another file, the command that replaces it."""
+    if running.running and running.file.resolve() != config.file.resolve():
+        return f"mv {config.file} {os.path.relpath(running.file)}"
+    words = [f"esb apply {name[:12]}", *(f"--move {old}={new}" for old, new in moves.items())]
+    return " ".join(words) if can_apply else "esb run"
+
+
+def _count_waiting(folders: Sequence[Path]) -> dict[str, int]:
+    """The backlog of each target in all stores."""
+    sums: dict[str, int] = {}
+    for folder in folders:
+        with open_reader(folder) as reader:
+            for name, (rows, _) in reader.query(waiting_by_target).items():
+                sums[name] = sums.get(name, 0) + rows
+    return sums
+
+
+def _count_orphaned(
+    folders: Sequence[Path], sums: Mapping[str, int], before: Config, after: Config, moves: Mapping[str, str]
+) -> list[OrphanedDeliveries]:
+    """The backlog of removed targets."""
+    gone = [name for name in before.targets if name not in after.targets and sums.get(name)]
+    delivered = dict.fromkeys(gone, 0)
+    for folder in folders:
+        with open_reader(folder) as reader:
+            for name in gone:
+                delivered[name] += reader.query(count_duplicates, name, moves[name]) if name in moves else 0
+    return [OrphanedDeliveries(name, sums[name], moves.get(name, ""), delivered[name]) for name in gone]
+
+
+def _count_replayed_events(folders: Sequence[Path], config: Config) -> list[dict[str, Any]]:
+    """New subscriptions that begin with earlier events, with the number of events that each gets as soon as the
+    configuration runs."""
+    sums = dict.fromkeys(subscription_specs(config), 0)
+    for folder in folders if sums else ():
+        with open_reader(folder) as reader:
+            for item in sums:
+                sums[item] += reader.query(topic_events.count_available, item)
+    return [{"subscription": item.name, "topic": item.pattern, "events": n} for item, n in sums.items() if n]
+
+
+def _count_unread_events(folders: Sequence[Path], before: Config, after: Config) -> Counter[str]:
+    """The number of unread events of each removed subscription."""
+    names = [{str(source.name) for _, source in local_subscriptions(config)} for config in (before, after)]
+    removed, counts = names[0] - names[1], Counter[str]()
+    for folder in folders if removed else ():
+        with open_reader(folder) as reader:
+            counts.update(
+                {item.name: item.lag for item in reader.query(topic_events.read_subscriptions) if item.name in removed}
+            )
+    return +counts
+
+
+def _impact_json(impact: Impact) -> dict[str, Any]:
+    return {**to_builtins(impact), "counts": {kind: impact.counts.get(kind, 0) for kind in IMPACT_WORDS}}
+
+
+def describe_warnings(response: Mapping[str, Any]) -> Iterator[str]:
+    """What a person must know before applying a plan. The graver sentences begin with "! "."""
+    if response["refused"]:
+        yield "! restart needed: esb cannot make this change while it runs"
+    for item in response["waiting"]:
+        destination = (
+            f"they are sent to {item['to']}"
+            if item["to"]
+            else (f"they are parked; --move {item['target']}=NAME sends them to another target")
+        )
+        yield f"{item['waiting']} deliveries wait for {item['target']}, which is removed: {destination}"
+        if item["has"]:
+            yield f"{item['has']} of them are not sent (superseded): {item['to']} has these messages already"
+    for item in response["begins"]:
+        about = f"subscription {item['subscription']} is new"
+        yield f"{about}: it begins with the {item['events']} stored events of {item['topic']}"
+    for item in response["events"]:
+        name = item["subscription"]
+        text = f"! subscription {name} is removed and has {item['events']} unread events"
+        yield f'{text}; if it was renamed, name = "{name}" keeps its position'
+    if not response["exact"]:
+        yield "! plugins have changed since esb was started: the effect of their code is not shown"
+
+
+def describe_impact(impact: Mapping[str, Any]) -> Iterator[str]:
+    """Says "of the last 5000 messages 12 change body, 3 now fail", then which ones could not be tested."""
+    changes = [f"{n} {IMPACT_WORDS[kind]}" for kind, n in impact["counts"].items() if n]
+    if not impact["looked"]:
+        yield "no stored message to test the change with"
+        return
+    yield f"of the last {impact['looked']} messages {', '.join(changes) or 'none would change'}"
+    for name, why in (
+        ("bare", "were not tested: their bodies are deleted"),
+        ("untried", "were not tested: one of the two configurations does not run their route here"),
+        ("cut", f"have many parts: only the first ones were compared, {MAX_CHUNK_PARTS} at most"),
+        ("unknown", "were not tested: the change sends requests to another system, whose replies are not known"),
+    ):
+        if impact[name]:
+            yield f"{impact[name]} {why}"

@@ -1,0 +1,145 @@
+"""Endpoints for the running configuration: its history, applying a plan, approvals, rollback, and new plans for waiting
+deliveries."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from functools import partial
+from typing import Any
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.held.dead_letter_commands import release_command
+from esb.admin.request_parsing import BadRequest, parse_action, parse_limit
+from esb.admin.serializers import format_time
+from esb.config.locations import decode_companion_files
+from esb.config.model import Config
+from esb.config.tools.affected_routes import affected_targets
+from esb.runtime import approvals, config_versions
+from esb.runtime.approvals import BREAK_GLASS
+from esb.runtime.bus import Bus
+from esb.store.operator import config_history, dead_letter_queries, replay
+from esb.store.operator.config_history import Plan
+from esb.store.operator.message_queries import DeliveryRow
+from esb.store.outbox import engine_queries
+
+
+async def list_versions(control: ControlBus, request: Mapping[str, Any]) -> Any:
+    """Every change of the configuration, the newest first."""
+    changes = await control.query(config_history.history, parse_limit(request, 100))
+    return {
+        "running": control.config.hash if control.bus is not None else None,
+        "changes": [
+            {
+                "at": format_time(item.at), "actor": item.actor, "what": item.what, "why": item.why,
+                "table": item.plan.after, "before": item.plan.before, "plan": item.plan.name or item.plan.hash,
+                "moved": dict(item.plan.moved),
+            }
+            for item in changes
+        ],
+        "next": "esb rollback" if any(item.plan.before for item in changes) else "esb plan",
+    }  # fmt: skip
+
+
+async def apply_plan(control: ControlBus, request: Mapping[str, Any]) -> Any:
+    """Applies the configuration on disk, if it is the planned one."""
+    bus, moved = control.require_bus(), dict(request.get("moved") or {})
+    action = parse_action(request, BREAK_GLASS if request.get("break_glass") else "apply")
+    if action.what == BREAK_GLASS and not action.why:
+        raise BadRequest("--break-glass needs a reason")
+    before = bus.config
+    dry, probe = bool(request.get("dry")), bool(request.get("probe"))
+    plan = await config_versions.apply(bus, str(request["plan"]), moved, action, dry=dry, probe=probe)
+    return await _describe_change(bus, before, plan)
+
+
+async def approve_plan(control: ControlBus, request: Mapping[str, Any]) -> Any:
+    """Signs a plan with a key."""
+    bus, moved = control.require_bus(), dict(request.get("moved") or {})
+    plan = await config_versions.find_plan(bus, str(request["plan"]), moved)
+    signed = await approvals.sign(bus, plan, str(request["key"]), str(request.get("reason") or ""))
+    is_complete = len(signed) >= bus.config.bus.approve
+    words = " ".join([plan.hash[:12], *(f"--move {old}={new}" for old, new in moved.items())])
+    command = (
+        "esb canary status"
+        if bus.canary.trial is not None and bus.canary.trial.requested_plan == plan
+        else f"esb apply {words}"
+    )
+    return {"signed": list(signed), "next": command if is_complete else f"esb approve {words}, another key"}
+
+
+async def reload_config(control: ControlBus, request: Mapping[str, Any]) -> Any:
+    """Applies the configuration on disk without a plan. Raises BadRequest unless `[bus] reload` is "watch"."""
+    bus = control.require_bus()
+    if bus.config.bus.reload != "watch":
+        raise BadRequest(
+            'a changed configuration needs a plan: esb plan; with [bus] reload = "watch" it is '
+            "applied when the file changes"
+        )
+    before, action = (
+        bus.config,
+        parse_action(request, "reload") if request.get("actor") else config_versions.RELOAD_BY_BUS,
+    )
+    return await _describe_change(bus, before, await config_versions.reload(bus, action, dry=bool(request.get("dry"))))
+
+
+async def roll_back_config(control: ControlBus, request: Mapping[str, Any]) -> Any:
+    """Applies an earlier configuration."""
+    bus, action = control.require_bus(), parse_action(request, "rollback")
+    before = bus.config
+    plan = await config_versions.roll_back(bus, str(request.get("table") or ""), action, dry=bool(request.get("dry")))
+    return await _describe_change(bus, before, plan)
+
+
+async def _describe_change(bus: Bus, before: Config, plan: Plan) -> Any:
+    parked = await bus.store.query(dead_letter_queries.count_without_target)
+    restored = [
+        {"target": name, "homeless": orphaned, "parked": count}
+        for name, (orphaned, count) in parked.items()
+        if name in bus.config.targets
+    ]
+    return {
+        "table": plan.after, "before": plan.before, "disk": bus.files_notice.text, "back": restored,
+        "waiting": await list_outdated_plans(bus, before), "next": release_command(restored),
+    }  # fmt: skip
+
+
+async def replan_deliveries(control: ControlBus, request: Mapping[str, Any]) -> Any:
+    """Replaces the outputs of waiting deliveries, without a second delivery. The response has their current ids.
+    Deliveries that are in progress or may have reached the target are left alone."""
+    bus, action = control.require_bus(), parse_action(request, "replan")
+    outputs = dict(request["deliveries"])
+    if not all(outputs.values()):
+        raise BadRequest("replan needs the new output of each delivery")
+    with _withdraw_rows(bus, await control.query(replay.read_deliveries, list(outputs))) as names:
+        wanted = {name: await control.dead_letters.store_outputs(outputs[name]) for name in names}
+        new_ids = await control.access.commit(partial(replay.replace_outputs, wanted=wanted, act=action))
+    bus.outbound.wake()
+    return {"replayed": new_ids, "next": "esb waiting"}
+
+
+@contextmanager
+def _withdraw_rows(bus: Bus, rows: Sequence[DeliveryRow]) -> Iterator[list[str]]:
+    """Withdraws deliveries from the lanes for the duration of the block. Gives the ids of those that were not in
+    progress."""
+    withdrawn = []
+    for row in rows:
+        window = bus.outbound.relay.windows.get(row.target)
+        if window is None or window.withdraw(row.row):
+            withdrawn.append((row, window))
+    try:
+        yield [row.id for row, _ in withdrawn]
+    finally:
+        for row, window in withdrawn:
+            if window is not None:
+                window.put_back(row.row)
+
+
+async def list_outdated_plans(bus: Bus, before: Config) -> list[dict[str, Any]]:
+    """The targets with deliveries that an earlier configuration planned and the current one would plan differently,
+    with their number."""
+    definitions = [await bus.store.definition(name) for name in (before.hash, bus.config.hash)]
+    files = [None if item is None else decode_companion_files(item) for item in definitions]
+    others = affected_targets(before, bus.config, files_changed=files[0] != files[1])
+    waiting = await bus.store.query(engine_queries.waiting_by_target)
+    return [{"target": name, "waiting": waiting[name][0]} for name in sorted(others) if waiting.get(name, (0,))[0]]

@@ -1,0 +1,57 @@
+"""The process that makes a plan for a running bus: a request on standard input, the response on standard output."""
+
+from __future__ import annotations
+
+import logging
+import os
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from msgspec import Struct
+
+from esb.admin.changes.config_plan import build_plan, parse_moves
+from esb.admin.changes.plan_basis import open_plan_basis
+from esb.config.loader import load
+from esb.config.with_plugins import load_config_plugins
+from esb.errors import ConfigError, EsbError
+
+
+class PlanRequest(Struct, frozen=True):
+    """`running` is the hash of the running configuration; each of `moves` is OLD=NEW."""
+
+    file: str
+    running: str
+    last: int
+    moves: Sequence[str]
+
+
+def answer(request: PlanRequest) -> dict[str, Any]:
+    """The plan, or the reasons why there is none. `stable` has the two hashes by which signatures are stored."""
+    file = Path(request.file)
+    try:
+        registry = load_config_plugins(file)
+        config = load(file, registry)
+        with open_plan_basis(file, config, registry, request.running, file) as running:
+            moves = parse_moves(request.moves, running.config, config)
+            plan = build_plan(running, config, registry, request.last, moves)
+            stable = [running.config.stable_hash, config.stable_hash]
+            return {**plan, "moved": moves, "targets": list(config.targets), "stable": stable}
+    except ConfigError as error:
+        return {"errors": [str(problem) for problem in error.problems]}
+    except EsbError as error:
+        return {"errors": [f"{error.code} {error}"]}
+
+
+def main() -> None:
+    """What plugins print goes to standard error."""
+    logging.disable(logging.CRITICAL)
+    with os.fdopen(os.dup(1), "wb") as output:
+        os.dup2(2, 1)
+        output.write(msgspec.json.encode(answer(msgspec.json.decode(sys.stdin.buffer.read(), type=PlanRequest))))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,1 @@
+"""Dead, parked and quarantined items, and their replay. Begin with `dead_letter_commands.py`."""

@@ -1,0 +1,174 @@
+"""The details of one item that needs attention: its body at each stage, the attempts, and what to do next."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Any
+
+from msgspec import Struct
+
+from esb.admin.access.redactor import Redactor
+from esb.admin.messages.next_steps import dead_letter_next_step, error_class_of
+from esb.admin.serializers import attempt_json, dead_letter_json, decode_decision, format_time, to_text
+from esb.admin.store_access import StoreAccess
+from esb.config.contracts.waivers import rule_name
+from esb.store import DeadLetterBody, DeadLetterRecord
+from esb.store.operator import dead_letter_queries, message_queries
+
+PREVIEW_BYTES = 4000
+"""Bytes of a body that are shown unless the whole body is requested."""
+
+MAX_ANSWER_CHARS = 200
+
+ReplayToFailure = Callable[[DeadLetterRecord, bytes], Awaitable[bytes | None]]
+"""Gives the body of a message where its planning failed, from the body that it was planned with; None when that cannot
+be found out."""
+NamedEncoding = Callable[[str, str], str]
+"""Gives the encoding that the configuration names for the bodies of a route, or for those that it gives to a target."""
+
+
+class BodyVersions(Struct, frozen=True):
+    """The body as it was received, where the processing failed, and as a person edited it; None for a missing
+    version."""
+
+    original: bytes | None
+    failing: bytes | None
+    edited: bytes | None
+
+
+class DeadLetterDetails:
+    """Reads the details of dead letters."""
+
+    def __init__(
+        self,
+        access: StoreAccess,
+        replay_to_failure: ReplayToFailure,
+        named_encoding: NamedEncoding = lambda route, target: "",
+    ) -> None:
+        self._access = access
+        self._replay_to_failure = replay_to_failure
+        self._named_encoding = named_encoding
+
+    async def describe(
+        self, item: dead_letter_queries.DeadLetter, cut: int | None, redactor: Redactor
+    ) -> Mapping[str, Any]:
+        """The details of one item. Each body is cut after `cut` bytes; None shows it whole."""
+        record = await self._access.query(dead_letter_queries.read_details, item.id)
+        assert record is not None, item.id
+        edit = None if record.edited is None else await self._read_last_edit(item)
+        content = await self._read_versions(record, edit)
+        redactor = redactor.with_body(content.original).with_body(content.edited)
+        edited = edit is not None and edit.at > _last_failure_time(record)
+        return {
+            **self._describe_failure(record, redactor, edited=edited),
+            **await _redact_versions(content, record, cut, redactor),
+            **_describe_edit(edit),
+            "encoding": self._named_encoding(item.route, item.target),
+        }
+
+    async def read_answer(self, name: str, redactor: Redactor) -> str:
+        """The beginning of the target's last response to a delivery, on one line; "" when there was none."""
+        record = await self._access.query(dead_letter_queries.read_details, name)
+        if record is None or not record.attempts or not (answer := record.attempts[-1].params.get("evidence")):
+            return ""
+        for body in (record.original, record.edited):  # a response may quote hidden values
+            redactor = redactor.with_body(await self._read_body(body))
+        text = " ".join(redactor.redact_answer(to_text(answer)).split())
+        return text if len(text) <= MAX_ANSWER_CHARS else f"{text[:MAX_ANSWER_CHARS]}..."
+
+    async def read_bodies(self, name: str) -> Sequence[bytes | None]:
+        """Every version of an item's body: as received, at the failure, and edited."""
+        record = await self._access.query(dead_letter_queries.read_details, name)
+        if record is None:
+            return ()
+        edit = None if record.edited is None else await self._read_last_edit(record.letter)
+        content = await self._read_versions(record, edit)
+        return content.original, content.failing, content.edited
+
+    async def read_current(self, name: str) -> tuple[bytes, str, str] | None:
+        """The body that a release sends, with its media type and its named encoding; None when there is none."""
+        record = await self._access.query(dead_letter_queries.read_details, name)
+        if record is None or (body := await self._read_body(record.edited or record.sent)) is None:
+            return None
+        return body, _sent_media(record), self._named_encoding(record.letter.route, record.letter.target)
+
+    async def _read_last_edit(self, item: dead_letter_queries.DeadLetter) -> message_queries.ActionRow | None:
+        object = f"message {item.uid}" if item.kind == "message" else f"delivery {item.id}"
+        action: message_queries.ActionRow | None = await self._access.query(message_queries.last_action, "edit", object)
+        return action
+
+    async def _read_versions(self, record: DeadLetterRecord, edit: message_queries.ActionRow | None) -> BodyVersions:
+        original, edited = await self._read_body(record.original), await self._read_body(record.edited)
+        tried_again = edited if edit is not None and edit.at <= _last_failure_time(record) else None
+        if record.letter.kind == "delivery":
+            failing = tried_again if tried_again is not None else await self._read_body(record.sent)
+        else:
+            planned = tried_again if tried_again is not None else original
+            failing = None if planned is None else await self._replay_to_failure(record, planned)
+        return BodyVersions(original, failing, edited)
+
+    async def _read_body(self, body: DeadLetterBody | None) -> bytes | None:
+        return None if body is None else await self._access.read_body(body.data, body.file)
+
+    def _describe_failure(self, record: DeadLetterRecord, redactor: Redactor, *, edited: bool) -> Mapping[str, Any]:
+        letter, journey = record.letter, record.journey
+        rules = [rule_name(error["message"], error.get("place", "")) for error in record.errors]
+        return {
+            **dead_letter_json(letter, redactor),
+            "kind": letter.kind,
+            "step": record.step or ("deliver" if letter.kind == "delivery" else ""),
+            "class": error_class_of(record),
+            "code": record.code,
+            "place": record.place,
+            "errors": [
+                {**redactor.redact_decisions(error), "rule": rule}
+                for error, rule in zip(record.errors, rules, strict=True)
+            ],
+            "table": journey.config_hash,
+            "headers": redactor.redact_fields(journey.headers),
+            "source": redactor.redact_source(journey.source),
+            "keys": redactor.redact_keys(letter.route, journey.message.keys),
+            "decision": redactor.redact_decisions(decode_decision(journey.trace)),
+            "values": redactor.redact_fields(record.values),
+            "history": [attempt_json(item, redactor) for item in record.attempts],
+            "next": dead_letter_next_step(record, edited=edited),
+        }
+
+
+def release_body(item: Mapping[str, Any]) -> Any:
+    """Of the details of an item, the body that a release sends: the edited one, else the one that was sent to the
+    target or received."""
+    return item["edited"] or (item["failing"] if item["kind"] == "delivery" else item["original"])
+
+
+def _last_failure_time(record: DeadLetterRecord) -> float:
+    """The time of the last failure."""
+    if record.attempts:
+        return record.attempts[-1].at
+    return record.letter.ended_at or record.letter.accepted_at
+
+
+def _sent_media(record: DeadLetterRecord) -> str:
+    return record.journey.media if record.sent is None else record.sent.media or record.journey.media
+
+
+async def _redact_versions(
+    content: BodyVersions, record: DeadLetterRecord, cut: int | None, redactor: Redactor
+) -> Mapping[str, Any]:
+    media, sent = record.journey.media, _sent_media(record)
+    return {
+        "original": await redactor.redact_body(content.original, media, cut),
+        "failing": await redactor.redact_body(content.failing, sent if record.letter.kind == "delivery" else "", cut),
+        "edited": await redactor.redact_body(content.edited, sent, cut),
+    }
+
+
+def _describe_edit(edit: message_queries.ActionRow | None) -> Mapping[str, Any]:
+    if edit is None:
+        return {"note": "", "edit": None}
+    why = f" ({edit.why})" if edit.why else ""
+    who = f" by {edit.actor}" if edit.actor else ""
+    return {
+        "note": f"edited {format_time(edit.at)}{who}{why}: the edited body is sent; the original is kept",
+        "edit": {"at": format_time(edit.at), "by": edit.actor, "why": edit.why},
+    }

@@ -1,0 +1,100 @@
+"""Finds the body of a message at the step that failed. The message is planned again, which changes nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from esb.admin.messages.next_steps import error_class_of
+from esb.errors import MessageError
+from esb.message.message import Headers, Message, hops_of
+from esb.routing.compiled_route import CompiledStep
+from esb.routing.planner import Planner
+from esb.routing.stateful.resume import replan
+from esb.routing.step_runner import PlanListener
+from esb.runtime.bus import Bus
+from esb.store import DeadLetterRecord
+from esb.store.outbox.engine_queries import message_with_answers
+from esb.store.records import NewBody, OpenMessage
+
+UNSAFE_CLASSES = ("fault", "timeout", "poison")
+"""Error classes of messages that may harm the process and are not planned again only to be shown."""
+
+
+class FailureListener(PlanListener):
+    """Keeps the message as the last successful step left it, or as the failing step got it."""
+
+    def __init__(self, message: Message) -> None:
+        self.message = message
+        self._failed = False
+
+    def on_step(self, step: CompiledStep, before: Message, after: Sequence[Message] | BaseException | None) -> None:
+        if isinstance(after, BaseException):
+            self.message, self._failed = before, True
+        elif after and not self._failed:
+            self.message = after[-1]
+
+
+async def replay_to_failure(bus: Bus, record: DeadLetterRecord, data: bytes) -> bytes | None:
+    """The body of the message where its planning failed. None when it may harm the process, or when its configuration
+    can no longer be built."""
+    journey = record.journey
+    if error_class_of(record) in UNSAFE_CLASSES:
+        return None
+    planner = await bus.planners.planner(journey.message.route, journey.config_hash)
+    if planner is None:
+        return None
+    json = bus.services.codec("json", {})
+    message, row = _initial_message(record, data), None
+    if journey.message.made in ("part", "gathered"):
+        row = await bus.store.query(message_with_answers, message.uid, bus.store.bodies.path)
+    try:
+        return await bus.watchdog.run_in_thread(
+            f"route {message.route}", len(data), _plan_to_failure, planner, message, row, json
+        )
+    except MessageError:
+        return None
+
+
+def _plan_to_failure(planner: Planner, message: Message, row: OpenMessage | None, json: Any) -> bytes:
+    """Plans until the failure. `row` is the stored start of a part or an aggregated message, behind the step that made
+    it."""
+    listener = FailureListener(message)
+    if row is None:
+        planner.plan(message, NewBody(data=message.raw), may_refuse=False, listener=listener)
+    else:
+        replan(planner, row, message.raw, json, listener)
+    return _encode_body(listener.message, json)
+
+
+def _encode_body(message: Message, json: Any) -> bytes:
+    """The body in the message's own format where that can encode it, else as JSON."""
+    if isinstance(message.body, bytes):
+        return message.body
+    if not message.changed:
+        return message.raw
+    for codec in (message.codec, json):
+        try:
+            if codec is not None:
+                data: bytes = codec.encode(message.body, message.memory if codec is message.codec else None)
+                return data
+        except MessageError:
+            continue
+    return message.raw
+
+
+def _initial_message(record: DeadLetterRecord, data: bytes) -> Message:
+    """The stored message as its route got it."""
+    journey = record.journey
+    return Message(
+        uid=journey.message.uid,
+        route=journey.message.route,
+        accepted_at=journey.message.accepted_at,
+        body=data,
+        raw=data,
+        headers=Headers(journey.headers),
+        source=journey.source,
+        media_type=journey.media,
+        hops=hops_of(journey.headers),
+        caller=journey.caller,
+    )

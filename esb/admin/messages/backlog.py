@@ -1,0 +1,163 @@
+"""The backlog: each waiting delivery and message with the reason, its times, and what a person can do."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from time import time
+from typing import Any
+
+from msgspec.structs import replace
+
+from esb.admin.access.redactor import Redactor, masking_redactor
+from esb.admin.messages.waiting_reasons import Halt, WaitReason, explain_delivery, explain_unplanned
+from esb.admin.request_parsing import parse_limit
+from esb.admin.serializers import delivery_json, format_time, message_json
+from esb.admin.store_access import StoreAccess
+from esb.config.model import Config
+from esb.delivery.flow_control import BY_OPENING_HOURS
+from esb.runtime.bus import Bus
+from esb.store.operator import message_queries, waiting_queries
+from esb.store.outbox import engine_queries
+from esb.store.outbox.aggregates import read_open_groups
+from esb.store.records import StoredPause, is_slip
+
+
+class Backlog:
+    """Deliveries that are due or in the broker, and messages that have no deliveries yet. `bus` is None when the bus is
+    stopped."""
+
+    def __init__(self, config: Config, access: StoreAccess, bus: Bus | None) -> None:
+        self._config = config
+        self._query = access.query
+        self._bus = bus
+
+    @property
+    def _now(self) -> float:
+        return time() if self._bus is None else self._bus.clock.now()
+
+    async def list_waiting(self, request: Mapping[str, Any]) -> Any:
+        """The backlog by target, then each item, the oldest first."""
+        target, route, limit = request.get("target"), request.get("route"), parse_limit(request, 100)
+        halts, redactor = await self.read_halts(), masking_redactor(self._config, request)
+        rows = await self._query(waiting_queries.open_deliveries, target=target, route=route, limit=limit)
+        unplanned = [] if target else await self._query(waiting_queries.unplanned_messages, route=route, limit=limit)
+        figures = [item for item in await self._query(message_queries.targets) if target in (None, item.target)]
+        groups = [await self._summarize_target(item, halts, redactor) for item in figures if item.waiting]
+        messages = [{**message_json(row, redactor), "waits": self.message_wait(row)} for row in unplanned]
+        first: Mapping[str, Any] = next((item for item in (*groups, *(row["waits"] for row in messages)) if item), {})
+        return {
+            "groups": groups,
+            "deliveries": [await self.describe_delivery(row, halts, redactor) for row in rows],
+            "messages": messages,
+            "rounds": await self.list_open_groups(request.get("route")) if not target else [],
+            "next": first.get("type", "esb status"),
+        }
+
+    async def list_open_groups(self, route: str | None = None) -> Sequence[Mapping[str, Any]]:
+        """The open groups of stateful steps: how many groups, how many messages in them, and since when."""
+        return [
+            {
+                "name": f"{item.route} {item.step}", "route": item.route, "step": item.step, "open": item.rounds,
+                "held": item.held, "oldest": format_time(item.since),
+            }
+            for item in await self._query(read_open_groups)
+            if route in (None, item.route)
+        ]  # fmt: skip
+
+    async def _summarize_target(
+        self, item: message_queries.TargetFigures, halts: Mapping[str, Halt], redactor: Redactor
+    ) -> dict[str, Any]:
+        """The backlog of one target, with the wait reason of its oldest delivery."""
+        oldest = await self._query(waiting_queries.open_deliveries, target=item.target, limit=1)
+        waits = (await self.describe_delivery(oldest[0], halts, redactor))["waits"] if oldest else {}
+        return {"target": item.target, "waiting": item.waiting, "next": self._next_attempt(item, halts), **waits}
+
+    def _next_attempt(self, item: message_queries.TargetFigures, halts: Mapping[str, Halt]) -> str | None:
+        """When the next delivery goes out; None while the target is halted without an end, or nothing has a due
+        time."""
+        halt = halts.get(item.target)
+        if halt is not None:
+            return None if halt.until is None else format_time(halt.until)
+        return None if item.next_due is None else format_time(max(item.next_due, self._now))
+
+    async def describe_delivery(
+        self, row: message_queries.DeliveryRow, halts: Mapping[str, Halt], redactor: Redactor
+    ) -> dict[str, Any]:
+        """A delivery with the reason why it waits."""
+        ahead, spec = None, self._config.targets.get(row.target)
+        if row.due is None and row.order_key is not None and row.state == "due":
+            ahead = await self._query(waiting_queries.first_in_line, row.target, row.order_key)
+            if not is_slip(row.order_key):
+                order_by = "" if spec is None else str(spec.order_by)
+                row = replace(row, order_key=redactor.redact_order_key(order_by, row.order_key))
+        waits = explain_delivery(
+            row,
+            halts.get(row.target) or self._removed_halt(row.target),
+            spec,
+            None if ahead is None or ahead[0] == row.id else ahead,
+            self._now,
+            in_progress=self._is_in_progress(row),
+        )
+        return {**delivery_json(row, redactor), "waits": None if waits is None else waits.to_json()}
+
+    def _removed_halt(self, target: str) -> Halt | None:
+        return None if target in self._config.targets else Halt("gone", "")
+
+    def _is_in_progress(self, row: message_queries.DeliveryRow) -> bool:
+        """Whether this node is delivering it at this moment: a delivery of its own, or one that came by the broker."""
+        inflight = None if self._bus is None else self._bus.store.inflight
+        return inflight is not None and (
+            inflight.is_inflight("delivery", row.row) or inflight.is_inflight("claim", row.id)
+        )
+
+    def message_wait(self, row: message_queries.MessageRow) -> Mapping[str, Any] | None:
+        """The wait reason of a message whose deliveries are not all planned yet; None for any other message."""
+        if not row.stage:
+            return None
+        halt = Halt("stopped", "") if self._bus is None else self._broker_halt()
+        waits: WaitReason = explain_unplanned(
+            row.stage, row.accepted_at, self._config.stopped_routes.get(row.route, ""), halt
+        )
+        return waits.to_json()
+
+    async def read_halts(self) -> Mapping[str, Halt]:
+        """The halt of each target that accepts nothing now."""
+        pauses = {item.name: item for item in await self._query(engine_queries.pauses) if item.scope == "target"}
+        names = [*self._config.absent_targets, *self._config.targets]
+        found = {name: await self._target_halt(name, pauses.get(name)) for name in names}
+        return {name: halt for name, halt in found.items() if halt is not None}
+
+    async def _target_halt(self, name: str, stored: StoredPause | None) -> Halt | None:
+        spec, bus = self._config.targets.get(name), self._bus
+        if spec is None:
+            return Halt("absent", self._config.absent_targets[name])
+        if spec.off is not None:
+            return Halt("off", spec.off)
+        lane = None if bus is None else bus.outbound.lanes[name]
+        pause = stored if lane is None else lane.flow.pause
+        if pause is not None:
+            action = await self._query(message_queries.last_action, "pause", f"target {name}")
+            by = pause.by if pause.by in ("bus", "table", "restore", BY_OPENING_HOURS) else "person"
+            kind = "probed" if by == "bus" and pause.until is not None else by
+            since = None if action is None or by == "table" else action.at
+            return Halt(kind, pause.reason, since, pause.until, stopped=bus is None)
+        if bus is None:
+            return Halt("stopped", "")
+        health = bus.services.healths.get(f"target.{name}")
+        if health is not None and health.state == "down":
+            return Halt("down", health.reason, health.since)
+        return self._queue_halt(name) or self._broker_halt()
+
+    def _queue_halt(self, target: str) -> Halt | None:
+        """The halt by a queue of this target that cannot be used at the broker."""
+        if self._bus is None or not self._bus.cluster.node.is_clustered:
+            return None
+        healths = self._bus.services.healths
+        queues = [queue for queue, name in self._bus.cluster.node.queues.items() if name == target]
+        states = [healths[f"queue.{queue}"] for queue in queues if f"queue.{queue}" in healths]
+        return next((Halt("queue", item.reason, item.since) for item in states if item.state != "up"), None)
+
+    def _broker_halt(self) -> Halt | None:
+        """The halt by the broker, when it cannot be reached or accepts nothing."""
+        health = None if self._bus is None else self._bus.services.healths.get("broker")
+        return None if health is None or health.state == "up" else Halt("broker", health.reason, health.since)

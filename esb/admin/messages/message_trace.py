@@ -1,0 +1,200 @@
+"""Endpoints about one message: its path over all nodes, and the explanation of its routing."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager
+from typing import Any
+
+from esb.admin.access.redactor import Redactor, WithholdingRedactor
+from esb.admin.control_bus import ControlBus
+from esb.admin.messages.step_view import explain_steps
+from esb.admin.request_parsing import Forbidden, NotFound, parse_time
+from esb.admin.serializers import format_time, to_plain
+from esb.cluster.nodes.key_routing import forwarded_ids
+from esb.config.model import Config
+from esb.config.sections.topics import local_subscriptions
+from esb.ingress.topic_subscriptions import event_source_id
+from esb.message.ids import uid_of_source_id
+from esb.plugin.registry import Registry
+from esb.routing.content_router import CaseDecision
+from esb.routing.dry_run.explain import Explanation, explain
+from esb.routing.dry_run.explain_lines import ExplainLine
+from esb.store.operator import message_queries
+from esb.store.operator.message_queries import Journey
+from esb.store.outbox import engine_queries, topic_events
+
+MAX_PARTS = 10
+"""Parts of one message that are listed; parts with problems come first."""
+MAX_KEYED = 10
+"""Messages with one business key, the newest first."""
+MAX_MESSAGES = 50
+"""Messages in one response."""
+
+ShowMessage = Callable[[str], Awaitable[Any]]
+
+
+async def trace_message(control: ControlBus, request: Mapping[str, Any]) -> Any:
+    """The path of a message as this node knows it: its origins, the message itself, and the messages made from it. The
+    message is named by its id, the id of a delivery or a business key. Raises NotFound."""
+    found: dict[str, Any] = {}
+
+    async def show(uid: str) -> Any:
+        return await control.show_message({"id": uid, "withhold": request.get("withhold")})
+
+    for uid in await _resolve_ids(control, request):
+        message = await show(uid)
+        origins = await _collect_origins(control, show, message)
+        descendants = await _collect_descendants(control, show, message, MAX_MESSAGES - len(found))
+        for item in (*origins, message, *descendants):
+            found.setdefault(item["id"], item)
+    journeys = list(found.values())
+    return {"journeys": [_add_node_names(control, item) for item in journeys], "next": _next_command(journeys)}
+
+
+async def _resolve_ids(control: ControlBus, request: Mapping[str, Any]) -> list[str]:
+    """The ids of the requested messages. A message can have continued on this node though another one accepted it."""
+    name = str(request["id"])
+    uids = dict.fromkeys([name, *forwarded_ids(name[:36], control.config.targets)])
+    uids_here = [
+        item.message.uid
+        for uid in uids
+        if (item := await control.access.query(message_queries.journey, uid)) is not None
+    ]
+    if uids_here:
+        return uids_here
+    keyed = await control.access.query(message_queries.messages, key=name, limit=MAX_KEYED)
+    keyed = control.findable_by(keyed, name, request)
+    if not keyed:
+        raise NotFound(f"there is no message with the id or the key {name!r:.60}, or it was not kept")
+    return [item.uid for item in keyed]
+
+
+async def _collect_origins(
+    control: ControlBus, show: ShowMessage, message: Mapping[str, Any]
+) -> list[Mapping[str, Any]]:
+    """The messages that it was made from, the first one first."""
+    origins: list[Mapping[str, Any]] = []
+    while parent := message["parent"] or await _source_event(control, message):
+        message = await show(parent)
+        origins.insert(0, message)
+    return origins
+
+
+async def _source_event(control: ControlBus, message: Mapping[str, Any]) -> str | None:
+    """The event that a subscriber's message was made from, where this node has it."""
+    uid = message["source"].get("event") if "topic" in message["source"] and message["made"] == "source" else None
+    return None if uid is None or await control.access.query(message_queries.journey, uid) is None else str(uid)
+
+
+async def _subscriber_messages(control: ControlBus, event: str) -> list[str]:
+    """The messages that were made from an event, including those of replays."""
+    uids = []
+    for route, source in local_subscriptions(control.config):
+        standing = await control.access.query(topic_events.read_subscription, source.name)
+        for round in range(0 if standing is None else standing.round + 1):
+            uid = uid_of_source_id(route.name, event_source_id(str(source.name), round, event))
+            uids += [] if await control.access.query(message_queries.journey, uid) is None else [uid]
+    return uids
+
+
+async def _collect_descendants(
+    control: ControlBus, show: ShowMessage, message: Mapping[str, Any], room: int
+) -> list[Mapping[str, Any]]:
+    """The messages that were made from it, directly or not, `room` at most."""
+    parts = await control.access.query(message_queries.parts, message["id"], MAX_PARTS) if message["parts"] else ()
+    descendants: list[Mapping[str, Any]] = []
+    subscribers = await _subscriber_messages(control, message["id"]) if message["made"] == "event" else ()
+    for uid in [*(item.uid for item in parts), *(item["id"] for item in message["handed"]), *subscribers]:
+        if len(descendants) < room:
+            child = await show(uid)
+            descendants += [child, *await _collect_descendants(control, show, child, room - len(descendants) - 1)]
+    return descendants
+
+
+def _next_command(journeys: Sequence[Mapping[str, Any]]) -> str:
+    """The next command for the first message that needs attention."""
+    waiting = [item for item in journeys if not item["next"].startswith(("esb messages", "esb status"))]
+    return str((waiting or journeys)[0]["next"])
+
+
+def _add_node_names(control: ControlBus, message: Mapping[str, Any]) -> dict[str, Any]:
+    """Adds the display names of the nodes to a message and its deliveries."""
+    return {
+        **message,
+        "node": control.node_name(""),
+        "deliveries": [_add_delivery_nodes(control, row) for row in message["deliveries"]],
+    }
+
+
+def _add_delivery_nodes(control: ControlBus, row: Mapping[str, Any]) -> dict[str, Any]:
+    history = [{**item, "node": control.node_name(item["node"])} for item in row["history"]]
+    by = control.node_name(row["node"]) if row["state"] == "delivered" else None
+    return {**row, "node": by, "history": history}
+
+
+ChosenConfig = tuple[Config, Registry | None, str]
+
+
+async def explain_message(control: ControlBus, request: Mapping[str, Any]) -> Any:
+    """Plans the message again, which changes nothing: by the configuration that accepted it, the one on `disk`, or the
+    one that ran `at` a time. Without a stored body, or the right to see it, it shows the stored decisions. Raises
+    NotFound, ConfigUnavailable."""
+    if request.get("withhold") and (request.get("disk") or request.get("at")):
+        raise Forbidden("explaining by another configuration needs the right to see payloads")
+    journey = await control.past_configs.read_journey(request)
+    async with _open_config(control, request, journey) as (config, registry, which):
+        redactor = await control.redactor(request, f"message {journey.message.uid}")
+        explanation = await _explain(control, journey, config, registry, redactor, steps=bool(request.get("steps")))
+    return {
+        "id": journey.message.uid, "route": journey.message.route, "accepted": format_time(journey.message.accepted_at),
+        "by": which, "edited": journey.edited is not None, **to_plain(explanation),
+    }  # fmt: skip
+
+
+@asynccontextmanager
+async def _open_config(
+    control: ControlBus, request: Mapping[str, Any], journey: Journey
+) -> AsyncIterator[ChosenConfig]:
+    """The chosen configuration, its plugins where they differ from the running ones, and its description."""
+    moment = parse_time(request.get("at"))
+    if request.get("disk"):
+        yield *await control.past_configs.read_disk(), "the configuration on disk"
+        return
+    name = journey.config_hash if moment is None else await control.past_configs.hash_at(moment)
+    async with control.past_configs.open_config(name) as config:
+        yield (
+            config,
+            None,
+            "the configuration that accepted it" if moment is None else f"the configuration of {format_time(moment)}",
+        )
+
+
+async def _explain(
+    control: ControlBus, journey: Journey, config: Config, registry: Registry | None, redactor: Redactor, *, steps: bool
+) -> Explanation | dict[str, Any]:
+    [row] = await control.access.query(
+        engine_queries.messages_with_answers, [journey.message.row], control.access.bodies.path
+    )
+    if (row.body is None and row.body_file is None) or isinstance(redactor, WithholdingRedactor):
+        return _explain_without_body(journey, await control.past_configs.recall_cases(journey))
+    async with control.past_configs.open_rerun(config, row.route, registry) as rerun:
+        if not steps:
+            return await explain(rerun, row, clear=redactor.unmasked, hide=redactor.hidden_fields)
+        body = await control.access.read_shown(journey.body, journey.body_file)
+        return await explain_steps(rerun, row, redactor.with_message(body, journey.media))
+
+
+def _explain_without_body(journey: Journey, cases: Sequence[CaseDecision]) -> Explanation:
+    """The explanation from the stored decisions."""
+    lines = [line for case in cases for line in _case_lines(case)]
+    lines += [ExplainLine("delivery", item.target, item.state, True) for item in journey.deliveries]
+    return Explanation(
+        tuple(lines), journey.message.state, journey.message.reason, None, table=journey.config_hash, bare=True
+    )  # fmt: skip
+
+
+def _case_lines(case: CaseDecision) -> list[ExplainLine]:
+    text = f"{case.missing} is missing" if case.missing else str(case.true).lower() if case.leaves else "otherwise"
+    leaves = [ExplainLine("leaf", leaf.text, str(leaf.true).lower(), leaf.true) for leaf in case.leaves]
+    return [ExplainLine("case", case.case, text, case.true), *leaves]

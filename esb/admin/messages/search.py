@@ -1,0 +1,167 @@
+"""The search for messages. It finds only what its response may show: a hidden value finds nothing."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from time import monotonic
+from typing import Any, Final, get_args
+
+from msgspec.structs import replace
+
+from esb.admin.access.redactor import Redactor
+from esb.admin.control_bus import ControlBus
+from esb.admin.request_parsing import BadRequest, check_name, parse_limit, parse_time
+from esb.admin.serializers import message_json
+from esb.message.ids import UID_PATTERN
+from esb.store.operator import message_search
+from esb.store.operator.message_queries import MessageRow
+from esb.store.operator.message_search import KeyMatch, MessageTexts, Position, Search
+from esb.store.outbox.file_names import fold_text, received_name
+from esb.store.records import MessageState
+
+SEARCH_STATES: Final = (*get_args(MessageState), "parked")
+PAGE_SIZE: Final = 50
+MAX_QUERY_CHARS: Final = 500
+TIME_LIMIT_S = 3.0
+_CONTEXT_CHARS: Final = 60
+_POSITION: Final = re.compile(r"(\d{1,12}(?:\.\d{1,20})?)-(\d{1,18})", re.ASCII)
+_INVISIBLE: Final = dict.fromkeys((0xFEFF, 0x200B, 0x200E, 0x200F))
+"""Characters that come along when a number is copied from a mail or a spreadsheet."""
+
+
+async def search_messages(control: ControlBus, request: Mapping[str, Any]) -> Any:
+    """The newest messages that meet all criteria. `q` is an id or a business key; where it is neither, or stands in
+    double quotes, it is a part of a file name, of a reason or of the answer to a failed attempt. `incomplete` says
+    that time ran out; `before` is the parameter for the next page."""
+    search, limit = await _parse_filters(control, request), parse_limit(request, PAGE_SIZE)
+    query = _parse_query(request)
+    redactor = await control.redactor(request, "search")
+    is_quoted = len(query) > 2 and query[0] == query[-1] == '"'
+    if query and not is_quoted:
+        named = replace(search, uid=_find_uid(query), keys=await _visible_keys(control, query, redactor))
+        if named.uid or named.keys:
+            response = await _collect(control, named, limit, redactor)
+            if response["found"] or response["incomplete"] or await _is_past_last_page(control, named):
+                return {**response, "by_key": True}
+    text = query[1:-1] if is_quoted else query
+    return {**await _collect(control, replace(search, text=text), limit, redactor), "by_key": False}
+
+
+def single_hit(response: Mapping[str, Any]) -> str | None:
+    """The id of the one message that a search has found by its id, a key or its whole file name; else None."""
+    is_certain = not any(response.get(name) for name in ("incomplete", "before", "absent", "alone"))
+    found = response["found"]
+    return str(found[0]["id"]) if is_certain and len(found) == 1 and found[0]["exact"] else None
+
+
+async def _parse_filters(control: ControlBus, request: Mapping[str, Any]) -> Search:
+    route, target, state = (str(request.get(name) or "") for name in ("route", "target", "state"))
+    await control.check_known("route", route)
+    await control.check_known("target", target)
+    if state:
+        check_name("state", state, SEARCH_STATES)
+    since, until = parse_time(request.get("since")), parse_time(request.get("until"))
+    if since is not None and until is not None and since >= until:
+        raise BadRequest("since must be before until; a date means the beginning of that day")
+    before = _parse_position(str(request.get("before") or ""))
+    return Search(route=route, target=target, state=state, since=since, until=until, before=before)
+
+
+def _parse_query(request: Mapping[str, Any]) -> str:
+    query = str(request.get("q") or "").translate(_INVISIBLE).strip()
+    if len(query) > MAX_QUERY_CHARS:
+        raise BadRequest(f"the text of a search has at most {MAX_QUERY_CHARS} characters")
+    return query
+
+
+def _parse_position(text: str) -> Position | None:
+    found = _POSITION.fullmatch(text)
+    if text and found is None:
+        raise BadRequest("before must be a value from a response")
+    return None if found is None else (float(found[1]), int(found[2]))
+
+
+def _find_uid(query: str) -> str:
+    """The id of a message, also within the id of a delivery, an address or the name of a written file."""
+    found = UID_PATTERN.search(query.lower())
+    return "" if found is None else found[0]
+
+
+async def _visible_keys(control: ControlBus, query: str, redactor: Redactor) -> tuple[KeyMatch, ...]:
+    """The business keys that `4711` or `order=4711` can mean, without those that are hidden."""
+    name, _, value = (text.strip() for text in query.partition("="))
+    keys = [(item, query) for item in await control.query(message_search.key_names, query)]
+    if value and name in await control.query(message_search.key_names, value):
+        keys.append((name, value))
+
+    def is_hidden(route: str, name: str, value: str) -> bool:
+        return redactor.redact_keys(route, {name: value})[name] != value
+
+    return tuple(
+        KeyMatch(*key, tuple(route for route in control.config.routes if is_hidden(route, *key)))
+        for key in keys
+        if not is_hidden("", *key)
+    )
+
+
+async def _is_past_last_page(control: ControlBus, search: Search) -> bool:
+    """Whether earlier pages had messages with this key: the next page must not turn into a search for text."""
+    if search.before is None:
+        return False
+    return bool((await control.query(message_search.find_messages, replace(search, before=None), 1, TIME_LIMIT_S)).rows)
+
+
+async def _collect(control: ControlBus, search: Search, limit: int, redactor: Redactor) -> dict[str, Any]:
+    """One page of messages. It reads one more, which tells whether there is a next page."""
+    deadline = monotonic() + TIME_LIMIT_S
+    hits: list[dict[str, Any]] = []
+    while True:
+        batch = await control.query(message_search.find_messages, search, limit + 1, deadline - monotonic())
+        texts = await control.query(message_search.read_texts, [row.row for row in batch.rows])
+        for row in batch.rows:
+            if row.row in texts and len(hits) <= limit:
+                hit = await _describe(control, search, row, texts[row.row], redactor)
+                hits += [] if hit is None else [{**hit, "targets": batch.targets.get(row.row, {})}]
+        if len(hits) > limit:
+            return {"found": hits[:limit], "incomplete": False, "before": hits[limit - 1]["position"], "limit": limit}
+        if batch.timed_out or len(batch.rows) <= limit or monotonic() >= deadline:
+            incomplete = batch.timed_out or len(batch.rows) > limit
+            return {"found": hits, "incomplete": incomplete, "before": None, "limit": limit}
+        search = replace(search, before=(batch.rows[-1].accepted_at, batch.rows[-1].row))
+
+
+async def _describe(
+    control: ControlBus, search: Search, row: MessageRow, texts: MessageTexts, redactor: Redactor
+) -> dict[str, Any] | None:
+    """A message with the place that has the searched text. None when no text that may be shown has it."""
+    name = received_name(texts.source)
+    if control.config.hidden_fields and (name or row.reason or texts.reasons or search.text):
+        redactor = redactor.with_message(await control.access.read_shown(texts.body, texts.body_file), texts.media)
+    hit = {**message_json(row, redactor), "file": redactor.redact_text(name)}
+    hit["reason"] = hit["reason"] or "; ".join(f"{to}: {redactor.redact_text(why)}" for to, why in texts.reasons)
+    hit |= {"position": f"{row.accepted_at!r}-{row.row}", "exact": bool(search.uid or search.keys), "match": None}
+    if not search.text:
+        return hit
+    wanted = fold_text(search.text)
+    for place, text in _shown_texts(hit, texts, redactor):
+        if (at := fold_text(text).find(wanted)) >= 0:
+            is_exact = place == "file" and wanted in (fold_text(text), fold_text(text).rpartition("/")[2])
+            return {**hit, "exact": is_exact, "match": {"in": place, "text": _excerpt(text, at, len(wanted))}}
+    return None
+
+
+def _shown_texts(hit: Mapping[str, Any], texts: MessageTexts, redactor: Redactor) -> Iterator[tuple[str, str]]:
+    yield "file", hit["file"]
+    yield "reason", hit["reason"]
+    for target, reason in texts.reasons:
+        yield "reason", f"{target}: {redactor.redact_text(reason)}"
+    for target, code, text, answer in texts.attempts:
+        yield "attempt", f"{target}: {code} {redactor.redact_text(text)}"
+        if redactor.knows_hidden_values:
+            yield "answer", f"{target}: {redactor.redact_answer(answer)}"
+
+
+def _excerpt(text: str, at: int, length: int) -> str:
+    start, end = max(at - _CONTEXT_CHARS, 0), at + length + _CONTEXT_CHARS
+    return f"{'...' if start else ''}{text[start:end]}{'...' if end < len(text) else ''}"

@@ -1,0 +1,52 @@
+"""What a delivery sent and what its target answered, as people see it."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from esb.admin.access.redactor import WITHHELD, Redactor
+from esb.admin.serializers import format_time, with_whole_size
+from esb.admin.store_access import StoreAccess
+from esb.delivery.sent_record import MAX_ANSWER_BYTES
+from esb.store.operator.message_queries import DeliveryRow
+from esb.store.outbox import engine_queries
+from esb.store.outbox.sent_records import StoredSent
+from esb.store.records import SentRecord
+
+
+async def describe_sent(
+    access: StoreAccess, row: DeliveryRow, sent: StoredSent | None, redactor: Redactor, cut: int | None
+) -> dict[str, Any]:
+    """The fields `sent` and `note` of a delivery. `redactor` knows the hidden values of the message as it came in.
+    Body and answer are cut after `cut` characters."""
+    if sent is None:
+        return {"sent": None}
+    record = sent.record
+    place = None if record.size is None else await access.query(engine_queries.locate_body, sent.body_id)
+    body = None if place is None else await access.read_shown(*place, cut)
+    redactor = redactor.with_body(body).with_placeholders(record.values)
+    view = {
+        "at": format_time(record.at),
+        "address": redactor.redact_text(record.address),
+        "headers": redactor.redact_fields(record.headers),
+        "size": record.size,
+        "body": with_whole_size(await _redact_body(body, record.media, redactor, cut), record.size or 0),
+        "batch": record.batch,
+        "status": record.status,
+        "answer": _redact_answer(record, redactor, cut),
+    }
+    return {"sent": view, **({"note": redactor.redact_note(row.note)} if row.state == "delivered" else {})}
+
+
+async def _redact_body(body: bytes | None, media: str, redactor: Redactor, cut: int | None) -> dict[str, Any] | None:
+    if body is not None and not redactor.knows_hidden_values:
+        return {"text": WITHHELD, "masked": True, "size": len(body)}
+    return await redactor.redact_body(body, media, cut)
+
+
+def _redact_answer(record: SentRecord, redactor: Redactor, cut: int | None) -> dict[str, Any] | None:
+    if not record.answer:
+        return None
+    text = redactor.redact_note(record.answer.decode("utf-8", "backslashreplace"))
+    is_cut = record.answer_size > MAX_ANSWER_BYTES or text[:cut] != text
+    return {"text": text[:cut], "size": record.answer_size, **({"cut": True} if is_cut else {})}

@@ -1,0 +1,69 @@
+"""The output of each step as people see it: masked, with the difference to the input of the step."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from typing import Any, Final
+
+from esb.admin.access.redactor import WITHHELD, Redactor
+from esb.admin.serializers import to_plain, with_whole_size
+from esb.message.diff import mark_lines
+from esb.routing.dry_run.explain import explain
+from esb.routing.dry_run.replan import Replanner
+from esb.routing.dry_run.step_outputs import OutputCollector, Snapshot, StepOutput
+from esb.store.records import OpenMessage
+
+MAX_BODY_CHARS: Final = 16_000
+"""Characters of one body that are shown."""
+
+
+async def explain_steps(replanner: Replanner, row: OpenMessage, redactor: Redactor) -> dict[str, Any]:
+    """The explanation of a message with `steps` and `outputs`, the bodies for its targets. `redactor` knows the hidden
+    values of the message as it came in. Nothing is stored or sent. Raises what `explain` raises."""
+    collector = OutputCollector()
+    explanation = await explain(replanner, row, clear=redactor.unmasked, hide=redactor.hidden_fields, outputs=collector)
+    if redactor.hidden_fields:
+        redactor = await asyncio.to_thread(_with_values_of_steps, redactor, collector)
+    outputs = [{"target": target, "body": await _show(body, redactor)} for target, body in collector.deliveries]
+    steps = [await _describe_step(step, redactor) for step in collector.steps]
+    return {**to_plain(explanation), "steps": steps, "outputs": outputs, "left_out": collector.left_out}
+
+
+def _with_values_of_steps(redactor: Redactor, collector: OutputCollector) -> Redactor:
+    """A step can bring a hidden value from a lookup or a reply, which a later step renames."""
+    for data in {step.after.data for step in collector.steps if step.after is not None}:
+        redactor = redactor.with_body(data)
+    return redactor
+
+
+async def _show(snapshot: Snapshot, redactor: Redactor) -> dict[str, Any]:
+    if not redactor.knows_hidden_values:
+        return {"text": WITHHELD, "masked": True, "size": snapshot.size}
+    return (
+        with_whole_size(await redactor.redact_body(snapshot.data, snapshot.media, MAX_BODY_CHARS), snapshot.size) or {}
+    )
+
+
+async def _describe_step(step: StepOutput, redactor: Redactor) -> dict[str, Any]:
+    """`change` is failed, skipped, none, read (bytes became fields), written (the reverse) or changed."""
+    view = {"name": step.name, "count": step.count, "body": None, "lines": [], "headers": []}
+    if step.after is None:
+        return {**view, "change": "failed" if step.failed else "skipped"}
+    before, after = step.before, step.after
+    if before.headers != after.headers and redactor.knows_hidden_values:
+        lines = mark_lines(*(_header_text(redactor.redact_fields(side.headers)) for side in (before, after)))
+        view["headers"] = [line for line in lines if line[0] != " "]
+    if (before.data, before.size) == (after.data, after.size) and before.is_tree == after.is_tree:
+        return {**view, "change": "none"}
+    body = await _show(after, redactor)
+    if before.is_tree != after.is_tree:
+        return {**view, "change": "read" if after.is_tree else "written", "body": body}
+    old = await _show(before, redactor)
+    if "text" in old and "text" in body and old["text"] != body["text"]:
+        view["lines"] = await asyncio.to_thread(mark_lines, old["text"], body["text"])
+    return {**view, "change": "changed", "body": body}
+
+
+def _header_text(headers: Mapping[str, str]) -> str:
+    return "\n".join(f"{name}: {value}" for name, value in headers.items())

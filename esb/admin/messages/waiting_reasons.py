@@ -1,0 +1,292 @@
+"""Explains why a delivery or a message waits: since when, until when, and what a person can do. Pure functions."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from msgspec import Struct
+
+from esb.admin.messages.next_steps import delivery_next_step
+from esb.admin.serializers import format_time, to_text
+from esb.cluster.rabbitmq.wire_format import MAX_FRAME_BYTES
+from esb.config.model import TargetSpec
+from esb.config.tools.error_pages import read_error_page
+from esb.delivery.flow_control import is_rejection_pause
+from esb.plugin.remote_steps import requested_route
+from esb.redaction import mask
+from esb.store.cluster.cluster_keys import KEY_PENDING
+from esb.store.operator.message_queries import AttemptRow, DeliveryRow
+from esb.store.records import is_slip
+
+
+class WaitReason(Struct, frozen=True):
+    """`why` in words; `since` and `until` in seconds since the epoch, None when they are unknown or not set; `do` is
+    what a person can do, `command` the command that begins it."""
+
+    why: str
+    since: float | None
+    until: float | None
+    do: str
+    command: str = "esb status"
+
+    def to_json(self) -> dict[str, Any]:
+        """The reason as a part of a response."""
+        return {
+            "why": self.why,
+            "since": None if self.since is None else format_time(self.since),
+            "until": None if self.until is None else format_time(self.until),
+            "do": self.do,
+            "type": self.command,
+        }
+
+
+class Halt(Struct, frozen=True):
+    """Why a target accepts nothing now. `kind` is the cause, a key of `_HALTS`. With `stopped` the bus is not running
+    and must be started first."""
+
+    kind: str
+    reason: str
+    since: float | None = None
+    until: float | None = None
+    stopped: bool = False
+
+
+_RESUME = "esb resume target {name}"
+_HALTS: Mapping[str, tuple[str, str, str]] = {
+    "absent": (
+        "the target cannot run: {reason}",
+        "fix the cause, then restart esb; esb plugin list shows details",
+        "esb plugin list",
+    ),
+    "off": (
+        "the target is off in the configuration: {reason}",
+        "remove off from [target.{name}], then esb plan",
+        "esb plan",
+    ),
+    "gone": (
+        "the target was removed from the configuration",
+        "add the target again, or restart esb, which parks the delivery",
+        "esb check",
+    ),
+    "table": ("paused in the configuration: {reason}", _RESUME, _RESUME),
+    "probed": (
+        "paused by the bus: {reason}",
+        f"fix the target; esb probes it and resumes it by itself, or use {_RESUME}",
+        "esb probe {name}",
+    ),
+    "bus": (
+        "paused by the bus: {reason}",
+        f"fix the target, then {_RESUME}; esb does not resume it by itself",
+        _RESUME,
+    ),
+    "rejected": (
+        "paused by the bus: {reason}",
+        f"fix the target, then {_RESUME}; or fix the configuration and run esb waiting replay {{name}} --through now "
+        "first; without a fix the waiting deliveries are rejected too",
+        "esb dead list --target {name}",
+    ),
+    "restore": ("paused: {reason}", f"esb resume bus; {_RESUME} resumes only this target", "esb resume bus"),
+    "person": ("paused: {reason}", _RESUME, _RESUME),
+    "window": (
+        "{reason}",
+        "nothing to do until the window opens; to send sooner, change window of [target.{name}], then esb plan",
+        "esb waiting --target {name}",
+    ),
+    "down": (
+        "the target is down: {reason}",
+        "nothing to do: esb connects again; esb probe {name} tests the target",
+        "esb probe {name}",
+    ),
+    "queue": (
+        "the target's queue cannot be used: {reason}",
+        "fix the queue at the broker; the delivery is then sent",
+        "esb status",
+    ),
+    "broker": (
+        "the broker is not available: {reason}",
+        "fix the broker; then the delivery is sent; esb doctor tests it",
+        "esb doctor",
+    ),
+    "stopped": ("the bus is not running", "esb run", "esb run"),
+}
+"""For each kind: the reason, what to do, and the command to begin with."""
+_BROKER_HALTS = ("queue", "broker")
+"""Halts that affect only deliveries which go through the broker."""
+_RETRY_ADVICE: Mapping[str, str] = {
+    "auth": "correct the login of {name}, then esb waiting now {name}",
+    "throttled": "the target asked to wait; esb waiting now {name} retries at once",
+    "unknown": "esb retries with the same id; esb waiting now {name} retries at once",
+    "fault": "fix the plugin of {name}; the log has its traceback",
+}
+_DEFAULT_ADVICE = "esb waiting now {name} retries at once; esb probe {name} tests the target"
+_CLOCK_SET_BACK = "the clock was set back in the meantime"
+_WAIT_FOR_TURN = "nothing to do: it is sent as soon as the target is free"
+
+
+def explain_halt(name: str, halt: Halt, accepted: float) -> WaitReason:
+    """The wait reason of something that was accepted at this time, while its target is halted."""
+    kind = "rejected" if halt.kind == "bus" and is_rejection_pause(halt.reason) else halt.kind
+    why, do, command = (text.format(name=name, reason=halt.reason) for text in _HALTS[kind])
+    since = accepted if halt.since is None else halt.since
+    if halt.stopped:
+        do, command = f"esb run; then {do}", "esb run"
+    return WaitReason(why, since, halt.until, do, command)
+
+
+def halt_json(name: str, halt: Halt | None) -> Mapping[str, str | None] | None:
+    """A target's halt and what to do about it, as a part of a response; None when it is not halted."""
+    if halt is None:
+        return None
+    waits = explain_halt(name, halt, 0.0)
+    since, until = (None if at is None else format_time(at) for at in (halt.since, halt.until))
+    return {"kind": halt.kind, "why": waits.why, "do": waits.do, "type": waits.command, "since": since, "until": until}
+
+
+def explain_delivery(
+    row: DeliveryRow,
+    halt: Halt | None,
+    spec: TargetSpec | None,
+    ahead: tuple[str, str] | None,
+    now: float,
+    *,
+    in_progress: bool = False,
+) -> WaitReason | None:
+    """Why a delivery waits; None when it has ended. `halt` is the halt of its target. `ahead` is the id and the state
+    of the first delivery with the same order key, where that is another one."""
+    if row.state in ("dead", "parked"):
+        return _explain_dead_letter(row)
+    if row.state not in ("due", "forwarded"):
+        return None
+    route = requested_route(row.target)
+    if route is not None and (halt is None or halt.kind != "stopped"):
+        why = f"request sent to route {route}, waiting for the reply"
+        do = f"esb trace {row.uid}"
+        return WaitReason(why, row.accepted_at, None, f"{do} shows where the request is", do)
+    if in_progress:
+        return _explain_in_progress(row, spec)
+    kind = "" if halt is None else halt.kind
+    if halt is not None and kind not in ("stopped", *_BROKER_HALTS):
+        return explain_halt(row.target, halt, row.accepted_at)
+    if row.state == "forwarded":
+        return _explain_broker(row, halt)
+    if halt is not None and kind == "stopped" and not row.attempt_rows:
+        return explain_halt(row.target, halt, row.accepted_at)
+    if row.due is None and ahead is not None:
+        return _explain_order(row, *ahead)
+    later = row.due is not None and row.due > now
+    if halt is not None and kind in _BROKER_HALTS and not later and row.size <= MAX_FRAME_BYTES:
+        return explain_halt(row.target, halt, row.accepted_at)
+    if row.attempt_rows:
+        return _explain_retry(row, now, stopped=kind == "stopped")
+    if later:
+        return _explain_not_due(row, now)
+    return WaitReason(_describe_backlog(spec), row.accepted_at, None, _WAIT_FOR_TURN)
+
+
+def explain_unplanned(stage: str, accepted: float, stopped: str, halt: Halt | None) -> WaitReason:
+    """Why a message waits that does not have its deliveries yet. `stopped` is the reason why its route is stopped;
+    `halt` applies to all messages: the bus is not running, or the broker is away."""
+    if halt is not None and halt.kind == "stopped":
+        return explain_halt("", halt, accepted)
+    if stage == KEY_PENDING:
+        why = "waiting for the other nodes: one of them may have the same idempotency key"
+        if halt is not None:
+            return WaitReason(
+                f"{why}, and {_HALTS['broker'][0].format(reason=halt.reason)}", accepted, None, *_HALTS["broker"][1:]
+            )
+        do = "nothing to do: esb asks again every few seconds; esb nodes lists the nodes"
+        return WaitReason(why, accepted, None, do, "esb nodes")
+    if stopped:
+        do = "fix the cause, then restart esb; esb plugin list shows details"
+        return WaitReason(f"the route is stopped: {stopped}", accepted, None, do, "esb plugin list")
+    if stage.startswith("parts:"):
+        do = "nothing to do: the parts are gathered when the last one is planned"
+        return WaitReason("waiting for all parts of the message", accepted, None, do)
+    if stage.startswith("remote:"):
+        do = "see its requests, which are listed as deliveries"
+        return WaitReason("requests sent to other systems, waiting for the replies", accepted, None, do, "esb waiting")
+    return WaitReason(
+        "the message is not planned yet",
+        accepted,
+        None,
+        "nothing to do: planning continues as soon as there is capacity",
+    )
+
+
+def _explain_dead_letter(row: DeliveryRow) -> WaitReason:
+    tries = row.attempt_rows
+    since = row.ended_at or (tries[-1].at if tries else row.accepted_at)
+    do = delivery_next_step(row.id, row.state, row.target, tries[-1].kind if tries else "")
+    return WaitReason(f"{row.state}: {mask(row.reason)}", since, None, do)
+
+
+def _explain_order(row: DeliveryRow, ahead: str, state: str) -> WaitReason:
+    line = "on the same routing slip" if is_slip(row.order_key) else f"with the same order key {row.order_key}"
+    why = f"waiting for {ahead} ({state}), {line}"
+    do = f"esb {state} show {ahead}" if state in ("dead", "parked") else f"esb messages show {ahead}"
+    return WaitReason(why, row.accepted_at, None, do, do)
+
+
+def _explain_in_progress(row: DeliveryRow, spec: TargetSpec | None) -> WaitReason:
+    before = f"; the attempt before: {_describe_failure(row)}" if row.attempt_rows else ""
+    end = "" if spec is None else f": it times out after {spec.timeout}"
+    return WaitReason(f"sent, waiting for the response{before}", row.accepted_at, None, f"nothing to do{end}")
+
+
+def _explain_broker(row: DeliveryRow, halt: Halt | None) -> WaitReason:
+    """The wait reason of a delivery in the broker. Which node will deliver it is unknown until its outcome is back."""
+    why = "in the broker, or at the node that delivers it"
+    if halt is None:
+        do = "nothing to do while a delivering node runs (esb nodes)"
+        lost = f"; if the queue was emptied: esb reclaim {row.target}"
+        return WaitReason(why, row.accepted_at, None, do + lost, "esb nodes")
+    halted, do, command = (text.format(name=row.target, reason=halt.reason) for text in _HALTS[halt.kind])
+    return WaitReason(f"{why}; {halted}", row.accepted_at, None, do, command)
+
+
+def _explain_not_due(row: DeliveryRow, now: float) -> WaitReason:
+    """The wait reason of a delivery before its first attempt and its due time: it was released in a sequence, or the
+    clock was ahead when it was accepted."""
+    why = "not due yet"
+    if row.accepted_at > now:
+        why = f"{why}: {_CLOCK_SET_BACK}"
+    do = f"esb waiting now {row.target}"
+    return WaitReason(why, row.accepted_at, row.due, do, do)
+
+
+def _explain_retry(row: DeliveryRow, now: float, *, stopped: bool) -> WaitReason:
+    """The wait reason after a failed attempt."""
+    first, last, why = row.attempt_rows[0], row.attempt_rows[-1], _describe_failure(row)
+    if stopped:
+        return WaitReason(f"{why}; the bus is not running", first.at, None, "esb run", "esb run")
+    if row.due is None or row.due <= now:
+        do = f"nothing to do: the next attempt starts soon; esb probe {row.target} tests the target"
+        return WaitReason(why, first.at, None, do, f"esb probe {row.target}")
+    if last.at > now:
+        why = f"{why}; {_CLOCK_SET_BACK}"
+    do = _RETRY_ADVICE.get(last.kind, _DEFAULT_ADVICE).format(name=row.target)
+    return WaitReason(why, first.at, row.due, do, f"esb waiting now {row.target}")
+
+
+def _describe_failure(row: DeliveryRow) -> str:
+    """The error of the last attempt, and the number of attempts."""
+    last = row.attempt_rows[-1]
+    tries = f"{row.attempts} attempts" if row.attempts != 1 else "1 attempt"
+    return f"{last_error_text(last)} ({last.code}, {tries})"
+
+
+def last_error_text(attempt: AttemptRow) -> str:
+    """The error text of a failed attempt: the target's own, or the title of the error code."""
+    return mask(to_text(attempt.params.get("text", ""))) or code_title(attempt.code)
+
+
+def _describe_backlog(spec: TargetSpec | None) -> str:
+    limit = "" if spec is None or spec.limit is None else f", limit {spec.limit.per_second:g} per second"
+    return f"not sent yet: other deliveries are before it{limit}"
+
+
+def code_title(code: str) -> str:
+    """The title of an error code's page."""
+    page = read_error_page(code)
+    return code if page is None else page.partition("\n")[0].removeprefix(f"# {code} ")

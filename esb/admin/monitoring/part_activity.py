@@ -1,0 +1,79 @@
+"""The endpoint for the recent activity of one route or target. Its numbers add up over workers and nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.messages.waiting_reasons import last_error_text
+from esb.admin.serializers import format_time
+from esb.config.policies.circuit_breaker import OPEN_REASON
+from esb.delivery.lane import Lane
+from esb.store.operator import message_queries, part_activity
+from esb.store.outbox import engine_queries
+from esb.store.outbox.accounting import ORIGIN_ENTRIES, PLANNED_ENTRIES, hour_of
+
+HOURS: Final = 24
+MAX_ATTEMPTS: Final = 10
+_BOOKS: Final = {
+    "route": ("messages", tuple(ORIGIN_ENTRIES.values()), ("quarantined", "unmatched", "dead", "expired")),
+    "target": ("deliveries", PLANNED_ENTRIES[:1], ("dead", "expired")),
+}
+"""For each scope: its book, the entries of what came in, and those of what failed."""
+
+
+async def show_activity(control: ControlBus, request: Mapping[str, Any]) -> Any:
+    """`hours` count by the hour in which the message came in, the oldest first."""
+    scope, name = str(request["scope"]), str(request["name"])
+    await control.check_known(scope, name)
+    book, came, failed = _BOOKS[scope]
+    first = hour_of(control.current_time) - HOURS + 1
+    entries = await control.query(part_activity.read_hours, book, name, first)
+
+    def total(hour: int, names: tuple[str, ...]) -> int:
+        return sum(entries.get(hour, {}).get(entry, 0) for entry in names)
+
+    return {
+        "hours": [
+            {"name": format_time(hour * 3600), "came": total(hour, came), "failed": total(hour, failed)}
+            for hour in range(first, first + HOURS)
+        ],
+        "pause": await _read_pause(control, scope, name),
+        **(await _target_activity(control, name) if scope == "target" else {}),
+    }
+
+
+async def _read_pause(control: ControlBus, scope: str, name: str) -> dict[str, Any] | None:
+    """The stored pause, unless its time is over."""
+    pauses = await control.query(engine_queries.pauses)
+    pause = next((item for item in pauses if (item.scope, item.name) == (scope, name)), None)
+    if pause is None or (pause.until is not None and pause.until <= control.current_time):
+        return None
+    action = await control.query(message_queries.last_action, "pause", f"{scope} {name}")
+    since = None if action is None else format_time(action.at)
+    return {"by": pause.by, "since": since, "until": None if pause.until is None else format_time(pause.until)}
+
+
+async def _target_activity(control: ControlBus, name: str) -> dict[str, Any]:
+    """`open_circuits` is the number of processes whose circuit for the target is open."""
+    bus, redactor = control.bus, await control.redactor({}, "")
+    lane = None if bus is None else bus.outbound.lanes.get(name)
+    attempts = await control.query(part_activity.read_failed_attempts, name, MAX_ATTEMPTS)
+    return {
+        "open_circuits": int(lane is not None and _is_circuit_open(lane)),
+        "shrinkage_per_s": 0.0 if bus is None else bus.backlog_trend.shrinkage_per_s(name),
+        "failed_attempts": [
+            {
+                "id": uid, "n": item.n, "at": format_time(item.at), "class": item.kind, "code": item.code,
+                "text": redactor.redact_text(last_error_text(item)), "ms": round(item.ms, 1),
+            }
+            for uid, item in attempts
+        ],
+    }  # fmt: skip
+
+
+def _is_circuit_open(lane: Lane) -> bool:
+    """The default circuit breaker, or that of `open_after`."""
+    pause = lane.flow.pause
+    return lane.outcomes.outage.is_open or (pause is not None and pause.reason.startswith(OPEN_REASON))

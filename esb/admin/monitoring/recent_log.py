@@ -1,0 +1,81 @@
+"""Keeps the newest lines of the log in memory, and gives them out masked."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import deque
+from collections.abc import Mapping
+from contextlib import suppress
+from itertools import count
+from typing import Any, Final, NamedTuple
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.monitoring.system_view import process_name
+from esb.admin.request_parsing import parse_limit
+from esb.admin.serializers import format_time
+from esb.config.pseudonyms import build_mask
+from esb.redaction import one_line
+from esb.runtime.canary_trial import is_live_record
+
+LEVELS: Final = {"info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
+MAX_LINES: Final = 300
+"""Lines of each level that are kept, so that many harmless lines do not displace an error."""
+MAX_KEPT_CHARS, MAX_SHOWN_CHARS = 4000, 1000
+"""A line is masked before it is cut to its shown length: the beginning of a secret would not be recognised."""
+
+
+class LogLine(NamedTuple):
+    """`number` counts the lines of a process."""
+
+    number: int
+    at: float
+    level: int
+    logger: str
+    text: str
+
+
+class RecentLog(logging.Handler):
+    """A handler for the root logger."""
+
+    def __init__(self) -> None:
+        super().__init__(logging.INFO)
+        self.addFilter(is_live_record)
+        self._numbers = count()
+        self._lines: dict[int, deque[LogLine]] = {}
+
+    def emit(self, record: logging.LogRecord) -> None:
+        with suppress(Exception):  # a line that cannot be formatted is counted by the handler that writes the log
+            error = f": {record.exc_info[1]!r}" if record.exc_info and record.exc_info[1] else ""
+            text = f"{record.getMessage()}{error}"[:MAX_KEPT_CHARS]
+            if record.levelno not in self._lines:
+                self._lines[record.levelno] = deque(maxlen=MAX_LINES)
+            self._lines[record.levelno].append(
+                LogLine(next(self._numbers), record.created, record.levelno, record.name, text)
+            )
+
+    def read(self, level: int) -> list[LogLine]:
+        """The lines of this level and above, the newest first."""
+        self.acquire()
+        try:
+            return sorted((line for key, lines in self._lines.items() if key >= level for line in lines), reverse=True)
+        finally:
+            self.release()
+
+
+async def list_log_lines(control: ControlBus, request: Mapping[str, Any]) -> Any:
+    """The newest lines of this process."""
+    bus, level, source = control.require_bus(), LEVELS[request.get("level", "info")], process_name(control)
+    handlers = [item for item in logging.getLogger().handlers if isinstance(item, RecentLog)]
+    lines = [line for item in handlers[-1:] for line in item.read(level)][: parse_limit(request, 100)]
+    mask = build_mask(bus.config, secrets=bus.services.secrets)
+    texts = await asyncio.to_thread(lambda: [one_line(mask.text(line.text), MAX_SHOWN_CHARS) for line in lines])
+    return {
+        "log": [
+            {
+                "id": f"{source} {line.number:012}", "at": format_time(line.at), "from": source, "logger": line.logger,
+                "level": logging.getLevelName(line.level).lower(), "text": text,
+            }
+            for line, text in zip(lines, texts, strict=True)
+        ]
+    }  # fmt: skip

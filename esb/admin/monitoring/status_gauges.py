@@ -1,0 +1,85 @@
+"""The gauges that repeat the figures of `esb status`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+from time import time
+from typing import Final
+
+from esb.admin.monitoring.exposition import Gauge
+from esb.admin.monitoring.incidents import Status, find_incidents
+from esb.redaction import printable
+
+_PROBLEM_HELP: Final = "1 for each component with a problem, as in esb status"
+SILENT_WORKER = f'# HELP esb_problem {_PROBLEM_HELP}\n# TYPE esb_problem gauge\nesb_problem{{component="worker"}} 1.0\n'
+"""Stands for the metrics of a worker that does not respond."""
+_HELD: Final = {
+    "quarantine": ("esb_quarantined_messages", "Messages in quarantine"),
+    "parked": ("esb_parked_messages", "Messages that no case has matched"),
+    "dead": ("esb_dead_messages", "Messages that failed before any delivery"),
+}
+
+
+def status_gauges(status: Status) -> Iterator[Gauge]:
+    """The gauges of one status."""
+    yield from _of_targets(status["targets"])
+    yield from _of_routes(status["routes"], status.get("held", ()))
+    yield from _of_bus(status)
+    yield from _of_trials(status)
+
+
+def _by_name(name: str, about: str, label: str, items: Sequence[Status], key: str) -> Gauge:
+    return Gauge(name, about, [label], [((item["name"],), item[key]) for item in items if item[key] is not None])
+
+
+def _of_targets(targets: Sequence[Status]) -> Iterator[Gauge]:
+    yield _by_name("esb_outbox_depth", "Waiting deliveries, with the reasons", "target", targets, "waiting")
+    ages = [((item["name"],), _age_s(item["oldest"])) for item in targets]
+    yield Gauge("esb_outbox_oldest_seconds", "Age of the oldest waiting delivery", ["target"], ages)
+    yield _by_name("esb_dead_letters", "Dead deliveries", "target", targets, "dead")
+    yield _by_name("esb_parked", "Parked deliveries", "target", targets, "parked")
+
+
+def _age_s(at: str | None) -> float:
+    return 0.0 if at is None else max(time() - datetime.fromisoformat(at).timestamp(), 0.0)
+
+
+def _of_routes(routes: Sequence[Status], held: Sequence[Status]) -> Iterator[Gauge]:
+    """Each route has its gauges from the start, so that an alert sees the first message as an increase."""
+    counts = {**{route["name"]: {} for route in routes}, **{item["name"]: item for item in held}}
+    for kind, (name, about) in _HELD.items():
+        yield Gauge(name, about, ["route"], [((route,), item.get(kind, 0)) for route, item in counts.items()])
+    yield _by_name("esb_open_messages", "Messages with open deliveries", "route", routes, "open")
+    repaired = [
+        ((item["name"], printable(field)), n) for item in routes for field, n in item.get("repaired", {}).items()
+    ]
+    yield Gauge("esb_repaired", "Messages with a repaired field", ["route", "field"], repaired)
+
+
+def _of_bus(status: Status) -> Iterator[Gauge]:
+    for name, about, key in (
+        ("esb_log_lines_lost", "Log lines that could not be written", "log_lines_lost"),
+        ("esb_disk_free_bytes", "Bytes left on the disk of the store", "disk_free"),
+        ("esb_queues_gone", "Queues that were deleted at the broker since the start", "queues_gone"),
+    ):
+        yield Gauge(name, about, [], [((), status[key])])
+    problems = [((printable(item.component),), 1) for item in find_incidents(status) if item.severity != "paused"]
+    yield Gauge("esb_problem", _PROBLEM_HELP, ["component"], problems)
+    subscriptions, connections = status.get("subscriptions", ()), status.get("connections", ())
+    yield _by_name("esb_subscription_lag", "Unread events of a subscription", "subscription", subscriptions, "lag")
+    yield _by_name("esb_open_connections", "Open connections of a source or target", "component", connections, "open")
+    about = "1 for another node that does not respond, 0 for others"
+    yield _by_name("esb_node_silent", about, "node", status["nodes"], "silent")
+    yield _by_name("esb_probe", "1 for a probe whose last run passed, else 0", "probe", status["probes"], "ok")
+
+
+def _of_trials(status: Status) -> Iterator[Gauge]:
+    trials = [status["canary"]] if status.get("canary") else []
+    states = [((trial["state"],), 1) for trial in trials]
+    yield Gauge("esb_canary", "1 for the state of the tested configuration", ["state"], states)
+    tried = [((outcome,), trial[outcome]) for trial in trials for outcome in ("same", "fails", "differ", "missed")]
+    yield Gauge("esb_canary_messages", "Messages that the tested configuration planned too", ["outcome"], tried)
+    outcomes = ("alike", "differ", "missed")
+    compared = [((item["name"], outcome), item[outcome]) for item in status["compared"] for outcome in outcomes]
+    yield Gauge("esb_compared", "Compared responses of a new and an old target", ["target", "outcome"], compared)

@@ -1,0 +1,1 @@
+"""Operates sources, targets, topics, nodes and backups."""

@@ -1,0 +1,83 @@
+"""Endpoints for the positions of sources: where each stands, and the reset of one."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+from uuid import uuid4
+
+import msgspec
+
+from esb.admin.access.redactor import NO_RIGHT
+from esb.admin.control_bus import ControlBus
+from esb.admin.request_parsing import BadRequest, check_name, parse_action
+from esb.cluster.workers.worker_group import WorkerGroup
+from esb.config.locations import bus_data_folder
+from esb.config.model import Config, SourceSpec
+from esb.ingress.source_runner import sources_of
+from esb.redaction import mask
+from esb.store.operator import dead_letters, source_resets
+from esb.store.outbox import engine_queries
+from esb.store.outbox.transaction import Transaction
+from esb.store.sqlite.locations import read_worker_count
+
+
+async def list_sources(control: ControlBus, request: Mapping[str, Any]) -> Any:
+    """The sources that have a position. Of several nodes, the one that runs a source gives it in `running_at`.
+    A position is a payload, because it is made of the values of messages."""
+    running = () if control.bus is None else [state.name for state in control.bus.inbound.sources if state.is_local]
+    sources = []
+    for name, spec in _with_position(control.config).items():
+        reset = await control.query(source_resets.read_reset, f"route.{name}")
+        try:
+            position = await _describe(control, name, spec, reset)
+        except BadRequest as error:
+            position = f"its reset does not fit any more: {error}"
+        position = NO_RIGHT if request.get("withhold") else position
+        running_at = position if f"route.{name}" in running else ""
+        sources.append({"name": name, "kind": spec.component.name, "position": position, "running_at": running_at})
+    return {"sources": sources}
+
+
+async def reset_source(control: ControlBus, request: Mapping[str, Any]) -> Any:
+    """Lets a source begin at its configured start, or at the given values."""
+    known = _with_position(control.config)
+    name = check_name("source", str(request["name"]).removeprefix("route."), known)
+    at, values = int(control.current_time * 1000), request.get("values") or {}
+    reset = msgspec.json.encode({"id": request.get("id") or uuid4().hex, "at": at, "values": values})
+    position = await _describe(control, name, known[name], reset)
+    action = parse_action(request, "reset")
+
+    def save(transaction: Transaction) -> None:
+        dead_letters.log_action(transaction, action, f"source {name} to {position}")
+        source_resets.save_reset(transaction, f"route.{name}", reset)
+
+    await control.access.commit(save)
+    for state in () if control.bus is None else control.bus.inbound.sources:
+        if state.name == f"route.{name}":
+            state.changed.set()
+    return {"reset": name, "position": position, "next": "esb sources"}
+
+
+def _with_position(config: Config) -> dict[str, SourceSpec]:
+    return {name.removeprefix("route."): spec for name, _, spec in sources_of(config) if spec.component.position}
+
+
+def _shared_checkpoint(control: ControlBus, source: str) -> bytes | None:
+    """The checkpoint that the workers of a machine share. It is newer than those in their stores."""
+    if control.bus is not None:
+        return control.bus.cluster.workers.read_checkpoint(source)
+    data = bus_data_folder(control.config.data_folder)  # a stopped bus is asked store by store
+    count = read_worker_count(data)
+    return WorkerGroup(0, count, data).read_checkpoint(source) if count > 1 else None
+
+
+async def _describe(control: ControlBus, name: str, spec: SourceSpec, reset: bytes | None) -> str:
+    assert spec.component.position is not None
+    source = f"route.{name}"
+    checkpoint = _shared_checkpoint(control, source) or await control.query(engine_queries.checkpoint, source, "")
+    try:
+        values = spec.component.position(spec.options, checkpoint, reset)
+    except ValueError as error:
+        raise BadRequest(str(error)) from error
+    return mask(", ".join(f"{key} = {value}" for key, value in values.items())) or "the first page"

@@ -1,0 +1,53 @@
+"""Endpoints for topics: the stored events, the subscriptions, and the replay for one of them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.monitoring.subscription_lag import list_lag
+from esb.admin.request_parsing import BadRequest, check_name, parse_action, parse_time
+from esb.admin.serializers import format_time
+from esb.config.model import TopicSpec
+from esb.config.sections.topics import local_subscriptions, publications
+from esb.store.operator import dead_letters
+from esb.store.outbox import topic_events
+from esb.store.outbox.transaction import Transaction
+
+
+async def list_topics(control: ControlBus, request: Mapping[str, Any]) -> Any:
+    """Topics with stored events and topics of the configuration, and all subscriptions."""
+    stored = {name: (count, oldest) for name, count, oldest in await control.query(topic_events.count_events)}
+    names = {*stored, *control.config.topics, *(topic for _, _, topic in publications(control.config))}
+    topics = []
+    for name in sorted(names):
+        count, oldest = stored.get(name, (0, None))
+        about = control.config.topics.get(name, TopicSpec()).about
+        since = None if oldest is None else format_time(oldest)
+        topics.append({"name": name, "about": about, "events": count, "oldest": since})
+    subscriptions = await list_lag(control.config, control.query, control.bus)
+    behind = next((item for item in subscriptions if item["lag"]), None)
+    command = "esb status" if behind is None else f"esb messages --route {behind['route']}"
+    return {"topics": topics, "subscriptions": subscriptions, "next": command}
+
+
+async def replay_subscription(control: ControlBus, request: Mapping[str, Any]) -> Any:
+    """Sends the events since a time to a subscription again, as new messages of its route."""
+    name = check_name(
+        "subscription", request["name"], [str(source.name) for _, source in local_subscriptions(control.config)]
+    )
+    since = str(request["since"])
+    start = since if since == "earliest" else parse_time(since)
+    if start is None:
+        raise BadRequest('the start is missing: a time, or "earliest"')
+    action = parse_action(request, "replay")
+
+    def rewind(transaction: Transaction) -> int:
+        dead_letters.log_action(transaction, action, f"subscription {name} since {since}")
+        return topic_events.rewind(transaction, name, start)
+
+    count = await control.access.commit(rewind)
+    if control.bus is not None:
+        control.bus.subscriptions.wake()
+    return {"replayed": name, "events": count, "next": "esb topics"}

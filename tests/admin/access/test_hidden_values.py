@@ -1,0 +1,255 @@
+"""Values of fields to which a contract gives a class: nobody sees them by chance, wherever a person looks; who has the
+right sees them, and that is written down."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+import stat
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner, Result
+from support.page_client import read_page
+
+from esb import Reply
+from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints import ENDPOINTS
+from esb.admin.held.replays import show_replay, start_replay
+from esb.admin.store_access import open_read_access, writable_access
+from esb.auth import new_key
+from esb.cli import esb
+from esb.config.loader import load
+from esb.plugin.registry import load_plugins
+from esb.runtime import config_versions
+from esb.store.operator import message_queries
+from esb.testing.harness import Harness, open_config_harness, open_harness
+
+CONTRACT = """
+[field]
+id = { type = "text", required = true }
+"customer.name" = { class = "pii" }
+card = { class = "pci", length = "..30" }
+birth = { class = "phi" }
+amount = { type = "int" }
+"""
+TABLE = """
+esb = 1
+[bus]
+hide = ["salary"]
+[defaults]
+owner = "tests@example.org"
+[target.erp]
+memory = "erp"
+[map.short]
+who = "body.customer.name"
+salary = "body.salary"
+[route.orders]
+from = { memory = "orders" }
+do = [{ read = "json" }, { check = "order@1" }]
+keys = { customer = "{body.customer.name}", order = "{body.id}" }
+cases = [
+  { name = "odd", when = 'body.amount == 9 && int(body.customer.name) > 100', to = ["erp"] },
+  { name = "vip", when = 'body.amount == 2 && body.customer.name == "Grete " + "Samsa"', to = ["erp"] },
+  { name = "new", when = 'body.amount == 1', do = [{ map = "short" }, { write = "json" }], to = ["erp"] },
+]
+[route.lines]
+from = { memory = "lines" }
+do = [{ read = "csv", delimiter = ";" }, { check = "order@1", bad = "quarantine" }]
+to = ["erp"]
+"""
+WRONG_TEST = """
+[[test]]
+name = "wrong"
+route = "orders"
+given = { text = '{"id": "7", "amount": 1, "customer": {"name": "Grete Samsa"}, "salary": "71500"}' }
+expect = { bodies = { erp = { who = "nobody", salary = "1" } } }
+"""
+BOXES = ("dead", "parked", "quarantine")
+VALUES = ("Grete Samsa", "4111-1111-1111-1111", "1915-10-01", "71500")
+ORDER = {
+    "id": "7", "amount": 2, "customer": {"name": VALUES[0]}, "card": VALUES[1], "birth": VALUES[2], "salary": VALUES[3],
+}  # fmt: skip
+
+
+@asynccontextmanager
+async def filled_bus(tmp_path: Path) -> AsyncIterator[tuple[Harness, dict[str, str]]]:
+    """A bus with a message of each fate; by its name the id of each."""
+    registry = load_plugins()
+    (tmp_path / "contracts").mkdir()
+    (tmp_path / "contracts" / "order@1.toml").write_text(CONTRACT)
+    (tmp_path / "routes.toml").write_text(TABLE)
+    async with open_config_harness(load(tmp_path / "routes.toml", registry), registry, tmp_path) as bus:
+        ids = {"done": await sent(bus, {})}
+        bus.targets["erp"].answer(f"422 {VALUES[0]} has no card {VALUES[1]}")
+        ids["dead"] = await sent(bus, {"amount": 1})
+        ids["quarantine"] = await sent(bus, {"amount": 9})
+        ids["unmatched"] = await sent(bus, {"amount": 3})
+        ids["bad"] = await sent(bus, {"amount": VALUES[2]})
+        ids["csv"] = (await bus.send("lines", "id;card;birth;salary;amount\n9;{1};{2};{3};x\n".format(*VALUES))).id
+        await bus.settled()
+        yield bus, ids
+
+
+@pytest.fixture
+async def filled(tmp_path: Path) -> AsyncIterator[tuple[Harness, dict[str, str]]]:
+    async with filled_bus(tmp_path) as made:
+        yield made
+
+
+async def sent(bus: Harness, other: Mapping[str, Any]) -> str:
+    accepted = await bus.send("orders", json.dumps({**ORDER, **other}))
+    await bus.settled()
+    return accepted.id
+
+
+def seen_in(text: str) -> list[str]:
+    return [value for value in VALUES if value in text]
+
+
+def asked_for(door: str, ids: Mapping[str, str]) -> list[dict[str, Any]]:
+    """Questions to a door: for each message where it takes an id."""
+    if "{id}" in door:
+        return [{"id": name, "body": "1"} for name in ids.values()]
+    if "{kind}" in door:
+        return [{"kind": kind, "body": "1"} for kind in ("dead", "parked", "quarantine")]
+    if "{scope}" in door:
+        return [{"scope": "route", "name": "orders"}, {"scope": "target", "name": "erp"}]
+    if "{name}" in door:
+        return [{"name": "again"}]
+    return [{"ids": [f"{ids['dead']}.erp"], "name": "erp" if "target" in door else "orders"}]
+
+
+async def test_no_answer_page_or_log_line_has_a_hidden_value(
+    filled: tuple[Harness, dict[str, str]], caplog: pytest.LogCaptureFixture
+) -> None:
+    bus, ids = filled
+    control = ControlBus(bus.bus.config, writable_access(bus.bus.store), bus.bus)
+    answers: dict[str, str] = {}
+    await config_versions.begin(bus.bus)
+    bus.targets["erp"].answer(f"422 {VALUES[0]} has no card {VALUES[1]}")
+    await start_replay(control, {"name": "again", "kind": "dead", "all": True, "wait": "1000d"})
+    while (await show_replay(control, {"name": "again"}))["phase"] == "running":
+        await bus.advance(0.1)
+    for door in (door for door in ENDPOINTS if door.method == "GET"):
+        table = {item.name: bus.bus.config.hash for item in door.parameters if item.name == "table" and item.required}
+        for asked in asked_for(door.path, ids):
+            answers[f"{door.path} {asked}"] = json.dumps(await door.handler(control, asked | table), default=str)
+    answers["page"] = await read_page(bus.bus, "/") + await read_page(bus.bus, "/ui/map")
+    for page in (*BOXES, *(f"{kind}/replay" for kind in BOXES), f"dead/item/{ids['dead']}.erp"):
+        answers[page] = await read_page(bus.bus, f"/ui/held/{page}")
+    answers["log"] = caplog.text
+    assert {name: found for name, text in answers.items() if (found := seen_in(text))} == {}
+    assert "pii:" in answers[f"/messages/{{id}} {{'id': '{ids['done']}', 'body': '1'}}"]
+
+
+def esb_says(folder: Path, line: list[str], **environment: str) -> Result:
+    return CliRunner().invoke(esb, [*line, "-f", str(folder / "routes.toml")], env=environment, prog_name="esb")
+
+
+@pytest.fixture
+async def stopped(tmp_path: Path) -> dict[str, str]:
+    """The ids in a store whose bus has stopped."""
+    async with filled_bus(tmp_path) as (_, ids):
+        return ids
+
+
+def test_no_command_shows_a_hidden_value(stopped: dict[str, str], tmp_path: Path) -> None:
+    (tmp_path / "order.json").write_text(json.dumps(ORDER))
+    (tmp_path / "tests").mkdir()
+    (tmp_path / "tests" / "wrong.toml").write_text(WRONG_TEST)
+    lines = [["status", "--html"], ["messages"], ["waiting"], ["test"]]
+    lines += [["explain", "orders", "--input", str(tmp_path / "order.json")]]
+    lines += [[kind, *verb, "--all"] for kind in BOXES for verb in (["list"], ["show", "--body"], ["show", "--json"])]
+    for name in (stopped["dead"], stopped["csv"]):
+        lines += [["messages", "show", name, "--body"], ["explain", name], ["trace", name]]
+    output = {" ".join(line): esb_says(tmp_path, line).output for line in lines}
+    assert {name: found for name, text in output.items() if (found := seen_in(text))} == {}
+    assert "pii:" in output["dead show --body --all"]
+    assert "FAILED wrong" in output["test"]
+
+
+def test_who_unmasks_gives_a_reason_which_is_written_down(stopped: dict[str, str], tmp_path: Path) -> None:
+    show = ["messages", "show", stopped["done"], "--body"]
+    assert esb_says(tmp_path, [*show, "--unmask"]).exit_code == 2
+    assert esb_says(tmp_path, [*show, "--why", "a complaint"]).exit_code == 2
+    seen = esb_says(tmp_path, [*show, "--unmask", "--why", "a complaint"])
+    assert seen_in(seen.output) == list(VALUES)
+    found = json.loads(esb_says(tmp_path, ["explain", stopped["done"], "--unmask", "--why", "again", "--json"]).output)
+    assert '"Grete Samsa"' in json.dumps(found).replace("\\", "")
+    with open_read_access(tmp_path / "var") as access:
+        acts = asyncio.run(access.query(message_queries.actions, 10))
+    assert [(act.what, act.object, act.why) for act in acts if act.actor] == [
+        ("unmask", f"message {stopped['done']}", "again"), ("unmask", f"message {stopped['done']}", "a complaint")
+    ]  # fmt: skip
+
+
+def test_bodies_with_hidden_values_are_exported_whole_or_not_at_all_and_no_pseudonym_goes_back(
+    stopped: dict[str, str], tmp_path: Path
+) -> None:
+    name, place = stopped["bad"], tmp_path / "out.json"
+    refused = esb_says(tmp_path, ["quarantine", "export", name, "-o", str(place)])
+    assert (refused.exit_code, place.exists()) == (1, False)
+    assert "--unmask" in refused.output
+    esb_says(tmp_path, ["quarantine", "export", name, "-o", str(place), "--unmask", "--why", "to mend it"])
+    assert json.loads(place.read_text()) == {**ORDER, "amount": VALUES[2]}
+    shown = json.loads(esb_says(tmp_path, ["quarantine", "show", name, "--body", "--json"]).stdout)
+    place.write_text(shown["letters"][0]["original"]["text"])
+    refused = esb_says(tmp_path, ["quarantine", "edit", name, str(place)])
+    assert (refused.exit_code, refused.output) == (
+        2, "C400 this body contains pseudonyms (pii:7f3a9c01): export it with --unmask, then edit the exported file\n"
+    )  # fmt: skip
+
+
+def test_where_the_table_names_keys_only_they_unmask(stopped: dict[str, str], tmp_path: Path) -> None:
+    key, line = new_key("ann")
+    (tmp_path / "privacy").write_text(line)
+    named = TABLE.replace('hide = ["salary"]', 'hide = ["salary"]\nunmask = "privacy"')
+    (tmp_path / "routes.toml").write_text(f'{named}[auth.privacy]\napi-key = "file:privacy"\n')
+    show = ["messages", "show", stopped["done"], "--body", "--unmask", "--why", "a complaint"]
+    refused = esb_says(tmp_path, show, ESB_KEY="")
+    assert (refused.exit_code, seen_in(refused.output)) == (1, [])
+    assert seen_in(esb_says(tmp_path, show, ESB_KEY=key).output) == list(VALUES)
+    with open_read_access(tmp_path / "var") as access:
+        acts = asyncio.run(access.query(message_queries.actions, 1))
+    assert [(act.actor, act.why) for act in acts] == [(key.partition(".")[0], "a complaint")]
+
+
+async def test_one_value_has_one_pseudonym_in_every_message_and_format(
+    filled: tuple[Harness, dict[str, str]], tmp_path: Path
+) -> None:
+    bus, ids = filled
+    control = ControlBus(bus.bus.config, writable_access(bus.bus.store), bus.bus)
+    told = [
+        (await control.show_message({"id": ids[name], "body": "1"}))["body"]["text"] for name in ("done", "bad", "csv")
+    ]
+    cards = [set(re.findall("pci:[0-9a-f]{8}", text)) for text in told]
+    assert cards[0] == cards[1] == cards[2] != set()
+    key = tmp_path / "var" / "pseudonyms.key"
+    assert (stat.S_IMODE(key.stat().st_mode), key.stat().st_size) == (0o600, 32)
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        "MSH|^~\\&|A|B|C|D|20260301||ADT^A01|7|P|2.5\rPID|1||7||Grete Samsa\rNTE|1||token=abc\r",
+        "\ufeffUNB+UNOC:3+A+B+260301:0930+7'UNH+1+ORDERS:D:96A:UN'NAD+BY+++Grete Samsa'UNT+3+1'UNZ+1+7'",
+        "ISA*00*          *00*~N1*BY*Grete Samsa~",
+    ],
+    ids=["hl7", "edifact", "x12"],
+)
+async def test_a_body_of_segments_is_withheld_when_fields_are_hidden(body: str) -> None:
+    table = TABLE.partition("[map.short]")[0] + '[route.orders]\nfrom = { memory = "orders" }\nto = ["erp"]\n'
+    async with open_harness(table) as bus:
+        bus.targets["erp"].answer(Reply(body=b"Grete Samsa is admitted"))
+        asked = {"id": (await bus.send("orders", body)).id, "body": "1"}
+        await bus.settled()
+        control = ControlBus(bus.bus.config, writable_access(bus.bus.store), bus.bus)
+        shown = await control.show_message(asked)
+        assert seen_in(json.dumps(shown, default=str)) == []
+        assert "--unmask" in shown["body"]["text"]
+        assert (await control.show_message({**asked, "unmask": "a complaint"}))["body"]["text"].endswith(body[-20:])

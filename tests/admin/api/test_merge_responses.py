@@ -1,0 +1,68 @@
+"""Several answers as one: what is added up, who is named as missing, and what is not lost between two pages."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from esb.admin import request_parsing as question
+from esb.admin.api.merge_responses import AbsentMember, MemberResponse, merge_responses, merge_values
+
+KNOWS = MemberResponse("node a", 200, {"released": 1})
+NOTHING = MemberResponse("node b", 404, {"title": "there is no such thing", "status": 404, "code": "C404"})
+BROKEN = MemberResponse("node c", 409, {"title": "the store is damaged", "status": 409, "code": "S530"})
+SILENT = MemberResponse("worker 2", 0)
+
+
+@pytest.mark.parametrize(
+    ("found", "status", "absent"),
+    [
+        ([KNOWS, NOTHING], 200, []),
+        ([KNOWS, BROKEN], 200, [AbsentMember("node c", "refused", None, "the store is damaged")]),
+        ([SILENT, KNOWS], 200, [AbsentMember("worker 2")]),
+        ([NOTHING, BROKEN], 409, None),
+        ([NOTHING, SILENT], 404, None),
+        ([SILENT], 503, None),
+    ],
+    ids=["one knows", "one cannot tell", "one is silent", "a refusal says more", "nobody has it", "nobody"],
+)
+def test_who_knows_a_thing_answers_and_who_could_not_tell_is_named(
+    found: list[MemberResponse], status: int, absent: list[AbsentMember] | None
+) -> None:
+    output, answer = merge_responses(found)
+    assert output == status
+    if absent is not None:
+        assert answer == {"released": 1, **({"absent": absent} if absent else {})}
+
+
+def test_a_problem_says_at_which_nodes_it_is() -> None:
+    problem = {"component": "target.erp", "state": "down", "reason": "login refused"}
+    found = [MemberResponse(name, 200, {"problems": [problem]}) for name in ("node a", "node b")]
+    assert merge_responses(found)[1] == {"problems": [{**problem, "at": "node a, node b"}]}
+    assert merge_responses(found[:1])[1] == {"problems": [problem]}
+
+
+def test_groups_of_one_target_with_different_reasons_stay_apart() -> None:
+    def group(name: str, count: int, first: str) -> dict[str, Any]:
+        return {"group": name, "route": "orders", "target": "erp", "count": count, "first": first, "last": first}
+
+    one, two = [group("g1", 2, "2026-01-02"), group("g2", 1, "2026-01-03")], [group("g1", 3, "2026-01-01")]
+    found = merge_values([{"groups": one}, {"groups": two}])["groups"]
+    assert found == [{**group("g1", 5, "2026-01-01"), "last": "2026-01-02"}, group("g2", 1, "2026-01-03")]
+
+
+def test_a_limit_holds_for_all_together() -> None:
+    rows = [[{"id": f"{name}{n}", "accepted": f"{n}"} for n in range(3)] for name in "ab"]
+    found = [MemberResponse(name, 200, {"messages": rows[at]}) for at, name in enumerate("ab")]
+    assert [row["id"] for row in merge_responses(found, limit="2")[1]["messages"]] == ["b2", "a2"]
+
+
+def test_each_node_finds_its_own_place_in_the_next_page() -> None:
+    one, two = question.format_cursor("g-1", (12, 7)), question.format_cursor("g-2", (500, 0))
+    after = merge_values([{"after": one}, {"after": None}, {"after": two}])["after"]
+    assert question.parse_cursor({"after": after}, "g-1") == (12, 7)
+    assert question.parse_cursor({"after": after}, "g-2") == (500, 0)
+    assert question.parse_cursor({"after": after}, "g-3") is None, "it has no more"
+    assert question.parse_cursor({}, "g-3") == (0, 0)
+    assert merge_values([{"after": None}, {"after": None}])["after"] is None

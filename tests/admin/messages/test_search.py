@@ -1,0 +1,184 @@
+"""A search finds a message by whatever a person knows of it, and never by a hidden value."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support.http_peer import answer, peer
+from support.order_bus import command, count_rows, open_bus, prune_after, rewrite_in_version_11
+
+from esb import Incoming
+from esb.admin.api.http_api import create_control_bus
+from esb.admin.api.merge_responses import merge_values
+from esb.admin.messages import search
+from esb.admin.request_parsing import BadRequest, UnknownName
+from esb.store.operator import message_search
+from esb.testing.harness import Harness
+
+CASES = """cases = [
+  { name = "test", when = 'body.id == "0"', drop = "Übung 100% of a_test" },
+  { name = "both", when = 'body.id == "2"', to = ["erp", "archive"] },
+  { name = "rest", otherwise = true, to = ["erp"] },
+]
+[target.archive]
+memory = "archive"
+"""
+
+
+async def send(bus: Harness, number: str, name: str = "", **fields: str) -> str:
+    bus.clock.advance(0.001)
+    body = json.dumps({"id": number, "customer": "Huber", **fields}).encode()
+    accepted = await bus.bus.inbound.inject("orders", Incoming(body=body, about={"name": name}))
+    await bus.settled()
+    return accepted.id
+
+
+async def ask(bus: Harness, **request: Any) -> Any:
+    return await search.search_messages(create_control_bus(bus.bus), request)
+
+
+async def find(bus: Harness, **request: Any) -> list[str]:
+    return [item["id"] for item in (await ask(bus, **request))["found"]]
+
+
+@pytest.mark.parametrize(("newest", "listed"), [(0, 0), (1, 1), (0, 100), (100, 100)])
+async def test_each_criterion_finds_its_messages_however_common_it_is(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, newest: int, listed: int
+) -> None:
+    monkeypatch.setattr(message_search, "NEWEST_ROWS", newest)
+    monkeypatch.setattr(message_search, "MAX_LISTED_ROWS", listed)
+    async with peer(answer(201), answer(422, "field 'customer_no' is required"), answer(201)) as erp:
+        target = f'http = "POST {erp.url()}"'
+        async with open_bus(tmp_path, target, steps="", route=CASES) as bus:
+            plain, dead = await send(bus, "4711", "Eil-Mu\u0308ller.json"), await send(bus, "2", "b.json")
+            middle = str(bus.clock.now() + 0.0005)
+            dropped, again = await send(bus, "0"), await send(bus, "4711")
+            expected: list[tuple[dict[str, str], list[str]]] = [
+                ({}, [again, dropped, dead, plain]),
+                ({"q": "4711"}, [again, plain]), ({"q": "\ufeff order = 4711\xa0\n"}, [again, plain]),
+                ({"q": "other=4711"}, []), ({"q": '"4711"'}, []), ({"q": "4711", "until": middle}, [plain]),
+                ({"q": dead.upper()}, [dead]), ({"q": f"out/{dead}.erp.json"}, [dead]),
+                ({"q": "MÜLLER"}, [plain]), ({"q": ".json"}, [dead, plain]), ({"q": "übung"}, [dropped]),
+                ({"q": "öbung"}, []), ({"q": "0% of a_"}, [dropped]), ({"q": "1%test"}, []), ({"q": "'; --\0"}, []),
+                ({"q": "422"}, [dead]), ({"q": "Customer_No"}, [dead]), ({"q": "evidence"}, []),
+                ({"q": ".json", "target": "archive"}, [dead]), ({"q": "4711", "target": "archive"}, []),
+                ({"target": "erp"}, [again, dead, plain]), ({"state": "dead"}, [dead]), ({"state": "parked"}, []),
+                ({"target": "archive", "state": "dead"}, []), ({"target": "archive", "state": "done"}, [dead]),
+                ({"route": "orders", "state": "done", "since": middle}, [again]),
+            ]  # fmt: skip
+            assert [(request, await find(bus, **request)) for request, _ in expected] == expected
+            [hit] = (await ask(bus, q="customer_no"))["found"]
+    assert hit["match"] == {"in": "answer", "text": "erp: field 'customer_no' is required"}
+    assert (hit["targets"], hit["file"]) == ({"erp": "dead", "archive": "delivered"}, "b.json")
+
+
+@pytest.mark.parametrize("listed", [0, 100])
+async def test_old_open_and_held_messages_are_found(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, listed: int
+) -> None:
+    monkeypatch.setattr(message_search, "NEWEST_ROWS", 0)
+    monkeypatch.setattr(message_search, "MAX_LISTED_ROWS", listed)
+    async with open_bus(tmp_path, steps="", route='to = ["erp"]') as bus:
+        await send(bus, "delivered")
+        bad = (await bus.send("orders", "{")).id
+        await bus.bus.pauses.pause("target", "erp", "closed")
+        due, in_line, in_broker, parked = [await send(bus, number, "a.json") for number in "1234"]
+        changes = {in_line: "line = 1", in_broker: "state = 'forwarded'", parked: "state = 'parked'"}
+        change = "UPDATE delivery SET due = NULL, {} WHERE message = (SELECT id FROM message WHERE uid = '{}')"
+        await create_control_bus(bus.bus).access.commit(
+            lambda transaction: [transaction.db.execute(change.format(to, uid)).rowcount for uid, to in changes.items()]
+        )
+        assert await find(bus, target="erp", state="open") == [parked, in_broker, in_line, due]
+        assert await find(bus, state="parked") == await find(bus, state="parked", q="a.js") == [parked]
+        assert (await find(bus, state="quarantined"), await find(bus, state="parked", q="1")) == ([bad], [])
+
+
+async def test_only_one_exact_hit_leads_straight_to_the_message(tmp_path: Path) -> None:
+    async with open_bus(tmp_path) as bus:
+        one, *_ = [await send(bus, *item) for item in [("1", "eil.csv"), ("7", "a1.csv"), ("7", "b1.csv")]]
+        hits = [search.single_hit(await ask(bus, q=text)) for text in ("1", one, "EIL.csv", "eil", "7", "")]
+    assert hits == [one, one, one, None, None, None]
+    assert '> {"number":"1","who":"Huber"}' in await command(tmp_path, "messages", "search", "1")
+    listed = await command(tmp_path, "messages", "search", "1.csv", "--limit", "1")
+    assert ("b1.csv" in listed, "a1.csv" in listed, "there are more messages: add --before" in listed) == (1, 0, 1)
+
+
+@pytest.mark.parametrize("query", ["", "7", "file"])
+async def test_pages_of_two_stores_leave_no_message_out(tmp_path: Path, query: str) -> None:
+    for name in "ab":
+        (tmp_path / name).mkdir()
+    async with open_bus(tmp_path / "a") as one, open_bus(tmp_path / "b") as other:
+        other.clock.advance(0.0005)
+        sent = [await send(bus, "7", "file7") for bus in (one, other, one, other, one)]
+        found, before = [], ""
+        while before is not None:
+            page = merge_values([await ask(bus, q=query, limit=2, before=before) for bus in (one, other)])
+            found, before = [*found, *(item["id"] for item in page["found"])], page["before"]
+    assert found == sent[::-1]
+
+
+async def test_a_hidden_value_finds_nothing_without_unmask(tmp_path: Path) -> None:
+    (tmp_path / "contracts").mkdir()
+    (tmp_path / "contracts" / "order@1.toml").write_text(
+        '[field]\nid = { type = "text" }\ncustomer = { class = "pii" }'
+    )
+    async with peer(answer(422, "Huber is blocked")) as erp:
+        steps, route = '{ check = "order@1" }', 'to = ["erp"]'
+        async with open_bus(tmp_path, f'http = "POST {erp.url()}"', steps=steps, route=route) as bus:
+            uid = await send(bus, "1", "Huber.json")
+            nothing = await ask(bus, q="Meier")
+            assert [await ask(bus, q=text) for text in ("Huber", "hub", '"Huber is"')] == [nothing] * 3
+            shown = await ask(bus, q="blocked")
+            assert (len(shown["found"]), "Huber" in json.dumps(shown)) == (1, False)
+            assert await find(bus, q="Huber", unmask="a complaint") == [uid]
+
+
+async def test_a_key_of_a_hidden_field_finds_nothing_without_unmask(tmp_path: Path) -> None:
+    async with open_bus(tmp_path, route='to = ["erp"]\n[bus]\nname = "b"\nhide = ["id"]') as bus:
+        uid = await send(bus, "4711")
+        assert [await ask(bus, q=text) for text in ("4711", "order=4711")] == [await ask(bus, q="4712")] * 2
+        assert await find(bus, q="4711", unmask="a complaint") == [uid]
+        [action] = (await create_control_bus(bus.bus).list_actions({"limit": 1}))["actions"]
+    assert (action["what"], action["object"], action["why"]) == ("unmask", "search", "a complaint")
+
+
+async def test_a_search_that_runs_out_of_time_says_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with open_bus(tmp_path) as bus:
+        await send(bus, "1", "eil.csv")
+        monkeypatch.setattr(search, "TIME_LIMIT_S", 0.0)
+        monkeypatch.setattr(message_search, "_STEPS_PER_CHECK", 1)
+        response = await ask(bus, q="eil")
+        assert (response["found"], response["incomplete"]) == ([], True)
+    with pytest.raises(AssertionError, match="the search ran out of time"):
+        await command(tmp_path, "messages", "search", "eil")
+    assert merge_values([{**response, "incomplete": False}, response])["incomplete"]
+
+
+async def test_a_search_without_a_hit_says_so(tmp_path: Path) -> None:
+    async with open_bus(tmp_path) as bus:
+        await send(bus, "1", "eil.csv")
+    assert "no message found; values in a body" in await command(tmp_path, "messages", "search", "Huber")
+    assert "no message found\n" in await command(tmp_path, "messages", "search", "--state", "dead")
+    assert "no message found" not in await command(tmp_path, "messages", "search", "eil")
+
+
+async def test_wrong_criteria_are_refused_with_the_cause(tmp_path: Path) -> None:
+    wrong = {"state": "ded", "target": "epr", "before": "x", "q": "x" * 501, "since": "yesterday"}
+    async with open_bus(tmp_path) as bus:
+        for name, value in wrong.items():
+            with pytest.raises((BadRequest, UnknownName), match=r"dead|erp|before must|at most 500|not a time"):
+                await ask(bus, **{name: value})
+
+
+async def test_file_names_of_an_older_store_are_found_and_go_with_their_messages(tmp_path: Path) -> None:
+    async with open_bus(tmp_path, retain='body = "1h", journey = "1h"') as bus:
+        uid = await send(bus, "1", "Eil.csv")
+    rewrite_in_version_11(tmp_path / "var" / "esb.db")
+    assert uid in await command(tmp_path, "messages", "search", "eil")
+    async with open_bus(tmp_path, retain='body = "1h", journey = "1h"') as bus:
+        assert await find(bus, q="eil") == [uid]
+        await prune_after(bus, 2)
+        assert await count_rows(bus, "file_name") == 0
