@@ -6,126 +6,76 @@ from __future__ import annotations
 import gc
 import importlib
 import sys
+from typing import NamedTuple
 
 import click
 
+
+class CommandEntry(NamedTuple):
+    """A command as `MODULE:FUNCTION` in `esb.cli`, and its line in `esb --help`."""
+
+    function: str
+    about: str
+
+
 COMMANDS = {
-    "run": "run:run",
-    "check": "check:check",
-    "fmt": "fmt:fmt",
-    "render": "render:render",
-    "graph": "render:show_graph",
-    "catalog": "catalog:catalog",
-    "init": "init:init",
-    "new": "new:new",
-    "apply": "apply_rollback:apply",
-    "approve": "apply_rollback:approve",
-    "history": "apply_rollback:history",
-    "rollback": "apply_rollback:rollback",
-    "canary": "canary:canary",
-    "compare": "compare:compare",
-    "send": "send:send",
-    "test": "test:test",
-    "record": "record:record",
-    "mock": "mock:mock",
-    "explain": "explain:explain",
-    "plan": "plan:plan",
-    "eval": "eval_convert:evaluate",
-    "convert": "eval_convert:convert",
-    "status": "status:status",
-    "top": "top:top",
-    "report": "report:report",
-    "account": "status:account",
-    "alerts": "alerts:alerts",
-    "quality": "quality:quality",
-    "messages": "messages:messages",
-    "tail": "messages:tail",
-    "trace": "messages:trace",
-    "waiting": "waiting:waiting",
-    "actions": "actions:actions",
-    "sources": "sources:sources",
-    "topics": "topics:topics",
-    "dead": "dead_letters:dead",
-    "parked": "dead_letters:parked",
-    "quarantine": "dead_letters:quarantine",
-    "replays": "replays:replays",
-    "now": "operate:now",
-    "reclaim": "operate:reclaim",
-    "pause": "operate:pause",
-    "resume": "operate:resume",
-    "drain": "operate:drain",
-    "nodes": "nodes:nodes",
-    "probe": "operate:probe",
-    "backup": "backup_restore:backup",
-    "restore": "backup_restore:restore",
-    "plugin": "plugin:plugin",
-    "library": "library:library",
-    "schemas": "schemas:schemas",
-    "lookups": "lookups:lookups",
-    "contracts": "contracts:contracts",
-    "key": "secrets:key",
-    "user": "users:user",
-    "secrets": "secrets:secrets",
-    "doctor": "doctor:doctor",
-}
-ABOUT = {
-    "run": "Run the bus",
-    "check": "Check the configuration and list all errors",
-    "fmt": "Format the configuration",
-    "render": "Print the complete configuration with the origin of each value",
-    "graph": "Draw a graph of systems, routes, contracts and owners",
-    "catalog": "Write a static site of all routes",
-    "init": "Create a small working project",
-    "new": "Add a route from a template",
-    "apply": "Apply a plan to the running bus",
-    "approve": "Sign a plan with your key",
-    "history": "List the configurations that have run, and who applied them",
-    "rollback": "Go back to the previous configuration",
-    "canary": "Test another configuration on a share of the messages",
-    "compare": "Compare the responses of an old and a new target",
-    "send": "Send a file to a route",
-    "test": "Run the tests of the configuration",
-    "record": "Save the traffic of a route or target, without personal data",
-    "mock": "Simulate a target, or play recorded traffic",
-    "explain": "Explain the route of a message step by step",
-    "plan": "Show what a changed configuration would do",
-    "eval": "Evaluate an expression on a file",
-    "convert": "Convert a file to another format",
-    "status": "Show routes, targets, waiting deliveries and problems",
-    "alerts": "List the incidents of the alerts, or send a test notification",
-    "top": "Show the overview with rates, updated until Ctrl-C",
-    "report": "Report on a period: volume, failures, causes, delays",
-    "quality": "Show the data quality of each route",
-    "account": "Check that every accepted message has an outcome or waits",
-    "messages": "List the newest messages, or show one",
-    "tail": "Show new messages as they arrive",
-    "trace": "Show the way of one message over all nodes",
-    "waiting": "List waiting deliveries and the reasons",
-    "actions": "List the journal of actions: who did what, and why",
-    "sources": "Show or reset the position of sources that poll",
-    "topics": "List topics and their subscriptions",
-    "dead": "Dead letters: deliveries that failed permanently",
-    "parked": "Parked deliveries and messages: they wait for a decision",
-    "quarantine": "Messages with invalid data",
-    "replays": "Show the progress of replays, or stop one",
-    "now": "Retry all waiting deliveries of a target now",
-    "reclaim": "Send deliveries again that the broker has lost",
-    "pause": "Pause a target or a route",
-    "resume": "Resume a target or a route",
-    "drain": "Close the sources and finish deliveries in progress",
-    "nodes": "List the nodes of the group, or remove one",
-    "probe": "Test the connection to a target without sending",
-    "backup": "Back up the store while the bus runs",
-    "restore": "Restore a backup",
-    "plugin": "List, create and check plugins",
-    "library": "Copy shared templates, maps and plugins",
-    "schemas": "Download the schemas of a schema registry",
-    "lookups": "Read lookups from databases",
-    "contracts": "Compare versions of a contract",
-    "key": "Create API keys",
-    "user": "Make keys and password hashes for users",
-    "secrets": "List secrets without their values",
-    "doctor": "Check the machine, the configuration and the store",
+    "run": CommandEntry("run:run", "Run the bus"),
+    "check": CommandEntry("check:check", "Check the configuration and list all errors"),
+    "fmt": CommandEntry("fmt:fmt", "Format the configuration"),
+    "render": CommandEntry("render:render", "Print the complete configuration with the origin of each value"),
+    "graph": CommandEntry("render:show_graph", "Draw a graph of systems, routes, contracts and owners"),
+    "catalog": CommandEntry("catalog:catalog", "Write a static site of all routes"),
+    "init": CommandEntry("init:init", "Create a small working project"),
+    "new": CommandEntry("new:new", "Add a route from a template"),
+    "apply": CommandEntry("apply_rollback:apply", "Apply a plan to the running bus"),
+    "approve": CommandEntry("apply_rollback:approve", "Sign a plan with your key"),
+    "history": CommandEntry("apply_rollback:history", "List the configurations that have run, and who applied them"),
+    "rollback": CommandEntry("apply_rollback:rollback", "Go back to the previous configuration"),
+    "canary": CommandEntry("canary:canary", "Test another configuration on a share of the messages"),
+    "compare": CommandEntry("compare:compare", "Compare the responses of an old and a new target"),
+    "send": CommandEntry("send:send", "Send a file to a route"),
+    "test": CommandEntry("test:test", "Run the tests of the configuration"),
+    "record": CommandEntry("record:record", "Save the traffic of a route or target, without personal data"),
+    "mock": CommandEntry("mock:mock", "Simulate a target, or play recorded traffic"),
+    "explain": CommandEntry("explain:explain", "Explain the route of a message step by step"),
+    "plan": CommandEntry("plan:plan", "Show what a changed configuration would do"),
+    "eval": CommandEntry("eval_convert:evaluate", "Evaluate an expression on a file"),
+    "convert": CommandEntry("eval_convert:convert", "Convert a file to another format"),
+    "status": CommandEntry("status:status", "Show routes, targets, waiting deliveries and problems"),
+    "top": CommandEntry("top:top", "Show the overview with rates, updated until Ctrl-C"),
+    "report": CommandEntry("report:report", "Report on a period: volume, failures, causes, delays"),
+    "account": CommandEntry("status:account", "Check that every accepted message has an outcome or waits"),
+    "alerts": CommandEntry("alerts:alerts", "List the incidents of the alerts, or send a test notification"),
+    "quality": CommandEntry("quality:quality", "Show the data quality of each route"),
+    "messages": CommandEntry("messages:messages", "List the newest messages, or show one"),
+    "tail": CommandEntry("messages:tail", "Show new messages as they arrive"),
+    "trace": CommandEntry("messages:trace", "Show the way of one message over all nodes"),
+    "waiting": CommandEntry("waiting:waiting", "List waiting deliveries and the reasons"),
+    "actions": CommandEntry("actions:actions", "List the journal of actions: who did what, and why"),
+    "sources": CommandEntry("sources:sources", "Show or reset the position of sources that poll"),
+    "topics": CommandEntry("topics:topics", "List topics and their subscriptions"),
+    "dead": CommandEntry("dead_letters:dead", "Dead letters: deliveries that failed permanently"),
+    "parked": CommandEntry("dead_letters:parked", "Parked deliveries and messages: they wait for a decision"),
+    "quarantine": CommandEntry("dead_letters:quarantine", "Messages with invalid data"),
+    "replays": CommandEntry("replays:replays", "Show the progress of replays, or stop one"),
+    "now": CommandEntry("operate:now", "Retry all waiting deliveries of a target now"),
+    "reclaim": CommandEntry("operate:reclaim", "Send deliveries again that the broker has lost"),
+    "pause": CommandEntry("operate:pause", "Pause a target or a route"),
+    "resume": CommandEntry("operate:resume", "Resume a target or a route"),
+    "drain": CommandEntry("operate:drain", "Close the sources and finish deliveries in progress"),
+    "nodes": CommandEntry("nodes:nodes", "List the nodes of the group, or remove one"),
+    "probe": CommandEntry("operate:probe", "Test the connection to a target without sending"),
+    "backup": CommandEntry("backup_restore:backup", "Back up the store while the bus runs"),
+    "restore": CommandEntry("backup_restore:restore", "Restore a backup"),
+    "plugin": CommandEntry("plugin:plugin", "List, create and check plugins"),
+    "library": CommandEntry("library:library", "Copy shared templates, maps and plugins"),
+    "schemas": CommandEntry("schemas:schemas", "Download the schemas of a schema registry"),
+    "lookups": CommandEntry("lookups:lookups", "Read lookups from databases"),
+    "contracts": CommandEntry("contracts:contracts", "Compare versions of a contract"),
+    "key": CommandEntry("secrets:key", "Create API keys"),
+    "user": CommandEntry("users:user", "Make keys and password hashes for users"),
+    "secrets": CommandEntry("secrets:secrets", "List secrets without their values"),
+    "doctor": CommandEntry("doctor:doctor", "Check the machine, the configuration and the store"),
 }
 
 
@@ -139,7 +89,7 @@ class LazyGroup(click.Group):
         found = COMMANDS.get(name)
         if found is None:
             return None
-        module, _, attribute = found.partition(":")
+        module, _, attribute = found.function.partition(":")
         command: click.Command = getattr(importlib.import_module(f"esb.cli.{module}"), attribute)
         return command
 
@@ -150,7 +100,7 @@ class LazyGroup(click.Group):
         width = max(map(len, COMMANDS))
         for title, (_, names) in GROUPS.items():
             with formatter.section(title):
-                formatter.write_dl([(name.ljust(width), ABOUT[name]) for name in names])
+                formatter.write_dl([(name.ljust(width), COMMANDS[name].about) for name in names])
 
     def parse_args(self, context: click.Context, words: list[str]) -> list[str]:
         typed = list(words)  # click consumes the list
@@ -187,13 +137,21 @@ def esb() -> None:
     """A lightweight service bus with one configuration file. Begin with: esb init shop"""
 
 
+def _import_engine() -> None:
+    """Imports `esb run`. Modules live as long as the process, so the garbage collector skips them."""
+    gc.disable()
+    try:
+        importlib.import_module("esb.cli.run")
+        gc.freeze()
+    finally:
+        gc.enable()
+
+
 def main() -> None:
     """The entry point. Exit codes: 0 success, 1 a check has failed, 2 wrong usage or configuration, 3 the bus cannot be
     reached."""
     if sys.argv[1:2] == ["run"]:
-        from esb.cli.quick_start import import_engine
-
-        import_engine()
+        _import_engine()
     try:
         esb(prog_name="esb")
     except BrokenPipeError:

@@ -11,7 +11,7 @@ from typing import Final
 
 import click
 
-from esb.cli import ABOUT, esb
+from esb.cli import COMMANDS, esb
 from esb.cli.command_groups import GROUPS
 
 _SHARED_VERBS: Final = ("parked", "quarantine")
@@ -43,7 +43,7 @@ def render_page() -> str:
     commands = dict(list_commands())
     parts = [(files("esb.cli") / "reference.md").read_text("utf-8")]
     for title, (text, names) in GROUPS.items():
-        rows = "\n".join(f"| `esb {name}` | {ABOUT[name]} |" for name in names)
+        rows = "\n".join(f"| `esb {name}` | {COMMANDS[name].about} |" for name in names)
         parts.append(f"## {title}\n\n{text}\n\n| command | does |\n| --- | --- |\n{rows}\n")
         for name, command in commands.items():
             if name.split()[0] in names and (name.split()[0] not in _SHARED_VERBS or name == _UNIQUE_VERB):

@@ -18,7 +18,7 @@ import click
 import pytest
 from click.testing import CliRunner, Result
 
-from esb.cli import ABOUT, COMMANDS, esb
+from esb.cli import COMMANDS, esb
 from esb.cli.command_groups import COMMAND_HINTS
 from esb.cli.logging_setup import JsonFormatter, TextFormatter
 from esb.redaction import printable
@@ -62,7 +62,7 @@ def test_every_command_says_what_it_does_and_shows_an_example(name: str, command
 
 def test_every_command_is_in_the_list() -> None:
     output = call("--help").output
-    assert COMMANDS.keys() == ABOUT.keys()
+    assert all(entry.about for entry in COMMANDS.values())
     assert all(f"  {name} " in output for name in COMMANDS)
 
 
