@@ -16,9 +16,10 @@ import aiosmtplib
 from adapter_cases._rates import rate
 from aiosmtpd.smtp import SMTP
 from esb_plugins.adapters.mail import IMAP_SOURCE, SMTP_SOURCE, SMTP_TARGET
-from support.plugin_context import FakeAccept, FakeServices, eventually, make_context, options_of, running
+from support.plugin_context import FakeAccept, FakeServices, make_context, options_of, running
 from support.servers.dovecot import PASSWORD, Dovecot, dovecot
 from support.smtp_server import smtp_server
+from support.waiting import until
 
 from esb import Delivery, Incoming
 
@@ -66,7 +67,7 @@ async def send(count: int) -> tuple[float, float]:
 async def receive(count: int) -> tuple[float, float]:
     ready, options = partial(bytes, bare_mail()), options_of(SMTP_SOURCE, smtp="127.0.0.1:0")
     async with SMTP_SOURCE.open(options, make_context(FakeServices())) as source, running(source, FakeAccept()):
-        await eventually(lambda: source.port)
+        await until(lambda: source.port)
         ours = await bare_sender(count, source.port, ready)
     loop = asyncio.get_running_loop()
     async with await loop.create_server(lambda: SMTP(BareHandler(), hostname="bench"), "127.0.0.1", 0) as server:
@@ -94,7 +95,7 @@ async def fetch(count: int) -> tuple[float, float]:
         options = options_of(IMAP_SOURCE, imap=f"imap://127.0.0.1:{server.port}", user=ours, password="secret:mail")
         async with IMAP_SOURCE.open(options, make_context(services)) as source, running(source, accept):
             begun = time.perf_counter()
-            await eventually(lambda: services.healths)
+            await until(lambda: services.healths)
             middle = time.perf_counter()
         await asyncio.to_thread(
             bare_fetch, server, bare, lambda batch: asyncio.run_coroutine_threadsafe(accept.many(batch), loop).result()

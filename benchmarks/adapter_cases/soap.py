@@ -9,17 +9,10 @@ from adapter_cases.tcp import rate
 from aiohttp import web
 from esb_plugins.adapters.soap import SOURCE, TARGET
 from lxml import etree
-from support.plugin_context import (
-    FakeAccept,
-    FakeServices,
-    eventually,
-    make_context,
-    make_listener,
-    options_of,
-    running,
-)
+from support.plugin_context import FakeAccept, FakeServices, make_context, make_listener, options_of, running
 from support.ports import free_port
 from support.soap_server import FOLDER, envelope
+from support.waiting import until
 
 from esb import Delivery, Incoming
 
@@ -62,7 +55,7 @@ async def measure(count: int) -> dict[str, tuple[float, float]]:
             async with TARGET.open(options_of(TARGET, url=bare_url, **OPTIONS), context) as target:
                 sent = await rate(count, partial(target.deliver, delivery))
             async with SOURCE.open(options_of(SOURCE, **OPTIONS), context) as source, running(source, FakeAccept()):
-                await eventually(lambda: services.healths)
+                await until(lambda: services.healths)
                 received = await rate(count, partial(bare_send, session, our_url, schema))
     finally:
         await runner.cleanup()

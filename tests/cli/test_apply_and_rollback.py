@@ -9,8 +9,9 @@ from typing import Any
 
 import aiohttp
 import pytest
-from support.command_bus import CommandBus, until
+from support.command_bus import CommandBus
 from support.ports import free_port
+from support.waiting import block_until
 
 from esb.config.loader import load
 from esb.plugin.registry import load_plugins
@@ -58,7 +59,7 @@ class Shop(CommandBus):
         """One more, delivered."""
         before = len(self.came())
         self.accepted("orders", "{}")
-        until(lambda: len(self.came()) > before)
+        block_until(lambda: len(self.came()) > before)
 
 
 def by(*names: str) -> list[str]:
@@ -127,7 +128,7 @@ def test_what_waits_for_a_removed_target_goes_where_the_plan_said(tmp_path: Path
         assert "S570" in shop.call("apply", plan).output, "where they go is part of the plan"
         output = shop.call("apply", plan, "--move", "old=out")
         assert output.exit_code == 0, output.output
-        until(lambda: shop.came() == ["x"])
+        block_until(lambda: shop.came() == ["x"])
         assert shop.json("account")["balanced"]
 
 
@@ -160,13 +161,13 @@ def test_a_table_is_taken_as_it_is_written_and_a_wrong_one_leaves_the_old_one_se
     text = TABLE.replace("[bus]", '[bus]\nreload = "watch"')
     shop = Shop(tmp_path, text)
     with shop.running(*words) as running_bus:
-        until(lambda: "absent" not in shop.json("status"))
+        block_until(lambda: "absent" not in shop.json("status"))
         second = shop.write(text.replace("ONE", "TWO"))
-        until(lambda: shop.json("status")["hash"] == second)
+        block_until(lambda: shop.json("status")["hash"] == second)
         shop.order()
         assert shop.came() == by("TWO")
         (tmp_path / "routes.toml").write_text(text.replace("read =", "raed ="))
-        until(lambda: bool(shop.json("status")["problems"]))
+        block_until(lambda: bool(shop.json("status")["problems"]))
         (problem,) = shop.json("status")["problems"]
         assert problem["component"] == "table"
         assert "routes.toml:15" in problem["reason"]
@@ -174,9 +175,9 @@ def test_a_table_is_taken_as_it_is_written_and_a_wrong_one_leaves_the_old_one_se
         assert shop.came() == by("TWO", "TWO")
         assert running_bus.tail().count("is not applied") == 1
         third = shop.write(text.replace("ONE", "THREE"))
-        until(lambda: shop.json("status")["hash"] == third)
-        until(lambda: shop.json("status")["problems"] == [])
-        until(lambda: [item["what"] for item in shop.json("history")["changes"]] == ["reload", "reload", "start"])
+        block_until(lambda: shop.json("status")["hash"] == third)
+        block_until(lambda: shop.json("status")["problems"] == [])
+        block_until(lambda: [item["what"] for item in shop.json("history")["changes"]] == ["reload", "reload", "start"])
 
 
 async def asked(folder: Path, worker: int, method: str, path: str) -> Any:
@@ -195,7 +196,7 @@ def test_all_workers_of_a_machine_take_a_table_or_none_does(tmp_path: Path) -> N
         return {asyncio.run(asked(tmp_path, number, "GET", "/status"))["hash"] for number in (1, 2)}
 
     with shop.running("--workers", "2"):
-        until(lambda: "absent" not in shop.json("status"))
+        block_until(lambda: "absent" not in shop.json("status"))
         first = hashes()
         output = shop.call("apply", shop.planned(TABLE.replace("ONE", "TWO")))
         assert output.exit_code == 0, output.output

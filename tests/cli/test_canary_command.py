@@ -5,7 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.command_bus import CommandBus, until
+from support.command_bus import CommandBus
+from support.waiting import block_until
 
 from esb.runtime.canary_evidence import TrialRecord, unpack
 from esb.store import open_reader
@@ -35,7 +36,7 @@ def test_a_restart_takes_up_neither_what_was_undone_nor_what_was_left_by_a_promo
     shop = CommandBus(tmp_path, HEAD + ROUTE)
     with shop.running():
         shop.accepted("r", '{"n": 1}')
-        until(lambda: shop.json("canary", "status")["state"] == "undone")
+        block_until(lambda: shop.json("canary", "status")["state"] == "undone")
         assert "S580" in shop.call("canary", "promote").output
         assert "undone" in shop.call("status").output
     with shop.running():
@@ -44,7 +45,7 @@ def test_a_restart_takes_up_neither_what_was_undone_nor_what_was_left_by_a_promo
         (tmp_path / "next.toml").write_text(NEXT.replace("'ONE'", "'ON' + 'E'"))
         tried = shop.json("canary", "start")["table"]
         shop.accepted("r", '{"n": 2}')
-        until(lambda: shop.json("canary", "status")["impact"]["same"] == 1)
+        block_until(lambda: shop.json("canary", "status")["impact"]["same"] == 1)
         output = shop.call("canary", "promote", "--why", "it is the same")
         assert (output.exit_code, "mv next.toml routes.toml" in output.output) == (0, True), output.output
         assert shop.json("status")["hash"] == tried != before
@@ -67,21 +68,21 @@ def test_a_killed_bus_goes_on_with_its_trial_and_knows_all_that_was_seen(tmp_pat
     with shop.running() as running_bus:
         for number in range(2):
             shop.accepted("r", f'{{"n": {number}}}')
-        until(lambda: [len(item.looks) for item in _records(tmp_path)] == [2])
-        until(lambda: [item["messages"] for item in shop.json("canary", "status")["sent"]] == [2])
+        block_until(lambda: [len(item.looks) for item in _records(tmp_path)] == [2])
+        block_until(lambda: [item["messages"] for item in shop.json("canary", "status")["sent"]] == [2])
         before = shop.json("canary", "status")
         (tmp_path / "next.toml").write_text("half wr")
         running_bus.kill()
         running_bus.start()
-        until(shop.runs)
+        block_until(shop.runs)
         after = shop.json("canary", "status")
         same = ("state", "table", "since", "impact", "sent", "proven")
         assert [after[name] for name in same] == [before[name] for name in same]
         shop.accepted("r", '{"n": 3}')
-        until(lambda: shop.json("canary", "status")["state"] == "undone")
+        block_until(lambda: shop.json("canary", "status")["state"] == "undone")
         output = shop.json("canary", "status")
         assert output["why"] == "output differs > 2%: 3 of 3 messages have a different result"
-        until(lambda: [item["messages"] for item in shop.json("canary", "status")["sent"]] == [3])
+        block_until(lambda: [item["messages"] for item in shop.json("canary", "status")["sent"]] == [3])
 
 
 def _records(folder: Path) -> list[TrialRecord]:
@@ -110,15 +111,15 @@ def test_workers_tell_as_one_of_a_trial_undo_it_by_one_word_and_promote_it_toget
     with crew.running("--workers", "2"):
         assert crew.json("status")["problems"] == []
         assert crew.call("canary", "undo", "--why", "not today").exit_code == 0
-        until(lambda: [item.why for item in _records(tmp_path)] == ["not today"] * 2)
+        block_until(lambda: [item.why for item in _records(tmp_path)] == ["not today"] * 2)
         output = crew.call("canary", "start")
         assert (output.exit_code, "! " in output.output) == (0, False), output.output
-        until(lambda: [item.state for item in _records(tmp_path)] == ["tried"] * 2)
+        block_until(lambda: [item.state for item in _records(tmp_path)] == ["tried"] * 2)
         output = crew.call("approve", crew.json("canary", "status")["plan"])
         assert (output.exit_code, "next: esb canary status" in output.output) == (0, True), output.output
         for number in range(6):
             crew.accepted("r", f'{{"n": {number}}}')
-        until(lambda: sum(item["messages"] for item in crew.json("canary", "status")["sent"]) == 6)
+        block_until(lambda: sum(item["messages"] for item in crew.json("canary", "status")["sent"]) == 6)
         output = crew.json("canary", "status")
         tried = output["table"]
         assert (len(output["tables"]), len(output["sent"]), len(output["impact"]["groups"])) == (1, 1, 1)

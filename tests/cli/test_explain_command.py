@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from support.command_bus import CommandBus, until
+from support.command_bus import CommandBus
+from support.waiting import block_until
 
 TABLE = """
 esb = 1
@@ -32,7 +33,7 @@ def test_a_message_is_explained_by_its_table_whatever_stands_on_disk_and_whether
     (tmp_path / "contracts" / "order@1.json").write_text(CONTRACT)
     with bus.running():
         sent = bus.accepted("orders", '{"id": "4711", "total": 50, "phone": "0431"}')
-        until(lambda: bus.json("trace", "order=4711")["journeys"][0]["state"] == "done")
+        block_until(lambda: bus.json("trace", "order=4711")["journeys"][0]["state"] == "done")
         journey = bus.call("trace", "4711").output
         assert f"{sent}  orders  done" in journey
         assert "  big: no, body.total > 100 is false" in journey

@@ -10,7 +10,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
-from support.command_bus import CommandBus, until
+from support.command_bus import CommandBus
+from support.waiting import block_until
 
 TABLE = """
 esb = 1
@@ -54,7 +55,7 @@ class Shop(CommandBus):
     def dead(self, *bodies: str) -> list[str]:
         """Sends each, to a target that refuses it; gives their ids when all are dead."""
         names = [f"{self.send('orders', body)}.strict" for body in bodies]
-        until(lambda: {item["id"] for item in self.json("dead", "list")["deliveries"]} >= set(names))
+        block_until(lambda: {item["id"] for item in self.json("dead", "list")["deliveries"]} >= set(names))
         return names
 
 
@@ -100,7 +101,7 @@ def test_an_edit_is_noted_and_keeps_the_original(shop: Shop, tmp_path: Path) -> 
     assert "(a slip): the edited body is sent; the original is kept" in shown["note"]
     assert "note: edited 20" in shop.call("dead", "show", name).stdout
     assert shop.call("dead", "release", name).exit_code == 0
-    until(lambda: [item["id"] for item in shop.json("dead", "list")["deliveries"]] == [name])
+    block_until(lambda: [item["id"] for item in shop.json("dead", "list")["deliveries"]] == [name])
     (again,) = shop.json("dead", "show", name)["letters"]
     assert again["failing"]["text"] == '{"total": 5}', "what the target refused this time"
 
@@ -212,10 +213,10 @@ def test_replay_and_discard_take_a_time_range(shop: Shop) -> None:
     assert [item["id"] for item in shop.json("dead", "list")["deliveries"]] == names[1:]
     (shop.folder / "strict" / "taken").unlink()
     assert shop.json("dead", "replay", "--since", middle)["released"] == 1
-    until(lambda: shop.json("dead", "list")["groups"] == [])
-    until((shop.folder / "strict" / "taken").exists)
+    block_until(lambda: shop.json("dead", "list")["groups"] == [])
+    block_until((shop.folder / "strict" / "taken").exists)
     assert (shop.folder / "strict" / "taken").read_text() == '{"total":4}'
-    until(lambda: "delivered  attempts 2" in shop.call("messages", "show", names[1]).stdout)
+    block_until(lambda: "delivered  attempts 2" in shop.call("messages", "show", names[1]).stdout)
     tries = [
         line.split() for line in shop.call("messages", "show", names[1]).stdout.splitlines() if line[:5] == " " * 5
     ]

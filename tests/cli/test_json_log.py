@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.command_bus import until
 from support.otlp_receiver import Request, receiving
 from support.paths import ROOT
+from support.waiting import block_until
 
 from esb import Rejected
 from esb.cli.logging_setup import JsonFormatter
@@ -156,9 +156,9 @@ def test_syslog_ng_ships_each_line_also_after_a_failure(log_file: Path, kind: st
                 return [item for request in list(receiver.requests) for item in documents(kind, request)]
 
             try:
-                until(lambda: bool(events() or receiver.refused))
+                block_until(lambda: bool(events() or receiver.refused))
                 receiver.status = 200
-                until(lambda: len(events()) >= len(LINES))
+                block_until(lambda: len(events()) >= len(LINES))
                 found = events()
             finally:
                 shipper.kill()

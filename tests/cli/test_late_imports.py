@@ -12,8 +12,8 @@ import pytest
 from aiohttp import web
 from support.bus_process import BusProcess
 from support.certificates import Authority
-from support.nodes import until
 from support.ports import free_port
+from support.waiting import until
 
 from esb.admin.endpoints import ENDPOINTS
 from esb.admin.endpoints.endpoint import LateHandler

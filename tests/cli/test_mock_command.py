@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 from support.bus_process import ESB
-from support.command_bus import CommandBus, until
+from support.command_bus import CommandBus
 from support.ports import free_port
+from support.waiting import block_until
 
 TABLE = """
 esb = 1
@@ -37,6 +38,6 @@ def test_a_scripted_reply_is_read_as_what_it_is(reply: str, tmp_path: Path) -> N
     words = [*ESB, "mock", "prices", "--reply", reply, "--count", "1", "-f", str(tmp_path / "routes.toml")]
     with subprocess.Popen(words) as stand_in, bus.running():
         bus.accepted("orders", '{"sku": "A"}')
-        until(lambda: bus.json("status")["targets"][1]["delivered"] == 1)
+        block_until(lambda: bus.json("status")["targets"][1]["delivered"] == 1)
         assert stand_in.wait() == 0
     assert (tmp_path / "out" / "it").read_text() == '{"sku":"A","price":"1.25"}'

@@ -9,7 +9,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from support.command_bus import CommandBus, until
+from support.command_bus import CommandBus
+from support.waiting import block_until
 
 import esb.cli
 from esb.admin.endpoints import ENDPOINTS
@@ -88,7 +89,7 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CommandBus]:
         assert bus.call("status", "--fail-if-any").exit_code == 0
         for key, why in ((HOSTILE, "invalid"), (A_TIME, "unknown")):
             bus.accepted("orders", json.dumps({"id": key, "why": why, "customer": "Ann Miller"}, ensure_ascii=False))
-        until(lambda: len(bus.json("dead", "list")["deliveries"]) == 2)
+        block_until(lambda: len(bus.json("dead", "list")["deliveries"]) == 2)
         yield bus
 
 

@@ -8,7 +8,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.command_bus import CommandBus, until
+from support.command_bus import CommandBus
+from support.waiting import block_until
 
 from esb.store.operator.config_history import plan_hash
 
@@ -59,7 +60,7 @@ class Shop(CommandBus):
             self.orders[total] = self.accepted("orders", json.dumps({"id": total, "total": total, "token": "s3cret"}))
         self.accepted("lines", '{"lines": [{"n": 1}, {"n": 2}]}')
         self.accepted("left", "x")
-        until(lambda: sum(item["delivered"] for item in self.json("status")["targets"]) == 6)
+        block_until(lambda: sum(item["delivered"] for item in self.json("status")["targets"]) == 6)
 
     def plan(self, *changes: tuple[str, str], words: tuple[str, ...] = ()) -> Any:
         """What `esb plan` says of the table with these texts in place of others."""
@@ -154,7 +155,7 @@ def test_a_part_that_no_longer_fails_is_told_by_its_own_reason(tmp_path: Path) -
     with bus.running():
         lines = [{"sku": "A", "n": "x"}, {"sku": "B", "n": 1}, {"sku": "C", "n": 1}]
         bus.accepted("lines", json.dumps({"lines": lines}))
-        until(lambda: len(bus.json("quarantine", "list")["messages"]) == 3)
+        block_until(lambda: len(bus.json("quarantine", "list")["messages"]) == 3)
         (tmp_path / "lookups" / "articles.csv").write_text("sku,name\nA,Bolt\nB,Nut\n")
         (group,) = bus.json("plan")["impact"]["groups"]
     assert (group["kind"], "lookup articles has no" in group["what"]) == ("passes", True), group
@@ -210,7 +211,7 @@ def test_what_waits_for_a_target_that_goes_is_not_sent_again_to_one_that_has_it_
     shop.change(('to = ["old"]', 'to = ["old", "erp"]'))
     assert shop.call("apply", shop.json("plan")["hash"]).exit_code == 0
     both = shop.accepted("left", "both")
-    until(lambda: len(list((shop.folder / "erp").glob(f"{both}*"))) == 1)
+    block_until(lambda: len(list((shop.folder / "erp").glob(f"{both}*"))) == 1)
     gone = ('[target.old]\nfile = "nowhere"\npaused = "moves out"\n', ""), ('to = ["old"]', 'to = ["erp"]')
     answer = shop.plan(*gone, words=("--move", "old=erp"))
     assert answer["waiting"] == [{"target": "old", "waiting": 2, "to": "erp", "has": 1}]
@@ -219,7 +220,7 @@ def test_what_waits_for_a_target_that_goes_is_not_sent_again_to_one_that_has_it_
         in shop.call("plan", "--move", "old=erp").output
     )
     assert shop.call("apply", answer["hash"], "--move", "old=erp").exit_code == 0
-    until(lambda: all(item["waiting"] == 0 for item in shop.json("status")["targets"]))
+    block_until(lambda: all(item["waiting"] == 0 for item in shop.json("status")["targets"]))
     journey = {
         item["target"]: (item["state"], item["reason"]) for item in shop.json("messages", "show", both)["deliveries"]
     }

@@ -6,8 +6,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.file_bus import file_bus, until
+from support.file_bus import file_bus
 from support.http_peer import Silence, answer, peer
+from support.waiting import until
 
 from esb import Incoming
 from esb.admin.control_bus import ControlBus

@@ -7,8 +7,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from support.command_bus import CommandBus, until
+from support.command_bus import CommandBus
 from support.ports import free_port
+from support.waiting import block_until
 
 HEAD = """
 esb = 1
@@ -73,7 +74,7 @@ def test_what_was_parked_for_a_target_that_is_back_is_told_and_released_r11(shop
     shop.send("one", "two")
     shop.write(HEAD + ROUTE % "wms")
     assert shop.call("apply", shop.json("plan")["hash"]).exit_code == 0
-    until(lambda: "! target.erp has parked deliveries: 2" in shop.told("status"))
+    block_until(lambda: "! target.erp has parked deliveries: 2" in shop.told("status"))
     assert shop.told("status")[-1] == f"next: esb parked list {shop.option}"
     output = shop.told("rollback")
     assert "! 2 deliveries are parked for erp, which exists again: esb parked release --target erp" in output
@@ -81,7 +82,7 @@ def test_what_was_parked_for_a_target_that_is_back_is_told_and_released_r11(shop
     assert "any more" not in " ".join(shop.told("parked", "list")), "it has one again"
     assert shop.follow(output)[0] == "2 released"
     assert shop.call("resume", "target", "erp").exit_code == 0
-    until(lambda: sorted(path.name for path in (shop.folder / "erp").iterdir()) == ["one", "two"])
+    block_until(lambda: sorted(path.name for path in (shop.folder / "erp").iterdir()) == ["one", "two"])
     shop.write(HEAD + ERP + ROUTE % "erp")
     assert shop.json("account")["balanced"]
 
@@ -90,8 +91,8 @@ def test_a_target_that_paused_itself_says_so_wherever_one_looks_or_sends(shop: S
     for name in ("a", "b", "c"):
         (shop.folder / "erp" / name).touch()
     dead = shop.send("a", "b", "c")
-    until(lambda: len(shop.json("dead", "list")["deliveries"]) == 3)
-    until(lambda: shop.told("status")[-1] == f"next: esb dead list --target erp {shop.option}")
+    block_until(lambda: len(shop.json("dead", "list")["deliveries"]) == 3)
+    block_until(lambda: shop.told("status")[-1] == f"next: esb dead list --target erp {shop.option}")
     (line,) = [line for line in shop.told("status") if line.startswith("! target.erp is ")]
     assert line.startswith("! target.erp is paused by the bus: 3 messages rejected in a row: ")
     assert "fix the target, then esb resume target erp" in line
@@ -115,7 +116,7 @@ def test_json_that_came_as_a_form_goes_out_and_is_shown_as_json(shop: Shop) -> N
     (shop.folder / "erp" / "form").touch()
     posted = urllib.request.Request(f"http://127.0.0.1:{shop.port}/orders", b'{"id": 1}', {"name": "form"})
     with urllib.request.urlopen(posted, timeout=30):
-        until(lambda: bool(shop.json("dead", "list")["deliveries"]))
+        block_until(lambda: bool(shop.json("dead", "list")["deliveries"]))
     (shown,) = shop.json("dead", "show", "--all")["letters"]
     assert shown["original"]["media"] == "application/x-www-form-urlencoded", "as it was sent"
     assert shown["failing"]["media"] == "application/json", "as it went out"

@@ -9,7 +9,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from support.command_bus import CommandBus, until
+from support.command_bus import CommandBus
+from support.waiting import block_until
 
 TABLE = """
 esb = 1
@@ -77,7 +78,7 @@ class Shop(CommandBus):
     def dead(self, *orders: int) -> list[str]:
         """Orders that the ERP does not take; their ids when they are dead."""
         names = [f"{self.accepted('orders', json.dumps({'id': order}))}.erp" for order in orders]
-        until(lambda: self.held() >= set(names))
+        block_until(lambda: self.held() >= set(names))
         return names
 
     def held(self) -> set[str]:
@@ -170,7 +171,7 @@ def test_a_slow_target_has_not_failed_and_is_told_as_slow(shop: Shop) -> None:
     assert f"{names[0]} has no outcome yet: erp is slow" in output.output
     assert "next: esb waiting --target erp" in output.output
     shop.erp.awake.set()
-    until(lambda: shop.held() == {names[1]})
+    block_until(lambda: shop.held() == {names[1]})
     assert shop.json("dead", "replay", "--all", "--through", plan)["open"] == []
 
 
@@ -201,7 +202,7 @@ def test_what_died_at_the_wrong_target_goes_to_the_right_one_once(shop: Shop) ->
 def test_what_was_delivered_is_sent_anew_as_a_replay_that_the_target_can_tell(shop: Shop) -> None:
     shop.erp.wants = "id"
     name = f"{shop.accepted('orders', json.dumps({'id': 21}))}.erp"
-    until(lambda: shop.json("messages", "show", name)["state"] == "done")
+    block_until(lambda: shop.json("messages", "show", name)["state"] == "done")
     since = shop.json("messages", "show", name)["accepted"]
     which = ("messages", "replay", "--route", "orders", "--target", "erp", "--since", since)
     shown = shop.json(*which, "--through", shop.mend(), "--diff")
@@ -249,7 +250,7 @@ def test_what_waits_goes_out_as_planned_until_it_is_planned_anew_in_its_place_r1
     assert shop.json(*command.split()[1:])["replanned"] == 3
     assert shop.json(*command.split()[1:])["counts"] == {"same": 3}, "there is nothing more to plan"
     assert shop.call("resume", "target", "erp").exit_code == 0
-    until(lambda: len([order for order, _, _ in shop.erp.taken if order > 30]) == 3)
+    block_until(lambda: len([order for order, _, _ in shop.erp.taken if order > 30]) == 3)
     assert sorted(shop.erp.taken)[-3:] == [(order, name, None) for order, name in zip((31, 32, 33), names, strict=True)]
     assert shop.held().isdisjoint(names)
     assert shop.json("account")["balanced"]

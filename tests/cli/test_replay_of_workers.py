@@ -12,7 +12,7 @@ from typing import Any
 import aiohttp
 from support.command_bus import CommandBus
 from support.http_peer import answer, peer
-from support.nodes import until
+from support.waiting import until
 
 from esb.admin.api.workers_api import WorkersClient
 from esb.store.sqlite.locations import worker_folder

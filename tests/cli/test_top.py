@@ -11,7 +11,8 @@ import sys
 from pathlib import Path
 
 from rich.console import Console
-from support.command_bus import CommandBus, until
+from support.command_bus import CommandBus
+from support.waiting import block_until
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import ENDPOINTS
@@ -35,7 +36,7 @@ def test_top_and_report_have_the_figures_of_all_workers_and_of_a_stopped_bus(tmp
     with bus.running("--workers", "2"):
         for body in ("{}", "{}", "garbage"):
             bus.post("orders", body)
-        until(lambda: ["erp", "ok", "2"] in [row[:3] for row in rows()])
+        block_until(lambda: ["erp", "ok", "2"] in [row[:3] for row in rows()])
         assert bus.json("report")["routes"][0].items() >= {"accepted": 3, "quarantined": 1}.items()
         assert ["next:", "esb", "quarantine", "list"] in [row[:4] for row in rows()]
     assert rows()[0][:2] == ["esb:", "stopped,"]

@@ -5,7 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from support.bus_process import ESB, BusProcess
-from support.command_bus import CommandBus, until
+from support.command_bus import CommandBus
+from support.waiting import block_until
 
 TABLE = """
 esb = 1
@@ -31,7 +32,7 @@ def test_a_person_sees_who_lags_behind_and_gives_events_again(tmp_path: Path) ->
     bank = tmp_path / "bank"
     with made.running():
         made.accepted("orders", "one")
-        until(lambda: len(list(bank.glob("[!.]*"))) == 1)
+        block_until(lambda: len(list(bank.glob("[!.]*"))) == 1)
         assert made.call("pause", "route", "billing", "--reason", "closed").exit_code == 0
         made.accepted("orders", "two")
         (behind,) = made.json("topics")["subscriptions"]
@@ -45,7 +46,7 @@ def test_a_person_sees_who_lags_behind_and_gives_events_again(tmp_path: Path) ->
     assert "billing gets 2 events again" in made.call("topics", "replay", "billing", "--from", "earliest").output
     with made.running():
         assert made.call("resume", "route", "billing").exit_code == 0
-        until(lambda: len(list(bank.glob("[!.]*"))) == 3)
+        block_until(lambda: len(list(bank.glob("[!.]*"))) == 3)
         assert made.json("account")["balanced"]
 
 
@@ -62,7 +63,7 @@ def test_a_plan_says_how_many_old_events_a_new_subscriber_begins_with(tmp_path: 
         told = "subscription shipping is new: it begins with the 2 stored events of order.created"
         assert told in output.stdout.splitlines()
         assert made.call(*output.stderr.split()[-4:]).exit_code == 0
-        until(lambda: len(list((tmp_path / "bank").glob("[!.]*"))) == 4)
+        block_until(lambda: len(list((tmp_path / "bank").glob("[!.]*"))) == 4)
         (tmp_path / "routes.toml").write_text(TABLE)
         assert made.json("plan")["begins"] == []
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 from support import held_items
-from support.nodes import until
+from support.waiting import until
 
 from esb import Delivery, Rejected, Reply
 from esb.config.loader import load, load_with_problems

@@ -13,9 +13,9 @@ from uuid import uuid4
 import aiohttp
 import pytest
 from support.bus_process import ESB, BusProcess, Peer
-from support.nodes import until
 from support.ports import free_port
 from support.servers.rabbit import Rabbit
+from support.waiting import until
 
 TABLE = """
 esb = 1

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 from msgspec import Struct
-from support.nodes import until
+from support.waiting import until
 
 from esb import Closing, Component, Incoming, hook
 from esb.testing.harness import open_harness

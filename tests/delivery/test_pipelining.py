@@ -17,7 +17,7 @@ from esb_plugins.adapters.amqp.client import Client
 from esb_plugins.adapters.amqp.peers import target_peer
 from esb_plugins.adapters.amqp.target import AmqpPublisher
 from support.amqp_bus import running
-from support.nodes import until
+from support.waiting import until
 
 from esb import Delivery, Receipt, Rejected, Reply, Script
 from esb.admin.monitoring.exposition import write_metrics

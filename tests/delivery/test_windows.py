@@ -8,7 +8,7 @@ from datetime import datetime
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
-from support.file_bus import until
+from support.waiting import until
 
 from esb.clock import VirtualClock
 from esb.config.loader import load

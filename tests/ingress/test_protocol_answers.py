@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 from msgspec import Struct
-from support.plugin_context import eventually
+from support.waiting import until
 
 from esb import Component, Incoming, Rejected, hook
 from esb.testing.harness import open_harness
@@ -90,7 +90,7 @@ async def test_a_source_learns_that_a_message_is_stored_before_its_result(tmp_pa
 
     async with bus_with(tmp_path, deliver, reply) as (_, accept):
         accepting = asyncio.ensure_future(accept(Incoming(body=b"a", on_stored=lambda: stored.append(True))))
-        await eventually(lambda: stored)
+        await until(lambda: stored)
         assert reply != "from:lab" or not accepting.done()
         may_answer.set()
         await accepting
@@ -108,7 +108,7 @@ async def test_a_timeout_is_maybe_sent_only_after_the_target_has_connected(tmp_p
     caplog.set_level("INFO", "esb.delivery.attempts")
     async with bus_with(tmp_path, deliver, timeout="50ms") as (_, accept):
         await accept(Incoming(body=b"a"))
-        await eventually(lambda: "target lab: " in caplog.text)
+        await until(lambda: "target lab: " in caplog.text)
     assert code in caplog.text
     assert ("is parked" in caplog.text) == is_connected
 

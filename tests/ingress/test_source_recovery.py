@@ -7,8 +7,8 @@ import socket
 
 import pytest
 from esb_plugins.adapters.memory import MemorySource
-from support.nodes import until
 from support.ports import free_port
+from support.waiting import until
 
 from esb import Accept
 from esb.ingress.source_runner import RECOVERY_S

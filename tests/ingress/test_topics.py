@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from support.kills_after_commits import deaths, taken
-from support.nodes import until
+from support.waiting import until
 
 from esb.admin.api.http_api import create_control_bus
 from esb.admin.messages.message_trace import trace_message

@@ -13,10 +13,11 @@ from esb_plugins.adapters.amqp.incoming import media_type_of
 from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.response_content import parse_body
 from esb_plugins.adapters.http.unpacking import unpack
-from support.file_bus import file_bus, until
+from support.file_bus import file_bus
 from support.http_peer import ask
 from support.open_codecs import json_codec, xml_codec
 from support.ports import free_port
+from support.waiting import until
 
 from esb import Answer, ContentType, DecodeError, Decompressor, Incoming
 from esb.testing.harness import Received, open_harness

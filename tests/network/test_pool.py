@@ -7,8 +7,9 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from support.plugin_context import FakeServices, eventually, make_context
+from support.plugin_context import FakeServices, make_context
 from support.ports import free_port
+from support.waiting import until
 
 from esb import (
     ConnectionPool,
@@ -58,7 +59,7 @@ async def test_a_late_answer_is_not_taken_for_the_next_message():
     async with pooled("late") as (pool, script, _):
         with pytest.raises(MaybeSent, match="no answer in time"):
             await ask(pool, b"a", 0.05)
-        await eventually(lambda: script.seen)
+        await until(lambda: script.seen)
         script.overdue.set()
         assert await ask(pool, b"b") == b"yes b"
 
@@ -68,7 +69,7 @@ async def test_a_connection_on_which_a_byte_or_the_end_came_while_it_was_idle_is
     async with pooled(move) as (pool, _, _):
         async with pool.connection(delivery()) as connection:
             await connection.send(b"a")
-        await eventually(lambda: connection.is_stale)
+        await until(lambda: connection.is_stale)
         assert await ask(pool, b"b") == b"yes b"
 
 
@@ -97,11 +98,11 @@ async def test_an_idle_connection_gets_heartbeats_and_is_closed_when_one_fails()
     heartbeat = Heartbeat(0.02, lambda line: line.request(b"beat"))
     async with pooled("yes", "yes", "close", heartbeat=heartbeat) as (pool, script, services):
         await ask(pool, b"a")
-        await eventually(lambda: services.open_connections == 0)
+        await until(lambda: services.open_connections == 0)
     assert [message for message, _ in script.seen] == [b"a", b"beat", b"beat"]
 
 
 async def test_an_idle_connection_without_heartbeats_is_closed():
     async with pooled(options={"idle_timeout": Duration(0.02)}) as (pool, _, services):
         await ask(pool, b"a")
-        await eventually(lambda: services.open_connections == 0)
+        await until(lambda: services.open_connections == 0)

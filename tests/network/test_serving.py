@@ -7,8 +7,9 @@ from contextlib import asynccontextmanager
 
 import pytest
 from support.certificates import Authority
-from support.plugin_context import FakeAccept, FakeServices, eventually, make_context, make_listener, running
+from support.plugin_context import FakeAccept, FakeServices, make_context, make_listener, running
 from support.ports import free_port
+from support.waiting import until
 
 from esb import (
     Connection,
@@ -43,7 +44,7 @@ async def serving(accept, services=None, frames=STX, address="127.0.0.1:0", **gi
         PortOptions(address=address, **given), frames, make_context(services or FakeServices()), handle, refuse
     )
     async with running(source, accept) as task:
-        await eventually(lambda: source.port)
+        await until(lambda: source.port)
         yield f"127.0.0.1:{source.port}", task
 
 
@@ -64,14 +65,14 @@ async def test_frames_of_one_packet_are_answered_in_order_and_connections_are_co
             assert [await peer.receive(), await peer.receive()] == [b"ok a", b"ok b"]
             await peer.send_raw(b"d\x03")
             assert (await peer.receive(), services.open_connections) == (b"ok cd", 1)
-        await eventually(lambda: services.open_connections == 0)
+        await until(lambda: services.open_connections == 0)
 
 
 async def test_a_large_message_and_many_without_waiting_arrive_whole():
     accept, messages = FakeAccept(), [b"x" * 3_000_000, *(b"%d" % n * 300 for n in range(1000))]
     async with serving(accept) as (address, _), client(address) as peer:
         await peer.send_raw(b"".join(map(STX.wrap, messages)))
-        await eventually(lambda: len(accept.taken) == len(messages))
+        await until(lambda: len(accept.taken) == len(messages))
     assert [item.body for item in accept.taken] == messages
 
 
@@ -82,14 +83,14 @@ async def test_a_frame_over_the_limit_is_refused_and_reported_until_the_next_is_
         assert services.healths[-1][1] == "degraded"
         assert "M700 from 127.0.0.1:" in services.healths[-1][2]
         assert await peer.request(b"short") == b"ok short"
-        await eventually(lambda: services.healths[-1][1] == "up")
+        await until(lambda: services.healths[-1][1] == "up")
 
 
 async def test_half_a_frame_is_given_up_after_the_frame_timeout():
     accept, services = FakeAccept(), FakeServices()
     async with serving(accept, services, frame_timeout=Duration(0.05)) as (address, _), client(address) as peer:
         await peer.send_raw(b"\x02half")
-        await eventually(lambda: "no byte came for 0.05s" in services.healths[-1][2])
+        await until(lambda: "no byte came for 0.05s" in services.healths[-1][2])
         assert await peer.request(b"whole") == b"ok whole"
     assert [item.body for item in accept.taken] == [b"whole"]
 
@@ -99,7 +100,7 @@ async def test_a_sender_with_another_framing_is_reported():
     async with serving(FakeAccept(), services) as (address, _):
         async with client(address) as peer:
             await peer.send_raw(b"plain\n")
-        await eventually(lambda: "sent 5 bytes outside of a frame" in services.healths[-1][2])
+        await until(lambda: "sent 5 bytes outside of a frame" in services.healths[-1][2])
 
 
 async def test_an_idle_connection_is_closed():
@@ -171,7 +172,7 @@ async def test_a_source_that_dials_is_down_until_its_peer_listens_and_dials_agai
     accept, services, port, peers = FakeAccept(), FakeServices(), free_port(), asyncio.Queue()
     source = serve_frames(PortOptions(address=f"127.0.0.1:{port}", dial=True), STX, make_context(services), handle)
     async with running(source, accept):
-        await eventually(lambda: services.healths and services.healths[-1][1] == "down")
+        await until(lambda: services.healths and services.healths[-1][1] == "down")
         server = await asyncio.get_running_loop().create_server(
             lambda: Connection(STX, on_open=peers.put_nowait), "127.0.0.1", port
         )

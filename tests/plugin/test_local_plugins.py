@@ -10,9 +10,10 @@ import textwrap
 
 import pytest
 from click.testing import CliRunner
-from support.command_bus import CommandBus, until
+from support.command_bus import CommandBus
 from support.ports import free_port
 from support.servers.socat import is_listening
+from support.waiting import block_until
 
 from esb.admin.api.http_api import create_control_bus
 from esb.admin.monitoring.metrics import Metrics
@@ -249,10 +250,10 @@ def test_status_counts_connections_and_the_process_ends_in_spite_of_plugins_that
     )
     bus = project(tmp_path, text, files)
     with bus.running() as running_bus:
-        until(lambda: asyncio.run(is_listening(port)))
+        block_until(lambda: asyncio.run(is_listening(port)))
         with socket.create_connection(("127.0.0.1", port)) as sender:
             sender.sendall(b"one\n")
-            until(lambda: (tmp_path / "target.t").exists() and (tmp_path / "route.s").exists())
+            block_until(lambda: (tmp_path / "target.t").exists() and (tmp_path / "route.s").exists())
             assert "open connections: route.r 1" in bus.call("status").output
             assert b'esb_open_connections{component="route.r"} 1.0' in Metrics().render(bus.json("status"))
     assert "plugin.target.t is degraded" in running_bus.tail()

@@ -11,8 +11,9 @@ from pathlib import Path
 
 import pytest
 from support.bus_process import ESB, BusProcess, is_open
-from support.faulty_bus import FILES, ORDERS, OUT, comes_to, ended, make, post, running, sums, taken, until
+from support.faulty_bus import FILES, ORDERS, OUT, comes_to, ended, make, post, running, sums, taken
 from support.paths import SUPPORT
+from support.waiting import until
 
 PLUGIN = SUPPORT / "faulty_plugin.py"
 ERRORS = ["SystemExit", "KeyboardInterrupt", "GeneratorExit", "RecursionError"]

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from msgspec import Struct
 from support import held_items
-from support.nodes import until
+from support.waiting import until
 
 from esb import Component, Incoming, hook
 from esb.clock import SystemClock

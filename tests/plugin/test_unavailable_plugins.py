@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 from click.testing import Result
-from support.command_bus import CommandBus, until
+from support.command_bus import CommandBus
+from support.waiting import block_until
 
 TABLE = """
 esb = 1
@@ -136,7 +137,7 @@ def test_a_refused_plugin_stops_the_routes_that_use_it_and_the_others_run_faults
     office.write("marks", NO_PACKAGE)
     with office.running() as running_bus:
         assert office.send("good").exit_code == 0
-        until(lambda: office.target("out")["delivered"] == 1)
+        block_until(lambda: office.target("out")["delivered"] == 1)
         status = office.json("status")
         stopped = {item["name"]: item["stopped"] for item in status["routes"]}
         assert stopped["good"] == ""
@@ -180,18 +181,18 @@ def test_what_is_wrong_in_the_table_itself_still_starts_nothing(office: Office) 
 def test_what_waits_for_a_refused_plugin_s_target_waits_on_and_goes_out_with_its_id_r11(office: Office) -> None:
     with office.running():
         name = office.send("letters").stdout.strip()
-        until(lambda: office.json("waiting")["deliveries"][0]["attempts"] > 0)
+        block_until(lambda: office.json("waiting")["deliveries"][0]["attempts"] > 0)
     office.write("fax", OTHER_API)
     with office.running():
         office.send("good")
-        until(lambda: office.target("out")["delivered"] == 1)
+        block_until(lambda: office.target("out")["delivered"] == 1)
         waits = office.target("office")
         assert (waits["waiting"], waits["parked"], waits["dead"], waits["gone"]) == (1, 0, 0, False)
     office.write("fax", FAX)
     (office.folder / "office.log").touch()
     with office.running():
         assert office.call("waiting", "now", "office").exit_code == 0
-        until(lambda: office.target("office")["delivered"] == 1)
+        block_until(lambda: office.target("office")["delivered"] == 1)
     assert (office.folder / "office.log").read_text() == f"{name}.office\n"
     assert office.json("account")["balanced"]
 
@@ -201,18 +202,18 @@ def test_a_message_whose_planning_needs_a_refused_plugin_waits_and_is_planned_wh
 ) -> None:
     with office.running():
         name = office.send("stamped", '{"no": "id"}').stdout.strip()
-        until(lambda: bool(office.json("quarantine", "list")["messages"]))
+        block_until(lambda: bool(office.json("quarantine", "list")["messages"]))
     (office.folder / "mended").write_text('{"id": 2}')
     assert office.call("quarantine", "edit", name, str(office.folder / "mended")).exit_code == 0
     assert office.call("quarantine", "release", name).exit_code == 0
     office.write("marks", NO_PACKAGE)
     with office.running():
         office.send("good")
-        until(lambda: office.target("out")["delivered"] == 1)
+        block_until(lambda: office.target("out")["delivered"] == 1)
         assert office.json("messages", "show", name)["state"] == "open"
     office.write("marks", STAMP)
     with office.running():
-        until(lambda: office.json("messages", "show", name)["state"] == "done")
+        block_until(lambda: office.json("messages", "show", name)["state"] == "done")
     assert (office.folder / "out" / name).read_text() == '{"id":2,"seen":true}'
 
 

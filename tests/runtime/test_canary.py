@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from support.plugin_context import eventually
+from support.waiting import until
 
 from esb.admin.api.http_api import create_control_bus
 from esb.admin.changes import config_versions as tables
@@ -171,7 +171,7 @@ async def test_the_bus_promotes_it_after_its_time_and_never_without_evidence(tmp
             await orders(bus, 60)
             await trial.update()
             await bus.advance(10)
-        await eventually(lambda: bus.bus.config.hash == trial.config.hash and bool(bus.bus.files_notice.text))
+        await until(lambda: bus.bus.config.hash == trial.config.hash and bool(bus.bus.files_notice.text))
         task.cancel()
         assert bus.bus.canary.trial is None
         assert bus.bus.files_notice.text.endswith("next.toml was promoted; mv next.toml routes.toml")

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 from msgspec import Struct
-from support.file_bus import until
+from support.waiting import until
 
 from esb import Component, Decoded, hook
 from esb.admin.api.http_api import create_control_bus

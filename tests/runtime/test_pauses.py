@@ -9,8 +9,9 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from support.command_bus import CommandBus, until
+from support.command_bus import CommandBus
 from support.ports import free_port
+from support.waiting import block_until
 
 TABLE = """
 esb = 1
@@ -70,14 +71,14 @@ def test_a_route_that_is_paused_stays_so_over_a_restart_and_says_come_again(tmp_
     with shop.running():
         assert shop.sent()[0] == 202
         assert shop.call("pause", "route", "orders", "--reason", "wrong map").exit_code == 0
-        until(lambda: shop.sent()[0] == 503)
+        block_until(lambda: shop.sent()[0] == 503)
     assert shop.state("route", "orders") == "wrong map"
     with shop.running():
         status, again = shop.sent()
         assert (status, again is not None) == (503, True)
         assert shop.state("route", "orders") == "wrong map"
         assert shop.call("resume", "route", "orders").exit_code == 0
-        until(lambda: shop.sent()[0] == 202)
+        block_until(lambda: shop.sent()[0] == 202)
         assert shop.state("route", "orders") == ""
     with shop.running():
         assert shop.sent()[0] == 202
@@ -94,12 +95,12 @@ def test_a_route_paused_until_a_time_goes_on_by_itself_also_when_that_passed_whi
                 break
         else:
             raise AssertionError("no pause refused a message")
-        until(lambda: shop.sent()[0] == 202)
+        block_until(lambda: shop.sent()[0] == 202)
         assert shop.state("route", "orders") == ""
         assert shop.call("pause", "route", "orders", "--reason", "short", "--until", soon(0.5)).exit_code == 0
     time.sleep(0.5)
     with shop.running():
-        until(lambda: shop.sent()[0] == 202)
+        block_until(lambda: shop.sent()[0] == 202)
 
 
 def test_a_target_paused_until_a_time_is_shown_as_paused_no_longer(tmp_path: Path) -> None:
@@ -107,25 +108,25 @@ def test_a_target_paused_until_a_time_is_shown_as_paused_no_longer(tmp_path: Pat
     with shop.running():
         assert shop.call("pause", "target", "out", "--reason", "short", "--until", soon(1)).exit_code == 0
         assert shop.sent()[0] == 202
-        until(lambda: len(list(tmp_path.glob("out/[!.]*"))) == 2)
-        until(lambda: shop.state("target", "out") == "")
+        block_until(lambda: len(list(tmp_path.glob("out/[!.]*"))) == 2)
+        block_until(lambda: shop.state("target", "out") == "")
     assert shop.state("target", "out") == ""
 
 
 def test_a_route_that_the_table_pauses_answers_503_and_a_person_lets_it_go_on(tmp_path: Path) -> None:
     shop = Shop(tmp_path, 'paused = "not yet"')
     with shop.running():
-        until(lambda: shop.sent()[0] == 503)
+        block_until(lambda: shop.sent()[0] == 503)
         assert shop.state("route", "orders") == "not yet"
         assert shop.call("resume", "route", "orders").exit_code == 0
-        until(lambda: shop.sent()[0] == 202)
+        block_until(lambda: shop.sent()[0] == 202)
         assert shop.state("route", "orders") == ""
 
 
 def test_what_is_off_in_the_table_is_not_resumed_and_a_route_without_a_source_is_not_paused(tmp_path: Path) -> None:
     shop = Shop(tmp_path, 'off = "closed for good"')
     with shop.running():
-        until(lambda: shop.sent()[0] == 503)
+        block_until(lambda: shop.sent()[0] == 503)
         output = shop.call("resume", "route", "orders")
         assert output.exit_code != 0
         assert "off in the configuration (closed for good)" in output.output

@@ -7,8 +7,9 @@ from pathlib import Path
 from uuid import uuid4
 
 from support.bus_process import BusProcess
-from support.faulty_bus import comes_to, ended, sums, until
+from support.faulty_bus import comes_to, ended, sums
 from support.servers.rabbit import Rabbit
+from support.waiting import until
 
 PLUGIN = '''
 """A step that ends the process without a word, as a crash in a library or the kernel out of memory does."""

@@ -28,9 +28,9 @@ from support.faulty_bus import (
     taken,
     tell,
     under_load,
-    until,
 )
 from support.ports import free_port
+from support.waiting import until
 
 PEER = """
 [target.peer]

@@ -12,9 +12,8 @@ from pathlib import Path
 import aiohttp
 import pytest
 from esb_plugins.adapters.memory import delivered
-from support.file_bus import until
-from support.plugin_context import eventually
 from support.ports import free_port
+from support.waiting import until
 
 from esb.config.loader import load
 from esb.errors import ConfigError
@@ -81,7 +80,7 @@ async def live(folder: Path, text: str, lines: int = 1) -> AsyncIterator[Live]:
         sender = Sender(port, lines)
         async with sender.client:
             if "http = " in text.partition("[route.")[2]:
-                await eventually(lambda: listens(port))
+                await until(lambda: listens(port))
             yield Live(bus, port, sender)
 
 
@@ -108,13 +107,13 @@ async def test_a_connection_outlives_a_change_of_its_routes_steps_and_a_path_fol
         assert (await post("/orders"))[0] == 202
         other = orders("three").replace("route.orders", "route.other").replace("/orders", "/other")
         await running_bus.change(one + orders("two") + other)
-        await eventually(lambda: running_bus.bus.services.healths["route.other"].state == "up")
+        await until(lambda: running_bus.bus.services.healths["route.other"].state == "up")
         assert [(await post(path))[0] for path in ("/orders", "/other")] == [202, 202]
         assert running_bus.sender.opened == 1, "no connection was closed"
         await running_bus.change(one + other)
         assert [(await post(path))[0] for path in ("/other", "/orders")] == [202, 404]
         await running_bus.change(one + other.replace("/other", "/orders"))
-        await eventually(lambda: running_bus.bus.services.healths["route.other"].state == "up")
+        await until(lambda: running_bus.bus.services.healths["route.other"].state == "up")
         assert [(await post(path))[0] for path in ("/orders", "/other")] == [202, 404]
         await until(lambda: len(taken("a")) == 6)
         bodies = [json.loads(body)["by"] for _, body in taken("a")]

@@ -29,10 +29,10 @@ from support.faulty_bus import (
     taken,
     tell,
     under_load,
-    until,
 )
 from support.ports import free_port
 from support.servers.rabbit import Rabbit
+from support.waiting import until
 
 PEER = """
 [target.peer]

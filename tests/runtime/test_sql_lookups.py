@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.plugin_context import eventually
+from support.waiting import until
 
 from esb.config.loader import load, load_with_problems
 from esb.config.locations import decode_companion_files
@@ -92,7 +92,7 @@ async def made_of(folder: Path, sku: str, number: int) -> Any:
     def new() -> list[Path]:
         return [file for file in (folder / "out").glob("*") if file not in there and not file.name.startswith(".")]
 
-    await eventually(new)
+    await until(new)
     return json.loads(new()[0].read_text())["product"]
 
 
@@ -104,11 +104,11 @@ def test_without_any_rows_only_the_routes_stop_that_use_them(folder: Path) -> No
 
 async def test_rows_are_read_taken_and_kept_with_the_table_that_knew_them_r11(folder: Path) -> None:
     async with running(folder) as bus:
-        await eventually(lambda: not bus.config.stopped_routes)
+        await until(lambda: not bus.config.stopped_routes)
         assert (await made_of(folder, "A-1", 1))["price"] == 1.5
         before = bus.config.hash
         sells(folder, ("A-1", "Bolt M4", 2))
-        await eventually(lambda: bus.config.hash != before)
+        await until(lambda: bus.config.hash != before)
         assert (await made_of(folder, "A-1", 2))["name"] == "Bolt M4"
         kept = await bus.store.definition(before)
         assert kept is not None
@@ -117,47 +117,47 @@ async def test_rows_are_read_taken_and_kept_with_the_table_that_knew_them_r11(fo
 
 async def test_a_rollback_takes_the_table_before_and_not_the_rows_before(folder: Path) -> None:
     async with running(folder) as bus:
-        await eventually(lambda: not bus.config.stopped_routes)
+        await until(lambda: not bus.config.stopped_routes)
         (folder / "routes.toml").write_text(TABLE.replace('drop = "unknown"', 'drop = "a slip"'))
         await reload(bus)
         for price in (2, 3):
             before = bus.config.hash
             sells(folder, ("A-1", "Bolt", price))
-            await eventually(lambda before=before: bus.config.hash != before)
+            await until(lambda before=before: bus.config.hash != before)
         await roll_back(bus, "", OperatorAction(what="rollback", actor="ann"))
         assert "a slip" not in bus.config.file_texts["routes.toml"]
 
 
 async def test_a_database_that_is_away_leaves_the_last_rows_and_status_says_so(folder: Path) -> None:
     async with running(folder) as bus:
-        await eventually(lambda: not bus.config.stopped_routes)
+        await until(lambda: not bus.config.stopped_routes)
         (folder / "shop.db").rename(folder / "away.db")
-        await eventually(lambda: told(bus))
+        await until(lambda: told(bus))
         assert "the previous rows stay in use" in told(bus)
         assert (await made_of(folder, "A-1", 1))["name"] == "Bolt"
     async with running(folder) as bus:  # also after a restart, with no database at all
         assert not bus.config.stopped_routes
         (folder / "away.db").rename(folder / "shop.db")
         sells(folder, ("A-1", "Screw", 1))
-        await eventually(lambda: b"Screw" in (folder / "lookups" / "products.sql.csv").read_bytes())
+        await until(lambda: b"Screw" in (folder / "lookups" / "products.sql.csv").read_bytes())
 
 
 async def test_other_changes_on_disk_are_not_taken_with_the_rows(folder: Path) -> None:
     async with running(folder) as bus:
-        await eventually(lambda: not bus.config.stopped_routes)
+        await until(lambda: not bus.config.stopped_routes)
         before = bus.config.hash
         (folder / "routes.toml").write_text(TABLE.replace('drop = "unknown"', 'drop = "a draft"'))
         sells(folder, BOLT)
-        await eventually(lambda: "esb plan" in told(bus))
+        await until(lambda: "esb plan" in told(bus))
         assert bus.config.hash == before
 
 
 async def test_rows_that_the_lookup_cannot_use_change_nothing(folder: Path) -> None:
     async with running(folder) as bus:
-        await eventually(lambda: not bus.config.stopped_routes)
+        await until(lambda: not bus.config.stopped_routes)
         before = (folder / "lookups" / "products.sql.csv").read_bytes()
         sells(folder, BOLT, BOLT)
-        await eventually(lambda: told(bus))
+        await until(lambda: told(bus))
         assert 'the key "A-1" is already in line' in told(bus)
         assert (folder / "lookups" / "products.sql.csv").read_bytes() == before
         assert [file.name for file in (folder / "lookups").iterdir()] == ["products.sql.csv"]
@@ -201,13 +201,13 @@ def test_what_a_lookup_cannot_say_is_told(folder: Path, line: str, instead: str,
 
 async def test_another_query_is_asked_at_once_and_old_rows_are_no_fault_of_the_table(folder: Path) -> None:
     async with running(folder) as bus:
-        await eventually(lambda: not bus.config.stopped_routes)
+        await until(lambda: not bus.config.stopped_routes)
     other = TABLE.replace("SELECT sku, name, price FROM", "SELECT name AS sku, price, 'x' AS colour FROM")
     (folder / "routes.toml").write_text(other.replace('every = "1s"', 'value = "colour"'))
     assert sorted(load(folder / "routes.toml", REGISTRY).stopped_routes) == ["orders", "told"]
     async with running(folder) as bus:
-        await eventually(lambda: not bus.config.stopped_routes)
+        await until(lambda: not bus.config.stopped_routes)
         assert bus.config.lookups["products"].find("Bolt") == "x"
         (folder / "routes.toml").write_text(other.replace('every = "1s"', 'value = "colour"').replace("'x'", "'y'"))
         await reload(bus)
-        await eventually(lambda: bus.config.lookups["products"].find("Bolt") == "y")
+        await until(lambda: bus.config.lookups["products"].find("Bolt") == "y")

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
-from support.nodes import until
+from support.waiting import until
 
 from esb.clock import VirtualClock
 from esb.config.loader import load

@@ -16,10 +16,10 @@ import aiohttp
 import pytest
 from support import amqp_bus, command_bus
 from support.http_peer import answer, peer
-from support.nodes import until
 from support.otlp_receiver import Receiver, receiving
 from support.ports import free_port
 from support.servers.rabbit import Rabbit
+from support.waiting import block_until, until
 
 from esb import Incoming, Invalid
 from esb.config.loader import load
@@ -247,10 +247,10 @@ def test_a_receiver_that_fails_is_logged_once_and_holds_up_no_message(tmp_path: 
     with bus.running() as process:
         for count in range(2):
             bus.accepted("orders", "{}")
-            command_bus.until(lambda count=count: receiver.refused > count)
+            block_until(lambda count=count: receiver.refused > count)
         receiver.status = 200
         bus.accepted("orders", "{}")
-        command_bus.until(lambda: len(list(tmp_path.glob("out/[!.]*"))) == 3 and "takes spans again" in process.tail())
+        block_until(lambda: len(list(tmp_path.glob("out/[!.]*"))) == 3 and "takes spans again" in process.tail())
     assert process.tail().count("takes no spans") == 1
     assert "Traceback" not in process.tail()
 

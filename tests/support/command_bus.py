@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 import json
 import time
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import Any
 
 from click.testing import CliRunner, Result
 from support.bus_process import ESB, BusProcess
-from support.nodes import holds_now
+from support.waiting import block_until
 
 from esb.cli import esb
 
@@ -30,7 +30,7 @@ class CommandBus:
         running_bus = BusProcess(self.folder, [*ESB, "run", "-f", str(self.folder / "routes.toml"), *words])
         running_bus.start()
         try:
-            until(self._runs_after_waiting)
+            block_until(self._runs_after_waiting)
             yield running_bus
         finally:
             code = running_bus.stop()
@@ -83,10 +83,3 @@ class CommandBus:
         output = self.post(route, body, *words)
         assert output.exit_code == 0, output.output
         return output.stdout.strip()
-
-
-def until(holds: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + 90
-    while not holds_now(holds, is_last=(is_last := time.monotonic() > deadline)):
-        assert not is_last, "it did not come to hold"
-        time.sleep(0.05)

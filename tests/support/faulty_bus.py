@@ -10,16 +10,16 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import Any
 
 import aiohttp
 import pytest
-from support import nodes
 from support.bus_process import ESB, BusProcess
 from support.ports import free_port
+from support.waiting import until
 
 HEAD = """
 esb = 1
@@ -112,11 +112,6 @@ def injected(folder: Path, *faults: str) -> list[str]:
     return [*command, *ESB, "run", "-f", str(folder / "routes.toml")]
 
 
-async def until(holds: Callable[[], bool], what: str = "it comes to hold", seconds: float = 90.0) -> None:
-    """Returns when it holds; fails with what should have come to hold."""
-    await nodes.until(holds, seconds, what=what)
-
-
 def running(running_bus: BusProcess, port: int | None = None) -> AbstractAsyncContextManager[BusProcess]:
     """A bus whose HTTP sources listen at the port; it is ended with the block, if it has not ended by itself."""
     return running_bus.running(port)
@@ -127,7 +122,7 @@ async def ended(running_bus: BusProcess, seconds: float = 90.0) -> int:
     process = running_bus.process
     assert process is not None
     try:
-        await until(lambda: process.poll() is not None, "the bus ends", seconds)
+        await until(lambda: process.poll() is not None, "the bus ends", seconds=seconds)
     except AssertionError:
         process.kill()
         process.wait()

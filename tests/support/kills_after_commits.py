@@ -7,7 +7,7 @@ import shutil
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from support.nodes import until
+from support.waiting import until
 
 from esb.store.operator.restored_copy import save_file_numbers
 from esb.store.outbox.accounting import Entry

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import time
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -15,6 +14,7 @@ import aiohttp
 import pytest
 from click.testing import CliRunner, Result
 from msgspec.structs import replace
+from support.waiting import until
 
 from esb.admin.api.http_api import serve_api
 from esb.admin.monitoring.metrics import Metrics
@@ -144,27 +144,3 @@ async def group(stack: AsyncExitStack, folder: Path, url: str, *names: str, text
         )
     )
     return nodes
-
-
-def holds_now(true: Callable[[], object], *, is_last: bool) -> object:
-    """Asks a condition. An entry or a file that it reads may not be there yet; only at the last time is that an error."""
-    try:
-        return true()
-    except (LookupError, FileNotFoundError):
-        if is_last:
-            raise
-        return False
-
-
-async def until(true: Callable[[], object], seconds: float = 60.0, *, what: str = "", pause: float = 0.02) -> None:
-    """Waits for something; a coroutine function is asked again and again, and once more when the time is over."""
-    end = time.monotonic() + seconds
-    while True:
-        is_last = time.monotonic() > end
-        found = holds_now(true, is_last=is_last)
-        if asyncio.iscoroutine(found):
-            found = await found
-        if found:
-            return
-        assert not is_last, f"not within {seconds:g} s: {what or 'it comes to hold'}"
-        await asyncio.sleep(pause)

@@ -11,7 +11,6 @@ from typing import Any
 
 import msgspec
 from msgspec import Struct
-from support.nodes import until
 
 from esb.clock import Clock, SystemClock
 from esb.config.model import Listener
@@ -179,11 +178,6 @@ class FakeAccept:
     async def many(self, messages: Sequence[Incoming], /) -> Sequence[Accepted | Exception]:
         done = await asyncio.gather(*(self(message) for message in messages), return_exceptions=True)
         return [one for one in done if not isinstance(one, BaseException) or isinstance(one, Exception)]
-
-
-async def eventually(truth: Callable[[], Any]) -> None:
-    """Returns once `truth()` holds; for what another task brings about."""
-    await until(truth, pause=0.002)
 
 
 @asynccontextmanager

@@ -12,8 +12,8 @@ import aiohttp
 import pytest
 from click.testing import CliRunner
 from support.bus_process import ESB, is_open
-from support.nodes import until
 from support.ports import free_port
+from support.waiting import until
 
 from esb import Frames, Rejected, Reply, connect
 from esb.cli import esb

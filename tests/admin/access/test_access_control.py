@@ -14,9 +14,10 @@ from typing import Any
 import aiohttp
 from aiohttp import web
 from support.bus_process import ESB, BusProcess
-from support.faulty_bus import ORDERS, OUT, books, make, post, running, until
+from support.faulty_bus import ORDERS, OUT, books, make, post, running
 from support.paths import SUPPORT
 from support.ports import free_port
+from support.waiting import until
 
 PLUGIN = SUPPORT / "faulty_plugin.py"
 SECRET = "5ecret-w0rd-of-the-erp"

@@ -7,8 +7,9 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 
 from support.http_peer import peer
-from support.nodes import Node, group, until
+from support.nodes import Node, group
 from support.servers.rabbit import Rabbit
+from support.waiting import until
 
 from esb.admin.alerts.records import read_incidents
 from esb.admin.alerts.watcher import run_alerts

@@ -9,7 +9,7 @@ from typing import Any
 
 from support.command_bus import CommandBus
 from support.http_peer import answer, peer
-from support.nodes import until
+from support.waiting import until
 
 from esb.store import open_reader
 from esb.store.operator.alert_incidents import read_incidents

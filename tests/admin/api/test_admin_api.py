@@ -14,6 +14,7 @@ import aiohttp
 import pytest
 from aiohttp import web
 from playwright.async_api import async_playwright
+from support.waiting import until
 
 from esb.admin.api.http_api import AdminApi
 from esb.admin.endpoints import ENDPOINTS
@@ -92,18 +93,19 @@ async def served(tmp_path: Path) -> AsyncIterator[Served]:
         await runner.cleanup()
 
 
-async def until(served: Served, path: str, seen: Any) -> Any:
-    for _ in range(6000):
+async def poll(served: Served, path: str, holds: Any) -> Any:
+    """Returns the first response of the path for which `holds` is true."""
+
+    async def matching() -> Any:
         _, output, _ = await served.get(path)
-        if seen(output):
-            return output
-        await asyncio.sleep(0.01)
-    raise AssertionError(output)
+        return holds(output) and output
+
+    return await until(matching, path)
 
 
 async def test_a_message_can_be_found_by_its_key_and_its_journey_told(served: Served) -> None:
     name = await served.send('{"id": "4711", "kind": "known"}')
-    await until(served, "/status", lambda output: output["targets"][0]["delivered"] == 1)
+    await poll(served, "/status", lambda output: output["targets"][0]["delivered"] == 1)
     _, found, _ = await served.get("/messages?key=order=4711")
     assert [item["id"] for item in found["messages"]] == [name]
     _, found, _ = await served.get("/messages?key=4711")
@@ -120,7 +122,7 @@ async def test_a_dead_letter_is_listed_edited_released_and_the_books_balance_r19
     (served.bus.config.folder / "strict").mkdir()
     (served.bus.config.folder / "strict" / "taken").write_text("here already")
     name = await served.send('{"id": "1", "kind": "strict"}', {"name": "taken"})
-    dead = await until(served, "/held/dead", lambda output: output["groups"])
+    dead = await poll(served, "/held/dead", lambda output: output["groups"])
     assert dead["groups"][0]["count"] == 1
     delivery = dead["deliveries"][0]["id"]
     assert delivery == f"{name}.strict"
@@ -132,8 +134,8 @@ async def test_a_dead_letter_is_listed_edited_released_and_the_books_balance_r19
     assert status == 200
     status, output = await served.post("/held/dead/release", {"ids": [delivery]})
     assert (status, output["released"]) == (200, 1)
-    await until(served, "/held/dead", lambda output: not output["groups"])
-    await until(served, "/status", lambda output: output["targets"][1]["delivered"] == 1)
+    await poll(served, "/held/dead", lambda output: not output["groups"])
+    await poll(served, "/status", lambda output: output["targets"][1]["delivered"] == 1)
     assert (served.bus.config.folder / "strict" / "taken").read_text() == "mended"
     _, journey, _ = await served.get(f"/messages/{name}?body=1")
     assert journey["body"]["text"] == '{"id": "1", "kind": "strict"}'
@@ -146,7 +148,7 @@ async def test_a_dead_letter_is_listed_edited_released_and_the_books_balance_r19
 async def test_a_replay_of_what_was_replayed_before_is_one_more_delivery(served: Served) -> None:
     name = await served.send('{"id": "5", "kind": "known"}')
     for delivered in (1, 2, 3, 4):
-        await until(served, "/status", lambda output, n=delivered: output["targets"][0]["delivered"] == n)
+        await poll(served, "/status", lambda output, n=delivered: output["targets"][0]["delivered"] == n)
         if delivered < 4:
             _, output = await served.post("/held/dead/release", {"ids": [name], "delivered": True})
             assert output["released"] == 1
@@ -159,7 +161,7 @@ async def test_a_release_keeps_the_attempts_before_it(served: Served) -> None:
     (served.bus.config.folder / "strict" / "taken").write_text("here already")
     name = await served.send('{"id": "1", "kind": "strict"}', {"name": "taken"})
     for tries in (1, 2):
-        await until(served, "/held/dead", lambda output: output["groups"])
+        await poll(served, "/held/dead", lambda output: output["groups"])
         _, journey, _ = await served.get(f"/messages/{name}")
         assert [item["n"] for item in journey["deliveries"][0]["history"]] == list(range(1, tries + 1))
         await served.post("/held/dead/release", {"ids": [f"{name}.strict"]})
@@ -181,10 +183,10 @@ async def test_a_pause_holds_deliveries_until_it_is_ended(served: Served) -> Non
     status, _ = await served.post("/pause", {"scope": "target", "name": "out", "reason": "maintenance"})
     assert status == 200
     await served.send('{"id": "3", "kind": "known"}')
-    output = await until(served, "/status", lambda output: output["targets"][0]["waiting"] == 1)
+    output = await poll(served, "/status", lambda output: output["targets"][0]["waiting"] == 1)
     assert output["targets"][0]["paused"] == "maintenance"
     await served.post("/resume", {"scope": "target", "name": "out"})
-    await until(served, "/status", lambda output: output["targets"][0]["delivered"] == 1)
+    await poll(served, "/status", lambda output: output["targets"][0]["delivered"] == 1)
 
 
 async def test_without_the_key_from_another_host_or_as_a_form_nothing_is_answered(served: Served) -> None:
@@ -217,7 +219,7 @@ async def test_the_document_tells_who_hears_no(served: Served) -> None:
 
 async def test_metrics_count_by_route_and_target(served: Served) -> None:
     await served.send('{"id": "9", "kind": "known"}')
-    await until(served, "/status", lambda output: output["targets"][0]["delivered"] == 1)
+    await poll(served, "/status", lambda output: output["targets"][0]["delivered"] == 1)
     _, text, _ = await served.get("/metrics")
     assert 'esb_accepted_total{route="orders"} 1.0' in text
     assert 'esb_delivered_total{route="orders",target="out"} 1.0' in text

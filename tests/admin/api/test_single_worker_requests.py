@@ -10,7 +10,8 @@ from pathlib import Path
 
 from aiohttp.test_utils import TestClient, TestServer
 from lxml import html
-from support.nodes import BEGIN, Node, until
+from support.nodes import BEGIN, Node
+from support.waiting import until
 
 from esb.admin.api.http_api import serve_api
 from esb.admin.api.workers_api import WorkersApi, WorkersClient

@@ -55,14 +55,14 @@ class Operator:
         request = {"name": name, "kind": "dead", "all": True, "actor": "ann", "wait": "1000d", **more}
         return (await start_replay(self.control, request))["selected"]
 
-    async def until(self, holds: Callable[[Any], bool], name: str = "one") -> Any:
+    async def advance_until(self, holds: Callable[[Any], bool], name: str = "one") -> Any:
         async with asyncio.timeout(120):
             while not holds(run := await show_replay(self.control, {"name": name})):
                 await self.harness.advance(0.1)
         return run
 
     async def end(self, name: str = "one") -> Any:
-        return await self.until(lambda run: run["phase"] != "running", name)
+        return await self.advance_until(lambda run: run["phase"] != "running", name)
 
     @property
     def arrived(self) -> list[int]:
@@ -148,7 +148,7 @@ async def test_a_stopped_replay_sends_no_more(tmp_path: Path) -> None:
     async with operate(tmp_path) as operator:
         await operator.refuse(3)
         await operator.start(rate="1/d")
-        await operator.until(lambda run: run["succeeded"] == 1)
+        await operator.advance_until(lambda run: run["succeeded"] == 1)
         assert (await stop_replay(operator.control, {"name": "one", "actor": "bob"}))["stopped"] == 1
         operator.harness.clock.advance(86_400)
         async with asyncio.timeout(120):
@@ -161,7 +161,7 @@ async def test_after_a_stop_of_the_bus_the_rest_is_still_held_and_goes_out_once(
     async with operate(tmp_path) as first:
         await first.refuse(3)
         await first.start(rate="1/d")
-        await first.until(lambda run: run["succeeded"] == 1)
+        await first.advance_until(lambda run: run["succeeded"] == 1)
     async with operate(tmp_path, VirtualClock(first.harness.clock.now() + 1)) as second:
         run = await second.end()
         assert (run["phase"], run["replayed"], run["left"]) == ("interrupted", 1, 2)
@@ -206,7 +206,7 @@ async def test_what_is_discarded_or_released_during_a_replay_is_not_sent_by_it(t
                 await operator.harness.advance(1)
             await operator.harness.apply_config(CONFIG.replace('"body.id"', '"body.nr"'))
         await operator.start(kind=kind, rate="1/d")
-        await operator.until(lambda run: run["succeeded"] == 1)
+        await operator.advance_until(lambda run: run["succeeded"] == 1)
         commands = operator.control.dead_letters
         held = await commands.list({"kind": kind})
         await commands.release({"kind": kind, "ids": [(held["deliveries"] or held["messages"])[0]["id"]]})

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 from support.bus_process import ESB
-from support.command_bus import CommandBus, until
+from support.command_bus import CommandBus
+from support.waiting import block_until
 
 TABLE = """
 esb = 1
@@ -101,9 +102,9 @@ def test_tail_begins_with_the_newest_and_follows_what_comes_until_the_bus_stops(
         command = [*ESB, "tail", "--json", "--every", "0.05", "-f", str(tmp_path / "routes.toml")]
         with (tmp_path / "tail").open("wb") as out:
             following = subprocess.Popen(command, stdout=out, stderr=subprocess.DEVNULL)
-        until(lambda: len((tmp_path / "tail").read_text().splitlines()) >= 10)
+        block_until(lambda: len((tmp_path / "tail").read_text().splitlines()) >= 10)
         last = shop.accepted("orders", '{"n": 12}')
-        until(lambda: last in (tmp_path / "tail").read_text())
+        block_until(lambda: last in (tmp_path / "tail").read_text())
     assert following.wait(90) == 3, "a bus that has stopped says nothing any more"
     told = [json.loads(line)["messages"][0]["id"] for line in (tmp_path / "tail").read_text().splitlines()]
     assert list(dict.fromkeys(told)) == [*first[-10:], last]
@@ -113,6 +114,6 @@ def test_a_mistake_in_a_step_leaves_its_trace_in_the_log_once(shop: CommandBus) 
     log = shop.folder / "run.log"
     for _ in range(2):
         assert shop.post("orders", '{"left": 1, "right": 0}').exit_code == 0
-    until(lambda: log.read_text().count("step slips: error in its code") == 2)
+    block_until(lambda: log.read_text().count("step slips: error in its code") == 2)
     assert log.read_text().count("ZeroDivisionError") == 1
     assert 'message.body["left"] / message.body["right"]' in log.read_text()

@@ -7,8 +7,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.command_bus import CommandBus, until
+from support.command_bus import CommandBus
 from support.ports import free_port
+from support.waiting import block_until
 
 TABLE = """
 esb = 1
@@ -75,7 +76,7 @@ def hall(tmp_path: Path) -> Hall:
 def test_a_retry_says_what_failed_until_when_it_waits_and_how_to_try_now(hall: Hall) -> None:
     with hall.running():
         name = hall.send("away")
-        until(lambda: hall.tried("away"))
+        block_until(lambda: hall.tried("away"))
         (waits,) = hall.waits("away")
         assert "(D411, " in waits["why"]
         assert "onnect" in waits["why"], "the words of the failure, not its code alone"
@@ -97,7 +98,7 @@ def test_a_retry_says_what_failed_until_when_it_waits_and_how_to_try_now(hall: H
 def test_one_behind_another_of_its_key_names_it_r14(hall: Hall) -> None:
     with hall.running():
         first = hall.send("away")
-        until(lambda: hall.tried("away"))
+        block_until(lambda: hall.tried("away"))
         hall.send("away")
         waits = hall.waits("away")[1]
         assert waits["why"] == f"waiting for {first}.away (due), with the same order key M1"
@@ -125,13 +126,13 @@ def test_a_pause_and_an_off_target_are_told_with_their_reason_and_since_when(hal
         file = hall.folder / "routes.toml"
         file.write_text(file.read_text().replace('off = "moved to another hall"\n', ""))
         assert hall.call(*hall.json("plan")["next"].split()[1:]).exit_code == 0
-        until(lambda: not hall.waits("shut"))
+        block_until(lambda: not hall.waits("shut"))
 
 
 def test_a_stopped_bus_tells_that_it_is_stopped_and_what_failed_before(hall: Hall) -> None:
     with hall.running():
         hall.send("away")
-        until(lambda: hall.tried("away"))
+        block_until(lambda: hall.tried("away"))
         assert hall.call("pause", "target", "held", "--reason", "stocktaking").exit_code == 0
         hall.send("held")
     assert "(D411" in hall.waits("away")[0]["why"]
@@ -143,7 +144,7 @@ def test_a_stopped_bus_tells_that_it_is_stopped_and_what_failed_before(hall: Hal
 def test_a_dead_one_says_in_its_line_what_to_do(hall: Hall) -> None:
     with hall.running():
         name = hall.send("strict")
-        until(lambda: bool(hall.json("dead", "list")["groups"]))
+        block_until(lambda: bool(hall.json("dead", "list")["groups"]))
         (row,) = hall.json("messages", "show", name)["deliveries"]
         assert row["waits"]["why"].startswith("dead: ")
         assert f"esb dead edit {name}.strict FILE" in row["waits"]["do"]
@@ -152,7 +153,7 @@ def test_a_dead_one_says_in_its_line_what_to_do(hall: Hall) -> None:
 def test_messages_that_wait_for_others_are_told_with_since_when(hall: Hall) -> None:
     with hall.running():
         hall.accepted("both", '{"k": 1}')
-        until(lambda: hall.json("status")["rounds"])
+        block_until(lambda: hall.json("status")["rounds"])
         (item,) = hall.json("waiting")["rounds"]
         output = f"gather of both has 1 group open since {item['oldest']}, messages in it: 1"
         assert output in hall.call("status").stdout

@@ -12,10 +12,10 @@ import pytest
 from playwright.async_api import Browser, Page, expect
 from support.command_bus import CommandBus
 from support.http_peer import Peer, answer, peer
-from support.nodes import until
 from support.page_bus import open_tab, take_screenshots
 from support.ports import free_port
 from support.users import PASSWORD, SECTIONS
+from support.waiting import until
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(900)]
 

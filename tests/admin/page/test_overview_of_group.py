@@ -7,8 +7,9 @@ from pathlib import Path
 
 import aiohttp
 from lxml import html
-from support.nodes import group, until
+from support.nodes import group
 from support.servers.rabbit import Rabbit
+from support.waiting import until
 
 
 async def test_the_overview_and_the_map_of_a_node_have_the_messages_of_all_nodes(

@@ -7,8 +7,9 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 
 import aiohttp
-from support.nodes import group, until
+from support.nodes import group
 from support.servers.rabbit import Rabbit
+from support.waiting import until
 
 
 async def test_one_node_shows_and_pauses_the_whole_group(broker: Rabbit, tmp_path: Path) -> None:

@@ -9,8 +9,9 @@ from pathlib import Path
 from typing import Any
 
 import aiohttp
-from support.command_bus import CommandBus, until
+from support.command_bus import CommandBus
 from support.plant import change_file
+from support.waiting import block_until
 
 TABLE = """
 esb = 1
@@ -48,7 +49,7 @@ def test_the_pages_of_two_workers(tmp_path: Path) -> None:
         assert "paused: moving" in ask("/ui/targets/out")
         assert "moving" in ask("/ui/audit?what=pause")
         assert re.findall(r"<h3>(worker \d)</h3>", ask("/ui/system")) == ["worker 1", "worker 2"]
-        until(lambda: ask("/ui/system/log?q=is+running").count("bus crew is running") == 2)
+        block_until(lambda: ask("/ui/system/log?q=is+running").count("bus crew is running") == 2)
         assert "workers/" not in ask("/ui/config/text").replace(str(tmp_path), "")
         assert "same as on disk" in ask("/ui/config")
 

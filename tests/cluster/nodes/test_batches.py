@@ -8,8 +8,9 @@ from itertools import chain
 from pathlib import Path
 from uuid import uuid4
 
-from support.nodes import PLAIN, Node, node, until
+from support.nodes import PLAIN, Node, node
 from support.servers.rabbit import Rabbit
+from support.waiting import until
 
 from esb.errors import Rejected
 from esb.plugin.interfaces import Delivery

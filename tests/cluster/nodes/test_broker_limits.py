@@ -11,8 +11,9 @@ from uuid import uuid4
 import pytest
 from support.amqp_bus import channel
 from support.fault_proxy import Proxy
-from support.nodes import BEGIN, PLAIN, group, node, until
+from support.nodes import BEGIN, PLAIN, group, node
 from support.servers.rabbit import Rabbit
+from support.waiting import until
 
 from esb import Incoming
 from esb.cluster.nodes import leases
@@ -103,7 +104,9 @@ async def test_large_headers_and_keys_make_no_frame_that_rabbitmq_4_refuses(
     async with AsyncExitStack() as stack:
         nodes = await group(stack, tmp_path, broker.url, "a", "b")
         await asyncio.gather(*(nodes[0].bus.inbound.inject("orders", message) for message in messages))
-        await until(lambda: len({item.id for one in nodes for item in one.targets["erp"].taken}) == len(texts), 120)
+        await until(
+            lambda: len({item.id for one in nodes for item in one.targets["erp"].taken}) == len(texts), seconds=120
+        )
 
 
 async def test_two_nodes_take_each_file_of_a_folder_once_while_the_broker_is_away(

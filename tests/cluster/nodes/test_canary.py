@@ -9,8 +9,9 @@ from uuid import uuid4
 
 import pytest
 from msgspec.structs import replace
-from support.nodes import Node, until
+from support.nodes import Node
 from support.servers.rabbit import Rabbit
+from support.waiting import until
 
 from esb.admin.api.http_api import serve_api
 from esb.admin.monitoring.metrics import Metrics

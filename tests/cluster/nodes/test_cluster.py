@@ -11,8 +11,9 @@ from uuid import uuid4
 import aio_pika
 import pytest
 from aio_pika.abc import AbstractChannel, AbstractIncomingMessage
-from support.nodes import BEGIN, PLAIN, Node, node, until
+from support.nodes import BEGIN, PLAIN, Node, node
 from support.servers.rabbit import Rabbit, rabbit
+from support.waiting import until
 
 from esb.cluster.rabbitmq.topology import Topology
 from esb.errors import StoreError

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 from support.cluster_run import ClusterRun, broker_dies, killing
-from support.nodes import until
 from support.servers.rabbit import Rabbit, rabbit
+from support.waiting import until
 
 SABOTAGE = """
 import sys

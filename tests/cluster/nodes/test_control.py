@@ -10,8 +10,9 @@ from pathlib import Path
 from uuid import uuid4
 
 from support.fault_proxy import Proxy
-from support.nodes import PLAIN, Node, controlled, group, until
+from support.nodes import PLAIN, Node, controlled, group
 from support.servers.rabbit import Rabbit
+from support.waiting import until
 
 from esb.admin.held.replay_members import has_failed_elsewhere
 from esb.cluster.rabbitmq.interfaces import ControlMessage

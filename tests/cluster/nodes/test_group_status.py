@@ -12,8 +12,9 @@ from uuid import uuid4
 
 import pytest
 from support.fault_proxy import Proxy
-from support.nodes import PLAIN, Node, controlled, group, until
+from support.nodes import PLAIN, Node, controlled, group
 from support.servers.rabbit import Rabbit
+from support.waiting import until
 
 from esb.admin.monitoring.metrics import Metrics
 

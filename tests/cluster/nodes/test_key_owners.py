@@ -10,8 +10,9 @@ from pathlib import Path
 from uuid import UUID
 
 import pytest
-from support.nodes import BEGIN, Node, controlled, group, node, until
+from support.nodes import BEGIN, Node, controlled, group, node
 from support.servers.rabbit import Rabbit
+from support.waiting import until
 
 from esb.cluster.rabbitmq.topology import partition_of
 from esb.store.outbox import aggregates

@@ -14,7 +14,8 @@ import pytest
 from msgspec.structs import replace
 from support import held_items
 from support.memory_broker import Cluster
-from support.nodes import PLAIN, Node, node, until
+from support.nodes import PLAIN, Node, node
+from support.waiting import until
 
 from esb.cluster.rabbitmq.interfaces import ReceivedFrame, Unconfirmed
 from esb.cluster.rabbitmq.wire_format import DeliveryReceipt, decode_deliveries, encode_deliveries, encode_receipts

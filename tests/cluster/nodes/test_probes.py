@@ -5,8 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 from uuid import uuid4
 
-from support.nodes import PLAIN, node, until
+from support.nodes import PLAIN, node
 from support.servers.rabbit import Rabbit
+from support.waiting import until
 
 from esb.testing.scheduled_probes import run_probes
 

@@ -12,7 +12,8 @@ from typing import Any
 import pytest
 from support import held_items
 from support.memory_broker import Cluster
-from support.nodes import PLAIN, Node, node, until
+from support.nodes import PLAIN, Node, node
+from support.waiting import until
 
 from esb.cluster.nodes.group_node import GroupNode
 from esb.errors import Rejected, StoreError, Unavailable

@@ -12,8 +12,9 @@ from uuid import uuid4
 
 import pytest
 from support import held_items
-from support.nodes import PLAIN, Node, node, until
+from support.nodes import PLAIN, Node, node
 from support.servers.rabbit import Rabbit
+from support.waiting import until
 
 from esb.errors import StepTimeout
 from esb.routing.stateful.part_reader import PartReader

@@ -7,8 +7,9 @@ from pathlib import Path
 from uuid import uuid4
 
 import aiohttp
-from support.nodes import BEGIN, group, node, until
+from support.nodes import BEGIN, group, node
 from support.servers.rabbit import Rabbit
+from support.waiting import until
 
 from esb import Reply
 from esb.admin.api.http_api import create_control_bus

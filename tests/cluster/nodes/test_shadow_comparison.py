@@ -6,8 +6,9 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 from uuid import uuid4
 
-from support.nodes import BEGIN, node, until
+from support.nodes import BEGIN, node
 from support.servers.rabbit import Rabbit
+from support.waiting import until
 
 from esb.plugin.interfaces import Reply
 from esb.store.outbox import shadow_answers

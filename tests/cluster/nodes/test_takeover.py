@@ -15,9 +15,10 @@ import aiohttp
 import pytest
 from aiohttp import web
 from support.bus_process import ESB, BusProcess, Peer
-from support.nodes import PLAIN, Node, group, until
+from support.nodes import PLAIN, Node, group
 from support.ports import free_port
 from support.servers.rabbit import Rabbit
+from support.waiting import until
 
 from esb.cluster.rabbitmq.broker import RabbitMQBroker
 from esb.message.message import Delivery

@@ -10,8 +10,9 @@ import aio_pika
 import pytest
 from aio_pika.abc import AbstractIncomingMessage
 from support.fault_proxy import Proxy
-from support.nodes import BEGIN, node, until
+from support.nodes import BEGIN, node
 from support.servers.rabbit import Rabbit
+from support.waiting import until
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.store_access import writable_access

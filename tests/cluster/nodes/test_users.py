@@ -6,9 +6,10 @@ from pathlib import Path
 from uuid import uuid4
 
 from aiohttp.test_utils import TestClient, TestServer
-from support.nodes import BEGIN, controlled, until
+from support.nodes import BEGIN, controlled
 from support.servers.rabbit import Rabbit
 from support.users import USERS, bearer
+from support.waiting import until
 
 from esb.admin.api.http_api import AdminApi
 from esb.admin.monitoring.metrics import Metrics

@@ -10,8 +10,9 @@ from uuid import uuid4
 
 import pytest
 from support.fault_proxy import Proxy
-from support.nodes import PLAIN, Node, node, until
+from support.nodes import PLAIN, Node, node
 from support.servers.rabbit import Rabbit
+from support.waiting import until
 
 from esb.errors import Busy
 
@@ -24,7 +25,7 @@ async def all_done(one: Node, sent: list[str], seconds: float = 90.0) -> None:
     async def done() -> bool:
         return all([await one.state(uid) == "done" for uid in sent])
 
-    await until(done, seconds)
+    await until(done, seconds=seconds)
 
 
 def arrived(one: Node) -> set[str]:

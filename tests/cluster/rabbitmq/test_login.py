@@ -7,8 +7,9 @@ from pathlib import Path
 from uuid import uuid4
 
 import pytest
-from support.nodes import PLAIN, node, until
+from support.nodes import PLAIN, node
 from support.servers.tls_rabbit import PASSWORD, QUOTED, Guarded
+from support.waiting import until
 
 
 def table(guarded: Guarded, folder: Path, ca: str = "ca", cert: str = "client") -> str:

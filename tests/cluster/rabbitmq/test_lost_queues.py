@@ -8,8 +8,9 @@ from typing import Any
 from uuid import uuid4
 
 import pytest
-from support.nodes import PLAIN, Node, node, until
+from support.nodes import PLAIN, Node, node
 from support.servers.rabbit import Rabbit
+from support.waiting import until
 
 from esb.cluster.nodes.sent_deliveries import SentDeliveries
 from esb.errors import StoreFull

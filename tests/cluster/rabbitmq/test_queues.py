@@ -12,8 +12,9 @@ import aio_pika
 import aiormq
 import pytest
 from support.fault_proxy import Proxy
-from support.nodes import PLAIN, Node, node, until
+from support.nodes import PLAIN, Node, node
 from support.servers.rabbit import Rabbit
+from support.waiting import until
 
 from esb.cluster.rabbitmq.broker import RabbitMQBroker
 from esb.cluster.rabbitmq.wire_format import DELIVERIES, decode_deliveries

@@ -10,8 +10,9 @@ from uuid import uuid4
 
 import pytest
 from support.amqp_bus import channel
-from support.nodes import BEGIN, Node, node, until
+from support.nodes import BEGIN, Node, node
 from support.servers.rabbit import Rabbit, rabbit
+from support.waiting import until
 
 from esb import Incoming
 from esb.cluster.rabbitmq import topic_exchange

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
-from support.nodes import until
+from support.waiting import until
 
 from esb.admin.api.http_api import serve_api
 from esb.admin.api.workers_api import WorkersClient

@@ -6,7 +6,8 @@ from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
-from support.nodes import BEGIN, until
+from support.nodes import BEGIN
+from support.waiting import until
 
 from esb.cli.supervisor import worker_config
 from esb.cluster.workers.worker_group import WorkerGroup

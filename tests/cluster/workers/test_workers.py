@@ -17,6 +17,7 @@ import aiohttp
 from aiohttp import web
 from support.bus_process import ESB, BusProcess, Peer, typed
 from support.ports import free_port
+from support.waiting import until
 
 from esb.errors import StoreLocked
 from esb.store.sqlite.open_checks import lock_folder
@@ -134,7 +135,7 @@ class Crew:
             self.running_bus.start()
             try:
                 await self.running_bus.ready(self.port)
-                await self.until(self.whole)
+                await until(self.whole)
                 # A connection of its own for each request: the kernel deals them out.
                 connector = aiohttp.TCPConnector(force_close=True)
                 async with aiohttp.ClientSession(connector=connector) as session:
@@ -142,11 +143,6 @@ class Crew:
             finally:
                 # In a thread: the targets answer while the workers finish.
                 assert await asyncio.to_thread(self.running_bus.stop, 30) == 0, self.running_bus.tail()
-
-    async def until(self, true: Any, seconds: float = 60) -> None:
-        async with asyncio.timeout(seconds):
-            while not await true():
-                await asyncio.sleep(0.05)
 
     async def whole(self) -> bool:
         status, answer = await self.running_bus.ask("/ready")
@@ -175,7 +171,7 @@ class Crew:
             _, account = await self.running_bus.ask("/account")
             return sum(book["left"] for book in account["books"]) == 0
 
-        await self.until(done)
+        await until(done)
 
 
 def arrived(peer: Peer) -> list[Any]:
@@ -269,9 +265,9 @@ async def test_a_target_that_one_worker_pauses_is_paused_for_all_and_a_probe_res
     async with crew.running():
         for _ in range(4):
             await crew.at("1", "POST", "/inject", route="locked", body="")
-        await crew.until(lambda: _all_are(True, paused))
+        await until(lambda: _all_are(True, paused))
         crew.locked.locked = False
-        await crew.until(lambda: _all_are(False, paused))
+        await until(lambda: _all_are(False, paused))
         await crew.settled()
         assert len(crew.locked.bodies) == 4
 
@@ -281,13 +277,13 @@ async def test_a_worker_that_was_away_hears_what_was_paused_meanwhile_r27(tmp_pa
     async with crew.running():
         os.kill(crew.pids()["2"], signal.SIGKILL)
         await crew.at("1", "POST", "/pause", scope="target", name="one", reason="works")
-        await crew.until(crew.whole)
+        await until(crew.whole)
 
         async def paused() -> list[bool]:
             state = await crew.at("2", "GET", "/status")
             return [item["paused"] == "works" for item in state["targets"] if item["name"] == "one"]
 
-        await crew.until(lambda: _all_are(True, paused))
+        await until(lambda: _all_are(True, paused))
 
 
 async def _all_are(wanted: bool, states: Any) -> bool:
@@ -340,7 +336,7 @@ async def test_a_dead_worker_is_started_again_and_nothing_is_lost_whatever_the_t
                 await asyncio.sleep(0.3)
                 os.kill(crew.pids()[worker], signal.SIGKILL)
                 await asyncio.sleep(0.5)
-                await crew.until(crew.whole)
+                await until(crew.whole)
 
         await asyncio.gather(kill(), *(send(1000 * n) for n in range(4)))
         assert {(await crew.post(session, "orders", id=9000 + n))[0] for n in range(20)} == {202}
@@ -363,12 +359,12 @@ async def test_one_worker_polls_a_folder_and_another_takes_over_r28(tmp_path: Pa
             return len(arrived(crew.one)) == count
 
         drop("a.csv")
-        await crew.until(lambda: taken(50))
+        await until(lambda: taken(50))
         for worker in ("1", "2"):
             os.kill(crew.pids()[worker], signal.SIGKILL)
             drop(f"{worker}.csv")
-            await crew.until(lambda: taken(50 + 50 * int(worker)))  # noqa: B023
-            await crew.until(crew.whole)
+            await until(lambda: taken(50 + 50 * int(worker)))  # noqa: B023
+            await until(crew.whole)
         assert len({body["id"] for body in arrived(crew.one)}) == 150
 
 
@@ -386,12 +382,12 @@ async def test_workers_share_one_folder_and_each_file_is_one_message_whoever_is_
 
     async with crew.running():
         for first, worker in ((0, "2"), (300, "1"), (600, "2")):
-            await crew.until(crew.whole)
+            await until(crew.whole)
             drop(first)
-            await crew.until(lambda: away(first + 20))  # noqa: B023
+            await until(lambda: away(first + 20))  # noqa: B023
             os.kill(crew.pids()[worker], signal.SIGKILL)
-        await crew.until(lambda: away(900))
-        await crew.until(crew.whole)
+        await until(lambda: away(900))
+        await until(crew.whole)
         await crew.settled()
         assert sorted(body["n"] for body in arrived(crew.one)) == list(range(900)), "one delivery id each"
         _, status = await crew.running_bus.ask("/status")
@@ -435,7 +431,7 @@ async def test_what_belongs_together_meets_in_one_worker_and_is_let_out_where_th
         return bool(arrived(crew.one))
 
     async with crew.running():
-        await crew.until(came)
+        await until(came)
         assert [[body["key"] for body in group] for group in arrived(crew.one)] == [["half"]]
         assert await crew.running_bus.balanced()
 
@@ -452,7 +448,7 @@ async def test_a_worker_that_does_not_answer_is_said(tmp_path: Path) -> None:
         finally:
             os.kill(pid, signal.SIGCONT)
         assert "no reply from worker 2" in done.stderr
-        await crew.until(crew.whole)
+        await until(crew.whole)
 
 
 async def test_workers_end_with_their_supervisor_and_the_next_one_starts_its_own(tmp_path: Path) -> None:
@@ -464,10 +460,10 @@ async def test_workers_end_with_their_supervisor_and_the_next_one_starts_its_own
         async def ended() -> bool:
             return not any(Path(f"/proc/{pid}/stat").exists() for pid in before.values())
 
-        await crew.until(ended)
+        await until(ended)
         crew.running_bus.start()
         await crew.running_bus.ready(crew.port)
-        await crew.until(crew.whole)
+        await until(crew.whole)
         assert set(crew.pids().values()).isdisjoint(before.values())
         status, _ = await crew.post(session, "orders", id=1)
         assert status == 202
@@ -513,18 +509,18 @@ async def test_the_stores_of_all_workers_are_copied_under_load_and_restored_paus
 
     crew.one.failing = 1.0
     async with crew.one.serving(), crew.running_bus.running(crew.port):
-        await crew.until(crew.whole)
+        await until(crew.whole)
         async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(force_close=True)) as session:
             sending = [asyncio.ensure_future(send(session, 10_000 * number)) for number in range(3)]
-            await crew.until(lambda: reaches(30))
+            await until(lambda: reaches(30))
             before = set(acknowledged)
             assert (await typed(tmp_path, "backup", "copy"))[0] == 0
             during = len(acknowledged)
-            await crew.until(lambda: reaches(during + 10))
+            await until(lambda: reaches(during + 10))
             stop.set()
             await asyncio.gather(*sending)
         crew.running_bus.kill()
-        await crew.until(lambda: _are_free(tmp_path / "var"))
+        await until(lambda: _are_free(tmp_path / "var"))
         (tmp_path / "var").rename(tmp_path / "lost")
         code, output = await typed(tmp_path, "restore", "copy")
         assert (code, "the accounting balances" in output, "next: esb run --workers 2" in output) == (0, True, True), (
@@ -543,10 +539,10 @@ async def test_the_stores_of_all_workers_are_copied_under_load_and_restored_paus
             repeating = [int(item["reason"].split(" deliveries wait")[0].split()[-1]) for item in problems]
             return (status, len(repeating), sum(repeating)) == (503, 2, count)
 
-        await crew.until(told)
+        await until(told)
         assert not crew.one.taken
         assert (await typed(tmp_path, "resume", "bus"))[0] == 0
-        await crew.until(crew.whole)
+        await until(crew.whole)
         await crew.settled()
         assert before <= {body["id"] for body in arrived(crew.one)}
         assert await crew.running_bus.balanced()

@@ -14,9 +14,9 @@ from typing import Any
 import aiohttp
 import pytest
 from support.bus_process import ESB, BusProcess, Peer
-from support.nodes import until
 from support.ports import free_port
 from support.servers.rabbit import Rabbit
+from support.waiting import until
 
 TABLE = """
 esb = 1

@@ -5,7 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.command_bus import CommandBus, until
+from support.command_bus import CommandBus
+from support.waiting import block_until
 
 TABLE = """
 esb = 1
@@ -46,13 +47,13 @@ def test_a_mended_part_keeps_the_contract_that_its_neighbours_keep(
     (tmp_path / "mended").write_text(mended)
     with bus.running():
         bus.accepted("rows", came)
-        until(lambda: bool(bus.json("quarantine", "list")["messages"]))
+        block_until(lambda: bool(bus.json("quarantine", "list")["messages"]))
         (held,) = bus.json("quarantine", "list")["messages"]
         (shown,) = bus.json("quarantine", "show", held["id"])["letters"]
         assert "b2" in shown["failing"]["text"], "as it was in front of the check"
         assert bus.call("quarantine", "edit", held["id"], str(tmp_path / "mended")).exit_code == 0
         assert bus.call("quarantine", "release", held["id"]).exit_code == 0
-        until(lambda: bus.json("quarantine", "list")["messages"] != [held])
+        block_until(lambda: bus.json("quarantine", "list")["messages"] != [held])
         assert bus.json("quarantine", "list")["messages"] == []
-        until((tmp_path / "out" / "B2").is_file)
+        block_until((tmp_path / "out" / "B2").is_file)
     assert out in (tmp_path / "out" / "B2").read_text()

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
-from support.nodes import until
+from support.waiting import until
 
 
 @asynccontextmanager

@@ -9,8 +9,8 @@ from uuid import uuid4
 import aio_pika
 import pytest
 from support.amqp_bus import BEGIN, channel, codes, publish, running, source, state, target, waiting
-from support.nodes import until
 from support.servers.rabbit import Rabbit, rabbit
+from support.waiting import until
 
 from esb.config.loader import load
 from esb.errors import ConfigError
@@ -119,7 +119,7 @@ async def test_a_broker_that_dies_between_loses_nothing(queue: str, tmp_path: Pa
             async def done() -> bool:
                 return all([await state(bus, uid) == "done" for uid in sent])
 
-            await until(done, 120)
+            await until(done, seconds=120)
             wanted = {f"m{n}".encode() for n in range(100)} | {f"n{n}".encode() for n in range(100)}
             await until(lambda: set(doubles["erp"].bodies) == wanted)
             assert (await bus.store.check_accounting()).balanced

@@ -11,8 +11,8 @@ import aio_pika
 import pytest
 from support.amqp_bus import channel, waiting
 from support.bus_process import BusProcess, typed
-from support.nodes import until
 from support.servers.rabbit import Rabbit
+from support.waiting import until
 
 COUNT = 3000
 TABLE = """
@@ -61,7 +61,7 @@ async def through_kills(broker: Rabbit, running_bus: BusProcess, found: dict[byt
         await collect(broker, found)
         return len(found) == COUNT and not await waiting(broker, "crash.in")
 
-    await until(all_there, 300)
+    await until(all_there, seconds=300)
     assert await running_bus.balanced()
     assert running_bus.stop() == 0
 

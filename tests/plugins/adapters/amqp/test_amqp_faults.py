@@ -11,8 +11,8 @@ import aio_pika
 import pytest
 from support.amqp_bus import channel, codes, publish, running, source, state, target, waiting
 from support.fault_proxy import Proxy
-from support.nodes import until
 from support.servers.rabbit import Rabbit, rabbit
+from support.waiting import until
 
 from esb.plugin.interfaces import Incoming
 from esb.runtime.bus import Bus
@@ -141,7 +141,7 @@ async def test_a_connection_cut_at_every_frame_loses_nothing(broker: Rabbit, que
                 await ended(bus, *sent[-3:])
             proxy.cut_at = None
             wanted = {b"%d.%d" % (frame, n) for frame in range(1, 25) for n in range(3)}
-            await until(lambda: set(doubles["erp"].bodies) == wanted, 60)
+            await until(lambda: set(doubles["erp"].bodies) == wanted, seconds=60)
             assert len(doubles["erp"].taken) == len(wanted), "the message id makes a repeat known (R2)"
             assert (await bus.store.check_accounting()).balanced
 

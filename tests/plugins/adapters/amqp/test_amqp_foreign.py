@@ -9,8 +9,8 @@ from uuid import uuid4
 import aio_pika
 import pytest
 from support.amqp_bus import channel, entry, long, publish, running, send_raw, short, source, waiting
-from support.nodes import until
 from support.servers.rabbit import Rabbit
+from support.waiting import until
 
 CONTENT_TYPE, HEADERS, CORRELATION, MESSAGE_ID, TIMESTAMP = 0x8000, 0x2000, 0x0400, 0x0080, 0x0040
 

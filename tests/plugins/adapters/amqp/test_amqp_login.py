@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 from support.amqp_bus import codes, running, state
-from support.nodes import until
 from support.servers.tls_rabbit import PASSWORD, QUOTED, Guarded
+from support.waiting import until
 
 from esb.plugin.interfaces import Incoming
 from esb.runtime.bus import Bus

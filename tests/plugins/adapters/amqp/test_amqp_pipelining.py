@@ -18,8 +18,8 @@ from esb_plugins.adapters.amqp.target import AmqpPublisher
 from msgspec.structs import replace
 from support.amqp_bus import channel, publish, running, source, target, waiting
 from support.fault_proxy import Proxy
-from support.nodes import until
 from support.servers.rabbit import Rabbit
+from support.waiting import until
 
 from esb.errors import Busy
 from esb.ingress import send_first

@@ -12,10 +12,10 @@ from esb_plugins.adapters.amqp import source as amqp_source
 from esb_plugins.adapters.amqp.source import SOURCE, AmqpConsumer
 from support.amqp_bus import channel, running, source, target, waiting
 from support.fault_proxy import Proxy
-from support.nodes import until
 from support.plugin_context import FakeAccept, FakeServices, make_context, options_of
 from support.plugin_context import running as running_source
 from support.servers.rabbit import Rabbit
+from support.waiting import until
 
 from esb import Busy, Incoming, OptionError
 

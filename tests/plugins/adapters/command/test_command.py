@@ -17,7 +17,8 @@ from typing import Any
 
 import pytest
 from esb_plugins.adapters.command import STEP, TARGET, process
-from support.plugin_context import FakeServices, eventually, make_context, options_of
+from support.plugin_context import FakeServices, make_context, options_of
+from support.waiting import until
 
 from esb import Delivery, DeliveryError, MaybeSent, OptionError, Rejected, Throttled, Unauthorized, Unavailable
 from esb.plugin.blocking_adapter import BlockingTarget
@@ -115,7 +116,7 @@ async def test_what_is_ended_is_ended_with_all_that_it_started(
     with pytest.raises(MaybeSent) as raised:
         await deliver(tmp_path, run=[*SH, script], **options)
     assert (raised.value.code, raised.value.evidence) == (code, b"said")
-    await eventually(lambda: not is_alive(int(note.read_text())))
+    await until(lambda: not is_alive(int(note.read_text())))
 
 
 class Cancellation(BaseException):
@@ -151,7 +152,7 @@ async def test_a_cancellation_at_any_line_leaves_no_program_and_no_pipe(monkeypa
         finally:
             sys.settrace(tracing)
     assert number > 3
-    await eventually(lambda: all(thread.name != "/bin/true" for thread in threading.enumerate()))
+    await until(lambda: all(thread.name != "/bin/true" for thread in threading.enumerate()))
     assert [item for item in started if getattr(item, "returncode", None) is None] == []
     assert [item for item in started if not (item.stdout.closed and item.stderr.closed)] == []
 
@@ -161,9 +162,9 @@ async def test_a_cancelled_delivery_ends_its_program_before_the_timeout(tmp_path
     with opened(tmp_path, timeout=600, run=[*SH, f"echo $$ > {note}; exec /bin/sleep 600"]) as target:
         delivery = Delivery(id="d-1", message_id="m", route="r", target="t", content=b"")
         delivering = asyncio.create_task(BlockingTarget(target).deliver(delivery))
-        await eventually(lambda: note.exists() and note.read_text().endswith("\n"))
+        await until(lambda: note.exists() and note.read_text().endswith("\n"))
         delivering.cancel()
-        await eventually(lambda: not is_alive(int(note.read_text())))
+        await until(lambda: not is_alive(int(note.read_text())))
 
 
 async def test_a_program_beside_the_table_is_run_and_leaves_no_child_behind(tmp_path: Path) -> None:
@@ -172,7 +173,7 @@ async def test_a_program_beside_the_table_is_run_and_leaves_no_child_behind(tmp_
     program.write_text("#!/bin/sh\n/bin/sleep 600 > /dev/null 2>&1 & echo $!\n")
     program.chmod(0o755)
     receipt = await deliver(tmp_path, run=["bin/legacy"])
-    await eventually(lambda: not is_alive(int(receipt.reply.body)))
+    await until(lambda: not is_alive(int(receipt.reply.body)))
 
 
 @pytest.mark.parametrize("component", [TARGET, STEP])

@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 from esb_plugins.adapters.file import file_names, unread_files
 from support.dry_runs import HEAD, run_command
-from support.file_bus import file_bus, until
+from support.file_bus import file_bus
+from support.waiting import until
 
 CONFIG = """
 esb = 1

@@ -15,9 +15,9 @@ import pytest
 from esb_plugins.adapters.file import claimed_files, durable_files, rejected_rows
 from esb_plugins.adapters.file.outcome_folders import OutcomeFolder
 from esb_plugins.adapters.file.source import ActiveFiles, FileOptions, FileSource, check_options
-from support import nodes
-from support.file_bus import file_bus, until
+from support.file_bus import file_bus
 from support.plugin_context import FakeServices, make_context
+from support.waiting import until
 
 from esb import Duration
 from esb.clock import VirtualClock
@@ -51,7 +51,7 @@ async def all_done(bus: Bus) -> None:
     async def are_done() -> bool:
         return all(item.state != "open" for item in await bus.store.messages(limit=100))
 
-    await nodes.until(are_done)
+    await until(are_done)
 
 
 async def test_good_rows_go_out_bad_ones_come_back_with_line_and_reason_r5(tmp_path: Path) -> None:

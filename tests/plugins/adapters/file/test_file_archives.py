@@ -18,7 +18,8 @@ import pytest
 from esb_plugins.adapters.file import archives, handover
 from esb_plugins.adapters.file.archives import Unpack
 from esb_plugins.adapters.file.handover import FileItem, Handover
-from support.file_bus import file_bus, until
+from support.file_bus import file_bus
+from support.waiting import until
 
 from esb import Accept, MessageError, Size
 from esb.runtime.bus import Bus

@@ -23,7 +23,8 @@ from esb_plugins.adapters.file.rolling import Roll, RolledNames, check_roll
 from esb_plugins.adapters.file.target import FileTargetOptions, check_options
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from support.file_bus import file_bus, until
+from support.file_bus import file_bus
+from support.waiting import until
 
 from esb import Duration, OptionError
 from esb.config.loader import load_with_problems

@@ -12,7 +12,8 @@ import pytest
 from esb_plugins.adapters.file import claimed_files, durable_files, triggers
 from esb_plugins.adapters.file.source import FileOptions, check_options
 from esb_plugins.adapters.file.triggers import Trigger
-from support.file_bus import file_bus, until
+from support.file_bus import file_bus
+from support.waiting import until
 
 from esb.errors import OptionError
 from esb.runtime.bus import Bus

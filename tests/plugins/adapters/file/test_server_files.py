@@ -12,8 +12,9 @@ from pathlib import Path
 
 import pytest
 from support.dry_runs import HEAD, run_command
-from support.file_bus import file_bus, until
+from support.file_bus import file_bus
 from support.paths import ROOT
+from support.waiting import until
 
 from esb.config.sections import csv_file
 

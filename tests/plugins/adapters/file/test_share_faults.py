@@ -12,8 +12,9 @@ from typing import Any
 
 import pytest
 from esb_plugins.adapters.file import claimed_files, durable_files
-from support.faulty_bus import resident, small_disk, until
+from support.faulty_bus import resident, small_disk
 from support.file_bus import file_bus
+from support.waiting import until
 
 from esb.runtime.bus import Bus
 

@@ -11,9 +11,10 @@ import pytest
 from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.outcome import OutcomeClassifier
 from esb_plugins.adapters.http.unpacking import unpack
-from support.file_bus import file_bus, until
+from support.file_bus import file_bus
 from support.http_peer import answer, peer
 from support.open_codecs import json_codec, xml_codec
+from support.waiting import until
 
 from esb import Rejected
 from esb.clock import SystemClock

@@ -11,16 +11,8 @@ from typing import Any
 
 import pytest
 from esb_plugins.adapters.http.source import SOURCE
-from support.nodes import until
-from support.plugin_context import (
-    FakeAccept,
-    FakeServices,
-    eventually,
-    make_context,
-    make_listener,
-    options_of,
-    running,
-)
+from support.plugin_context import FakeAccept, FakeServices, make_context, make_listener, options_of, running
+from support.waiting import until
 
 
 class Door:
@@ -80,7 +72,7 @@ async def door(options: dict[str, Any] | None = None, **listener: Any) -> AsyncI
     made = options_of(SOURCE, http="POST /orders", **(options or {}))
     async with services, SOURCE.open(made, make_context(services)) as source, running(source, accept):
         shared = await services.shared(("http", "default"), lambda: None)
-        await eventually(lambda: shared.port)
+        await until(lambda: shared.port)
         yield Door(shared.port, accept)
 
 

@@ -13,8 +13,8 @@ from typing import Any
 import aiohttp
 import pytest
 from support.http_peer import Close, Peer, answer, peer
-from support.plugin_context import eventually
 from support.ports import free_port
+from support.waiting import until
 
 from esb.auth import new_key
 from esb.config.loader import load
@@ -72,8 +72,8 @@ async def opened(folder: Path, registry: Registry, *script: Any, table: str = TA
         file = folder / "routes.toml"
         file.write_text(table.format(port=port, sink=there.url("")))
         async with open_bus(load(file, registry), registry) as bus:
-            await eventually(lambda: any(name.startswith("route.") for name in bus.services.healths))
-            await eventually(lambda: _listens(port))
+            await until(lambda: any(name.startswith("route.") for name in bus.services.healths))
+            await until(lambda: _listens(port))
             yield BusProcess(bus, port, there, client)
 
 
@@ -86,7 +86,7 @@ async def test_a_post_comes_out_with_its_delivery_id_in_the_header(tmp_path: Pat
     async with opened(tmp_path, registry) as running_bus:
         status, output = await running_bus.post("/orders/a%2Fb", b"<Order/>", x_channel="edi", Content_Type="text/xml")
         assert (status, output["duplicate"]) == (202, False)
-        await eventually(lambda: running_bus.there.seen)
+        await until(lambda: running_bus.there.seen)
         [seen] = running_bus.there.seen
         assert (seen.line, seen.body) == ("PUT /orders/a%2Fb HTTP/1.1", b"<Order/>")
         assert seen.headers["idempotency-key"] == f"{output['id']}.erp"
@@ -102,7 +102,7 @@ async def test_an_idempotency_key_is_answered_as_the_first_time_and_422_with_ano
         assert (status, again) == (202, {"id": first["id"], "duplicate": True})
         status, other = await running_bus.post("/orders/1", b"2", Idempotency_Key="k")
         assert (status, other["code"]) == (422, "M270")
-        await eventually(lambda: running_bus.there.seen)
+        await until(lambda: running_bus.there.seen)
         assert len(running_bus.there.seen) == 1
 
 
@@ -121,7 +121,7 @@ to = ["erp"]
         assert (status, other["code"]) == (422, "M270")
         status, known = await running_bus.post("/once/1", b'{"id": 1}', Idempotency_Key="other")
         assert (status, known["duplicate"]) == (202, True)
-        await eventually(lambda: running_bus.there.seen)
+        await until(lambda: running_bus.there.seen)
         assert len(running_bus.there.seen) == 1
 
 
@@ -186,7 +186,7 @@ to = ["erp"]
 async def test_the_repeat_after_an_unknown_outcome_has_the_same_id(tmp_path: Path, registry: Registry) -> None:
     async with opened(tmp_path, registry, Close(), answer(502), answer(200)) as running_bus:
         await running_bus.post("/orders/1", b"1")
-        await eventually(lambda: len(running_bus.there.seen) == 3)
+        await until(lambda: len(running_bus.there.seen) == 3)
         assert len({seen.headers["idempotency-key"] for seen in running_bus.there.seen}) == 1
 
 
@@ -206,7 +206,7 @@ async def test_a_large_body_goes_through_as_it_is(tmp_path: Path, registry: Regi
     async with opened(tmp_path, registry) as running_bus:
         status, _ = await running_bus.post("/orders/1", pieces())
         assert status == 202
-        await eventually(lambda: running_bus.there.seen)
+        await until(lambda: running_bus.there.seen)
         assert running_bus.there.seen[0].body == body
 
 
@@ -219,9 +219,9 @@ async def test_a_large_body_that_breaks_off_leaves_nothing(tmp_path: Path, regis
         await writer.wait_closed()
         status, _ = await running_bus.post("/orders/2", b"whole")
         assert status == 202
-        await eventually(lambda: running_bus.there.seen)
+        await until(lambda: running_bus.there.seen)
         assert [seen.body for seen in running_bus.there.seen] == [b"whole"]
-        await eventually(lambda: all(path.stat().st_size != 300_000 for path in (tmp_path / "var").rglob("*")))
+        await until(lambda: all(path.stat().st_size != 300_000 for path in (tmp_path / "var").rglob("*")))
 
 
 LOGINS = """
@@ -269,9 +269,9 @@ async def test_keys_let_in_and_tokens_log_in_and_a_401_fetches_a_new_one(
         assert (status, output["code"]) == (401, "A312")
         status, _ = await running_bus.post("/orders", b"1", X_API_Key=key)
         assert status == 202
-        await eventually(lambda: len(running_bus.there.seen) == 2)
+        await until(lambda: len(running_bus.there.seen) == 2)
         await running_bus.post("/orders", b"2", Authorization=f"Bearer {key}")
-        await eventually(lambda: len(running_bus.there.seen) == 5)
+        await until(lambda: len(running_bus.there.seen) == 5)
         lines = [seen.line.split(" ")[1] for seen in running_bus.there.seen]
         assert lines == ["/token", "/orders", "/orders", "/token", "/orders"]
         assert [running_bus.there.seen[at].headers["authorization"] for at in (1, 2, 4)] == [
@@ -294,5 +294,5 @@ async def test_a_missing_secret_costs_no_attempt_at_the_target_and_counts_once_i
         await asyncio.sleep(0.1)
         assert running_bus.there.seen == []
         (tmp_path / "erp.key").write_text("s3cr3t")
-        await eventually(lambda: len(running_bus.there.seen) == 2)
+        await until(lambda: len(running_bus.there.seen) == 2)
         assert running_bus.there.seen[1].body == b"1"

@@ -15,8 +15,8 @@ from typing import Any
 import aiohttp
 import pytest
 import schemathesis
-from support.plugin_context import eventually
 from support.ports import free_port
+from support.waiting import until
 
 from esb.auth import new_key
 from esb.config.loader import load
@@ -110,8 +110,8 @@ async def opened(folder: Path, registry: Registry, more: str = "") -> AsyncItera
     file.write_text(TABLE.format(port=port) + more)
     async with open_bus(load(file, registry), registry) as bus:
         routes = len(bus.inbound.sources)
-        await eventually(lambda: sum(one.startswith("route.") for one in bus.services.healths) == routes)
-        await eventually(lambda: _listens(port))
+        await until(lambda: sum(one.startswith("route.") for one in bus.services.healths) == routes)
+        await until(lambda: _listens(port))
         yield Door(bus, port, key)
 
 
@@ -181,7 +181,7 @@ async def test_another_table_has_another_document_at_once(tmp_path: Path, regist
         text = door.bus.config.file_texts["routes.toml"]
         (tmp_path / "routes.toml").write_text(text.replace("POST /hook", "POST /hooks").replace("GET /inv", "GET /old"))
         await (await switch_config(door.bus, load(tmp_path / "routes.toml", registry), registry))
-        await eventually(lambda: all(one.state == "up" for one in door.bus.services.healths.values()))
+        await until(lambda: all(one.state == "up" for one in door.bus.services.healths.values()))
         _, document = await door.ask(door.key)
         order = document["components"]["schemas"]["order.1"]
         assert (list(order["properties"]), order["required"]) == (["ref"], ["ref"])

@@ -10,8 +10,9 @@ from typing import Any
 import aiohttp
 import pytest
 from esb_plugins.formats.form.reader import read_fields, read_file
-from support.file_bus import file_bus, until
+from support.file_bus import file_bus
 from support.ports import free_port
+from support.waiting import until
 
 from esb import DecodeError
 

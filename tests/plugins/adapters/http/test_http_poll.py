@@ -9,8 +9,9 @@ from typing import Any
 
 import pytest
 from esb_plugins.adapters.http.paging import next_address, next_link
-from support.file_bus import file_bus, until
+from support.file_bus import file_bus
 from support.http_peer import Peer, answer, peer
+from support.waiting import until
 
 from esb import Rejected
 

@@ -13,9 +13,9 @@ import pytest
 from aiohttp import web
 from esb_plugins.adapters.http.poll_state import state_after
 from support.command_bus import CommandBus
-from support.command_bus import until as wait_until
-from support.file_bus import file_bus, until
+from support.file_bus import file_bus
 from support.small_configs import errors
+from support.waiting import block_until, until
 
 from esb.expressions.environment import Environment
 
@@ -432,11 +432,11 @@ async def test_an_operator_sees_and_resets_where_a_source_stands(workers: str, t
             return str(bus.json("sources")["sources"][0]["position"])
 
         with bus.running("--workers", workers):
-            wait_until(lambda: got(tmp_path) == [5, 6] and position() == f"since = {ORDERS[5]['at']}")
+            block_until(lambda: got(tmp_path) == [5, 6] and position() == f"since = {ORDERS[5]['at']}")
             assert "since" in bus.call("sources", "reset", "orders", "--set", "sinse=1").output
             assert "a time" in bus.call("sources", "reset", "orders", "--set", "since=3.5.2026").output
             bus.json("sources", "reset", "orders", "--set", "since=2026-05-03")
-            wait_until(lambda: got(tmp_path) == [3, 4, 5, 6] and position() == f"since = {ORDERS[5]['at']}")
+            block_until(lambda: got(tmp_path) == [3, 4, 5, 6] and position() == f"since = {ORDERS[5]['at']}")
         assert position() == f"since = {ORDERS[5]['at']}"
         bus.json("sources", "reset", "orders")
         assert "since = 2026-05-05" in bus.call("sources").output

@@ -8,8 +8,9 @@ import pytest
 from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.outcome import delivery_error
 from esb_plugins.adapters.http.request_type import type_of_body
-from support.file_bus import file_bus, until
+from support.file_bus import file_bus
 from support.http_peer import answer, peer
+from support.waiting import until
 
 TABLE = """
 esb = 1

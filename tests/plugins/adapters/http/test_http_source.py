@@ -14,15 +14,8 @@ import aiohttp
 import pytest
 from esb_plugins.adapters.http import acknowledgement
 from esb_plugins.adapters.http.source import SOURCE
-from support.plugin_context import (
-    FakeAccept,
-    FakeServices,
-    eventually,
-    make_context,
-    make_listener,
-    options_of,
-    running,
-)
+from support.plugin_context import FakeAccept, FakeServices, make_context, make_listener, options_of, running
+from support.waiting import until
 
 from esb import (
     Accepted,
@@ -58,7 +51,7 @@ class BusProcess:
         source = await self.stack.enter_async_context(SOURCE.open(made, make_context(self.services, **(context or {}))))
         await self.stack.enter_async_context(running(source, accept))
         self.listener = await self.services.shared(("http", "default"), lambda: None)
-        await eventually(lambda: self.listener.port)
+        await until(lambda: self.listener.port)
         return accept
 
     def url(self, path: str) -> str:
@@ -294,13 +287,13 @@ async def test_a_port_in_use_takes_the_route_down_with_the_reason_and_is_tried_a
         made = options_of(SOURCE, http="POST /orders")
         context = make_context(running_bus.services, clock=Impatient())
         async with SOURCE.open(made, context) as source, running(source, FakeAccept()):
-            await eventually(lambda: running_bus.services.healths)
+            await until(lambda: running_bus.services.healths)
             [(name, state, reason), *_] = running_bus.services.healths
             assert (name, state) == ("route.orders", "down")
             assert f"127.0.0.1:{port}" in reason
             blocker.close()
             await blocker.wait_closed()
-            await eventually(lambda: running_bus.services.healths[-1][1] == "up")
+            await until(lambda: running_bus.services.healths[-1][1] == "up")
             async with running_bus.client.post(f"http://127.0.0.1:{port}/orders", data=b"1") as answer:
                 assert answer.status == 202
 
@@ -315,7 +308,7 @@ async def test_a_sender_that_goes_away_before_the_answer_leaves_its_message_here
     writer.close()
     await writer.wait_closed()
     accept.hold.set()
-    await eventually(lambda: accept.taken)
+    await until(lambda: accept.taken)
     assert accept.taken[0].body == b"hi"
     assert (await running_bus.call("POST", "/orders", data=b"2"))[0] == 202
 
@@ -344,7 +337,7 @@ async def test_while_no_route_runs_the_port_says_come_again_and_is_given_back_wi
     async with SOURCE.open(made, make_context(running_bus.services)) as source:
         async with running(source, FakeAccept()):
             listener = running_bus.listener = await running_bus.services.shared(("http", "default"), lambda: None)
-            await eventually(lambda: listener.port)
+            await until(lambda: listener.port)
         status, _, headers = await running_bus.call("POST", "/orders", data=b"1")
         assert (status, headers["Retry-After"]) == (503, "5")
     port = listener.port

@@ -14,8 +14,9 @@ from esb_plugins.adapters.http.address import parse_origin
 from esb_plugins.adapters.http.client import Client
 from esb_plugins.adapters.http.target import TARGET
 from support.http_peer import Close, Peer, Silence, answer, peer
-from support.plugin_context import FakeServices, eventually, make_context, options_of
+from support.plugin_context import FakeServices, make_context, options_of
 from support.ports import free_port
+from support.waiting import until
 
 from esb import (
     Decoded,
@@ -375,7 +376,7 @@ async def test_a_connection_lost_in_the_middle_of_the_body_is_unavailable() -> N
 
     async with peer(Close(reset=True), early=True) as there, target(there.url()) as made:
         work = asyncio.ensure_future(made.deliver(delivery(content=None, size=10_100_000, stream=stream)))
-        await eventually(there.gone.is_set)
+        await until(there.gone.is_set)
         sent.set()
         with pytest.raises(Unavailable) as caught:
             await work
@@ -461,11 +462,11 @@ async def test_an_answer_without_a_length_ends_with_the_connection() -> None:
 async def test_a_cancelled_delivery_closes_its_connection() -> None:
     async with peer(Silence()) as there, target(there.url()) as made:
         work = asyncio.ensure_future(made.deliver(delivery()))
-        await eventually(lambda: there.seen)
+        await until(lambda: there.seen)
         work.cancel()
         with pytest.raises(asyncio.CancelledError):
             await work
-        await eventually(there.gone.is_set)
+        await until(there.gone.is_set)
         await made.deliver(delivery())
         assert there.connections == 2
 

@@ -19,16 +19,9 @@ from esb_plugins.adapters.http.client import Client, ClientSettings
 from esb_plugins.adapters.http.source import SOURCE
 from support.certificates import Authority
 from support.http_peer import answer, peer
-from support.plugin_context import (
-    FakeAccept,
-    FakeServices,
-    eventually,
-    make_context,
-    make_listener,
-    options_of,
-    running,
-)
+from support.plugin_context import FakeAccept, FakeServices, make_context, make_listener, options_of, running
 from support.ports import free_port
+from support.waiting import until
 
 from esb import MaybeSent, Unavailable
 from esb.clock import VirtualClock
@@ -189,7 +182,7 @@ async def test_a_rotated_certificate_is_served_without_a_restart(authority: Auth
     made = options_of(SOURCE, http="POST /orders")
     context = make_context(services, clock=clock)
     async with services, SOURCE.open(made, context) as source, running(source, FakeAccept()):
-        await eventually(lambda: services.healths)
+        await until(lambda: services.healths)
         before = await serial(port, authority)
         replace_files(authority.issue("second", end=10 * 86_400), cert, key, time.time())
         clock.advance(2)
@@ -199,7 +192,7 @@ async def test_a_rotated_certificate_is_served_without_a_restart(authority: Auth
         clock.advance(2)
         assert await serial(port, authority) == after
         clock.advance(3600)
-        await eventually(lambda: services.healths[-1][1] == "degraded")
+        await until(lambda: services.healths[-1][1] == "degraded")
         assert "expires on" in services.healths[-1][2] or "old one goes on" in services.healths[-1][2]
         ours = ssl.create_default_context(cafile=str(authority.cert))
         url = f"https://127.0.0.1:{port}/orders"
@@ -244,7 +237,7 @@ async def test_a_listener_without_its_certificate_is_down_with_the_reason(tmp_pa
     context = make_context(services, clock=VirtualClock())
     made = options_of(SOURCE, http="POST /x")
     async with services, SOURCE.open(made, context) as source, running(source, FakeAccept()):
-        await eventually(lambda: services.healths)
+        await until(lambda: services.healths)
         assert services.healths[0][1] == "down"
 
 
@@ -256,7 +249,7 @@ async def test_a_listener_may_ask_for_client_certificates(authority: Authority, 
     services = FakeServices(listeners={"default": make_listener(f"127.0.0.1:{port}", tls=tls)})
     made = options_of(SOURCE, http="POST /orders")
     async with services, SOURCE.open(made, make_context(services)) as source, running(source, FakeAccept()):
-        await eventually(lambda: services.healths)
+        await until(lambda: services.healths)
         url = f"https://127.0.0.1:{port}/orders"
         known = ClientSettings(ca=str(authority.cert), cert=str(ours.cert), key=str(ours.key))
         assert await post(url, known) == 202

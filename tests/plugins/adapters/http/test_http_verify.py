@@ -15,15 +15,8 @@ from esb_plugins.adapters.http.options import Verify
 from esb_plugins.adapters.http.problems import RequestRefused
 from esb_plugins.adapters.http.source import SOURCE
 from esb_plugins.adapters.http.webhook_signature import verify_signature
-from support.plugin_context import (
-    FakeAccept,
-    FakeServices,
-    eventually,
-    make_context,
-    make_listener,
-    options_of,
-    running,
-)
+from support.plugin_context import FakeAccept, FakeServices, make_context, make_listener, options_of, running
+from support.waiting import until
 
 from esb import Duration, OptionError, Secret
 
@@ -139,7 +132,7 @@ async def test_a_signed_post_is_accepted_once_and_an_unsigned_one_is_401() -> No
     made = options_of(SOURCE, http="POST /hook", verify={"hmac": "secret:hook", "previous": "secret:old"})
     async with services, SOURCE.open(made, make_context(services)) as source, running(source, accept):
         shared = await services.shared(("http", "default"), lambda: None)
-        await eventually(lambda: shared.port)
+        await until(lambda: shared.port)
         url = f"http://127.0.0.1:{shared.port}/hook"
         moment = int(time.time())
         key = b"\x31\xf2\x90\xf6\xbf\x06\x29\x8a\xab\x4f\x08\xd4\x3c\x3f\x08\x2c\xf6\x48\xa3\x62\xda\x2d\xa4\xb0"
@@ -165,7 +158,7 @@ async def test_while_the_secret_cannot_be_read_the_sender_is_told_to_come_again(
     made = options_of(SOURCE, http="POST /hook", verify={"hmac": "secret:gone"})
     async with services, SOURCE.open(made, make_context(services)) as source, running(source, FakeAccept()):
         shared = await services.shared(("http", "default"), lambda: None)
-        await eventually(lambda: shared.port)
+        await until(lambda: shared.port)
         url = f"http://127.0.0.1:{shared.port}/hook"
         async with aiohttp.ClientSession() as client, client.post(url, data=BODY, headers=GOOD) as output:
             assert (output.status, (await output.json(content_type=None))["code"]) == (503, "A301")

@@ -11,8 +11,9 @@ from esb_plugins.adapters.mail import IMAP_SOURCE
 from esb_plugins.adapters.mail.mailbox import Mailbox
 from msgspec.structs import replace
 from support.mails import mail_with
-from support.plugin_context import FakeAccept, FakeServices, eventually, make_context, options_of, running
+from support.plugin_context import FakeAccept, FakeServices, make_context, options_of, running
 from support.servers.dovecot import PASSWORD, Dovecot, dovecot
+from support.waiting import until
 
 from esb import Busy, OptionError, Unauthorized, Unavailable
 from esb.testing.harness import open_harness
@@ -33,7 +34,7 @@ async def one_round(server: Dovecot, user: str, accept: FakeAccept, **given: Any
     """Runs a new source until it has read the folder once. Returns its health."""
     options, context = prepared(server, user, **given)
     async with IMAP_SOURCE.open(options, context) as source, running(source, accept) as task:
-        await eventually(lambda: task.done() or (context.services.healths and not context.services.open_connections))
+        await until(lambda: task.done() or (context.services.healths and not context.services.open_connections))
     return context.services.healths[0][1:]
 
 
@@ -95,7 +96,7 @@ async def test_a_mail_at_which_the_connection_ends_holds_up_nothing(server: Dove
     monkeypatch.setattr(Mailbox, "fetch", hang_up_at_some)
     options, context = prepared(server, user)
     async with IMAP_SOURCE.open(options, replace(context, every=0.01)) as source, running(source, accept):
-        await eventually(lambda: len(accept.taken) == 2)
+        await until(lambda: len(accept.taken) == 2)
     assert [item.body for item in accept.taken] == [b"2", b"4"]
     assert context.services.healths[1][2].endswith("(mail 1)")
 

@@ -15,7 +15,8 @@ import uvloop
 from esb_plugins.adapters.mail import SMTP_SOURCE
 from support.certificates import Authority
 from support.mails import mail_with
-from support.plugin_context import FakeAccept, FakeServices, eventually, make_context, options_of, running
+from support.plugin_context import FakeAccept, FakeServices, make_context, options_of, running
+from support.waiting import until
 
 from esb import Busy, Invalid, StoreError
 
@@ -25,9 +26,9 @@ async def listening(accept: FakeAccept, services: FakeServices | None = None, **
     services = services or FakeServices()
     options = options_of(SMTP_SOURCE, **{"smtp": "127.0.0.1:0"} | given)
     async with SMTP_SOURCE.open(options, make_context(services)) as source, running(source, accept):
-        await eventually(lambda: source.port)
+        await until(lambda: source.port)
         yield source.port
-    await eventually(lambda: services.open_connections == 0)
+    await until(lambda: services.open_connections == 0)
 
 
 async def send(

@@ -13,11 +13,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 from support.file_bus import file_bus
-from support.nodes import until
 from support.plugin_context import FakeAccept, FakeServices, running
 from support.remote_folders import Server, component_for, delivery_of, opened, services_for, tree
 from support.servers.sshd import Sshd, running_sshd
 from support.servers.vsftpd import PASSWORD, running_vsftpd
+from support.waiting import until
 
 from esb import Accepted, Busy, Incoming, Invalid, Rejected, Unavailable
 from esb.clock import SystemClock

@@ -13,12 +13,12 @@ import pytest
 from esb_plugins.adapters.remote_files import ftp_listing
 from esb_plugins.adapters.remote_files.session import Entry, Refused
 from support.fault_proxy import Proxy
-from support.nodes import until
 from support.plugin_context import FakeAccept, FakeServices, make_context, options_of, running
 from support.ports import free_port
 from support.remote_folders import COMPONENTS, Server, delivery_of, opened, services_for, tree
 from support.servers.sshd import Sshd, running_sshd
 from support.servers.vsftpd import PASSWORD, Vsftpd, running_vsftpd
+from support.waiting import until
 
 from esb import DeliveryError, OptionError, Unavailable
 

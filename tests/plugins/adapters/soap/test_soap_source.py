@@ -16,7 +16,6 @@ import pytest
 import requests
 import zeep
 from lxml import etree
-from support.nodes import until
 from support.ports import free_port
 from support.soap_server import (
     FILES,
@@ -31,6 +30,7 @@ from support.soap_server import (
     signer,
     soap_server,
 )
+from support.waiting import until
 from zeep.exceptions import Fault
 from zeep.wsa import WsAddressingPlugin
 from zeep.wsse.signature import Signature

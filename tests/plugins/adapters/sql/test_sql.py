@@ -21,10 +21,10 @@ from esb_plugins.adapters.sql.statements import PARAMETER, bind_names
 from esb_plugins.formats.json import esb_codecs
 from support.certificates import Authority
 from support.fault_proxy import Proxy
-from support.nodes import until
 from support.plugin_context import FakeAccept, FakeServices, make_context, options_of, running
 from support.ports import free_port
 from support.servers.databases import PASSWORD, Server, mariadb_server, postgresql_server, sqlite_file
+from support.waiting import until
 
 from esb import (
     Busy,

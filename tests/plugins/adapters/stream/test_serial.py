@@ -10,9 +10,9 @@ from contextlib import asynccontextmanager
 import pytest
 import uvloop
 from esb_plugins.adapters.stream.serial import SERIAL_SOURCE, SERIAL_TARGET
-from support.nodes import until
 from support.plugin_context import FakeAccept, FakeServices, make_context, options_of, running
 from support.servers.socat import read, serial_device
+from support.waiting import until
 
 from esb import Busy, Delivery, OptionError, Unavailable
 

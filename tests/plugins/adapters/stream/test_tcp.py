@@ -10,10 +10,10 @@ import pytest
 import uvloop
 from esb_plugins.adapters.stream.tcp import TCP_SOURCE, TCP_TARGET
 from support.certificates import Authority
-from support.nodes import until
 from support.plugin_context import FakeAccept, FakeServices, make_context, options_of, running
 from support.ports import free_port
 from support.servers.socat import client, is_listening, listening, read, server, socat
+from support.waiting import until
 
 from esb import Busy, Delivery, Invalid, MaybeSent, OptionError, Rejected, Reply, Unavailable
 from esb.testing.harness import open_harness

@@ -7,8 +7,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.file_bus import file_bus, until
+from support.file_bus import file_bus
 from support.open_codecs import csv_codec
+from support.waiting import until
 
 from esb import BadPart, DecodeError, EncodeError, Part
 

@@ -14,8 +14,9 @@ from esb_plugins.adapters import mllp
 from hl7.client import MLLPClient
 from hl7.mllp import start_hl7_server
 from support.hl7_corpus import corpus_files
-from support.plugin_context import FakeAccept, FakeServices, eventually, make_context, options_of, running
+from support.plugin_context import FakeAccept, FakeServices, make_context, options_of, running
 from support.ports import free_port
+from support.waiting import until
 
 from esb import Accepted, Busy, Delivery, Invalid, MaybeSent, Rejected, Reply, StoreError, Unavailable
 from esb.testing.harness import Harness, open_harness
@@ -67,7 +68,7 @@ async def line_to(port: int) -> AsyncIterator[Line]:
 async def source_line(accept: Any, **options: Any) -> AsyncIterator[Line]:
     given = options_of(SOURCE, address="127.0.0.1:0", **options)
     async with SOURCE.open(given, make_context(FakeServices())) as source, running(source, accept):
-        await eventually(lambda: source.port)
+        await until(lambda: source.port)
         async with line_to(source.port) as line:
             yield line
 
@@ -193,7 +194,7 @@ async def test_nothing_is_acknowledged_before_it_is_stored_and_the_commit_comes_
 
     async with source_line(accept) as line:
         first = asyncio.create_task(line.ask(message(asks="AL|AL")))
-        await eventually(lambda: calls)
+        await until(lambda: calls)
         assert not (await asyncio.wait([first], timeout=0.05))[0]
         stored.set()
         assert (await first)["MSA.1"] == "CA"
@@ -325,7 +326,7 @@ async def test_the_repeat_of_a_message_that_has_expired_is_delivered(asks: str) 
 
         bus.targets["lab"].answer("down for 1m")
         first = asyncio.create_task(result())
-        await eventually(lambda: bus.targets["lab"].received)
+        await until(lambda: bus.targets["lab"].received)
         await bus.advance(600)
         assert await first == "AR"
         await bus.settled()

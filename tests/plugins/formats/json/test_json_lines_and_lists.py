@@ -10,8 +10,9 @@ from typing import Any
 import pytest
 from esb_plugins.formats import msgpack, yaml
 from support import held_items
-from support.file_bus import file_bus, until
+from support.file_bus import file_bus
 from support.open_codecs import cut, json_codec, opened, xml_codec
+from support.waiting import until
 
 from esb import BadPart, DecodeError, Part
 from esb.testing.harness import open_harness
