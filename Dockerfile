@@ -7,7 +7,7 @@ RUN /opt/esb/bin/pip install --no-cache-dir --disable-pip-version-check --requir
 COPY pyproject.toml README.md LICENSE ./
 COPY esb esb
 COPY plugins plugins
-COPY docs/errors docs/errors
+COPY docs docs
 COPY examples/templates examples/templates
 RUN /opt/esb/bin/pip wheel --no-cache-dir --disable-pip-version-check --no-deps --no-build-isolation --wheel-dir /wheels .
 RUN /opt/esb/bin/pip install --no-cache-dir --disable-pip-version-check --no-deps --no-index --find-links /wheels esb

@@ -65,10 +65,10 @@ bench: $(DEV)
 	$(PY) benchmarks/steps.py
 
 docs: $(DEV)
-	$(PY) -m esb.config.tools.reference docs/table.md
-	$(PY) -m esb.cli.reference docs/commands.md
+	$(PY) -m esb.config.tools.reference docs/reference/configuration.md
+	$(PY) -m esb.cli.reference docs/reference/commands.md
 	PYTHONPATH=tests $(PY) -m support.adapter_overview
-	$(PY) -m esb.config.tools.plugin_reference docs/plugins/reference.md
+	$(PY) -m esb.config.tools.plugin_reference docs/reference/plugins/plugin-interface.md
 
 soak: $(DEV)
 	.ci/packages strace openssl rabbitmq-server
@@ -78,7 +78,7 @@ soak: $(DEV)
 wheel: $(DEV)
 	$(PY) -m build --no-isolation --wheel --outdir dist . --quiet
 
-# Everything that an installation without a network needs: docs/install-offline.md.
+# Everything that an installation without a network needs: docs/tasks/install-offline.md.
 wheelhouse: $(RUN)
 	rm -rf dist/wheelhouse
 	$(PY) -m pip download --disable-pip-version-check --only-binary :all: --require-hashes -r .ci/requirements.lock -d dist/wheelhouse

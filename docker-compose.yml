@@ -1,4 +1,4 @@
-# esb on RabbitMQ and the demo's two targets: `docker compose up --build`. docs/deployment.md tells what it needs first.
+# esb on RabbitMQ and the demo's two targets: `docker compose up --build`. docs/tasks/deployment.md tells what it needs first.
 # More by profile: embedded (a bus without a broker), rabbit-cluster (a bus on three RabbitMQ nodes), prometheus (with our
 # alerts).
 x-bus: &bus

@@ -35,7 +35,7 @@ class Problem(Struct, frozen=True):
 
 
 class EsbError(Exception):
-    """The root of all errors. `code` is stable and has its own page under docs/errors."""
+    """The root of all errors. `code` is stable and has its own page under docs/reference/errors."""
 
     code = "E900"
 

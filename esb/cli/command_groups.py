@@ -1,4 +1,4 @@
-"""The groups of commands in `esb --help` and `docs/commands.md`, and hints for the habits of other tools."""
+"""The groups of commands in `esb --help` and `docs/reference/commands.md`, and hints for the habits of other tools."""
 
 from __future__ import annotations
 

@@ -114,7 +114,9 @@ def check(path: Path, connect: bool, as_json: bool) -> None:
     print_response({"findings": rows}, as_json, _print_findings)
     if not rows:
         print_line(
-            f"{path} has no component to check. Functions for python steps are not checked: docs/plugins.md", err=True
+            f"{path} has no component to check. Functions for python steps are not checked: "
+            "docs/tasks/write-a-plugin.md",
+            err=True,
         )
     if not all(item.passed for item in findings):
         raise SystemExit(1)

@@ -1,4 +1,4 @@
-"""Generates `docs/commands.md` from the commands: their help, arguments, options and examples."""
+"""Generates `docs/reference/commands.md` from the commands: their help, arguments, options and examples."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def list_commands() -> Iterator[tuple[str, click.Command]]:
 
 
 def render_page() -> str:
-    """The whole page `docs/commands.md`."""
+    """The whole page `docs/reference/commands.md`."""
     commands = dict(list_commands())
     parts = [(files("esb.cli") / "reference.md").read_text("utf-8")]
     for title, (text, names) in GROUPS.items():

@@ -20,7 +20,7 @@ STRANGE = ['{', '}', '[', ']', '=', ',', 'true', '5', '-1', '1.5', 'nan', 'inf',
 def tables() -> list[str]:
     """The shipped tables, and those of the error pages."""
     found = [(ROOT / "routes.toml").read_text(), (ROOT / "esb" / "config" / "starter" / "routes.toml").read_text()]
-    for page in sorted((ROOT / "docs" / "errors").glob("*.md")):
+    for page in sorted((ROOT / "docs" / "reference" / "errors").glob("*.md")):
         found += [f"esb = 1\n{block}" for block in re.findall(r"```toml\n(.*?)```", page.read_text(), re.DOTALL)]
     return found
 

@@ -273,7 +273,7 @@ def test_one_bus_needs_neither_a_broker_nor_its_password() -> None:
     (alone,) = [name for name in BUSES if broker_of(name) == "embedded"]
     assert SERVICES[alone]["secrets"] == ["esb_admin_key"]
     assert "depends_on" not in SERVICES[alone]
-    assert f"docker compose up --build {alone} shop ledger\n" in (ROOT / "docs" / "deployment.md").read_text()
+    assert f"docker compose up --build {alone} shop ledger\n" in (ROOT / "docs" / "tasks" / "deployment.md").read_text()
 
 
 def test_no_secret_stands_in_the_file_in_a_command_or_in_the_environment_of_a_bus() -> None:
@@ -287,7 +287,7 @@ def test_no_secret_stands_in_the_file_in_a_command_or_in_the_environment_of_a_bu
 
 
 def test_the_page_makes_every_secret_of_the_file_before_it_starts() -> None:
-    page = (ROOT / "docs" / "deployment.md").read_text()
+    page = (ROOT / "docs" / "tasks" / "deployment.md").read_text()
     made = page[: page.index("docker compose up")]
     for secret in COMPOSE["secrets"].values():
         assert f"openssl rand -hex 32 > {secret['file'].removeprefix('./')}\n" in made
@@ -575,9 +575,16 @@ def test_the_wheelhouse_is_made_and_installed_as_the_page_says(tmp_path: Path) -
     (tmp_path / "dist" / "wheelhouse").mkdir(parents=True)
     subprocess.run(papers, shell=True, cwd=tmp_path, check=True)
     carried = {str(path.relative_to(tmp_path / "dist" / "wheelhouse")) for path in tmp_path.glob("dist/**/*")}
-    assert {"deploy/esb.service", "deploy/prometheus/esb.rules.yml", "docs/3am.md", "docs/errors/S567.md"} <= carried
+    assert {
+        "deploy/esb.service",
+        "deploy/prometheus/esb.rules.yml",
+        "docs/tasks/troubleshooting.md",
+        "docs/reference/errors/S567.md",
+    } <= carried
     assert not any("secrets" in name for name in carried), "keys of this machine stay here"
-    made, typed = re.findall(r"```text\n(.*?)```", (ROOT / "docs" / "install-offline.md").read_text(), re.DOTALL)
+    made, typed = re.findall(
+        r"```text\n(.*?)```", (ROOT / "docs" / "tasks" / "install-offline.md").read_text(), re.DOTALL
+    )
     assert made.split() == ["make", "wheelhouse"]
     _, locked, own = typed.splitlines()
     assert "--no-index --find-links wheelhouse --require-hashes -r wheelhouse/requirements.lock" in locked
@@ -585,6 +592,6 @@ def test_the_wheelhouse_is_made_and_installed_as_the_page_says(tmp_path: Path) -
 
 
 def test_no_file_that_deploys_names_a_package_index() -> None:
-    names = ["Dockerfile", "docker-compose.yml", "Makefile", ".ci/venv", "docs/install-offline.md"]
+    names = ["Dockerfile", "docker-compose.yml", "Makefile", ".ci/venv", "docs/tasks/install-offline.md"]
     output = "".join((ROOT / name).read_text() for name in names)
     assert re.findall(r"index-url|https:", output) == []

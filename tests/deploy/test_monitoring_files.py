@@ -119,7 +119,7 @@ async def test_rules_and_dashboard_name_only_metrics_and_labels_that_exist(tmp_p
         grouped = {label for labels in re.findall(r"by \((.*?)\)", query) for label in labels.split(", ")}
         assert grouped <= {"instance"}.union(*(known[name] for name in used)), query
         assert set(re.findall(r"\{\{ ?(?:\$labels\.)?(\w+)", text)) <= grouped, query
-    documented = (ROOT / "docs" / "admin.md").read_text()
+    documented = (ROOT / "docs" / "reference" / "admin-api.md").read_text()
     names = {re.sub(r"_(bucket|count|sum)$", "", name) for name in known if not name.endswith("_created")}
     assert [name for name in sorted(names) if f"`{name}`" not in documented] == []
 

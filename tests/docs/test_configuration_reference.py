@@ -1,4 +1,4 @@
-"""docs/table.md says what the code says: every key has a word and an example, and every example is accepted."""
+"""docs/reference/configuration.md says what the code says: every key has a word and an example, and every example is accepted."""
 
 from __future__ import annotations
 
@@ -173,12 +173,12 @@ STEPS = {
 
 def test_the_page_is_fresh() -> None:
     """`make docs` writes it anew."""
-    assert (ROOT / "docs" / "table.md").read_text() == build_page(REGISTRY)
+    assert (ROOT / "docs" / "reference" / "configuration.md").read_text() == build_page(REGISTRY)
 
 
 def test_the_page_of_the_commands_is_fresh() -> None:
     """`make docs` writes it anew."""
-    assert (ROOT / "docs" / "commands.md").read_text() == reference.render_page()
+    assert (ROOT / "docs" / "reference" / "commands.md").read_text() == reference.render_page()
 
 
 def test_every_command_stands_in_one_group_of_its_page_and_every_option_has_its_word() -> None:

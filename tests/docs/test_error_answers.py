@@ -14,7 +14,7 @@ from support.documents import blocks, commands, shows
 from support.paths import ROOT
 from support.ports import free_port
 
-PAGES = [page for page in sorted((ROOT / "docs" / "errors").glob("A*.md")) if blocks(page)]
+PAGES = [page for page in sorted((ROOT / "docs" / "reference" / "errors").glob("A*.md")) if blocks(page)]
 HEAD = """
 esb = 1
 [bus]

@@ -22,7 +22,7 @@ from support.ports import free_port
 
 from esb.cli import esb
 
-PAGES = [page for page in sorted((ROOT / "docs" / "errors").glob("D*.md")) if blocks(page)]
+PAGES = [page for page in sorted((ROOT / "docs" / "reference" / "errors").glob("D*.md")) if blocks(page)]
 HEAD = """
 esb = 1
 [bus]

@@ -10,7 +10,7 @@ from support.documents import blocks
 from support.page_in_process import followed
 from support.paths import ROOT
 
-PAGES = ROOT / "docs" / "errors"
+PAGES = ROOT / "docs" / "reference" / "errors"
 SHOWN = sorted(page.stem for page in PAGES.glob("[!AD]*.md") if any(block.kind == "console" for block in blocks(page)))
 WITHOUT = {
     "E150": "a plugin whose step waits",

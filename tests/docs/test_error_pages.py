@@ -22,7 +22,7 @@ from esb.errors import Problem
 from esb.plugin.registry import load_plugins
 from esb.routing.component_services import BusServices
 
-PAGES = ROOT / "docs" / "errors"
+PAGES = ROOT / "docs" / "reference" / "errors"
 CODE = re.compile(r'"([AEMDSCW]\d{3})"')
 SHOWN = re.compile(r"(Wrong|Right):\n\n```toml\n(.*?)```", re.DOTALL)
 FILE = re.compile(r"`(contracts/\S+)`:\n\n```json\n(.*?)```", re.DOTALL)

@@ -24,9 +24,9 @@ NOT_RUN = {
 }
 """What is not typed here, and why."""
 ELSEWHERE = {
-    "docs/recording.md": "tests/testing/test_recordings.py",
+    "docs/tasks/record-traffic.md": "tests/testing/test_recordings.py",
     "README.md": "tests/docs/test_readme.py",
-    "docs/commands.md": "tests/docs/test_runbook_commands.py",
+    "docs/reference/commands.md": "tests/docs/test_runbook_commands.py",
 }
 """Pages whose blocks another file types. The examples of error pages: tests/docs/test_error_examples.py; those of
 patterns: tests/docs/test_patterns.py."""
@@ -56,7 +56,7 @@ def test_the_tutorial(reader: Reader) -> None:
     def in_the_shop() -> None:
         reader.folder = reader.folder / "shop"
 
-    walk(DOCS / "tutorial.md", reader, {2: in_the_shop})
+    walk(DOCS / "getting-started" / "tutorial.md", reader, {2: in_the_shop})
 
 
 def neighbour(reader: Reader, stack: ExitStack, port: str) -> Neighbour:
@@ -78,7 +78,7 @@ def posted(made: Neighbour, count: int) -> list[tuple[str, bytes]]:
 
 def job(reader: Reader, name: str, before: dict[int, Callable[[], object]] | None = None) -> None:
     reader.ports.setdefault("8080", free_port())
-    walk(DOCS / "jobs" / f"{name}.md", reader, before or {})
+    walk(DOCS / "tasks" / "jobs" / f"{name}.md", reader, before or {})
 
 
 def test_the_job_csv_folder_to_http(reader: Reader) -> None:
@@ -198,7 +198,7 @@ def test_the_job_mended_and_released(reader: Reader) -> None:
 
 
 def test_every_job_has_its_test() -> None:
-    pages = {page.stem for page in (DOCS / "jobs").glob("*.md")} - {"README"}
+    pages = {page.stem for page in (DOCS / "tasks" / "jobs").glob("*.md")} - {"README"}
     assert pages == {
         name.removeprefix("test_the_job_").replace("_", "-") for name in globals() if "test_the_job_" in name
     }
@@ -206,15 +206,17 @@ def test_every_job_has_its_test() -> None:
 
 def test_the_expressions_page(reader: Reader) -> None:
     (reader.folder / "order.xml").write_text(SAMPLE)
-    walk(DOCS / "expressions.md", reader, {})
+    walk(DOCS / "reference" / "expressions.md", reader, {})
 
 
 def test_the_page_of_tests(reader: Reader) -> None:
     reader.ports = {"8080": free_port(), "9011": free_port(), "9012": free_port()}
-    walk(DOCS / "testing.md", reader, {})
+    walk(DOCS / "tasks" / "testing.md", reader, {})
 
 
-@pytest.mark.parametrize("page", [DOCS / "plugins.md", DOCS / "plugins" / "example.md"], ids=lambda page: page.name)
+@pytest.mark.parametrize(
+    "page", [DOCS / "tasks" / "write-a-plugin.md", DOCS / "tasks" / "write-an-adapter.md"], ids=lambda page: page.name
+)
 def test_the_plugins_page(reader: Reader, page: Path) -> None:
     reader.ports = {"8080": free_port(), "9100": free_port()}
     first, *rest = blocks(page)
@@ -227,7 +229,7 @@ def test_the_plugins_page(reader: Reader, page: Path) -> None:
 def test_the_admin_page(reader: Reader) -> None:
     for line in ("esb init shop", "cd shop", "esb run &"):
         assert reader.terminal.type(line).code == 0
-    walk(DOCS / "admin.md", reader, {})
+    walk(DOCS / "reference" / "admin-api.md", reader, {})
 
 
 def test_the_page_of_backups(reader: Reader) -> None:
@@ -236,25 +238,25 @@ def test_the_page_of_backups(reader: Reader) -> None:
     def in_the_shop() -> None:
         reader.folder = reader.folder / "shop"
 
-    walk(DOCS / "upgrade-and-backup.md", reader, {2: in_the_shop})
+    walk(DOCS / "tasks" / "backup-and-upgrade.md", reader, {2: in_the_shop})
 
 
 def test_the_page_of_plans(reader: Reader) -> None:
     reader.ports = {"8080": free_port()}
-    walk(DOCS / "plan.md", reader, {})
+    walk(DOCS / "tasks" / "plan-and-apply.md", reader, {})
 
 
 def test_the_page_of_trials(reader: Reader) -> None:
     """A canary with a wrong map is undone by what comes out otherwise, and what it sent is sent again."""
     reader.ports = {"8080": free_port()}
-    walk(DOCS / "canary.md", reader, {})
+    walk(DOCS / "tasks" / "canary.md", reader, {})
     (sent,) = (json.loads(line) for line in (reader.folder / "erp" / "1").read_text().splitlines())
     assert sent["amount"] == 20
 
 
 def test_the_page_of_explaining(reader: Reader) -> None:
     reader.ports = {"8080": free_port()}
-    walk(DOCS / "explain.md", reader, {})
+    walk(DOCS / "tasks" / "find-a-message.md", reader, {})
 
 
 def test_the_page_of_replays(reader: Reader) -> None:
@@ -262,34 +264,35 @@ def test_the_page_of_replays(reader: Reader) -> None:
     with ExitStack() as stack:
         erp = neighbour(reader, stack, "9001")
         erp.answer = lambda path, body: (200, b"taken") if b"currency" in body else (422, b"no currency")
-        walk(DOCS / "replay.md", reader, {})
+        walk(DOCS / "tasks" / "replay.md", reader, {})
         assert len(posted(erp, 5)) == 5
 
 
 def test_the_page_of_editors(reader: Reader) -> None:
     (reader.folder / "routes.toml").write_text("esb = 1\n")
-    walk(DOCS / "editors.md", reader, {})
+    walk(DOCS / "tasks" / "editor-setup.md", reader, {})
     assert "routes.toml" in (reader.folder / "routes.schema.json").read_text()
 
 
 def test_the_page_of_environments(reader: Reader) -> None:
-    walk(DOCS / "environments.md", reader, {})
+    walk(DOCS / "tasks" / "environments.md", reader, {})
 
 
-def test_the_page_of_more_formats(reader: Reader) -> None:
-    walk(DOCS / "more-formats.md", reader, {})
+@pytest.mark.parametrize("name", ["fixed-width.md", "cobol.md", "avro.md", "yaml.md"])
+def test_the_page_of_a_format(reader: Reader, name: str) -> None:
+    walk(DOCS / "reference" / "formats" / name, reader, {})
 
 
 def test_the_page_of_edi(reader: Reader) -> None:
-    walk(DOCS / "edi.md", reader, {})
+    walk(DOCS / "reference" / "formats" / "edi.md", reader, {})
 
 
 def test_the_page_of_contracts(reader: Reader) -> None:
-    walk(DOCS / "contracts.md", reader, {})
+    walk(DOCS / "tasks" / "contracts.md", reader, {})
 
 
 def test_the_page_of_templates(reader: Reader) -> None:
-    walk(DOCS / "templates.md", reader, {})
+    walk(DOCS / "tasks" / "templates.md", reader, {})
 
 
 def test_every_page_with_commands_is_typed_by_a_test() -> None:
@@ -297,7 +300,11 @@ def test_every_page_with_commands_is_typed_by_a_test() -> None:
     here = Path(__file__).read_text()
     for page in [ROOT / "README.md", *sorted(DOCS.rglob("*.md"))]:
         shown = any(block.kind in ("sh", "console", "bash") for block in blocks(page))
-        if shown and page.parent not in (DOCS / "jobs", DOCS / "patterns", DOCS / "errors"):
+        if shown and page.parent not in (
+            DOCS / "tasks" / "jobs",
+            DOCS / "tasks" / "patterns",
+            DOCS / "reference" / "errors",
+        ):
             name = page.relative_to(ROOT).as_posix()
             assert name in ELSEWHERE or f'"{page.name}"' in here, name
 

@@ -69,14 +69,14 @@ def test_a_link_leads_somewhere(page: Path) -> None:
 
 
 def test_every_job_is_listed_and_every_command_has_its_page() -> None:
-    jobs = {page.name for page in (ROOT / "docs" / "jobs").glob("*.md")} - {"README.md"}
-    assert set(re.findall(r"\]\(([a-z-]+\.md)\)", (ROOT / "docs" / "jobs" / "README.md").read_text())) == jobs
-    text = (ROOT / "docs" / "commands.md").read_text()
+    jobs = {page.name for page in (ROOT / "docs" / "tasks" / "jobs").glob("*.md")} - {"README.md"}
+    assert set(re.findall(r"\]\(([a-z-]+\.md)\)", (ROOT / "docs" / "tasks" / "jobs" / "README.md").read_text())) == jobs
+    text = (ROOT / "docs" / "reference" / "commands.md").read_text()
     assert [name for name in COMMANDS if name not in text] == []
 
 
 def test_every_rule_that_a_test_may_name_stands_on_the_page_of_guarantees() -> None:
-    text = (ROOT / "docs" / "guarantees.md").read_text()
+    text = (ROOT / "docs" / "concepts" / "guarantees.md").read_text()
     told = {int(number) for number in re.findall(r"\bR(\d+)\b", text)}
     for first, last in re.findall(r"\bR(\d+) to R(\d+)\b", text):
         told |= set(range(int(first), int(last)))

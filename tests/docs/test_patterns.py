@@ -10,7 +10,7 @@ from support.documents import blocks
 from support.page_in_process import followed
 from support.paths import ROOT
 
-PAGES = ROOT / "docs" / "patterns"
+PAGES = ROOT / "docs" / "tasks" / "patterns"
 NAMES = sorted(page.stem for page in PAGES.glob("*.md") if page.stem != "README")
 
 

@@ -1,4 +1,4 @@
-"""docs/plugins/reference.md has every member of the plugin interface and every error, each with an example."""
+"""docs/reference/plugins/plugin-interface.md has every member of the plugin interface and every error, each with an example."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from support.paths import ROOT
 import esb
 from esb.config.tools.plugin_reference import read_words, render_page
 
-PAGE = ROOT / "docs" / "plugins" / "reference.md"
+PAGE = ROOT / "docs" / "reference" / "plugins" / "plugin-interface.md"
 
 
 def test_the_page_is_fresh() -> None:

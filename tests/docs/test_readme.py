@@ -38,7 +38,7 @@ def log_of_the_bus(terminal: Terminal) -> str:
 
 
 def test_the_wheel_is_what_runs(installed: Path, tmp_path: Path) -> None:
-    look = "import esb, esb_plugins, esb_errors; print(esb.__file__, esb_plugins.__file__, esb_errors.__path__[0])"
+    look = "import esb, esb_plugins, esb.config.tools.error_pages as pages; print(esb.__file__, esb_plugins.__file__, pages.MANUAL)"
     output = subprocess.run(
         [installed / "python", "-I", "-c", look], cwd=tmp_path, check=True, capture_output=True, text=True
     )

@@ -1,4 +1,4 @@
-"""What `docs/3am.md`, `docs/commands.md` and every other page and error page tell to type within a sentence is typed in a
+"""What `docs/tasks/troubleshooting.md`, `docs/reference/commands.md` and every other page and error page tell to type within a sentence is typed in a
 bad night: it runs, and ends as it should."""
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from support.paths import ROOT
 from esb.cli import esb
 
 DOCS = ROOT / "docs"
-NIGHT = DOCS / "3am.md"
+NIGHT = DOCS / "tasks" / "troubleshooting.md"
 PAGES = [ROOT / "README.md", *sorted(path for path in DOCS.rglob("*.md") if path != NIGHT)]
 ENDS = {
     "esb status --fail-if-any": 1,
@@ -96,7 +96,7 @@ NOT_HERE = {
     "esb run --last-good": "has a test of its own below",
     "esb tail": "ends with Ctrl-C; with --count it is typed",
     "esb mock shop --script '503 Retry-After=5' --script 'down for 1m' --script 200": "the same, on the page of tests",
-    "esb contracts diff order@1 order@2": "this table has no such contracts; docs/contracts.md has, and is typed by its test",
+    "esb contracts diff order@1 order@2": "this table has no such contracts; docs/tasks/contracts.md has, and is typed by its test",
     "esb contracts diff order@1 order@2 --hold backward": "the same",
     "esb schemas http://127.0.0.1:8081 --subject orders-value": "needs a registry; the test of its codec has one",
     "esb COMMAND --help": "every command's help is asked for by the test of the reference",
@@ -126,7 +126,12 @@ def inline(page: Path) -> list[str]:
 def told() -> list[str]:
     """Everything but 3am, each once; what takes all that is held comes last."""
     found = [line for page in PAGES for line in inline(page)]
-    found += [item.text for block in blocks(DOCS / "commands.md") if block.kind == "sh" for item in commands(block)]
+    found += [
+        item.text
+        for block in blocks(DOCS / "reference" / "commands.md")
+        if block.kind == "sh"
+        for item in commands(block)
+    ]
     once = dict.fromkeys(line for line in found if line not in NOT_HERE and not names_only(line))
     return sorted(
         once, key=lambda line: ("drain" in line, _takes(line), "--all" in line or "--target" in line, "check" in line)
@@ -203,5 +208,10 @@ def test_a_command_of_a_page_runs(night: Night, line: str, monkeypatch: pytest.M
 
 def test_what_is_not_typed_still_stands_somewhere() -> None:
     found = {line for page in [*PAGES, NIGHT] for line in inline(page)}
-    found |= {item.text for block in blocks(DOCS / "commands.md") if block.kind == "sh" for item in commands(block)}
+    found |= {
+        item.text
+        for block in blocks(DOCS / "reference" / "commands.md")
+        if block.kind == "sh"
+        for item in commands(block)
+    }
     assert NOT_HERE.keys() - found == set()

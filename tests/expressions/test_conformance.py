@@ -1,4 +1,4 @@
-"""cel-spec's own cases, and what docs/expressions.md says of them.
+"""cel-spec's own cases, and what docs/reference/expressions.md says of them.
 
 The page's section is written anew by `python tests/expressions/test_conformance.py`, with esb installed.
 """
@@ -14,7 +14,7 @@ import pytest
 from support import corpus_cel
 from support.paths import ROOT
 
-PAGE = ROOT / "docs" / "expressions.md"
+PAGE = ROOT / "docs" / "reference" / "expressions.md"
 BEGIN, END = "<!-- conformance: begin -->", "<!-- conformance: end -->"
 SENTINELS = (
     "a duration may be as long as cel-spec says, 10000 years; the case wants the limit of 64 bit in nanoseconds, 292"

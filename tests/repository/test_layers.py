@@ -1,6 +1,6 @@
 """The layers of esb: a module imports its own layer or a lower one, never up, never in a circle, never inside a function.
 
-`docs/architecture.md` says what each layer holds.
+`docs/concepts/architecture.md` says what each layer holds.
 """
 
 import ast
@@ -31,7 +31,7 @@ LAYERS = (
 """The packages and files directly in `esb/`, from the lowest layer to the highest."""
 LAYER = {name: number for number, names in enumerate(LAYERS) for name in names.split()}
 
-PAGE = (ROOT / "docs" / "architecture.md").read_text()
+PAGE = (ROOT / "docs" / "concepts" / "architecture.md").read_text()
 PACKAGES = PAGE.split("## Packages")[1].split("## ")[0]
 
 LIBRARY_OWNERS = {

@@ -1,4 +1,4 @@
-"""Writes the table of docs/adapters/README.md from `esb plugin check`: `make docs`."""
+"""Writes the table of docs/reference/adapters/README.md from `esb plugin check`: `make docs`."""
 
 from __future__ import annotations
 
@@ -7,29 +7,29 @@ from support.paths import ROOT
 from esb.plugin.registry import load_plugins
 from esb.testing.plugin_checks import Finding, check_shipped
 
-PAGE = ROOT / "docs" / "adapters" / "README.md"
+PAGE = ROOT / "docs" / "reference" / "adapters" / "README.md"
 HEAD = "| component | `pip install` | tested against | rules kept | not tried |\n| --- | --- | --- | --- | --- |\n"
 KNOWN = {
-    "amqp": ("../amqp.md", "RabbitMQ 3.10 and 4"),
-    "edifact": ("../edi.md", "pydifact, public sample files"),
-    "file": ("../files.md", "the file system"),
-    "form": ("text.md", "curl"),
+    "amqp": ("amqp.md", "RabbitMQ 3.10 and 4"),
+    "edifact": ("../formats/edi.md", "pydifact, public sample files"),
+    "file": ("files.md", "the file system"),
+    "form": ("../formats/text.md", "curl"),
     "ftp": ("sftp.md", "vsftpd"),
-    "hl7": ("hl7.md", "public sample files"),
-    "http": ("../http.md", "curl, aiohttp"),
+    "hl7": ("../formats/hl7.md", "public sample files"),
+    "http": ("http.md", "curl, aiohttp"),
     "imap": ("mail.md", "Dovecot"),
-    "jsonl": ("text.md", "curl"),
+    "jsonl": ("../formats/text.md", "curl"),
     "mllp": ("mllp.md", "python-hl7, a raw socket"),
-    "poll": ("../http.md", "aiohttp"),
-    "run": ("../recipes.md", "programs of Debian"),
+    "poll": ("http.md", "aiohttp"),
+    "run": ("external-programs.md", "programs of Debian"),
     "serial": ("serial.md", "socat"),
     "sftp": ("sftp.md", "OpenSSH"),
     "smtp": ("mail.md", "aiosmtpd, smtplib"),
     "soap": ("soap.md", "zeep, xmlsec"),
     "sql": ("sql.md", "PostgreSQL, MariaDB, SQLite, ODBC with SQLite"),
     "tcp": ("tcp.md", "socat"),
-    "text": ("text.md", "curl"),
-    "x12": ("../edi.md", "pyx12, public sample files"),
+    "text": ("../formats/text.md", "curl"),
+    "x12": ("../formats/edi.md", "pyx12, public sample files"),
 }
 """The page of each component in the table, and its peers in the tests."""
 REGISTRY = load_plugins()

@@ -1,14 +1,18 @@
-"""The pages that explain error codes: docs/errors, shipped with the package."""
+"""The pages that explain error codes: docs/reference/errors, shipped with the package."""
 
 from __future__ import annotations
 
 import re
-from importlib.resources import files
+from pathlib import Path
+
+_PACKAGE = Path(__file__).parents[2]
+MANUAL = (_PACKAGE if (_PACKAGE / "docs").is_dir() else _PACKAGE.parent) / "docs"
+"""The folder of the manual: inside the package in a wheel, beside it in the source tree."""
 
 
 def read_error_page(code: str) -> str | None:
     """The page of an error code as text; None when there is none."""
     if not re.fullmatch(r"[A-Z]\d{3}", code):
         return None
-    page = files("esb_errors") / f"{code}.md"
+    page = MANUAL / "reference" / "errors" / f"{code}.md"
     return page.read_text("utf-8") if page.is_file() else None

@@ -1,4 +1,4 @@
-"""Generates `docs/table.md` from the Structs and words.toml: every key with its type, default, example and purpose."""
+"""Generates the configuration reference from the Structs and words.toml: each key with type, default and example."""
 
 from __future__ import annotations
 
@@ -52,9 +52,10 @@ SECTIONS: Final[tuple[tuple[str, str, type[Struct] | None, str], ...]] = (
     ("bus", "`[bus]`", model.BusSettings, "Settings of the whole bus. Main file only."),
     ("bus.outbox", "`[bus.outbox]`", model.OutboxLimits,
      "How much may wait in the store. When the limit is reached, sources reject new messages."),
-    ("bus.tracing", "`[bus.tracing]`", model.Tracing, "Sends spans to OpenTelemetry: [tracing.md](tracing.md)."),
+    ("bus.tracing", "`[bus.tracing]`", model.Tracing,
+     "Sends spans to OpenTelemetry: [logs and tracing](../tasks/logs-and-tracing.md)."),
     ("bus.canary", "`[bus] canary = { ... }`", model.Canary,
-     "Another configuration, tried beside the running one: [canary.md](canary.md)."),
+     "Another configuration, tried beside the running one: [canary](../tasks/canary.md)."),
     ("defaults", "`[defaults]`", model.Defaults,
      "Values for routes and targets that set none themselves. Main file only."),
     ("retain", "`retain = { ... }`", model.Retention,
@@ -84,11 +85,13 @@ SECTIONS: Final[tuple[tuple[str, str, type[Struct] | None, str], ...]] = (
      "For deliveries that were sent and got no response: the target may have them."),
     ("retry.fault", "`[retry.NAME]` fault", retry.FaultPolicy, "For errors in the code of a plugin."),
     ("auth", "`[auth.NAME]`", None, "A login. It has exactly one of the keys `bearer basic oauth2 header api-key`."),
-    ("user", "`[user.NAME]`", model.UserSpec, "A user of the page and the admin API: [access.md](access.md)."),
+    ("user", "`[user.NAME]`", model.UserSpec,
+     "A user of the page and the admin API: [users and roles](../tasks/users-and-roles.md)."),
     ("test", "`[[test]]`", None, "Run by `esb test`, without a network and with a simulated clock."),
     ("probe", "`[[probe]]`", None,
      "A test message that the running bus sends regularly, to check that a route works."),
-    ("alert", "`[alert.NAME]`", alerts.AlertSpec, "What is watched, and who is notified: [alerts.md](alerts.md)."),
+    ("alert", "`[alert.NAME]`", alerts.AlertSpec,
+     "What is watched, and who is notified: [alerts](../tasks/alerts.md)."),
     ("alert.escalate", "`escalate = { ... }`", alerts.Escalation, "More channels for a condition that lasts."),
     ("notify", "`[notify.NAME]`", alerts.Channel,
      "A channel for alerts. It has exactly one of the keys `webhook slack pagerduty smtp`."),
@@ -98,7 +101,7 @@ SECTIONS: Final[tuple[tuple[str, str, type[Struct] | None, str], ...]] = (
     ("topic", "`[topic.\"NAME\"]`", model.TopicSpec,
      "Settings of a topic. The section is optional: a topic exists as soon as a route publishes to it."),
     ("template", "`[template.NAME]`", model.TemplateSpec,
-     "A route with parameters, for several similar routes: [templates.md](templates.md)."),
+     "A route with parameters, for several similar routes: [templates](../tasks/templates.md)."),
     ("template.params", "An item of `params`", model.TemplateParameter,
      "`${name}` in a text of the template is replaced by the value."),
     ("waive", "`[[waive]]`", None, "Accepts a warning of `esb check` until a date."),
@@ -220,7 +223,7 @@ def _format_component(item: Component[Any]) -> str:
 
 
 def build_page(registry: Registry) -> str:
-    """The whole text of `docs/table.md`."""
+    """The whole text of `docs/reference/configuration.md`."""
     head = (files("esb.config.tools") / "reference.md").read_text("utf-8")
     parts = [head, *(_format_section(*section) for section in SECTIONS)]
     for kind, title in _KINDS.items():

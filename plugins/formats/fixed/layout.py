@@ -84,4 +84,6 @@ def _check_record(path: Path, name: str, record: Record) -> None:
 
 
 def _layout_error(path: Path, problem: Any) -> OptionError:
-    return OptionError("layout", f"{path.name}: {problem}", "docs/more-formats.md has one", code="E385")
+    return OptionError(
+        "layout", f"{path.name}: {problem}", "docs/reference/formats/fixed-width.md has one", code="E385"
+    )

@@ -84,7 +84,7 @@ async def test_a_webhook_gets_its_login_over_tls_with_its_own_authority(tmp_path
         await send(configure(tmp_path, channel + 'ca = "ca.pem"'))
     (seen,) = hook.seen
     assert (seen.headers["authorization"], seen.headers["content-type"]) == ("s3cr3t-key", "application/json")
-    page = (ROOT / "docs" / "alerts.md").read_text()
+    page = (ROOT / "docs" / "tasks" / "alerts.md").read_text()
     assert list(json.loads(seen.body)) == list(json.loads(page.split("```json")[1].split("```")[0]))
 
 

@@ -1,1 +1,0 @@
-"""The pages of the error codes; `esb check --explain` reads them."""
