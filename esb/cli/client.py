@@ -22,6 +22,7 @@ from esb.cli.terminal import print_line, print_text
 from esb.config.model import Config
 from esb.config.sections.expressions import bus_time_zone
 from esb.errors import EsbError, SecretMissing, StoreError
+from esb.network.tls import client_context
 from esb.redaction import Secrets, printable
 from esb.store.sqlite.locations import find_stores
 from esb.store.sqlite.open_checks import find_lock_holder
@@ -216,11 +217,10 @@ def _client_tls(config: Config, address: Address) -> ssl.SSLContext | None:
     try:
         text = (config.folder / config.bus.admin_tls.cert).read_text("latin-1")
         own = text[text.index(ssl.PEM_HEADER) : text.index(ssl.PEM_FOOTER) + len(ssl.PEM_FOOTER)]
-        context = ssl.create_default_context(cadata=own)
+        context = client_context(ca_text=own)
     except (OSError, ValueError):
-        return ssl.create_default_context()
+        return client_context()
     context.check_hostname = False
-    context.verify_flags = ssl.VERIFY_X509_PARTIAL_CHAIN
     return context
 
 

@@ -19,6 +19,7 @@ from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, print_response, print_table
 from esb.clock import SystemClock
 from esb.errors import EsbError, describe
+from esb.network.tls import client_context
 from esb.routing.component_services import BusServices
 
 _MAX_RESPONSE_BYTES: Final = 16_000_000
@@ -42,11 +43,12 @@ class SchemaRegistry:
     def __init__(self, url: str, headers: Mapping[str, str]) -> None:
         self._url = url.rstrip("/")
         self._headers = {"Accept": "application/vnd.schemaregistry.v1+json, application/json", **headers}
+        self._tls = client_context()
 
     def _fetch(self, kind: type[T], *path: str) -> T:
         url = "/".join((self._url, *(quote(part, safe="") for part in path)))
         try:
-            with urlopen(Request(url, headers=self._headers), timeout=30) as response:
+            with urlopen(Request(url, headers=self._headers), timeout=30, context=self._tls) as response:
                 return msgspec.json.decode(response.read(_MAX_RESPONSE_BYTES), type=kind)
         except HTTPError as error:
             error.close()

@@ -1,16 +1,21 @@
-"""The option `tls = { ... }` of a source or target."""
+"""The option `tls = { ... }` of a source or target, and the TLS context of every client."""
 
 from __future__ import annotations
 
 import ssl
 from functools import lru_cache
 from pathlib import Path
+from typing import Final
 
 from msgspec import Struct
 
 from esb.clock import Clock
 from esb.errors import OptionError, Unavailable
 from esb.network.server_tls import ServerTls
+
+VERIFY_FLAGS: Final = ssl.VERIFY_X509_TRUSTED_FIRST | ssl.VERIFY_X509_PARTIAL_CHAIN
+"""As in curl: every certificate in `ca` is trusted, also one that is not a root. Python's default depends on its
+version, and from 3.13 on refuses an authority that was made by a plain `openssl req -x509`."""
 
 
 class Tls(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -36,11 +41,13 @@ class Tls(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
         if not listens and self.client_ca is not None:
             raise OptionError("tls", "client_ca is for the side that listens", "to check the server write ca")
 
-    def client(self, folder: Path) -> ssl.SSLContext:
-        """The context for one connection, with the files as they are now. Raises Unavailable."""
+    def client(self, folder: Path, *, trusts_system: bool = False) -> ssl.SSLContext:
+        """The context for one connection, with the files as they are now. With `trusts_system` the authorities of the
+        system count beside `ca`. Raises Unavailable."""
         files = [None if name is None else folder / name for name in (self.ca, self.cert, self.key)]
         try:
-            return _client_context(*files, *(None if file is None else file.stat().st_mtime_ns for file in files))
+            modified = tuple(None if file is None else file.stat().st_mtime_ns for file in files)
+            return _cached_context(tuple(files), modified, trusts_system)
         except OSError as error:
             raise Unavailable(f"the files of ca, cert and key cannot be used: {error}", code="D413") from error
 
@@ -51,11 +58,22 @@ class Tls(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
         return ServerTls(folder / str(self.cert), folder / str(self.key), client_ca, clock)
 
 
-@lru_cache(64)
-def _client_context(ca: Path | None, cert: Path | None, key: Path | None, *modified: int | None) -> ssl.SSLContext:
-    """The modification times of the files are part of the cache key, so that changed certificates are read again."""
-    context = ssl.create_default_context(cafile=ca)
+def client_context(
+    ca: Path | None = None, cert: Path | None = None, key: Path | None = None, *, ca_text: str | None = None
+) -> ssl.SSLContext:
+    """A new context that trusts `ca` or `ca_text`, or else the authorities of the system. Raises OSError."""
+    context = ssl.create_default_context(cafile=ca, cadata=ca_text)
+    context.verify_flags = VERIFY_FLAGS
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     if cert is not None:
         context.load_cert_chain(cert, key)
+    return context
+
+
+@lru_cache(64)
+def _cached_context(files: tuple[Path | None, ...], modified: object, trusts_system: bool) -> ssl.SSLContext:
+    """The modification times of the files are part of the cache key, so that changed certificates are read again."""
+    context = client_context(*files)
+    if trusts_system:
+        context.load_default_certs()
     return context

@@ -10,7 +10,7 @@ import re
 import socket
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
-from typing import Final
+from typing import Any, Final
 
 from opentelemetry import trace
 from opentelemetry.context import Context
@@ -20,8 +20,12 @@ from opentelemetry.sdk.trace import ReadableSpan, TracerProvider
 from opentelemetry.sdk.trace.export import BatchSpanProcessor, SpanExporter, SpanExportResult
 from opentelemetry.sdk.trace.sampling import ParentBasedTraceIdRatio
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
+from requests import Response, Session
+from requests.adapters import HTTPAdapter
+from urllib3.util import create_urllib3_context
 
 from esb.config.model import Config, Tracing
+from esb.network.tls import VERIFY_FLAGS
 from esb.redaction import Secrets
 from esb.routing.spans import TRACE_HEADERS, Attributes, Span, SpanKind, Tracer
 
@@ -138,6 +142,24 @@ def _host() -> str:
     return os.environ.get("ESB_NODE") or socket.gethostname()
 
 
+class _TlsAdapter(HTTPAdapter):
+    """Checks certificates by `ca` and `VERIFY_FLAGS`. requests prefers the variable REQUESTS_CA_BUNDLE to the file of
+    its session, and the flags of urllib3 depend on the version of Python."""
+
+    def __init__(self, ca: str | None) -> None:
+        super().__init__()
+        self._ca = ca
+        self._context = create_urllib3_context()
+        self._context.verify_flags = VERIFY_FLAGS
+
+    def build_connection_pool_key_attributes(self, *arguments: Any, **more: Any) -> Any:
+        host, pool = super().build_connection_pool_key_attributes(*arguments, **more)
+        return host, {**pool, "ssl_context": self._context}
+
+    def send(self, *arguments: Any, **more: Any) -> Response:
+        return super().send(*arguments, **(more if self._ca is None else {**more, "verify": self._ca}))
+
+
 def _make_exporter(config: Config, settings: Tracing) -> ReportingExporter:
     secrets = Secrets(config.secrets, config.folder)
     headers = {
@@ -145,5 +167,7 @@ def _make_exporter(config: Config, settings: Tracing) -> ReportingExporter:
     }
     address = settings.otlp.rstrip("/").removesuffix(TRACES_PATH) + TRACES_PATH
     ca = None if settings.ca is None else str(config.folder / settings.ca)
-    exporter = OTLPSpanExporter(address, certificate_file=ca, headers=headers, timeout=EXPORT_TIMEOUT_S)
+    session = Session()
+    session.mount("https://", _TlsAdapter(ca))
+    exporter = OTLPSpanExporter(address, headers=headers, timeout=EXPORT_TIMEOUT_S, session=session)
     return ReportingExporter(exporter, address)

@@ -9,6 +9,7 @@ from urllib.parse import unquote
 from esb.cluster.rabbitmq.connect import Server
 from esb.config.model import BusSettings
 from esb.errors import ConfigError, Problem, describe
+from esb.network.tls import client_context
 from esb.routing.component_services import BusServices
 
 HEARTBEAT_S = 10
@@ -52,12 +53,9 @@ def _parse_host(address: str, port: int) -> tuple[str, int]:
 
 
 def _tls_context(bus: BusSettings, folder: Path) -> ssl.SSLContext:
+    files = [None if name is None else folder / name for name in (bus.broker_ca, bus.broker_cert, bus.broker_key)]
     try:
-        context = ssl.create_default_context(cafile=None if bus.broker_ca is None else str(folder / bus.broker_ca))
-        if bus.broker_cert is not None:
-            key = None if bus.broker_key is None else str(folder / bus.broker_key)
-            context.load_cert_chain(str(folder / bus.broker_cert), key)
-    except (OSError, ssl.SSLError) as error:
+        return client_context(*files)
+    except OSError as error:
         message = f"the broker's certificates cannot be read: {describe(error)}"
         raise ConfigError([Problem("E151", message, "check broker_ca, broker_cert and broker_key")]) from error
-    return context

@@ -15,7 +15,7 @@ from urllib.parse import parse_qs, unquote, urlsplit
 from esb_plugins.adapters.amqp.client import Client, ConnectionEnded, Login
 from esb_plugins.adapters.amqp.properties import TooLong, encode_short_string
 
-from esb import Context, DeliveryError, EsbError, OptionError, Rejected, Secret, Unauthorized, Unavailable
+from esb import Context, DeliveryError, EsbError, OptionError, Rejected, Secret, Tls, Unauthorized, Unavailable
 
 CONNECT_TIMEOUT_S: Final = 10.0
 """Time limit for connecting, logging in and checking or declaring queues and exchanges."""
@@ -93,10 +93,12 @@ def _read_login(options: ConnectionOptions, context: Context) -> Login:
 
 
 def _tls_context(options: ConnectionOptions, context: Context) -> ssl.SSLContext:
-    tls = ssl.create_default_context(cafile=None if options.ca is None else str(context.resource(options.ca)))
-    if options.cert is not None and options.key is not None:
-        tls.load_cert_chain(str(context.resource(options.cert)), str(context.resource(options.key)))
-    return tls
+    names = (options.ca, options.cert, options.key)
+    ca, cert, key = (None if name is None else str(context.resource(name)) for name in names)
+    try:
+        return Tls(ca=ca, cert=cert, key=key).client(context.folder)
+    except Unavailable as error:
+        raise Unavailable(f"{options.url}: {error}", code="D481") from error
 
 
 @asynccontextmanager

@@ -12,7 +12,6 @@ import ssl
 from base64 import b64encode
 from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Callable, Mapping
-from functools import lru_cache
 from pathlib import Path
 from typing import Final
 from urllib.parse import urlencode
@@ -24,7 +23,7 @@ from esb_plugins.adapters.http.tunnel import ConnectReply, open_tunnel
 from esb_plugins.adapters.http.unpacking import unpack
 from msgspec import Struct
 
-from esb import Rejected, Tls, Unavailable, unreachable
+from esb import Rejected, Tls, unreachable
 
 IDLE_TIMEOUT_S: Final = 4.0
 """Time after which an idle connection is closed, unless the server sends Keep-Alive. Many servers close theirs after
@@ -198,13 +197,10 @@ class Client:
         return {"Proxy-Authorization": f"Basic {b64encode(self._settings.proxy_login().encode()).decode()}"}
 
     def _tls_context(self, *, for_proxy: bool = False) -> ssl.SSLContext:
-        ca = self._settings.ca
-        if not for_proxy:
-            return Tls(ca=ca, cert=self._settings.cert, key=self._settings.key).client(Path())
-        try:
-            return _proxy_tls_context(ca, None if ca is None else Path(ca).stat().st_mtime_ns)
-        except OSError as error:
-            raise Unavailable(f"the files of ca, cert and key cannot be used: {error}", code="D413") from error
+        """A proxy may have a certificate of the system's authorities too, and gets no client certificate."""
+        if for_proxy:
+            return Tls(ca=self._settings.ca).client(Path(), trusts_system=True)
+        return Tls(ca=self._settings.ca, cert=self._settings.cert, key=self._settings.key).client(Path())
 
 
 def _check_headers(headers: Mapping[str, str]) -> None:
@@ -213,15 +209,6 @@ def _check_headers(headers: Mapping[str, str]) -> None:
         if found := CONTROL_CHARACTER.search(name + value):
             reason = f"holds a line break or another control character: {found[0]!r}"
             raise Rejected(f'the header "{name}" {reason}', code="D442")
-
-
-@lru_cache(64)
-def _proxy_tls_context(ca: str | None, modified: int | None) -> ssl.SSLContext:
-    """Returns a context that trusts the system's authorities and `ca`. A proxy gets no client certificate."""
-    context = ssl.create_default_context()
-    if ca is not None:
-        context.load_verify_locations(ca)
-    return context
 
 
 async def post_form(
