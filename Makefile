@@ -4,10 +4,16 @@ PY      := $(VENV)/bin/python
 RUN     := $(VENV)/.run
 DEV     := $(VENV)/.dev
 TYPES   := .build/types/esb_plugins
+BYTECODE := $(VENV)/.bytecode
 PYTEST  := $(PY) -m pytest
 SPREAD  := -q -n 3 --dist loadfile --no-loadscope-reorder
+PACKAGES := $(or $(PYTHON),python3) tests/support/servers/catalog.py
 
-.PHONY: demo demo-rabbit test test-debian test-rabbitmq-4 test-bytecode servers check fix bench docs soak wheel wheelhouse lock clean
+# Without bytecode every process of the tests would compile esb and its libraries again.
+unexport PYTHONDONTWRITEBYTECODE
+
+.PHONY: demo demo-rabbit test test-slow test-servers test-all test-rest test-rabbitmq-4 test-newest-python servers
+.PHONY: check fix bench docs site soak wheel wheelhouse lock clean
 
 demo: $(RUN)
 	$(PY) examples/demo/demo.py $(if $(KEEP),--keep)
@@ -16,32 +22,44 @@ demo-rabbit: $(RUN)
 	.ci/packages rabbitmq-server
 	$(PY) examples/demo/demo.py --rabbit $(if $(KEEP),--keep)
 
-test: servers
-	$(MAKE) --no-print-directory test-debian
+# Python alone: no root, no server.
+test: $(BYTECODE)
+	$(PYTEST) $(SPREAD) --tier quick
+
+test-slow: $(BYTECODE)
+	$(PYTEST) $(SPREAD) --tier slow
+
+# All servers that are installed, or NEEDS="postgres mariadb". The names: tests/support/servers/catalog.py.
+test-servers: $(BYTECODE)
+	@$(PACKAGES) $(NEEDS) >/dev/null
+	$(PYTEST) $(SPREAD) --tier server $(if $(NEEDS),-m "$(subst $() , or ,$(strip $(NEEDS)))")
+
+test-all: servers
+	$(MAKE) --no-print-directory test
+	$(MAKE) --no-print-directory test-rest
 	$(MAKE) --no-print-directory test-rabbitmq-4
 
+# In one run, because the tests with servers mostly wait while the slow ones compute.
+test-rest: $(BYTECODE)
+	$(PYTEST) $(SPREAD) --tier slow --tier server
+
+# The long crash tests run on RabbitMQ 4 in `make soak`. tests/cluster comes last: it leaves hundreds of queues.
+# These tests mostly wait, and one process needs the fewest brokers.
+test-rabbitmq-4: $(BYTECODE)
+	.ci/rabbitmq-4 $(PYTEST) -q -m rabbitmq tests/plugins tests/admin tests/cluster/rabbitmq tests/cluster/nodes \
+		--ignore-glob '*/test_cluster_crash.py' --ignore-glob '*/test_three_brokers_crash.py'
+
+test-newest-python:
+	.ci/newest-python $(MAKE) --no-print-directory test VENV=.build/newest-venv
+
+# The only step that needs root.
 servers:
-	.ci/packages chromium curl strace openssl socat postgresql mariadb-server unixodbc libsqliteodbc rabbitmq-server \
-		openssh-server vsftpd dovecot-imapd prometheus
-	@# Installing syslog-ng would remove rsyslog. Without syslog-ng the tests of deploy/logs are skipped.
-	[ -e /usr/sbin/rsyslogd ] || .ci/packages syslog-ng-core syslog-ng-mod-http
-
-# Where Python may not write bytecode, each process of pytest would compile all tests again.
-test-bytecode: $(DEV)
-	said=$$(PYTHONDONTWRITEBYTECODE= $(PYTEST) --collect-only -qq -p no:cacheprovider) || { echo "$$said"; exit 1; }
-
-test-debian: $(DEV)
-	$(PYTEST) $(SPREAD)
-
-# The long crash tests run on RabbitMQ 4 in `make soak`. tests/broker comes last: it leaves hundreds of queues.
-test-rabbitmq-4: $(DEV)
-	.ci/rabbitmq-4 $(PYTEST) $(SPREAD) -m rabbitmq tests/plugins/adapters/amqp/test_amqp_crash.py tests/plugins tests/cluster
+	packages=$$($(PACKAGES) $(NEEDS)) && .ci/packages $$packages
 
 check: $(DEV) $(TYPES)
 	$(VENV)/bin/ruff check .
 	$(VENV)/bin/ruff format --check .
 	MYPYPATH=.build/types $(VENV)/bin/mypy
-	$(PYTEST) -q --durations=0 -p no:cacheprovider tests/repository/test_layers.py
 
 fix: $(DEV)
 	$(VENV)/bin/ruff check --fix .
@@ -72,8 +90,8 @@ docs: $(DEV)
 
 soak: $(DEV)
 	.ci/packages strace openssl rabbitmq-server
-	$(PYTEST) -q -m soak --timeout=0 -o addopts=
-	.ci/rabbitmq-4 $(PYTEST) -q -m rabbitmq
+	ESB_TEST_FORK=0 $(PYTEST) -q --tier soak --timeout=0
+	ESB_TEST_FORK=0 .ci/rabbitmq-4 $(PYTEST) -q -m rabbitmq
 
 wheel: $(DEV)
 	$(PY) -m build --no-isolation --wheel --outdir dist . --quiet
@@ -96,6 +114,11 @@ $(RUN): pyproject.toml .ci/requirements.lock
 $(DEV): pyproject.toml .ci/requirements-dev.lock
 	.ci/venv $(VENV) .ci/requirements-dev.lock
 	@touch $(RUN) $@
+
+# Compiles the tests once. Otherwise each process of pytest would, at the same time.
+$(BYTECODE): $(DEV)
+	@output=$$($(PYTEST) --collect-only -qq) || { echo "$$output"; exit 1; }
+	@touch $@
 
 # mypy sees the folder `plugins` under the name it is installed by.
 $(TYPES):

@@ -1,4 +1,4 @@
-"""What every test may use, which tests are left out, and what keeps the whole run short."""
+"""The fixtures of all tests, and settings that keep a run short. The tiers are in support/tiers.py."""
 
 from __future__ import annotations
 
@@ -6,11 +6,9 @@ import gc
 import os
 import ssl
 import sys
-from collections import Counter
 from collections.abc import Iterator
 from functools import cache
 from importlib.metadata import EntryPoints, entry_points
-from itertools import chain
 from pathlib import Path
 
 import pytest
@@ -19,8 +17,7 @@ from support.paths import CORPORA
 from support.servers.rabbit import Rabbit, rabbit
 from support.servers.tls_rabbit import Guarded, guard
 
-SLOWEST_FILES = 25
-pytest_plugins = ["support.installed_wheel", "support.servers.chromium"]
+pytest_plugins = ["support.tiers", "support.processor_time", "support.installed_wheel", "support.servers.chromium"]
 
 # Property tests are seeded, and neither an example nor its making has a time limit: the machine may be busy.
 # `--hypothesis-profile default` tries other examples with each run.
@@ -37,29 +34,14 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_collection() -> None:
-    """Nearly all that the collection of the tests makes stays to the end."""
+    """Nearly all objects of the collection stay to the end of the run."""
     gc.disable()
 
 
-def pytest_itemcollected(item: pytest.Item) -> None:
-    """Marks the tests that get a RabbitMQ from a fixture. A test that starts its own carries the mark itself."""
-    if {"broker", "guarded", "strict"}.intersection(getattr(item, "fixturenames", ())):
-        item.add_marker(pytest.mark.rabbitmq)
-
-
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Corpus tests need the corpora; soak tests need somebody with an evening."""
-    chosen = config.getoption("-m") or ""
-    left_out = [item for item in items if item.get_closest_marker("soak") and "soak" not in chosen]
     if not CORPORA.is_dir():
-        corpus = [item for item in items if item.get_closest_marker("corpus")]
-        if corpus:
-            print(f"\ncorpora: {CORPORA} is not there, {len(corpus)} corpus tests are left out (set ESB_CORPORA)")
-        left_out += corpus
-    if left_out:
-        config.hook.pytest_deselected(items=left_out)
-        gone = set(left_out)
-        items[:] = [item for item in items if item not in gone]
+        config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("corpus")])
+        items[:] = [item for item in items if not item.get_closest_marker("corpus")]
 
 
 def pytest_collection_finish() -> None:
@@ -70,15 +52,8 @@ def pytest_collection_finish() -> None:
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Lists the slowest files of a large run, with the time of their fixtures."""
-    seconds: Counter[str] = Counter()
-    for report in chain.from_iterable(terminalreporter.stats.values()):
-        if isinstance(report, pytest.TestReport):
-            seconds[report.nodeid.partition("::")[0]] += report.duration
-    if len(seconds) > SLOWEST_FILES:
-        terminalreporter.section(f"slowest {SLOWEST_FILES} of {len(seconds)} files, all {seconds.total():.0f}s")
-        for file, spent in seconds.most_common(SLOWEST_FILES):
-            terminalreporter.line(f"{spent:6.0f}s {file}")
+    if not CORPORA.is_dir():
+        terminalreporter.line(f"the tests of public files are left out: {CORPORA} does not exist (set ESB_CORPORA)")
 
 
 @pytest.fixture(scope="session", autouse=True)
@@ -97,14 +72,14 @@ def entry_points_read_once() -> Iterator[None]:
 
 @pytest.fixture(scope="session")
 def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Rabbit]:
-    """A RabbitMQ of these tests' own. Who kills or stops it starts it again."""
+    """The RabbitMQ of this pytest process. A test that kills or stops it starts it again."""
     with rabbit(tmp_path_factory.mktemp("broker")) as node:
         yield node
 
 
 @pytest.fixture(scope="session")
 def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Guarded]:
-    """One more, that takes TLS with a certificate of ours only."""
+    """A second RabbitMQ, which demands TLS with a client certificate."""
     with guard(tmp_path_factory.mktemp("guarded")) as found:
         yield found
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import logging
 import re
-import shutil
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -21,7 +20,7 @@ from esb.cli.logging_setup import JsonFormatter
 from esb.testing.harness import open_harness
 
 DEPLOY = ROOT / "deploy" / "logs"
-SYSLOG_NG = shutil.which("syslog-ng") or shutil.which("syslog-ng", path="/usr/sbin")
+SYSLOG_NG = "/usr/sbin/syslog-ng"
 TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
 TABLE = """
 esb = 1
@@ -121,9 +120,7 @@ def documents(kind: str, request: Request) -> list[dict[str, Any]]:
 
 
 @pytest.fixture
-def log_file(tmp_path: Path) -> Iterator[Path]:
-    if SYSLOG_NG is None:
-        pytest.skip("syslog-ng is not installed")
+def syslog_input(tmp_path: Path) -> Iterator[Path]:
     (tmp_path / "esb.log").write_text("".join(f"{text}\n" for text in ["a line of text", *LINES]))
     yield tmp_path / "esb.log"
 
@@ -136,14 +133,14 @@ def log_file(tmp_path: Path) -> Iterator[Path]:
         ("splunk", "/services/collector/event", {"authorization": "Splunk HEC-TOKEN"}, {}),
     ],
 )
-def test_syslog_ng_ships_each_line_also_after_a_failure(log_file: Path, kind: str, path: str, login, added):
-    folder = log_file.parent
+def test_syslog_ng_ships_each_line_also_after_a_failure(syslog_input: Path, kind: str, path: str, login, added):
+    folder = syslog_input.parent
     with receiving() as receiver:
         shipped, count = re.subn(r'"https://[^"]+"', f'"{receiver.url}"', (DEPLOY / f"{kind}.conf").read_text())
         assert count == 1
         (folder / "conf").write_text(
             "@version: current\noptions { time-reopen(1); use-dns(no); dns-cache(no); };\n"
-            f'source s_src {{ file("{log_file}" flags(no-parse) program-override("esb")); }};\n{shipped}'
+            f'source s_src {{ file("{syslog_input}" flags(no-parse) program-override("esb")); }};\n{shipped}'
         )
         receiver.status = 503
         files = [f"--{name}={folder / name}" for name in ("persist-file", "pidfile", "control")]

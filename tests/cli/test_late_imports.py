@@ -78,7 +78,7 @@ async def test_a_small_bus_loads_no_large_library_and_its_plugins_still_check_ce
             site = web.TCPSite(runner, "127.0.0.1", free_port(), ssl_context=authority.issue("server").server())
             await site.start()
             urls.append(site.name)
-        running_bus = BusProcess(tmp_path, env={"SSL_CERT_FILE": str(trusted.cert)})
+        running_bus = BusProcess(tmp_path, env={"SSL_CERT_FILE": str(trusted.cert)}, fork=False)
         async with running_bus.running(port), aiohttp.ClientSession() as session:
             async with session.post(f"http://127.0.0.1:{port}/orders", json=urls) as answer:
                 assert answer.status == 202, await answer.text()

@@ -89,6 +89,7 @@ async def scrape(folder: Path) -> Samples:
     return found
 
 
+@pytest.mark.prometheus
 def test_every_rule_fires_and_stays_quiet_in_its_tests() -> None:
     files = sorted(PROMETHEUS.glob("*.test.yml"))
     promtool("test", "rules", *(file.name for file in files))
@@ -97,6 +98,7 @@ def test_every_rule_fires_and_stays_quiet_in_its_tests() -> None:
     assert tried == {(rule["alert"], fires) for rule in RULES for fires in (True, False)}
 
 
+@pytest.mark.prometheus
 def test_the_queries_of_the_dashboard_are_valid(tmp_path: Path) -> None:
     variables = {item["name"] for item in DASHBOARD["templating"]["list"]}
     assert set(re.findall(r"\$\{?(\w+)", json.dumps(DASHBOARD))) == {*variables, "__rate_interval", "__all"}

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import pytest
 from support.paths import ROOT
 
 ROOM = ROOT / ".build"
@@ -65,6 +66,7 @@ def all_gone(*names: str) -> list[str]:
     return found
 
 
+@pytest.mark.rabbitmq
 def test_the_demo_on_rabbitmq_loses_nothing_and_ends_by_ctrl_c_with_all_its_processes() -> None:
     with made("demo-rabbit") as process:
         output = read_until(process, "The bus goes on running")

@@ -42,6 +42,15 @@ def judge(verdict: Verdict) -> None:
     assert tally.open == {}, "these routes and targets have something without an end"
 
 
+async def test_what_was_acknowledged_reaches_every_target_through_three_kills(tmp_path: Path) -> None:
+    """Each start is a new Python, with another hash seed and its own imports."""
+    verdict = await CrashRun(tmp_path, kills=3, seed=3, fork=False).run()
+    judge(verdict)
+    assert verdict.tally.kills == 3
+    assert verdict.tally.acknowledged and verdict.tally.rows
+
+
+@pytest.mark.slow
 @pytest.mark.timeout(900)
 async def test_what_was_acknowledged_reaches_every_target_through_thirty_kills(tmp_path: Path) -> None:
     run = CrashRun(tmp_path, kills=30)
@@ -58,6 +67,7 @@ async def test_what_was_acknowledged_reaches_every_target_through_thirty_kills(t
 
 
 @pytest.mark.timeout(600)
+@pytest.mark.slow
 async def test_the_harness_catches_a_build_that_acknowledges_before_the_commit(tmp_path: Path) -> None:
     run = CrashRun(tmp_path, kills=4, command=[sys.executable, "-c", SABOTAGE], patience=6)
     verdict = await run.run()

@@ -15,6 +15,8 @@ from esb.plugin.registry import load_plugins
 from esb.runtime.lookup_refresh import fetch
 from esb.runtime.sql_lookup import LookupUnavailable, read_rows
 
+pytestmark = pytest.mark.postgres
+
 TABLE = """
 esb = 1
 [defaults]

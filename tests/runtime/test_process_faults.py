@@ -119,6 +119,7 @@ memory = "out"
 MOVES = [("rename", 3), ("unlink", 2)]
 
 
+@pytest.mark.strace
 async def test_a_file_is_in_one_place_whenever_its_move_is_cut_off_faults_8(tmp_path: Path) -> None:
     make(tmp_path, MEMORY + FILES)
     (tmp_path / "drop").mkdir()
@@ -234,6 +235,7 @@ async def test_a_death_at_any_point_loses_nothing_and_makes_no_second_message_fa
 
 
 @pytest.mark.parametrize("when", [22])
+@pytest.mark.strace
 async def test_a_death_at_an_fdatasync_loses_nothing_that_was_acknowledged_faults_1(tmp_path: Path, when: int) -> None:
     keys = [f"order-{number}" for number in range(30)]
     port = make(tmp_path, OUT + ORDERS)

@@ -128,6 +128,7 @@ class Small(BusProcess):
         (folder / "var").symlink_to(folder / "disk" / "var")
 
 
+@pytest.mark.strace
 async def test_a_failed_fdatasync_is_never_an_acknowledgement_faults_40(tmp_path: Path) -> None:
     port = make(tmp_path)
     running_bus = BusProcess(tmp_path, injected(tmp_path, "fdatasync:error=EIO:when=22..24"))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -16,13 +15,14 @@ from support.paths import SUPPORT
 from esb.clock import SystemClock
 from esb.store import open_store
 
+pytestmark = pytest.mark.strace
+
 SCRIPT = SUPPORT / "store_on_a_bad_disk.py"
 
 
 def run(folder: Path, fault: str, messages: int = 40) -> list[dict[str, Any]]:
     """What each message came to in a process whose calls fail so; the store is there before. (strace counts the calls
     of each thread for itself: it is the writer's that reach these numbers.)"""
-    assert shutil.which("strace"), "strace is not installed: make test installs it"
     command = ["strace", "-f", "-o", str(folder / "strace.log"), "-e", "trace=fdatasync,fsync,pwrite64"]
     command += ["-e", f"inject={fault}", sys.executable, str(SCRIPT), str(folder / "var"), str(messages)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60)

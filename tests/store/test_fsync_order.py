@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import re
-import shutil
 import signal
 import subprocess
 from pathlib import Path
 
 import aiohttp
+import pytest
 from support.bus_process import ESB, BusProcess
 from support.faulty_bus import running
 from support.ports import free_port
@@ -36,8 +36,8 @@ async def post(port: int, body: bytes) -> int:
         return answer.status
 
 
+@pytest.mark.strace
 async def test_an_fdatasync_lies_between_a_request_and_its_202(tmp_path: Path) -> None:
-    assert shutil.which("strace"), "strace is not installed: make test installs it"
     port = free_port()
     (tmp_path / "routes.toml").write_text(TABLE.format(port=port))
     log = tmp_path / "strace.log"

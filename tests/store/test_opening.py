@@ -60,6 +60,7 @@ async def test_settings_of_another_maker_are_refused_r8(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("number", range(1, 9))
+@pytest.mark.strace
 async def test_a_store_that_cannot_be_made_leaves_nothing_in_the_way_of_the_next_r8(
     tmp_path: Path, number: int
 ) -> None:

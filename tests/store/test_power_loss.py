@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import random
 import re
-import shutil
 import sqlite3
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
 from support.bus_process import ESB, BusProcess
 from support.faulty_bus import OUT, drained, make, post, running
 
@@ -117,7 +117,6 @@ async def traced(folder: Path) -> tuple[Disk, Path]:
         assert running_bus.stop() == 0
     disk = Disk(folder / "var")
     log = folder / "strace.log"
-    assert shutil.which("strace"), "strace is not installed: make test installs it"
     traced = ["strace", "-D", "-f", "-y", "-xx", "-s", "70000", "-o", str(log), "-e", f"trace={CALLS}", *ESB, "run"]
     running_bus = BusProcess(folder, [*traced, "-f", str(folder / "routes.toml")])
     async with running(running_bus, port):
@@ -128,6 +127,7 @@ async def traced(folder: Path) -> tuple[Disk, Path]:
     return disk, log
 
 
+@pytest.mark.strace
 async def test_a_power_cut_at_any_moment_loses_nothing_that_was_acknowledged_faults_13(tmp_path: Path) -> None:
     disk, log = await traced(tmp_path)
     chance = random.Random(13)

@@ -10,7 +10,6 @@ import random
 import signal
 import socket
 import subprocess
-import sys
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Mapping
@@ -20,9 +19,10 @@ from typing import Any
 
 import aiohttp
 from aiohttp import web
+from support import forked
 from support.ports import free_port
 
-ESB = [str(Path(sys.executable).parent / "esb")]
+ESB = forked.ESB
 READY = 90.0
 
 
@@ -34,7 +34,7 @@ def is_open(port: int) -> bool:
 async def typed(folder: Path, *words: str) -> tuple[int, str]:
     """A command, as typed in that folder."""
     done = await asyncio.to_thread(
-        subprocess.run, [*ESB, *words], cwd=folder, capture_output=True, text=True, timeout=60, check=False
+        subprocess.run, [*forked.esb(), *words], cwd=folder, capture_output=True, text=True, timeout=60, check=False
     )
     return done.returncode, done.stdout + done.stderr
 
@@ -92,22 +92,21 @@ class Peer:
 class BusProcess:
     """One bus in a folder: started, killed and started again."""
 
-    def __init__(self, folder: Path, command: list[str] | None = None, env: Mapping[str, str] | None = None) -> None:
+    def __init__(
+        self, folder: Path, command: list[str] | None = None, env: Mapping[str, str] | None = None, *, fork: bool = True
+    ) -> None:
+        """Without `fork`, and with `env`, which Python or a library may read as it starts, each start is a new Python."""
+        self._fork = fork and not env
         self.folder = folder
         self.table = folder / "routes.toml"
         self.log = folder / "run.log"
         self._command = command or [*ESB, "run", "-f", str(self.table)]
         self._env = {**os.environ, "PYTHONUNBUFFERED": "1", **(env or {})}
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process: forked.Fork | subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:
-        """In a process group, not a session: Linux shares the processors out by session, and a few busy servers would
-        leave all tests together as little as one of them."""
         with self.log.open("ab") as log:
-            self.process = subprocess.Popen(
-                self._command, cwd=self.folder, env=self._env, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                process_group=0,
-            )  # fmt: skip
+            self.process = forked.start(self._command, self.folder, self._env, log, fork=self._fork)
 
     async def ready(self, port: int | None = None) -> None:
         """Returns when the bus answers on its admin socket and listens at its port, where one is given; fails with its

@@ -88,7 +88,14 @@ class CrashRun:
     """One run in one folder."""
 
     def __init__(
-        self, folder: Path, *, kills: int, seed: int = 7, command: list[str] | None = None, patience: float = 300
+        self,
+        folder: Path,
+        *,
+        kills: int,
+        seed: int = 7,
+        command: list[str] | None = None,
+        patience: float = 300,
+        fork: bool = True,
     ) -> None:
         self.folder = folder
         self.kills = kills
@@ -96,7 +103,7 @@ class CrashRun:
         self.port = free_port()
         self.peers = {"one": Peer(0.15, seed), "two": Peer(0.3, seed + 1)}
         self.patterns = Patterns(self.port, seed)
-        self.running_bus = BusProcess(folder, command)
+        self.running_bus = BusProcess(folder, command, fork=fork)
         self.tally = Tally()
         self._stop = False
         self.patience = patience

@@ -14,7 +14,6 @@ import signal
 import socket
 import struct
 import subprocess
-import sys
 import termios
 import threading
 import time
@@ -23,10 +22,10 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from support import forked
 from support.paths import ROOT
 from support.ports import free_port
 
-BIN = Path(sys.executable).parent
 ID = r"[0-9a-f]{8}-[0-9a-f-]{27}(?:\.[a-z][\w-]*)?"
 PLACEHOLDERS = {
     "ID": ID,
@@ -120,17 +119,18 @@ class Terminal:
     """A shell in a folder, with a terminal: commands are typed one after the other, and run in the background with `&`.
     Closing it ends what it started."""
 
-    def __init__(self, folder: Path, path: Path = BIN, env: Mapping[str, str] | None = None) -> None:
+    def __init__(self, folder: Path, path: Path | None = None, env: Mapping[str, str] | None = None) -> None:
         self._master, slave = pty.openpty()
         fcntl.ioctl(slave, termios.TIOCSWINSZ, struct.pack("HHHH", 50, 500, 0, 0))  # so wide that no list is broken
         settings = termios.tcgetattr(slave)
         settings[1] &= ~termios.OPOST
         termios.tcsetattr(slave, termios.TCSANOW, settings)
+        programs = path or f"{forked.bin_folder()}:{forked.BIN}"
         given = {name: value for name, value in os.environ.items() if not name.startswith(("PYTHON", "ESB_"))}
         self._shell = subprocess.Popen(
             ["bash", "--noprofile", "--norc"],
             cwd=folder,
-            env={**given, "PATH": f"{path}:{os.environ['PATH']}", "TERM": "dumb", **(env or {})},
+            env={**given, "PATH": f"{programs}:{os.environ['PATH']}", "TERM": "dumb", **(env or {})},
             stdin=subprocess.PIPE,
             stdout=slave,
             stderr=slave,
@@ -291,7 +291,9 @@ class Neighbour:
 
 
 @contextmanager
-def reading(folder: Path, path: Path = BIN, *, env: Mapping[str, str] | None = None, **words: str) -> Iterator[Reader]:
+def reading(
+    folder: Path, path: Path | None = None, *, env: Mapping[str, str] | None = None, **words: str
+) -> Iterator[Reader]:
     """A reader at a terminal in a folder."""
     terminal = Terminal(folder, path, env)
     try:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import shutil
 import signal
 import subprocess
 import sys
@@ -104,7 +103,6 @@ def dying(place: str, when: str, count: int) -> list[str]:
 
 def injected(folder: Path, *faults: str) -> list[str]:
     """A bus whose system calls fail as said; the process started is the bus itself (the tracer is its grandchild)."""
-    assert shutil.which("strace"), "strace is not installed: make test installs it"
     calls = ",".join(fault.partition(":")[0] for fault in faults)
     command = ["strace", "-D", "-f", "-o", str(folder / "strace.log"), "-e", f"trace={calls}"]
     for fault in faults:

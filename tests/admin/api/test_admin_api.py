@@ -242,6 +242,7 @@ async def test_the_style_sheet_is_still_at_its_first_address(served: Served) -> 
     assert (await served.get("/style.css"))[:2] == (200, (await served.get("/static/style.css"))[1])
 
 
+@pytest.mark.chromium
 async def test_the_page_is_readable_without_javascript_and_escapes_what_senders_wrote(
     served: Served, tmp_path: Path
 ) -> None:

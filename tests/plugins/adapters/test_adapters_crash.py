@@ -21,6 +21,8 @@ from support.servers import databases, dovecot
 from support.servers.sshd import running_sshd
 from support.smtp_server import smtp_server
 
+pytestmark = [pytest.mark.dovecot, pytest.mark.postgres, pytest.mark.sshd]
+
 KILLS = 20
 SOURCES = ("mllp", "sftp", "sql", "imap", "smtp")
 MARK = re.compile(rb"mark-[a-z]+-\d+")

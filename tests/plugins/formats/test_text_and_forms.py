@@ -96,18 +96,21 @@ async def posted(tmp_path: Path) -> AsyncIterator[Posted]:
 
 
 @pytest.mark.parametrize("charset", ["utf-8", "windows-1252"])
+@pytest.mark.curl
 async def test_a_text_is_split_into_lines_in_the_charset_of_its_sender(posted: Posted, charset: str) -> None:
     arguments = ["--data-binary", "@ä.txt", "-H", f"Content-Type: text/plain; charset={charset}"]
     bodies = await posted.curl(LINES, *arguments, file="Größe\r\n \r\n 5 €".encode(charset))
     assert sorted(body["text"] for body in bodies) == [" 5 €", "Größe"]
 
 
+@pytest.mark.curl
 async def test_json_lines_have_a_name_and_keys_for_each_line(posted: Posted) -> None:
     steps = '{ read = "jsonl" }, { split = "rows", once = "{body.id}" }, { write = "json" }'
     bodies = await posted.curl(steps, "--data-binary", "@ä.txt", file=b'{"id":1}\r\nwrong\n{"id":2}\n{"id":1}\n')
     assert sorted(body["id"] for body in bodies) == [1, 2]
 
 
+@pytest.mark.curl
 async def test_both_kinds_of_forms_are_read_and_json_is_not_taken_for_one(posted: Posted) -> None:
     fields = {"name": "Jö & Co", "tag": ["a", "b"]}
     assert await posted.curl(FORM, "--data-urlencode", "name=Jö & Co", "-d", "tag=a&tag=b") == [fields]
@@ -117,6 +120,7 @@ async def test_both_kinds_of_forms_are_read_and_json_is_not_taken_for_one(posted
     assert await posted.curl(FORM, "--json", '{"a": "b=c"}') == 422
 
 
+@pytest.mark.curl
 async def test_a_target_posts_a_form(posted: Posted) -> None:
     steps = '{ read = "json" }, { write = "form", nested = "brackets" }'
     await posted.curl(steps, "--json", '{"sum": 1.10, "to": {"name": "a&b=ö"}, "ids": [7], "x": null}', target="post")
@@ -128,6 +132,7 @@ async def test_a_target_posts_a_form(posted: Posted) -> None:
 
 
 @pytest.mark.parametrize("size", [1, 2000])
+@pytest.mark.curl
 async def test_a_target_uploads_the_body_as_a_file(posted: Posted, size: int) -> None:
     content = bytes(range(256)) * size
     await posted.curl("", "-F", "f=@ä.txt", file=content, target="upload", more=', form = "file"')

@@ -69,6 +69,7 @@ class Rabbit:
             "PATH": f"{HOME / 'bin'}{os.pathsep}{os.environ['PATH']}",  # a server may bring its own Erlang
             "ERL_EPMD_PORT": str(self.epmd),
             "ERL_EPMD_ADDRESS": "127.0.0.1",
+            "RUNNING_UNDER_SYSTEMD": "true",  # the script then becomes the server, and is not its parent
             "RABBITMQ_NODENAME": self.node,
             "RABBITMQ_NODE_PORT": str(self.port),
             "RABBITMQ_DIST_PORT": str(self._dist),

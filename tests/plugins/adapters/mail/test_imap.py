@@ -20,19 +20,19 @@ from esb.testing.harness import open_harness
 
 
 @pytest.fixture(scope="module")
-def server() -> Iterator[Dovecot]:
+def imap_server() -> Iterator[Dovecot]:
     with dovecot() as started:
         yield started
 
 
-def prepared(server: Dovecot, user: str, password: str = PASSWORD, **given: Any) -> tuple[Any, Any]:
-    options = {"imap": f"imap://127.0.0.1:{server.port}", "user": user, "password": "secret:mail"} | given
+def prepared(imap_server: Dovecot, user: str, password: str = PASSWORD, **given: Any) -> tuple[Any, Any]:
+    options = {"imap": f"imap://127.0.0.1:{imap_server.port}", "user": user, "password": "secret:mail"} | given
     return options_of(IMAP_SOURCE, **options), make_context(FakeServices(secrets={"mail": password}))
 
 
-async def one_round(server: Dovecot, user: str, accept: FakeAccept, **given: Any) -> tuple[str, str]:
+async def one_round(imap_server: Dovecot, user: str, accept: FakeAccept, **given: Any) -> tuple[str, str]:
     """Runs a new source until it has read the folder once. Returns its health."""
-    options, context = prepared(server, user, **given)
+    options, context = prepared(imap_server, user, **given)
     async with IMAP_SOURCE.open(options, context) as source, running(source, accept) as task:
         await until(lambda: task.done() or (context.services.healths and not context.services.open_connections))
     return context.services.healths[0][1:]
@@ -40,53 +40,56 @@ async def one_round(server: Dovecot, user: str, accept: FakeAccept, **given: Any
 
 @pytest.mark.parametrize(("after", "inbox", "done"), [("move", 0, 1), ("mark", 1, 0), ("delete", 0, 0)])
 async def test_a_mail_is_put_away_only_when_all_of_it_is_stored(
-    server: Dovecot, after: str, inbox: int, done: int
+    imap_server: Dovecot, after: str, inbox: int, done: int
 ) -> None:
-    user, accept = server.new_user(), FakeAccept([None, Busy("the disk is full")])
-    server.put(user, mail_with({"a.csv": b"1", "logo.png": b"2", "b.csv": b"3"}), flags="\\Seen")
+    user, accept = imap_server.new_user(), FakeAccept([None, Busy("the disk is full")])
+    imap_server.put(user, mail_with({"a.csv": b"1", "logo.png": b"2", "b.csv": b"3"}), flags="\\Seen")
     options = {"after": after, "match": "*.csv"}
-    assert await one_round(server, user, accept, **options) == ("degraded", "mail 1 stays: the disk is full")
-    assert server.mails(user, search="UNDELETED UNKEYWORD esb-done") == 1
+    assert await one_round(imap_server, user, accept, **options) == ("degraded", "mail 1 stays: the disk is full")
+    assert imap_server.mails(user, search="UNDELETED UNKEYWORD esb-done") == 1
     for _ in range(2):
-        assert await one_round(server, user, accept, **options) == ("up", "")
+        assert await one_round(imap_server, user, accept, **options) == ("up", "")
     assert [item.body for item in accept.taken] == [b"1", b"1", b"3"]
     first, again, other = (item.incoming.claim for item in accept.taken)
     assert first == again != other
-    assert (server.mails(user), server.mails(user, "esb-done")) == (inbox, done)
+    assert (imap_server.mails(user), imap_server.mails(user, "esb-done")) == (inbox, done)
 
 
-async def test_a_source_that_ends_before_the_commit_leaves_the_mail_unread(server: Dovecot) -> None:
-    user, accept = server.new_user(), FakeAccept()
+async def test_a_source_that_ends_before_the_commit_leaves_the_mail_unread(imap_server: Dovecot) -> None:
+    user, accept = imap_server.new_user(), FakeAccept()
     accept.hold = asyncio.Event()
-    server.put(user, mail_with({"a.csv": b"1"}))
-    async with IMAP_SOURCE.open(*prepared(server, user)) as source, running(source, accept):
+    imap_server.put(user, mail_with({"a.csv": b"1"}))
+    async with IMAP_SOURCE.open(*prepared(imap_server, user)) as source, running(source, accept):
         await accept.arrived.wait()
-    assert server.mails(user, search="UNSEEN UNDELETED") == 1
+    assert imap_server.mails(user, search="UNSEEN UNDELETED") == 1
 
 
-async def test_bad_mails_are_set_aside_and_shown_and_hold_up_nothing(server: Dovecot) -> None:
-    user, accept = server.new_user(), FakeAccept()
+async def test_bad_mails_are_set_aside_and_shown_and_hold_up_nothing(imap_server: Dovecot) -> None:
+    user, accept = imap_server.new_user(), FakeAccept()
     good = mail_with({"a.csv": b"good"})
-    server.put(user, mail_with({"a.csv": b"1" * 9000}), good[:-30], mail_with({"a.pdf": b"1"}), good)
+    imap_server.put(user, mail_with({"a.csv": b"1" * 9000}), good[:-30], mail_with({"a.pdf": b"1"}), good)
     options = {"match": "*.csv", "max_body": "5kB", "bad": "Prüfen & Co"}
-    state, reason = await one_round(server, user, accept, **options)
+    state, reason = await one_round(imap_server, user, accept, **options)
     assert state == "degraded" and reason.endswith("an attachment *.csv is expected, and the mail has only a.pdf")
     assert [item.body for item in accept.taken] == [b"good"]
-    assert (server.mails(user), server.mails(user, '"Pr&APw-fen &- Co"')) == (0, 3)
-    assert await one_round(server, user, accept, **options) == ("degraded", 'bad mails in the folder "Prüfen & Co": 3')
+    assert (imap_server.mails(user), imap_server.mails(user, '"Pr&APw-fen &- Co"')) == (0, 3)
+    assert await one_round(imap_server, user, accept, **options) == (
+        "degraded",
+        'bad mails in the folder "Prüfen & Co": 3',
+    )
 
 
-async def test_a_mail_that_cannot_be_moved_is_named_and_holds_up_nothing(server: Dovecot) -> None:
-    user, accept = server.new_user(), FakeAccept()
-    server.put(user, mail_with(), mail_with({"a.csv": b"1"}), mail_with(subject="Holiday"))
-    state, reason = await one_round(server, user, accept, bad="no/such/name", search="NOT SUBJECT Holiday")
+async def test_a_mail_that_cannot_be_moved_is_named_and_holds_up_nothing(imap_server: Dovecot) -> None:
+    user, accept = imap_server.new_user(), FakeAccept()
+    imap_server.put(user, mail_with(), mail_with({"a.csv": b"1"}), mail_with(subject="Holiday"))
+    state, reason = await one_round(imap_server, user, accept, bad="no/such/name", search="NOT SUBJECT Holiday")
     assert state == "degraded" and reason.startswith("mail 1 stays: M200") and "mail 3" not in reason
-    assert (len(accept.taken), server.mails(user)) == (1, 2)
+    assert (len(accept.taken), imap_server.mails(user)) == (1, 2)
 
 
-async def test_a_mail_at_which_the_connection_ends_holds_up_nothing(server: Dovecot, monkeypatch: Any) -> None:
-    user, accept, fetch = server.new_user(), FakeAccept(), Mailbox.fetch
-    server.put(user, *(mail_with({"a.csv": b"%d" % uid}) for uid in (1, 2, 3, 4)))
+async def test_a_mail_at_which_the_connection_ends_holds_up_nothing(imap_server: Dovecot, monkeypatch: Any) -> None:
+    user, accept, fetch = imap_server.new_user(), FakeAccept(), Mailbox.fetch
+    imap_server.put(user, *(mail_with({"a.csv": b"%d" % uid}) for uid in (1, 2, 3, 4)))
 
     def hang_up_at_some(mailbox: Mailbox, uids: list[int]) -> Any:
         if {1, 3} & set(uids):
@@ -94,21 +97,23 @@ async def test_a_mail_at_which_the_connection_ends_holds_up_nothing(server: Dove
         return fetch(mailbox, uids)
 
     monkeypatch.setattr(Mailbox, "fetch", hang_up_at_some)
-    options, context = prepared(server, user)
+    options, context = prepared(imap_server, user)
     async with IMAP_SOURCE.open(options, replace(context, every=0.01)) as source, running(source, accept):
         await until(lambda: len(accept.taken) == 2)
     assert [item.body for item in accept.taken] == [b"2", b"4"]
     assert context.services.healths[1][2].endswith("(mail 1)")
 
 
-async def test_a_route_quarantines_one_attachment_and_delivers_the_other(server: Dovecot, monkeypatch: Any) -> None:
-    user = server.new_user()
-    server.put(user, mail_with({"a.json": b"wrong", "b.json": b'{"id": 1}'}))
+async def test_a_route_quarantines_one_attachment_and_delivers_the_other(
+    imap_server: Dovecot, monkeypatch: Any
+) -> None:
+    user = imap_server.new_user()
+    imap_server.put(user, mail_with({"a.json": b"wrong", "b.json": b'{"id": 1}'}))
     monkeypatch.setenv("MAIL_PASSWORD", PASSWORD)
-    table = IMAP_SOURCE.example.replace("imaps://mail.example.org", f"imap://127.0.0.1:{server.port}")
+    table = IMAP_SOURCE.example.replace("imaps://mail.example.org", f"imap://127.0.0.1:{imap_server.port}")
     table = table.replace('"orders"', f'"{user}"').replace(".csv", ".json") + 'do = [{ read = "json" }]'
     async with open_harness(table, sources=True) as bus:
-        while not await asyncio.to_thread(server.mails, user, "esb-done"):
+        while not await asyncio.to_thread(imap_server.mails, user, "esb-done"):
             await asyncio.sleep(0.05)
         await bus.settled()
         assert bus.targets["out"].bodies == [b'{"id": 1}']
@@ -116,18 +121,19 @@ async def test_a_route_quarantines_one_attachment_and_delivers_the_other(server:
     assert [row[0] for row in rows].count("quarantined") == 1
 
 
-async def test_the_same_uid_in_a_folder_that_was_made_again_is_another_mail(server: Dovecot) -> None:
-    user, accept, mail = server.new_user(), FakeAccept(), mail_with({"a.csv": b"1"})
+async def test_the_same_uid_in_a_folder_that_was_made_again_is_another_mail(imap_server: Dovecot) -> None:
+    user, accept, mail = imap_server.new_user(), FakeAccept(), mail_with({"a.csv": b"1"})
     for _ in range(2):
-        with server.client(user) as client:
+        with imap_server.client(user) as client:
             client.delete("orders")
             client.create("orders")
             client.append("orders", "", "", mail)
-        await one_round(server, user, accept, imap=f"imap://127.0.0.1:{server.port}/orders")
+        await one_round(imap_server, user, accept, imap=f"imap://127.0.0.1:{imap_server.port}/orders")
     first, second = (item.incoming for item in accept.taken)
     assert first.about["uid"] == second.about["uid"] and first.claim != second.claim
 
 
+@pytest.mark.dovecot
 async def test_an_old_server_loses_no_mail_that_another_program_has_flagged_as_deleted() -> None:
     with dovecot("imap_capability = IMAP4rev1") as old:
         user, accept = old.new_user(), FakeAccept()
@@ -138,14 +144,18 @@ async def test_an_old_server_loses_no_mail_that_another_program_has_flagged_as_d
         assert (len(accept.taken), old.mails(user, search="DELETED"), old.mails(user, "esb-done")) == (1, 2, 1)
 
 
-async def test_the_login_goes_over_tls_to_a_trusted_server_only(server: Dovecot) -> None:
-    user, probe = server.new_user(), IMAP_SOURCE.probe
-    for url in (f"imap://127.0.0.1:{server.port}", f"imaps://127.0.0.1:{server.tls_port}"):
-        assert (await probe(*prepared(server, user, imap=url, tls={"ca": str(server.ca)}))).endswith('"INBOX": 0')
+async def test_the_login_goes_over_tls_to_a_trusted_server_only(imap_server: Dovecot) -> None:
+    user, probe = imap_server.new_user(), IMAP_SOURCE.probe
+    for url in (f"imap://127.0.0.1:{imap_server.port}", f"imaps://127.0.0.1:{imap_server.tls_port}"):
+        assert (await probe(*prepared(imap_server, user, imap=url, tls={"ca": str(imap_server.ca)}))).endswith(
+            '"INBOX": 0'
+        )
         with pytest.raises(Unavailable, match="is not trusted"):
-            await probe(*prepared(server, user, imap=url, tls={"ca": str(server.ca), "server_name": "other.test"}))
+            await probe(
+                *prepared(imap_server, user, imap=url, tls={"ca": str(imap_server.ca), "server_name": "other.test"})
+            )
     with pytest.raises(Unauthorized, match="does not accept the login"):
-        await probe(*prepared(server, user, "wrong"))
+        await probe(*prepared(imap_server, user, "wrong"))
 
 
 @pytest.mark.parametrize(

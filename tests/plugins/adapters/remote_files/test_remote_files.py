@@ -25,7 +25,10 @@ from esb.clock import SystemClock
 LARGE = random.Random(1).randbytes(3_500_000)
 
 
-@pytest.fixture(scope="module", params=["sftp", "ftps"])
+@pytest.fixture(
+    scope="module",
+    params=[pytest.param("sftp", marks=pytest.mark.sshd), pytest.param("ftps", marks=pytest.mark.vsftpd)],
+)
 def server(request: pytest.FixtureRequest) -> Iterator[Server]:
     with running_sshd() if request.param == "sftp" else running_vsftpd() as started:
         yield started

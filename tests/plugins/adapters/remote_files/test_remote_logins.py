@@ -108,6 +108,7 @@ async def test_a_silent_or_lost_connection_is_replaced(sshd: Sshd) -> None:
     assert tree(folder) == {"a": b"a", "b": b"b"}
 
 
+@pytest.mark.vsftpd
 async def test_implicit_tls_checks_the_certificate_and_the_password() -> None:
     with running_vsftpd("implicit") as server:
         await round_trip(server, implicit=True)
@@ -117,6 +118,7 @@ async def test_implicit_tls_checks_the_certificate_and_the_password() -> None:
         assert "guess" not in error
 
 
+@pytest.mark.vsftpd
 async def test_explicit_tls_checks_the_name_and_is_not_optional() -> None:
     with running_vsftpd() as server:
         assert (await failure(server, tls={"ca": str(server.ca), "server_name": "other.test"})).startswith("D413")

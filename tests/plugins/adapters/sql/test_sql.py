@@ -43,12 +43,14 @@ from esb.cluster.standalone import LocalLeases
 from esb.store.operator import source_resets
 from esb.testing.harness import Harness, open_harness
 
-ALL = ("postgresql", "mariadb", "sqlite", "odbc")
-on_servers = pytest.mark.parametrize("db", ALL[:2], indirect=True)
-on_postgresql = pytest.mark.parametrize("db", ALL[:1], indirect=True)
-on_mariadb = pytest.mark.parametrize("db", ["mariadb"], indirect=True)
+POSTGRESQL = pytest.param("postgresql", marks=pytest.mark.postgres)
+MARIADB = pytest.param("mariadb", marks=pytest.mark.mariadb)
+ODBC = pytest.param("odbc", marks=pytest.mark.odbc)
+on_servers = pytest.mark.parametrize("db", [POSTGRESQL, MARIADB], indirect=True)
+on_postgresql = pytest.mark.parametrize("db", [POSTGRESQL], indirect=True)
+on_mariadb = pytest.mark.parametrize("db", [MARIADB], indirect=True)
 on_sqlite = pytest.mark.parametrize("db", ["sqlite"], indirect=True)
-on_all = pytest.mark.parametrize("db", ALL, indirect=True)
+on_all = pytest.mark.parametrize("db", [POSTGRESQL, MARIADB, "sqlite", ODBC], indirect=True)
 
 CONFIG = """
 esb = 1
@@ -87,7 +89,7 @@ def mariadb(authority: Authority) -> Iterator[Server]:
 def db(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Server:
     """A database without the tables `t` and `ids`."""
     monkeypatch.setenv("SQL_PASSWORD", PASSWORD)
-    if request.param not in ALL[:2]:
+    if request.param in ("sqlite", "odbc"):
         return sqlite_file(tmp_path / "shop.db", odbc=request.param == "odbc")
     server = request.getfixturevalue(request.param)
     server.run("DROP TABLE IF EXISTS ids; DROP TABLE IF EXISTS t")

@@ -33,6 +33,7 @@ def delivery(body):
 
 
 @pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
+@pytest.mark.socat
 def test_a_scale_is_read_while_the_bus_is_busy_and_after_it_was_plugged_in_again(new_loop, tmp_path):
     async def weigh():
         accept, services, path = FakeAccept([Busy("full")]), FakeServices(), tmp_path / "tty"
@@ -50,6 +51,7 @@ def test_a_scale_is_read_while_the_bus_is_busy_and_after_it_was_plugged_in_again
         runner.run(weigh())
 
 
+@pytest.mark.socat
 async def test_a_device_gets_its_ack_at_the_configured_speed_and_nobody_else_gets_the_line(tmp_path):
     services, path = FakeServices(), tmp_path / "tty"
     async with (
@@ -68,12 +70,14 @@ async def test_a_device_gets_its_ack_at_the_configured_speed_and_nobody_else_get
                 await opened.deliver(delivery(b"a"))
 
 
+@pytest.mark.socat
 async def test_a_request_gets_its_reply(tmp_path):
     path = tmp_path / "tty"
     async with serial_device(path, "EXEC:sed -u s/^/re-/"), target(path, frame="lf", answer=True) as opened:
         assert [(await opened.deliver(delivery(body))).reply.body for body in (b"a", b"b")] == [b"re-a", b"re-b"]
 
 
+@pytest.mark.socat
 async def test_a_line_that_was_silent_is_used_again_and_takes_more_than_its_buffer(tmp_path):
     path, large = tmp_path / "tty", b"x" * 300_000
     async with serial_device(path) as device, target(path, frame="stx-etx", ack="<ACK>") as opened:

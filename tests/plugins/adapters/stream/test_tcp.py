@@ -56,6 +56,7 @@ def table(port, options, route="", target='memory = "erp"'):
 
 
 @pytest.mark.parametrize("name", FRAMINGS)
+@pytest.mark.socat
 async def test_each_framing_is_read_and_written(name):
     (frame, wire), accept, port = FRAMINGS[name], FakeAccept(), free_port()
     async with source(accept, port, frame=frame), socat("-", client(port)) as peer:
@@ -67,6 +68,7 @@ async def test_each_framing_is_read_and_written(name):
         assert await read(peer, len(wire)) == wire
 
 
+@pytest.mark.socat
 async def test_ack_follows_the_commit_and_a_refusal_is_a_nak():
     accept, port = FakeAccept([None, Busy("full"), Invalid("wrong")]), free_port()
     async with source(accept, port, max_body="8B", **HANDSHAKE), socat("-", client(port)) as peer:
@@ -79,6 +81,7 @@ async def test_ack_follows_the_commit_and_a_refusal_is_a_nak():
     ("options", "expected"),
     [({}, [b"page 1\fpage 2\r\n"]), ({"frame": {"end": "<FF>", "keep_rest": True}}, [b"page 1", b"page 2\r\n"])],
 )
+@pytest.mark.socat
 async def test_a_print_job_is_captured_whole_or_by_pages(options, expected):
     accept, port = FakeAccept(), free_port()
     async with source(accept, port, **options), socat("-", client(port)) as peer:
@@ -86,6 +89,7 @@ async def test_a_print_job_is_captured_whole_or_by_pages(options, expected):
         assert bodies(accept) == expected
 
 
+@pytest.mark.socat
 async def test_pauses_separate_messages_also_while_the_bus_is_slow():
     accept, port = FakeAccept(), free_port()
     accept.hold = asyncio.Event()
@@ -105,6 +109,7 @@ async def test_pauses_separate_messages_also_while_the_bus_is_slow():
     assert bodies(accept) == [b"one", b"two", b"three"]
 
 
+@pytest.mark.socat
 async def test_a_dialling_source_connects_again():
     accept, port = FakeAccept(), free_port()
     async with source(accept, port, dial=True, frame="lf"):
@@ -115,6 +120,7 @@ async def test_a_dialling_source_connects_again():
     assert bodies(accept) == [b"1", b"2"]
 
 
+@pytest.mark.socat
 async def test_a_sender_that_cannot_repeat_loses_nothing_to_a_busy_bus():
     accept, services, port = FakeAccept([Busy("full")] * 3), FakeServices(), free_port()
     async with source(accept, port, services, frame="lf"), socat("-", client(port)) as peer:
@@ -123,6 +129,7 @@ async def test_a_sender_that_cannot_repeat_loses_nothing_to_a_busy_bus():
     assert [state for _, state, _ in services.healths][-2:] == ["degraded", "up"]
 
 
+@pytest.mark.socat
 async def test_an_invalid_message_of_such_a_sender_is_quarantined():
     port = free_port()
     async with open_harness(table(port, 'frame = "lf"', 'do = [{ read = "json" }]'), sources=True) as bus:
@@ -133,6 +140,7 @@ async def test_an_invalid_message_of_such_a_sender_is_quarantined():
         assert len(rows) == 1
 
 
+@pytest.mark.socat
 async def test_messages_that_wait_for_a_full_backlog_are_stored_when_the_bus_stops():
     port = free_port()
     text = table(port, 'frame = "lf"', target='memory = "erp"\npaused = "repair"\nbacklog = { rows = 1 }')
@@ -144,6 +152,7 @@ async def test_messages_that_wait_for_a_full_backlog_are_stored_when_the_bus_sto
         assert len(await bus.bus.store.with_reader(lambda reader: reader.messages())) == 3
 
 
+@pytest.mark.socat
 async def test_a_sender_gets_the_reply_of_a_tcp_host():
     port, host = free_port(), free_port()
     text = table(
@@ -158,6 +167,7 @@ async def test_a_sender_gets_the_reply_of_a_tcp_host():
         assert await read(peer, 12) == b"\x02re-a\x03\x02re-b\x03"
 
 
+@pytest.mark.socat
 async def test_a_waiting_sender_gets_one_answer_also_for_an_invalid_message():
     port = free_port()
     text = table(port, 'frame = "lf", reply = "from:erp"', 'do = [{ read = "json" }]')
@@ -177,6 +187,7 @@ async def test_a_waiting_sender_gets_one_answer_also_for_an_invalid_message():
         (b"", {}, MaybeSent),
     ],
 )
+@pytest.mark.socat
 async def test_only_an_ack_counts_as_delivered(answer, options, error):
     port = free_port()
     async with listening(port, server(port), "-") as peer, target(port, **HANDSHAKE, **options) as opened:
@@ -192,6 +203,7 @@ async def test_only_an_ack_counts_as_delivered(answer, options, error):
             await sending
 
 
+@pytest.mark.socat
 async def test_a_body_that_would_be_cut_in_two_is_rejected_and_a_closed_port_is_unavailable():
     port = free_port()
     async with target(port, frame="lf") as opened:
@@ -202,6 +214,7 @@ async def test_a_body_that_would_be_cut_in_two_is_rejected_and_a_closed_port_is_
                 await opened.deliver(delivery(b"a\nb"))
 
 
+@pytest.mark.socat
 async def test_without_a_frame_each_message_and_its_reply_have_a_connection():
     port = free_port()
     async with listening(port, server(port) + ",fork", "EXEC:tr a-z A-Z"):
@@ -212,6 +225,7 @@ async def test_without_a_frame_each_message_and_its_reply_have_a_connection():
 
 
 @pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
+@pytest.mark.socat
 def test_both_sides_speak_tls_on_both_event_loops(new_loop, tmp_path):
     authority, large = Authority(tmp_path), b"x" * 3_000_000
     pair = authority.issue("server")

@@ -1,0 +1,90 @@
+"""The tiers of the tests add up to the whole, and a test gets no server without its mark."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from collections import Counter
+from pathlib import Path
+
+import pytest
+from support.paths import ROOT
+from support.servers.catalog import SERVERS
+from support.tiers import COLLECTED, in_tiers, servers_in
+
+SAMPLE = """
+import subprocess
+import pytest
+from support.servers.catalog import SERVERS, Server
+
+SERVERS["vsftpd"] = Server("vsftpd", "no/such/file")
+SERVERS["postgres"] = SERVERS["postgres"]._replace(file="bin/sh")
+
+@pytest.fixture
+def postgresql():
+    subprocess.run(["true", "initdb"])
+
+def test_marked_by_its_fixture(postgresql, request):
+    assert {mark.name for mark in request.node.iter_markers()} == {"postgres", "server"}
+
+def test_unmarked():
+    subprocess.run(["true", "/usr/lib/postgresql/15/bin/initdb"])
+
+@pytest.mark.vsftpd
+def test_missing():
+    pass
+
+@pytest.mark.soak
+def test_long():
+    pass
+"""
+
+
+def tiers_of(*targets: str) -> list[list[str]]:
+    """The tiers of each run of pytest that these targets of the Makefile start."""
+    command = ["make", "--dry-run", "--old-file=.venv/.bytecode", "--old-file=.venv/.dev", *targets]
+    environment = {"PATH": os.environ["PATH"]}
+    lines = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=True).stdout
+    return [tiers for line in lines.splitlines() if (tiers := re.findall(r"--tier (\w+)", line))]
+
+
+@pytest.mark.parametrize("targets", ["test test-slow test-servers soak", "test test-rest soak"])
+def test_each_collected_test_is_in_exactly_one_tier(targets: str, pytestconfig: pytest.Config) -> None:
+    whole, runs = pytestconfig.stash[COLLECTED], tiers_of(*targets.split())
+    assert sorted(tier for tiers in runs for tier in tiers) == ["quick", "server", "slow", "soak"]
+    assert Counter(item for tiers in runs for item in in_tiers(whole, tiers)) == Counter(whole)
+
+
+def test_ci_checks_then_runs_the_quick_tier_then_the_rest() -> None:
+    script = (ROOT / ".ci" / "run").read_text()
+    assert "--require-servers" in script
+    assert {"check", "test", "test-rest", "test-rabbitmq-4", "test-newest-python"} <= set(
+        re.findall(r'" make ([\w-]+)', script)
+    )
+
+
+@pytest.mark.parametrize(("option", "missing"), [("-q", "SKIPPED"), ("--require-servers", "ERROR")])
+def test_a_server_needs_its_mark_and_a_missing_one_names_its_package(option: str, missing: str, tmp_path: Path) -> None:
+    (tmp_path / "test_sample.py").write_text(SAMPLE)
+    environment = {"PATH": os.environ["PATH"], "PYTHONPATH": str(ROOT / "tests"), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    command = [sys.executable, "-m", "pytest", "-p", "support.tiers", "-rA", option]
+    output = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True).stdout
+    assert "PASSED test_sample.py::test_marked_by_its_fixture" in output
+    assert "FAILED test_sample.py::test_unmarked" in output
+    assert "this test starts postgres" in output
+    assert re.search(rf"^{missing} .*test_sample.py", output, re.MULTILINE)
+    assert "needs the Debian packages vsftpd: make servers NEEDS=vsftpd" in output
+    assert "1 deselected" in output
+
+
+def test_a_server_is_recognised_in_a_shell_line_and_behind_a_wrapper() -> None:
+    assert servers_in("esb status && curl -s localhost") == {"curl"}
+    assert servers_in(["setpriv", "--reuid=mysql", Path("/usr/sbin/mariadbd")]) == {"mariadb"}
+    assert servers_in([sys.executable, "-c", "print('curl')"]) == set()
+
+
+def test_contributing_names_every_server() -> None:
+    text = (ROOT / "CONTRIBUTING.md").read_text()
+    assert [name for name in SERVERS if f"`{name}`" not in text] == []

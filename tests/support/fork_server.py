@@ -1,0 +1,124 @@
+"""Imports esb once, and forks a process for each command that a test asks for. The clients: forked.py, forked_esb.py.
+
+A request is a marshalled (arguments of Python, folder, environment) with the three standard files. The answers are the
+process id, and at its end its exit code and processor time. A process is killed when its client has gone.
+"""
+
+from __future__ import annotations
+
+import gc
+import importlib
+import marshal
+import os
+import pkgutil
+import runpy
+import selectors
+import signal
+import socket
+import sys
+import tempfile
+import time
+from contextlib import suppress
+
+MAX_REQUEST_BYTES = 1 << 18
+LIBRARIES = ["aio_pika", "jinja2", "jsonschema_rs", "lxml.etree", "re2", "rich.console", "tomlkit", "watchfiles"]
+
+
+def preload() -> None:
+    """Imports what can be imported without an extra. A test of late imports starts a process of its own."""
+    gc.disable()
+    for name in LIBRARIES:
+        importlib.import_module(name)
+    for package in map(importlib.import_module, ("esb", "esb_plugins")):
+        for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
+            if not module.name.endswith(("main", "main__", "pytest_plugin")) and _is_common(module.name):
+                importlib.import_module(module.name)
+    gc.freeze()
+    gc.enable()
+
+
+def _is_common(name: str) -> bool:
+    rare = ("avro", "yaml", "mail", "remote_files", "soap", "sql", "stream", "otlp_tracer")
+    return not set(name.split(".")[:-1] if name.startswith("esb_plugins") else name.split(".")).intersection(rare)
+
+
+def serve(listener: socket.socket) -> tuple[list[str], str, dict[str, str], list[int]]:
+    """Returns in each forked process, with its request. The server ends when its standard input is closed."""
+    selector = selectors.PollSelector()
+    selector.register(listener, selectors.EVENT_READ)
+    selector.register(0, selectors.EVENT_READ)
+    clients: dict[int, socket.socket] = {}
+    while 0 in selector.get_map() or clients:
+        for key, _ in selector.select()[:1]:
+            if key.fd == 0:
+                selector.unregister(0)
+                for pid in clients:
+                    os.kill(pid, signal.SIGKILL)
+            elif key.fileobj is listener:
+                client = listener.accept()[0]
+                request, files, _, _ = socket.recv_fds(client, MAX_REQUEST_BYTES, 3)
+                if not request:
+                    client.close()
+                    continue
+                if (pid := os.fork()) == 0:
+                    for other in (listener, client, *clients.values()):
+                        other.close()
+                    os.setpgid(0, 0)
+                    return (*marshal.loads(request), files)
+                with suppress(OSError):
+                    os.setpgid(pid, pid)
+                for file in files:
+                    os.close(file)
+                clients[pid] = client
+                _answer(client, pid)
+                selector.register(client, selectors.EVENT_READ, pid)
+                selector.register(os.pidfd_open(pid), selectors.EVENT_READ, pid)
+            elif isinstance(key.fileobj, socket.socket):
+                selector.unregister(key.fileobj)
+                os.kill(key.data, signal.SIGKILL)
+            else:
+                _, status, usage = os.wait4(key.data, 0)
+                os.close(selector.unregister(key.fd).fd)
+                with clients.pop(key.data) as client, suppress(KeyError):
+                    _answer(client, (os.waitstatus_to_exitcode(status), usage.ru_utime + usage.ru_stime))
+                    selector.unregister(client)
+    os._exit(0)
+
+
+def _answer(client: socket.socket, value: object) -> None:
+    with suppress(OSError):
+        client.send(marshal.dumps(value))
+
+
+def become(arguments: list[str], folder: str, environment: dict[str, str], files: list[int]) -> None:
+    """Does what `python ARGUMENTS` would do: runs a script, `-c CODE` or `-m MODULE`."""
+    for number, file in enumerate(files):
+        os.dup2(file, number)
+    for entry in map(int, os.listdir("/proc/self/fd")):  # noqa: PTH208
+        with suppress(OSError):
+            if entry in files or "pidfd" in os.readlink(f"/proc/self/fd/{entry}"):  # noqa: PTH115
+                os.close(entry)
+    os.chdir(folder)
+    os.environ.clear()
+    os.environ.update(environment)
+    time.tzset()
+    tempfile.tempdir = None
+    is_unbuffered = bool(environment.get("PYTHONUNBUFFERED"))
+    sys.stdout.reconfigure(line_buffering=is_unbuffered or os.isatty(1))
+    del sys.path[0]
+    match [word for word in arguments if word != "-P"]:
+        case ["-c", code, *rest]:
+            sys.argv = ["-c", *rest]
+            exec(code, {"__name__": "__main__"})
+        case ["-m", module, *rest]:
+            sys.argv = [module, *rest]
+            runpy.run_module(module, run_name="__main__", alter_sys=True)
+        case [script, *_]:
+            sys.argv = arguments
+            runpy.run_path(script, run_name="__main__")
+
+
+if __name__ == "__main__":
+    server = socket.socket(fileno=int(sys.argv[1]))
+    preload()
+    become(*serve(server))

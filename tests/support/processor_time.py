@@ -1,0 +1,44 @@
+"""A pytest plugin that lists the test files that cost the most processor time, with that of their ended processes."""
+
+from __future__ import annotations
+
+import os
+from collections import Counter
+from collections.abc import Generator
+from itertools import chain
+
+import pytest
+from support import forked
+
+LISTED_FILES = 25
+_counted = [0.0]
+
+
+def _used_s() -> float:
+    return sum(os.times()[:4]) + forked.processor_time_s()
+
+
+def pytest_collection_finish() -> None:
+    _counted[0] = _used_s()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    report = yield
+    before, _counted[0] = _counted[0], _used_s()
+    report.processor_s = _counted[0] - before
+    return report
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    processor: Counter[str] = Counter()
+    elapsed: Counter[str] = Counter()
+    for report in chain.from_iterable(terminalreporter.stats.values()):
+        if isinstance(report, pytest.TestReport):
+            file = report.nodeid.partition("::")[0]
+            processor[file] += getattr(report, "processor_s", 0.0)
+            elapsed[file] += report.duration
+    if len(processor) > LISTED_FILES:
+        terminalreporter.section(f"processor and elapsed time: {processor.total():.0f}s in {len(processor)} files")
+        for file, spent in processor.most_common(LISTED_FILES):
+            terminalreporter.line(f"{spent:6.0f}s {elapsed[file]:6.0f}s {file}")

@@ -1,0 +1,59 @@
+"""The servers and system programs that tests may need, with the Debian packages that install them.
+
+As a script it prints the packages that are missing, for all servers or the named ones. It needs no other library.
+"""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import NamedTuple
+
+
+class Server(NamedTuple):
+    packages: str
+    """Debian packages, separated by spaces."""
+    file: str
+    """A pattern, relative to `/`, for a file that exists when the packages are installed."""
+    programs: tuple[str, ...] = ()
+    """Programs that only a test with this server's mark may start."""
+    fixtures: tuple[str, ...] = ()
+    """Fixtures that give a test this server's mark."""
+
+    def is_installed(self) -> bool:
+        return any(Path("/").glob(self.file))
+
+
+SERVERS = {
+    "chromium": Server("chromium", "usr/bin/chromium", ("chromium", "run-driver"), ("browser",)),
+    "curl": Server("curl", "usr/bin/curl", ("curl",)),
+    "dovecot": Server("dovecot-imapd", "usr/lib/dovecot/imap", ("dovecot",), ("imap_server",)),
+    "mariadb": Server("mariadb-server", "usr/sbin/mariadbd", ("mariadb-install-db", "mariadbd"), ("mariadb",)),
+    "odbc": Server("unixodbc libsqliteodbc", "usr/lib/*/odbc/libsqlite3odbc.so"),
+    "postgres": Server("postgresql", "usr/lib/postgresql/*/bin/postgres", ("initdb", "psql"), ("postgresql",)),
+    "prometheus": Server("prometheus", "usr/bin/promtool", ("promtool",)),
+    "rabbitmq": Server(
+        "rabbitmq-server", "usr/lib/rabbitmq/bin/rabbitmq-server", ("rabbitmq-server",), ("broker", "guarded", "strict")
+    ),
+    "socat": Server("socat", "usr/bin/socat", ("socat",)),
+    "sshd": Server("openssh-server", "usr/sbin/sshd", ("sshd", "ssh-keygen"), ("sshd",)),
+    "strace": Server("strace procps", "usr/bin/strace", ("strace", "pgrep")),
+    "syslog_ng": Server("syslog-ng-core syslog-ng-mod-http", "usr/sbin/syslog-ng", ("syslog-ng",), ("syslog_input",)),
+    "systemd": Server("systemd", "usr/bin/systemd-analyze", ("systemd-analyze",)),
+    "vsftpd": Server("vsftpd", "usr/sbin/vsftpd", ("vsftpd",)),
+}
+"""Each name is a mark of pytest, and a value of `make test-servers NEEDS=...`."""
+
+
+def main(names: list[str]) -> None:
+    if unknown := [name for name in names if name not in SERVERS]:
+        sys.exit(f"no server is named {', '.join(unknown)}; the names: {' '.join(SERVERS)}")
+    wanted = [name for name in names or SERVERS if not SERVERS[name].is_installed()]
+    if not names and Path("/usr/sbin/rsyslogd").exists() and "syslog_ng" in wanted:
+        print("syslog-ng would remove rsyslog, and is left out; make servers NEEDS=syslog_ng", file=sys.stderr)
+        wanted.remove("syslog_ng")
+    print(*(SERVERS[name].packages for name in wanted))
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:])

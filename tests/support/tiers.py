@@ -1,0 +1,98 @@
+"""A pytest plugin that puts each test into one tier, and keeps servers out of the tiers that promise to need none."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+from collections.abc import Collection, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support.servers.catalog import SERVERS
+
+TIERS = {
+    "quick": "needs Python alone: `make test`. A test without the mark of another tier is in this one",
+    "slow": "needs Python alone, but starts processes or takes seconds: `make test-slow`",
+    "server": "needs a server or a system program: `make test-servers`. The mark of any server gives this one",
+    "soak": "takes minutes or hours: `make soak`",
+}
+COLLECTED = pytest.StashKey[list[pytest.Item]]()
+"""The tests of all tiers."""
+_SERVER_OF_PROGRAM = {program: name for name, server in SERVERS.items() for program in server.programs}
+_SERVER_OF_FIXTURE = {fixture: name for name, server in SERVERS.items() for fixture in server.fixtures}
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--tier", action="append", choices=TIERS, help="run this tier; without it all but soak")
+    parser.addoption("--require-servers", action="store_true", help="a missing server is a failure, not a skip")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    for name, meaning in TIERS.items():
+        config.addinivalue_line("markers", f"{name}: {meaning}")
+    for name, server in SERVERS.items():
+        config.addinivalue_line("markers", f"{name}: needs the Debian packages {server.packages}")
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    for fixture in _SERVER_OF_FIXTURE.keys() & getattr(item, "fixturenames", ()):
+        item.add_marker(_SERVER_OF_FIXTURE[fixture])
+    if servers_of(item):
+        item.add_marker("server")
+
+
+def servers_of(item: pytest.Item) -> list[str]:
+    return sorted({mark.name for mark in item.iter_markers()} & SERVERS.keys())
+
+
+def tier_of(item: pytest.Item) -> str:
+    """The most expensive tier whose mark the test has."""
+    return next((name for name in reversed(TIERS) if item.get_closest_marker(name)), "quick")
+
+
+def in_tiers(items: list[pytest.Item], tiers: Collection[str]) -> list[pytest.Item]:
+    return [item for item in items if tier_of(item) in tiers]
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    config.stash[COLLECTED] = list(items)
+    tiers = config.getoption("--tier") or TIERS.keys() - {"soak"}
+    config.hook.pytest_deselected(items=in_tiers(items, TIERS.keys() - tiers))
+    items[:] = in_tiers(items, tiers)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    for name in servers_of(item):
+        if not SERVERS[name].is_installed() and not (name == "rabbitmq" and "ESB_RABBITMQ_HOME" in os.environ):
+            reason = f"needs the Debian packages {SERVERS[name].packages}: make servers NEEDS={name}"
+            if item.config.getoption("--require-servers"):
+                pytest.fail(reason, pytrace=False)
+            pytest.skip(reason)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
+    """Fails a test at the start of a server whose mark it lacks, also where the server is installed."""
+    start = subprocess.Popen.__init__
+
+    def checked(self: Any, args: Any, *more: Any, **options: Any) -> None:
+        for name in servers_in(args) - set(servers_of(item)):
+            pytest.fail(f"this test starts {name}: give it a fixture of that server, or @pytest.mark.{name}")
+        start(self, args, *more, **options)
+
+    subprocess.Popen.__init__ = checked
+    try:
+        return (yield)
+    finally:
+        subprocess.Popen.__init__ = start
+
+
+def servers_in(command: Any) -> set[str]:
+    """The servers whose programs a command names, also behind a wrapper such as `setpriv`."""
+    words = re.split(r"[\s|;&()]+", command) if isinstance(command, str) else command
+    names = [Path(os.fsdecode(word)).name for word in ([words] if isinstance(words, os.PathLike) else words)]
+    return {_SERVER_OF_PROGRAM[name] for name in names if name in _SERVER_OF_PROGRAM}
