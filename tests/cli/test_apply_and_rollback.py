@@ -17,6 +17,8 @@ from esb.config.loader import load
 from esb.plugin.registry import load_plugins
 from esb.store.operator.config_history import plan_hash
 
+pytestmark = pytest.mark.slow
+
 TABLE = """
 esb = 1
 [bus]

@@ -14,6 +14,8 @@ from esb.store.operator import config_history
 from esb.store.quality import canary
 from esb.store.sqlite.locations import find_stores
 
+pytestmark = pytest.mark.slow
+
 HEAD = """esb = 1
 [bus]
 http = "127.0.0.1:1"

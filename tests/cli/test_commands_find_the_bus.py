@@ -21,6 +21,8 @@ from esb.store import open_reader
 from esb.store.operator import message_queries
 from esb.store.sqlite.open_checks import lock_folder
 
+pytestmark = pytest.mark.slow
+
 CONFIG = """esb = 1
 [bus]
 name = "shop"

@@ -5,8 +5,11 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+import pytest
 from support.command_bus import CommandBus
 from support.waiting import block_until
+
+pytestmark = pytest.mark.slow
 
 TABLE = """
 esb = 1

@@ -13,6 +13,8 @@ import pytest
 from support.command_bus import CommandBus
 from support.waiting import block_until
 
+pytestmark = pytest.mark.slow
+
 TABLE = """
 esb = 1
 [bus]

@@ -23,6 +23,8 @@ from esb.store import open_reader
 from esb.store.operator.last_messages import read_last_messages
 from esb.store.outbox import engine_queries
 
+pytestmark = pytest.mark.slow
+
 CONFIG = """esb = 1
 [bus]
 time_zone = "Asia/Kolkata"

@@ -13,6 +13,8 @@ from support.waiting import block_until
 
 from esb.store.operator.config_history import plan_hash
 
+pytestmark = pytest.mark.slow
+
 TABLE = """
 esb = 1
 [bus]

@@ -11,6 +11,8 @@ from support.command_bus import CommandBus
 from support.ports import free_port
 from support.waiting import block_until
 
+pytestmark = pytest.mark.slow
+
 HEAD = """
 esb = 1
 [bus]

@@ -10,12 +10,15 @@ from pathlib import Path
 from typing import Any
 
 import aiohttp
+import pytest
 from support.command_bus import CommandBus
 from support.http_peer import answer, peer
 from support.waiting import until
 
 from esb.admin.api.workers_api import WorkersClient
 from esb.store.sqlite.locations import worker_folder
+
+pytestmark = pytest.mark.slow
 
 CONFIG = """
 esb = 1

@@ -10,6 +10,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
 from rich.console import Console
 from support.command_bus import CommandBus
 from support.waiting import block_until
@@ -22,6 +23,8 @@ from esb.cli.top_view import draw_overview
 from esb.clock import SystemClock
 from esb.store import open_store
 from esb.testing.harness import open_harness
+
+pytestmark = pytest.mark.slow
 
 BEGIN = 'esb = 1\n[defaults]\nowner = "tests@example.org"\n[target.erp]\nfile = "out"\n'
 ROUTE = '[route.{}]\nfrom = {{ memory = "{}" }}\ndo = [{{ read = "json" }}]\nto = ["erp"]\n'

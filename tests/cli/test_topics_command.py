@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 from support.bus_process import ESB, BusProcess
 from support.command_bus import CommandBus
 from support.waiting import block_until
+
+pytestmark = pytest.mark.slow
 
 TABLE = """
 esb = 1

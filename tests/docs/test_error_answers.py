@@ -14,6 +14,8 @@ from support.documents import blocks, commands, shows
 from support.paths import ROOT
 from support.ports import free_port
 
+pytestmark = pytest.mark.slow
+
 PAGES = [page for page in sorted((ROOT / "docs" / "reference" / "errors").glob("A*.md")) if blocks(page)]
 HEAD = """
 esb = 1

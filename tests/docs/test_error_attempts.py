@@ -22,6 +22,8 @@ from support.ports import free_port
 
 from esb.cli import esb
 
+pytestmark = pytest.mark.slow
+
 PAGES = [page for page in sorted((ROOT / "docs" / "reference" / "errors").glob("D*.md")) if blocks(page)]
 HEAD = """
 esb = 1

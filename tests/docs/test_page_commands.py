@@ -14,6 +14,8 @@ from support.documents import Neighbour, Reader, blocks, commands, reading, show
 from support.paths import ROOT
 from support.ports import free_port
 
+pytestmark = pytest.mark.slow
+
 DOCS = ROOT / "docs"
 SAMPLE = (ROOT / "esb" / "config" / "starter" / "sample.xml").read_text()
 NOT_RUN = {

@@ -11,6 +11,8 @@ import pytest
 from support.documents import CommandOutput, Terminal, blocks, reading
 from support.paths import ROOT
 
+pytestmark = pytest.mark.slow
+
 SECOND = blocks(ROOT / "README.md")[2]
 """The drawing between the two is a block without a language."""
 

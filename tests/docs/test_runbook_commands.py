@@ -17,6 +17,8 @@ from support.paths import ROOT
 
 from esb.cli import esb
 
+pytestmark = pytest.mark.slow
+
 DOCS = ROOT / "docs"
 NIGHT = DOCS / "tasks" / "troubleshooting.md"
 PAGES = [ROOT / "README.md", *sorted(path for path in DOCS.rglob("*.md") if path != NIGHT)]

@@ -26,6 +26,8 @@ from esb.config.tools.diff import compare_configs
 from esb.plugin.registry import is_unchanged, load_plugins
 from esb.testing.harness import open_config_harness
 
+pytestmark = pytest.mark.slow
+
 HEAD = 'esb = 1\n[bus]\nplugins = "adapters"\ndrain = "1s"\n[defaults]\nowner = "a"\n[target.out]\nmemory = "out"\n'
 PLUGIN = """
 import asyncio

@@ -15,6 +15,8 @@ from support.faulty_bus import FILES, ORDERS, OUT, comes_to, ended, make, post, 
 from support.paths import SUPPORT
 from support.waiting import until
 
+pytestmark = pytest.mark.slow
+
 PLUGIN = SUPPORT / "faulty_plugin.py"
 ERRORS = ["SystemExit", "KeyboardInterrupt", "GeneratorExit", "RecursionError"]
 STEP = """

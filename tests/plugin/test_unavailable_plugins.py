@@ -10,6 +10,8 @@ from click.testing import Result
 from support.command_bus import CommandBus
 from support.waiting import block_until
 
+pytestmark = pytest.mark.slow
+
 TABLE = """
 esb = 1
 [bus]

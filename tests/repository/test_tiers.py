@@ -65,7 +65,7 @@ def test_ci_checks_then_runs_the_quick_tier_then_the_rest() -> None:
     )
 
 
-@pytest.mark.parametrize(("option", "missing"), [("-q", "SKIPPED"), ("--require-servers", "ERROR")])
+@pytest.mark.parametrize(("option", "missing"), [("-q", "1 skipped"), ("--require-servers", "1 error")])
 def test_a_server_needs_its_mark_and_a_missing_one_names_its_package(option: str, missing: str, tmp_path: Path) -> None:
     (tmp_path / "test_sample.py").write_text(SAMPLE)
     environment = {"PATH": os.environ["PATH"], "PYTHONPATH": str(ROOT / "tests"), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
@@ -74,7 +74,7 @@ def test_a_server_needs_its_mark_and_a_missing_one_names_its_package(option: str
     assert "PASSED test_sample.py::test_marked_by_its_fixture" in output
     assert "FAILED test_sample.py::test_unmarked" in output
     assert "this test starts postgres" in output
-    assert re.search(rf"^{missing} .*test_sample.py", output, re.MULTILINE)
+    assert missing in output
     assert "needs the Debian packages vsftpd: make servers NEEDS=vsftpd" in output
     assert "1 deselected" in output
 

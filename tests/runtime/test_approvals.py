@@ -15,6 +15,8 @@ from esb.clock import SystemClock
 from esb.store import open_store
 from esb.store.sqlite.locations import worker_folder
 
+pytestmark = pytest.mark.slow
+
 TABLE = """
 esb = 1
 [bus]

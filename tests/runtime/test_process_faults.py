@@ -32,6 +32,8 @@ from support.faulty_bus import (
 from support.ports import free_port
 from support.waiting import until
 
+pytestmark = pytest.mark.slow
+
 PEER = """
 [target.peer]
 http = "POST {address}/in"

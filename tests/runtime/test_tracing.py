@@ -28,6 +28,8 @@ from esb.runtime.bus import Bus, open_bus
 from esb.runtime.otlp_tracer import open_tracer
 from esb.testing.harness import open_harness, write_config
 
+pytestmark = pytest.mark.slow
+
 TRACE, SENDER = "4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7"
 CONTEXT = {"traceparent": f"00-{TRACE}-{SENDER}-01", "tracestate": "shop=7"}
 TO_FILES = '[target.erp]\nfile = "out"\n[route.orders]\nfrom = { memory = "in" }\nto = ["erp"]\n'

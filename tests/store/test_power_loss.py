@@ -19,6 +19,8 @@ from support.faulty_bus import OUT, drained, make, post, running
 from esb.clock import SystemClock
 from esb.store import DATABASE_NAME, open_store
 
+pytestmark = pytest.mark.slow
+
 ORDERS = """
 [route.orders]
 from = { http = "POST /orders" }

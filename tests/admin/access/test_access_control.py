@@ -12,12 +12,15 @@ from pathlib import Path
 from typing import Any
 
 import aiohttp
+import pytest
 from aiohttp import web
 from support.bus_process import ESB, BusProcess
 from support.faulty_bus import ORDERS, OUT, books, make, post, running
 from support.paths import SUPPORT
 from support.ports import free_port
 from support.waiting import until
+
+pytestmark = pytest.mark.slow
 
 PLUGIN = SUPPORT / "faulty_plugin.py"
 SECRET = "5ecret-w0rd-of-the-erp"

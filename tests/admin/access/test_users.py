@@ -27,6 +27,8 @@ from esb.errors import ConfigError
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import open_config_harness, write_config
 
+pytestmark = pytest.mark.slow
+
 CONFIG = """
 esb = 1
 [bus]

@@ -7,6 +7,7 @@ import json
 from pathlib import Path
 from typing import Any
 
+import pytest
 from support.command_bus import CommandBus
 from support.http_peer import answer, peer
 from support.waiting import until
@@ -14,6 +15,8 @@ from support.waiting import until
 from esb.store import open_reader
 from esb.store.operator.alert_incidents import read_incidents
 from esb.store.sqlite.locations import worker_folder
+
+pytestmark = pytest.mark.slow
 
 TABLE = """
 esb = 1

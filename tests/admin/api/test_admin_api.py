@@ -24,6 +24,8 @@ from esb.config.loader import load
 from esb.plugin.registry import load_plugins
 from esb.runtime.bus import Bus, open_bus
 
+pytestmark = pytest.mark.slow
+
 TABLE = """
 esb = 1
 [bus]

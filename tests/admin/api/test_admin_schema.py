@@ -11,9 +11,12 @@ import urllib.request
 from pathlib import Path
 from typing import Any
 
+import pytest
 from support.bus_process import BusProcess
 from support.ports import free_port
 from support.users import USERS, key_of
+
+pytestmark = pytest.mark.slow
 
 TABLE = """
 esb = 1

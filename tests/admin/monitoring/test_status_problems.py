@@ -17,6 +17,8 @@ from esb.cli import esb
 from esb.cli.status_problems import list_problems, needs_attention, next_command
 from esb.testing.harness import open_harness
 
+pytestmark = pytest.mark.slow
+
 CONFIG = """esb = 1
 [defaults]
 owner = "tests@example.org"

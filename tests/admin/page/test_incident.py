@@ -17,7 +17,7 @@ from support.ports import free_port
 from support.users import PASSWORD, SECTIONS
 from support.waiting import until
 
-pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(900), pytest.mark.slow]
 
 CONFIG = """
 esb = 1

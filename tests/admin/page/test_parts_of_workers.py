@@ -9,9 +9,12 @@ from pathlib import Path
 from typing import Any
 
 import aiohttp
+import pytest
 from support.command_bus import CommandBus
 from support.plant import change_file
 from support.waiting import block_until
+
+pytestmark = pytest.mark.slow
 
 TABLE = """
 esb = 1

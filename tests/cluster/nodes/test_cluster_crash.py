@@ -12,6 +12,8 @@ from support.cluster_run import ClusterRun, broker_dies, killing
 from support.servers.rabbit import Rabbit, rabbit
 from support.waiting import until
 
+pytestmark = pytest.mark.slow
+
 SABOTAGE = """
 import sys
 from pathlib import Path

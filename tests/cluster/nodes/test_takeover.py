@@ -23,6 +23,8 @@ from support.waiting import until
 from esb.cluster.rabbitmq.broker import RabbitMQBroker
 from esb.message.message import Delivery
 
+pytestmark = pytest.mark.slow
+
 TABLE = """
 esb = 1
 [bus]

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 from support.command_bus import CommandBus
+
+pytestmark = pytest.mark.slow
 
 TABLE = """
 esb = 1

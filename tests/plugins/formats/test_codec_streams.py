@@ -10,6 +10,8 @@ from typing import Any
 import pytest
 from support.paths import ROOT
 
+pytestmark = pytest.mark.slow
+
 ALLOWED = 60_000
 """Kilobytes more than before the first byte."""
 

@@ -11,6 +11,8 @@ import pytest
 from esb import ConfigError
 from esb.testing.plugin_checks import Finding, check_plugin
 
+pytestmark = pytest.mark.slow
+
 RIGHT = (Path(__file__).parent / "lab_plugin.txt").read_text()
 READ = "answer = await reader.readuntil(END)"
 SEND = "writer.write(body + END)\n"

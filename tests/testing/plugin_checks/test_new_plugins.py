@@ -16,6 +16,8 @@ from support.paths import ROOT
 from esb.cli import esb
 from esb.cli.plugin_templates import PLUGIN_KINDS
 
+pytestmark = pytest.mark.slow
+
 
 def create(folder: Path, kind: str, name: str = "mine") -> Path:
     code, output = run_command("plugin", "new", name, "--kind", kind, "--folder", str(folder))

@@ -13,6 +13,8 @@ from support.dry_runs import run_command
 from esb.plugin.registry import load_plugins
 from esb.testing.plugin_checks import Finding, check_shipped
 
+pytestmark = pytest.mark.slow
+
 SHIPPED = sorted(key for key in load_plugins().components if key[0] != "step")
 TEST = "test_a_shipped_component_keeps_every_rule"
 WITHOUT_PEER = {"memory", "timer", "topic", "any_of"}

@@ -19,6 +19,8 @@ from support.waiting import block_until, until
 
 from esb.expressions.environment import Environment
 
+pytestmark = pytest.mark.slow
+
 ORDERS = [{"no": n, "at": f"2026-05-0{n}T10:00:00Z"} for n in range(1, 7)]
 TABLE = """
 esb = 1
