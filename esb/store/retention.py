@@ -24,6 +24,7 @@ from esb.store.outbox.accounting import (
 )
 from esb.store.outbox.rows import IS_HELD, keyed_rows, unpack_keys
 from esb.store.outbox.transaction import Transaction
+from esb.store.sqlite import cursor_table
 from esb.store.sqlite.bulk_select import select_rows
 
 _ids = msgspec.json.Encoder().encode
@@ -55,8 +56,7 @@ AND {_PRUNABLE}"""
 _SIZES = f"""SELECT m.closed_at, b.size + coalesce((SELECT sum(o.size) FROM delivery d JOIN body o ON o.id = d.body
 WHERE d.message = m.id AND d.body <> m.body), 0) FROM message m JOIN body b ON b.id = m.body
 WHERE m.route = ? AND m.closed_at IS NOT NULL AND m.body IS NOT NULL AND m.{_PRUNABLE} ORDER BY m.closed_at DESC"""
-_SAVE_TIMES = "INSERT OR REPLACE INTO cursor (source, name, value) VALUES ('table', 'retain', ?)"
-_READ_TIMES = "SELECT value FROM cursor WHERE source = 'table' AND name = 'retain'"
+_TIMES = ("table", "retain")
 _OLDEST_WITHOUT_BODY = _OLDEST_WITH_BODY.replace("body IS NOT NULL", "body IS NULL")
 _PARTS_WITH_BODY = """SELECT 1 FROM message WHERE parent = ? AND made = 'part' AND (closed_at IS NULL
 OR body IS NOT NULL)
@@ -272,13 +272,13 @@ def known_routes(db: sqlite3.Connection) -> list[str]:
 
 def read_times(db: sqlite3.Connection) -> dict[str, RetentionTimes]:
     """The retention times of each route, as the last configuration that had the route set them."""
-    found = db.execute(_READ_TIMES).fetchone()
-    return {} if found is None else _decode_times(found[0])
+    found = cursor_table.read(db, *_TIMES)
+    return {} if found is None else _decode_times(found)
 
 
 def save_times(transaction: Transaction, times: Mapping[str, RetentionTimes]) -> None:
     """Saves the retention times for the day on which the configuration has one of these routes no more."""
-    transaction.db.execute(_SAVE_TIMES, (msgspec.json.encode(times),))
+    cursor_table.save(transaction.db, *_TIMES, msgspec.json.encode(times))
 
 
 def body_cutoff(db: sqlite3.Connection, route: str, space: int) -> float | None:

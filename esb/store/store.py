@@ -23,7 +23,7 @@ from esb.store.maintenance import RetentionRule, StoreMaintenance
 from esb.store.operator import dead_letters, retarget
 from esb.store.operator.dead_letters import OperatorAction
 from esb.store.operator.message_queries import Journey, MessageRow
-from esb.store.outbox import aggregates, engine_queries, idempotency, ordering, step_requests
+from esb.store.outbox import aggregates, engine_queries, ordering, step_requests
 from esb.store.outbox.accounting import AccountingCheck, Entry
 from esb.store.outbox.aggregates import AggregationCommit
 from esb.store.outbox.continuation import commit_progress, draft_ahead
@@ -48,6 +48,7 @@ from esb.store.records import (
     StoredPause,
 )
 from esb.store.retention import Pruned
+from esb.store.sqlite import cursor_table
 from esb.store.sqlite.body_files import MAX_INLINE_BYTES, BodyFiles
 from esb.store.sqlite.disk_reserve import DiskReserve
 from esb.store.sqlite.inflight_journal import InflightJournal
@@ -486,11 +487,11 @@ class Store:
 
     async def checkpoint(self, source: str, name: str = "") -> bytes | None:
         """The stored position of a source."""
-        return await self._readers.read(engine_queries.checkpoint, source, name)
+        return await self._readers.read(cursor_table.read, source, name)
 
     async def save_checkpoint(self, source: str, checkpoint: bytes) -> None:
         """Commits the position of a source without a message."""
-        await self.write(lambda transaction: idempotency.save_checkpoint(transaction, source, checkpoint))
+        await self.write(lambda transaction: cursor_table.save(transaction.db, source, "", checkpoint))
 
     # Pauses
 

@@ -17,8 +17,8 @@ from esb.config.model import Config, SourceSpec
 from esb.ingress.source_runner import sources_of
 from esb.redaction import mask
 from esb.store.operator import dead_letters, source_resets
-from esb.store.outbox import engine_queries
 from esb.store.outbox.transaction import Transaction
+from esb.store.sqlite import cursor_table
 from esb.store.sqlite.locations import read_worker_count
 
 
@@ -75,7 +75,7 @@ def _shared_checkpoint(control: ControlBus, source: str) -> bytes | None:
 async def _describe(control: ControlBus, name: str, spec: SourceSpec, reset: bytes | None) -> str:
     assert spec.component.position is not None
     source = f"route.{name}"
-    checkpoint = _shared_checkpoint(control, source) or await control.query(engine_queries.checkpoint, source, "")
+    checkpoint = _shared_checkpoint(control, source) or await control.query(cursor_table.read, source)
     try:
         values = spec.component.position(spec.options, checkpoint, reset)
     except ValueError as error:

@@ -5,21 +5,21 @@ from __future__ import annotations
 import sqlite3
 
 from esb.store.outbox.transaction import Transaction
+from esb.store.sqlite import cursor_table
 
-_SAVE = "INSERT OR REPLACE INTO cursor (source, name, value) VALUES ('group', 'roster', ?)"
+_MEMBERS = ("group", "roster")
 
 
 def save_members(transaction: Transaction, data: bytes) -> None:
     """Saves the record in place of the one before."""
-    transaction.db.execute(_SAVE, (data,))
+    cursor_table.save(transaction.db, *_MEMBERS, data)
 
 
 def delete_members(transaction: Transaction) -> None:
     """Deletes the record: a bus without a group has no members."""
-    transaction.db.execute("DELETE FROM cursor WHERE source = 'group' AND name = 'roster'")
+    cursor_table.delete(transaction.db, *_MEMBERS)
 
 
 def read_members(db: sqlite3.Connection) -> bytes | None:
     """The record; None when there is none."""
-    found = db.execute("SELECT value FROM cursor WHERE source = 'group' AND name = 'roster'").fetchone()
-    return None if found is None else found[0]
+    return cursor_table.read(db, *_MEMBERS)

@@ -6,23 +6,23 @@ import sqlite3
 from collections.abc import Mapping
 
 from esb.store.outbox.transaction import Transaction
+from esb.store.sqlite import cursor_table
 
 _SOURCE = "refused events"
-"""No source has a name with a space."""
 
 
 def save(transaction: Transaction, reasons: Mapping[int, str]) -> None:
     """Records events by their numbers."""
-    rows = [(_SOURCE, str(seq), reason.encode()) for seq, reason in reasons.items()]
-    transaction.db.executemany("INSERT OR REPLACE INTO cursor (source, name, value) VALUES (?, ?, ?)", rows)
+    for seq, reason in reasons.items():
+        cursor_table.save(transaction.db, _SOURCE, str(seq), reason.encode())
 
 
 def remove(transaction: Transaction, seq: int) -> None:
     """Forgets an event that was published after all, or is no longer kept."""
-    transaction.db.execute("DELETE FROM cursor WHERE source = ? AND name = ?", (_SOURCE, str(seq)))
+    cursor_table.delete(transaction.db, _SOURCE, str(seq))
 
 
 def read(db: sqlite3.Connection) -> dict[int, str]:
     """The reasons by the numbers of the events, the oldest first."""
-    rows = db.execute("SELECT name, value FROM cursor WHERE source = ?", (_SOURCE,))
+    rows = cursor_table.read_all(db, _SOURCE).items()
     return dict(sorted((int(seq), reason.decode()) for seq, reason in rows))

@@ -2,28 +2,29 @@
 
 from __future__ import annotations
 
+import json
 import sqlite3
 from collections.abc import Iterable, Mapping
 
 from esb.store.outbox.transaction import Transaction
+from esb.store.sqlite import cursor_table
 
 _SOURCE = "alert incidents"
-"""No source has a space in its name."""
-_SAVE = """INSERT INTO cursor (source, name, value) VALUES (?, ?, ?) ON CONFLICT (source, name) DO UPDATE
-SET value = excluded.value
-WHERE json_extract(CAST(excluded.value AS TEXT), '$.revised') > json_extract(CAST(value AS TEXT), '$.revised')"""
 
 
 def read_incidents(db: sqlite3.Connection) -> list[bytes]:
     """All incidents, open and resolved."""
-    return [value for (value,) in db.execute("SELECT value FROM cursor WHERE source = ?", (_SOURCE,))]
+    return list(cursor_table.read_all(db, _SOURCE).values())
 
 
 def save_incidents(transaction: Transaction, incidents: Mapping[str, bytes]) -> None:
     """Saves incidents by their ids, unless the stored one was revised later."""
-    transaction.db.executemany(_SAVE, [(_SOURCE, name, value) for name, value in incidents.items()])
+    for name, value in incidents.items():
+        stored = cursor_table.read(transaction.db, _SOURCE, name)
+        if stored is None or json.loads(value)["revised"] > json.loads(stored)["revised"]:
+            cursor_table.save(transaction.db, _SOURCE, name, value)
 
 
 def delete_incidents(transaction: Transaction, ids: Iterable[str]) -> None:
     """Deletes these incidents."""
-    transaction.db.executemany("DELETE FROM cursor WHERE source = ? AND name = ?", [(_SOURCE, name) for name in ids])
+    cursor_table.delete(transaction.db, _SOURCE, *ids)

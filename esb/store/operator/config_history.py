@@ -15,6 +15,7 @@ from msgspec import Struct
 from esb.config.model import Config
 from esb.store.operator.dead_letters import OperatorAction, log_action
 from esb.store.outbox.transaction import Transaction
+from esb.store.sqlite import cursor_table
 
 LOOKUP_CHANGE: Final = "lookup"
 """The kind of a change where only rows of a lookup database differ."""
@@ -78,7 +79,7 @@ WHERE a.object LIKE 'plan %' AND a.what != 'approve' AND a.at > ? ORDER BY a.row
 _LAST = """SELECT at, what, object FROM action WHERE object LIKE 'plan %' AND what != 'approve'
 ORDER BY rowid DESC LIMIT 1"""
 _DEFINED = "SELECT hash, kind, body, at FROM definition WHERE hash = ?"
-_SAVE_MOVED_TARGETS = "INSERT OR REPLACE INTO cursor (source, name, value) VALUES ('table', 'moved', ?)"
+_MOVED_TARGETS = ("table", "moved")
 _READ = """SELECT a.at, a.actor, a.what, a.why, d.body FROM action a JOIN definition d ON d.hash = substr(a.object, 6)
 WHERE a.object LIKE 'plan %' AND a.what != 'approve' AND a.at <= ? ORDER BY a.rowid DESC LIMIT ?"""
 
@@ -93,7 +94,7 @@ def save_change(transaction: Transaction, plan: Plan, act: OperatorAction, moved
     """Saves a change to another configuration. `moved` is where deliveries for removed targets go, by all changes so
     far."""
     save_plan(transaction, plan, act)
-    transaction.db.execute(_SAVE_MOVED_TARGETS, (msgspec.msgpack.encode(moved),))
+    cursor_table.save(transaction.db, *_MOVED_TARGETS, msgspec.msgpack.encode(moved))
 
 
 def read_signers(db: sqlite3.Connection, before: str, after: str) -> dict[str, set[str]]:
@@ -170,8 +171,8 @@ def import_changes(transaction: Transaction, found: ChangeRecords) -> None:
 
 def read_moved_targets(db: sqlite3.Connection) -> Mapping[str, str]:
     """Where deliveries for removed targets go."""
-    found = db.execute("SELECT value FROM cursor WHERE source = 'table' AND name = 'moved'").fetchone()
-    return {} if found is None else msgspec.msgpack.decode(found[0], type=dict[str, str])
+    found = cursor_table.read(db, *_MOVED_TARGETS)
+    return {} if found is None else msgspec.msgpack.decode(found, type=dict[str, str])
 
 
 def find_applied(db: sqlite3.Connection, plan: str) -> str | None:

@@ -14,6 +14,7 @@ from msgspec import Struct
 
 from esb.store.outbox.transaction import Transaction
 from esb.store.retention import count_used_bytes
+from esb.store.sqlite import cursor_table
 
 DAY_S: Final = 86400.0
 HISTORY_S: Final = 7 * DAY_S
@@ -23,8 +24,7 @@ MIN_HISTORY_S: Final = 3 * 3600.0
 MAX_FORECAST_DAYS: Final = 3650.0
 """A slower trend counts as none."""
 
-_SAVE = "INSERT OR REPLACE INTO cursor (source, name, value) VALUES ('table', 'disk', ?)"
-_READ = "SELECT value FROM cursor WHERE source = 'table' AND name = 'disk'"
+_SAMPLES = ("table", "disk")
 
 
 class DiskSample(Struct, frozen=True, array_like=True):
@@ -65,8 +65,8 @@ def forecast(samples: Sequence[DiskSample]) -> DiskForecast:
 def read_samples(db: sqlite3.Connection, folder: Path, now: float) -> list[DiskSample]:
     """The history and a sample of the present. Samples from a disk of another size are left out: it was enlarged, or
     the store was moved."""
-    disk, row = shutil.disk_usage(folder), db.execute(_READ).fetchone()
-    saved = [] if row is None else msgspec.msgpack.decode(row[0], type=list[DiskSample])
+    disk, row = shutil.disk_usage(folder), cursor_table.read(db, *_SAMPLES)
+    saved = [] if row is None else msgspec.msgpack.decode(row, type=list[DiskSample])
     history = [
         item for item in saved if now - HISTORY_S <= item.at < now and abs(item.total - disk.total) <= disk.total / 20
     ]
@@ -80,4 +80,4 @@ def read_forecast(db: sqlite3.Connection, folder: Path, now: float) -> DiskForec
 
 def save_samples(transaction: Transaction, samples: Sequence[DiskSample]) -> None:
     """Replaces the history."""
-    transaction.db.execute(_SAVE, (msgspec.msgpack.encode(samples),))
+    cursor_table.save(transaction.db, *_SAMPLES, msgspec.msgpack.encode(samples))

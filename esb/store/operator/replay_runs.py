@@ -18,6 +18,7 @@ from esb.store.operator.dead_letters import OperatorAction, log_action, release_
 from esb.store.operator.message_queries import find_delivery
 from esb.store.operator.replay import Output, resend_outputs
 from esb.store.outbox.transaction import Transaction
+from esb.store.sqlite import cursor_table
 
 Phase = Literal["running", "failed", "slow", "halted", "interrupted", "stopped", "done"]
 """failed: an item failed again. slow: outcomes did not come in time. halted: a target is paused, or the configuration
@@ -27,7 +28,7 @@ stores the first one counts."""
 MAX_RECORDS: Final = 100
 """Replays that a store remembers."""
 
-_SAVE = "INSERT OR REPLACE INTO cursor (source, name, value) VALUES ('replays', ?, ?)"
+_OWNER = "replays"
 _STATE = """SELECT d.state, EXISTS (SELECT 1 FROM delivery r WHERE r.message = d.message AND r.target = d.target
 AND r.nr = d.nr AND r.round > d.round) FROM delivery d WHERE d.id = ?"""
 
@@ -76,13 +77,13 @@ _decode = msgspec.msgpack.Decoder(ReplayRun).decode
 
 def read_run(db: sqlite3.Connection, name: str) -> ReplayRun | None:
     """One replay; None when this store has no part in it."""
-    found = db.execute("SELECT value FROM cursor WHERE source = 'replays' AND name = ?", (name,)).fetchone()
-    return None if found is None else _decode(found[0])
+    found = cursor_table.read(db, _OWNER, name)
+    return None if found is None else _decode(found)
 
 
 def read_runs(db: sqlite3.Connection) -> list[ReplayRun]:
     """All replays, the newest first."""
-    runs = [_decode(value) for (value,) in db.execute("SELECT value FROM cursor WHERE source = 'replays'")]
+    runs = map(_decode, cursor_table.read_all(db, _OWNER).values())
     return sorted(runs, key=lambda run: -run.started)
 
 
@@ -92,7 +93,7 @@ def begin_run(transaction: Transaction, run: ReplayRun) -> bool:
         return False
     for old in read_runs(transaction.db)[MAX_RECORDS - 1 :]:
         if old.phase != "running" or old.bus_started != run.bus_started:
-            transaction.db.execute("DELETE FROM cursor WHERE source = 'replays' AND name = ?", (old.name,))
+            cursor_table.delete(transaction.db, _OWNER, old.name)
     _save(transaction, run)
     why = f"{run.selected} {run.kind} at {run.rate}: {run.action.why}"
     log_action(transaction, replace(run.action, what="start replay", why=why), f"replay {run.name}")
@@ -157,4 +158,4 @@ def stop_run(transaction: Transaction, name: str, act: OperatorAction) -> bool:
 
 
 def _save(transaction: Transaction, run: ReplayRun) -> None:
-    transaction.db.execute(_SAVE, (run.name, msgspec.msgpack.encode(replace(run, last=transaction.now))))
+    cursor_table.save(transaction.db, _OWNER, run.name, msgspec.msgpack.encode(replace(run, last=transaction.now)))

@@ -5,17 +5,15 @@ from __future__ import annotations
 
 import sqlite3
 
-from esb.store.outbox.engine_queries import checkpoint
 from esb.store.outbox.transaction import Transaction
+from esb.store.sqlite import cursor_table
 
 
 def save_reset(transaction: Transaction, source: str, reset: bytes) -> None:
     """Saves a reset in the place of an earlier one."""
-    transaction.db.execute(
-        "INSERT OR REPLACE INTO cursor (source, name, value) VALUES (?, 'reset', ?)", (source, reset)
-    )
+    cursor_table.save(transaction.db, source, "reset", reset)
 
 
 def read_reset(db: sqlite3.Connection, source: str) -> bytes | None:
     """The latest reset, also if the source has applied it."""
-    return checkpoint(db, source, "reset")
+    return cursor_table.read(db, source, "reset")

@@ -216,12 +216,6 @@ def definition(db: sqlite3.Connection, name: str) -> bytes | None:
     return None if found is None else bytes(found[0])
 
 
-def checkpoint(db: sqlite3.Connection, source: str, name: str) -> bytes | None:
-    """The stored position of a source."""
-    found = db.execute("SELECT value FROM cursor WHERE source = ? AND name = ?", (source, name)).fetchone()
-    return None if found is None or found[0] is None else bytes(found[0])
-
-
 def pauses(db: sqlite3.Connection) -> list[StoredPause]:
     """The pauses that are in force, with their reasons."""
     return [StoredPause(*row) for row in db.execute("SELECT scope, name, reason, until, by FROM pause ORDER BY 1, 2")]

@@ -11,6 +11,7 @@ from esb.message.ids import derived_uid
 from esb.store.outbox.rows import HELD_STATES, Draft, fingerprint
 from esb.store.outbox.transaction import Transaction
 from esb.store.records import Acceptance, MessageState, Stored
+from esb.store.sqlite import cursor_table
 from esb.store.sqlite.bulk_insert import MAX_STATEMENT_ROWS, BulkInsert, padded_values, values_clause
 
 SOURCE_ID_SCOPE = "claim"
@@ -36,8 +37,6 @@ _END_OF_KEYS = f"{_END_STATES} ledger.message = m.uid AND {IS_KEY} AND ledger.st
 _END_OF_SOURCE_IDS = f"{_END_STATES} message_row = m.id"
 _REPLY = f"""UPDATE ledger SET answer_body = :value
 WHERE (message = :key AND {IS_KEY}) OR message_row = (SELECT id FROM message WHERE uid = :key)"""
-_CURSOR = """INSERT INTO cursor (source, name, value) VALUES (?, '', ?)
-ON CONFLICT (source, name) DO UPDATE SET value = excluded.value"""
 
 ScopedKey = tuple[str, str]
 KeyRow = tuple[str, str, bytes, str, int | None, float]
@@ -118,12 +117,8 @@ def save_checkpoints(transaction: Transaction, drafts: Sequence[Draft]) -> None:
     for item in drafts:
         acceptance = item.acceptance
         if acceptance is not None and acceptance.checkpoint is not None and isinstance(item.outcome, Stored):
-            save_checkpoint(transaction, *acceptance.checkpoint)
-
-
-def save_checkpoint(transaction: Transaction, source: str, checkpoint: bytes) -> None:
-    """Saves the position of one source."""
-    transaction.db.execute(_CURSOR, (source, checkpoint))
+            source, position = acceptance.checkpoint
+            cursor_table.save(transaction.db, source, "", position)
 
 
 def _find_first(

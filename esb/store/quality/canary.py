@@ -11,6 +11,7 @@ from msgspec import Struct
 
 from esb.config.policies.canary_limits import DeliveryCounts
 from esb.store.outbox.transaction import Transaction
+from esb.store.sqlite import cursor_table
 
 MAX_MESSAGES: Final = 10_000
 """The newest messages that are counted for a judgement."""
@@ -22,7 +23,7 @@ FROM message m WHERE m.id > max(?, (SELECT coalesce(max(id), 0) FROM message) - 
 AND m.route IN (SELECT value FROM json_each(?)) GROUP BY m.table_hash"""
 _SENT = """SELECT m.route, d.target, count(DISTINCT m.id) FROM message m JOIN delivery d ON d.message = m.id
 WHERE m.id > ? AND m.table_hash = ? GROUP BY m.route, d.target ORDER BY m.route, d.target"""
-_KEEP = "INSERT OR REPLACE INTO cursor (source, name, value) VALUES ('table', 'trial', ?)"
+_TRIAL = ("table", "trial")
 
 
 class TargetMessages(Struct, frozen=True):
@@ -35,18 +36,17 @@ class TargetMessages(Struct, frozen=True):
 
 def save_trial(transaction: Transaction, data: bytes) -> None:
     """Saves the state of the trial, in place of the one before."""
-    transaction.db.execute(_KEEP, (data,))
+    cursor_table.save(transaction.db, *_TRIAL, data)
 
 
 def delete_trial(transaction: Transaction) -> None:
     """Deletes the state: no trial goes on at the next start."""
-    transaction.db.execute("DELETE FROM cursor WHERE source = 'table' AND name = 'trial'")
+    cursor_table.delete(transaction.db, *_TRIAL)
 
 
 def read_trial(db: sqlite3.Connection) -> bytes | None:
     """The state of the last trial; None where there is none."""
-    found = db.execute("SELECT value FROM cursor WHERE source = 'table' AND name = 'trial'").fetchone()
-    return None if found is None else found[0]
+    return cursor_table.read(db, *_TRIAL)
 
 
 def last_row(db: sqlite3.Connection) -> int:

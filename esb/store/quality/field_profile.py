@@ -15,6 +15,7 @@ import msgspec
 from msgspec import Struct
 
 from esb.store.outbox.transaction import Transaction
+from esb.store.sqlite import cursor_table
 
 LEARNING_MESSAGES: Final = 200
 """Messages after which a baseline is complete, and anything else is new."""
@@ -33,9 +34,6 @@ VOLUME_FACTOR: Final = 5
 """An hour with this many times more, or fewer, messages is reported."""
 
 _SOURCE: Final = "drift."
-_BASELINES = "SELECT source, value FROM cursor WHERE source >= 'drift.' AND source < 'drift/'"
-_KEEP = """INSERT INTO cursor (source, name, value) VALUES (?, '', ?)
-ON CONFLICT (source, name) DO UPDATE SET value = excluded.value"""
 _VOLUME = """SELECT hour, n FROM account WHERE book = 'messages' AND name = ? AND entry = 'accepted' AND hour >= ?
 AND hour < ?"""
 
@@ -165,12 +163,13 @@ _decode = msgspec.msgpack.Decoder(Baseline).decode
 
 def read_baselines(db: sqlite3.Connection) -> dict[str, Baseline]:
     """The baseline of each route."""
-    return {source.removeprefix(_SOURCE): _decode(value) for source, value in db.execute(_BASELINES)}
+    rows = cursor_table.read_unnamed(db, _SOURCE).items()
+    return {source.removeprefix(_SOURCE): _decode(value) for source, value in rows}
 
 
 def read_news(db: sqlite3.Connection) -> dict[str, dict[str, float]]:
     """What is new, for each route that has anything. Baselines without that field are not decoded."""
-    rows = db.execute(f"{_BASELINES} AND instr(value, CAST('news' AS BLOB))")
+    rows = cursor_table.read_unnamed(db, _SOURCE, containing=b"news").items()
     return {source.removeprefix(_SOURCE): news for source, value in rows if (news := _decode(value).news)}
 
 
@@ -188,7 +187,7 @@ def save_baselines(
         for text in previous_news.get(route, ()):
             if route in now and text not in now[route].news:
                 baseline.news.pop(text, None)
-        transaction.db.execute(_KEEP, (_SOURCE + route, msgspec.msgpack.encode(baseline)))
+        cursor_table.save(transaction.db, _SOURCE + route, "", msgspec.msgpack.encode(baseline))
 
 
 def accept_news(transaction: Transaction, route: str) -> int:

@@ -26,7 +26,8 @@ RECOVERY_TIMEOUT_S = 5.0
 async def run_in_thread(connection: aiosqlite.Connection, call: Callable[..., T], *arguments: Any) -> T:
     """Runs a plain function on the raw connection, in its thread: one thread switch, not one for each statement.
 
-    Waits for the end of the function also when the caller is cancelled, so that nothing is left half done.
+    Waits for the end of the function also when the caller is cancelled, so that nothing is left half done. aiosqlite
+    has no public way to run a function, so pyproject.toml bounds its version.
     """
     execute: Callable[..., Awaitable[Any]] = connection._execute
     try:
@@ -35,7 +36,7 @@ async def run_in_thread(connection: aiosqlite.Connection, call: Callable[..., T]
         while True:
             with suppress(asyncio.CancelledError):
                 with suppress(ValueError):  # the connection is being closed, which waits for the function
-                    await execute(int)  # the thread works in order
+                    await execute(int)  # A no-op behind the call: when it returns, the call has ended.
                 break
         raise
     return made
