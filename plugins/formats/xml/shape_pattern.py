@@ -6,11 +6,11 @@ Structs, which msgspec turns into dicts. So hardly any Python code runs for a si
 
 from __future__ import annotations
 
+import itertools
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from functools import cached_property, lru_cache, partial
-from itertools import islice
 from operator import itemgetter
 from typing import Any, Final
 
@@ -48,13 +48,14 @@ class _Step(msgspec.Struct, frozen=True):
 
 class ShapePattern:
     """Reads the documents with one root. `size` is the length of its expressions, a measure of the time to compile.
-    Raises TooVaried when they would be too long."""
+    `uses` numbers the documents that it has read. Raises TooVaried when the expressions would be too long."""
 
     def __init__(self, name: str, shape: Shape, spelling: Spelling, node: PathNode | None) -> None:
         single = frozenset(key for key, count in Counter([name, *shape.all_keys()]).items() if count == 1)
         self._name = name
         self._root = _Run(name, shape, spelling, node, single)
         self.size = self._root.size
+        self.uses = itertools.count(1)
         if self.size > _MAX_SIZE:
             raise TooVaried
 
@@ -132,7 +133,7 @@ class _Run:
         if not self._is_countable or not any(texts):
             return map(self.entry, texts)
         values = iter(self.values("".join(filter(None, texts))))
-        runs = [[*islice(values, text.count(self._start))] if text else None for text in texts]
+        runs = [[*itertools.islice(values, text.count(self._start))] if text else None for text in texts]
         return runs if self._is_array else [run[0] if run and len(run) == 1 else run for run in runs]
 
     def _group(self, *, is_text: bool = False) -> int:

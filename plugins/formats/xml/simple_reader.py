@@ -5,22 +5,29 @@ children, and namespaces only on its root. Everything else, and everything that 
 and `reader`: they give the same tree, or name the fault.
 
 The reader learns the shapes of the documents that it reads tag by tag. A document of a known shape is read by its
-`ShapePattern`, which is several times faster again.
+`ShapePattern`, which is several times faster again. So earlier traffic decides which code reads a document, and samples
+of a pattern's trees are compared with those of `parser` and `reader`.
 """
 
 from __future__ import annotations
 
+import logging
 import re
 from collections.abc import Iterator, Mapping
 from functools import lru_cache
 from typing import Any, Final
 
+import msgspec
 from esb_plugins.formats.xml.parser import WHITESPACE, Parser, parser_options
 from esb_plugins.formats.xml.path_types import PathNode
-from esb_plugins.formats.xml.reader import TEXT_KEY, add_value
+from esb_plugins.formats.xml.reader import TEXT_KEY, Reader, add_value
 from esb_plugins.formats.xml.shape_pattern import OtherShape, ShapePattern, Spelling, without_entities
 from esb_plugins.formats.xml.shapes import Shape, TooVaried
 from lxml import etree
+
+from esb import DecodeError
+
+log = logging.getLogger("esb.xml")
 
 _NAME: Final = r"[A-Za-z_][\w.-]{0,200}"
 _VALUE: Final = r"""(?:"[^"&\t\n]{0,500}"|'[^'&\t\n]{0,500}')"""
@@ -46,6 +53,10 @@ LEARNING_CHARS: Final = 20_000
 _MAX_PAUSE: Final = 500
 """Characters that are read tag by tag for each one that was learned or compiled. The pause begins short, and doubles up
 to this number: learning then takes a small share of the time."""
+CHECKED_FIRST: Final = 20
+"""Number of documents after each learning that lxml reads too."""
+CHECK_EVERY: Final = 1000
+"""After them, lxml reads one of this many documents of a pattern."""
 
 Tag = tuple[str, str, Mapping[str, str]]
 """A start tag: its name, its end tag without "<" ("" for `<a/>`), and its attributes by their keys."""
@@ -60,6 +71,7 @@ class SimpleReader:
 
     def __init__(self, parser: Parser, path_tree: PathNode | None, depth: int, max_attributes: int) -> None:
         self._parser = parser
+        self._reader = Reader(path_tree=path_tree, depth=depth, max_attributes=max_attributes)
         self._expects_utf8 = parser.encoding in (None, "utf-8")
         self._declared = {} if path_tree is None else path_tree.children
         self._depth = depth
@@ -67,12 +79,13 @@ class SimpleReader:
         self._tags: dict[str, Tag] = {}
         self._shapes: dict[str, tuple[Shape, Spelling]] = {}
         self.patterns: dict[str, ShapePattern] = {}
+        self._switched_off: set[str] = set()
         self._chars_to_learning = LEARNING_CHARS
         self._pause = 4
 
     def document(self, body: bytes) -> dict[str, Any]:
         """The tree of a document. Raises NotSimple, or the parser's DecodeError for an encoding or a DOCTYPE."""
-        prolog = _PROLOG.match(body)
+        original, prolog = body, _PROLOG.match(body)
         if prolog is None or prolog["other"] or not self._expects_utf8:
             body = self._parser.checked_utf8(body)
             if (prolog := _PROLOG.match(body)) is None:
@@ -80,18 +93,42 @@ class SimpleReader:
         text = _simple_text(body[prolog.end() :])
         if "xmlns" in text[: text.find(">")]:
             text = self._without_namespaces(text)
-        if pattern := self.patterns.get(prolog["root"].decode()):
+        root = prolog["root"].decode()
+        if pattern := self.patterns.get(root):
             try:
-                return pattern.document(text)
+                tree = pattern.document(text)
             except OtherShape:
                 pass
-        if "xmlns" in text:
+            else:
+                use = next(pattern.uses)
+                return tree if use > CHECKED_FIRST and use % CHECK_EVERY else self._checked(root, tree, original)
+        if "xmlns" in text or root in self._switched_off:
             raise NotSimple
         tree = self._read(iter([*text.split("<")[1:], _END]), has_entities="&" in text)
         self._chars_to_learning -= len(text)
         if self._chars_to_learning < 0:
             self.learn(tree, text)
         return tree
+
+    def _checked(self, root: str, tree: dict[str, Any], body: bytes) -> dict[str, Any]:
+        """The tree that lxml reads, or its DecodeError. Switches the root's pattern off when that gave another tree."""
+        try:
+            expected = self._reader.document(self._parser.parse(body))
+        except DecodeError:
+            self._switch_off(root, len(body))
+            raise
+        if msgspec.json.encode(tree) != msgspec.json.encode(expected):  # == would ignore the order of keys
+            self._switch_off(root, len(body))
+        return expected
+
+    def _switch_off(self, root: str, size: int) -> None:
+        self._switched_off.add(root)
+        self.patterns.pop(root, None)
+        log.error(
+            "a learned XML shape has read a document of %d bytes differently from lxml, and is switched off. "
+            "lxml now reads all documents with that root; earlier ones may have been misread. This is a fault of esb",
+            size,
+        )
 
     def learn(self, tree: dict[str, Any], text: str) -> None:
         """Extends the pattern of a root by a document that this reader has read."""
@@ -190,7 +227,8 @@ def _simple_text(body: bytes) -> str:
         text = text.replace("\r\n", "\n").replace("\r", "\n")
     if "\ufffe" in text or "\uffff" in text:
         raise NotSimple
-    if ("]" in text and "]]>" in text) or ("&" in text and _OTHER_ENTITY.search(text)):  # one letter is found sooner
+    # The one-character test is a cheap filter for the slower search.
+    if ("]" in text and "]]>" in text) or ("&" in text and _OTHER_ENTITY.search(text)):
         raise NotSimple
     return text.rstrip(WHITESPACE)
 

@@ -11,7 +11,7 @@ from esb_plugins.formats.xml.parser import Parser
 from esb_plugins.formats.xml.path_types import build_path_tree
 from esb_plugins.formats.xml.reader import Reader
 from esb_plugins.formats.xml.shape_pattern import OtherShape
-from esb_plugins.formats.xml.simple_reader import LEARNING_CHARS, NotSimple, SimpleReader
+from esb_plugins.formats.xml.simple_reader import CHECK_EVERY, CHECKED_FIRST, LEARNING_CHARS, NotSimple, SimpleReader
 from support.open_codecs import xml_codec
 
 from esb import DecodeError
@@ -129,7 +129,10 @@ def test_no_changed_document_is_read_differently_or_passes_although_it_is_broken
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_a_learned_pattern_gives_the_tree_of_the_parser_and_passes_no_broken_document(seed: int) -> None:
+def test_a_learned_pattern_gives_the_tree_of_the_parser_and_passes_no_broken_document(
+    seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(SimpleReader, "_checked", lambda self, root, tree, body: tree)  # it would hide a difference
     dice, taken = random.Random(seed), 0
     for _ in range(15):
         model, spelling = random_model(dice), (dice.choice(["", "\n  "]), dice.choice("\"'"))
@@ -185,3 +188,61 @@ def test_the_trees_of_two_documents_share_nothing() -> None:
     first = [codec.decode(body).tree for _ in range(1000)][-1]
     first["a"]["b"]["@k"] = first["a"]["c"]["@k"] = "changed"
     assert codec.decode(body).tree == {"a": {"b": {"@k": "v"}, "c": {"@k": "v", "d": ""}}}
+
+
+def with_wrong_shape(monkeypatch: pytest.MonkeyPatch, wrong_from: int, tree: Any) -> tuple[SimpleReader, list[str]]:
+    """A reader whose pattern for `a` gives `tree` from its use of that number on, and the texts that it has read."""
+    reader, texts = simple_reader(), []
+    for text in (order(3), "<z>1</z>"):
+        reader.learn(reader.document(text.encode()), text)
+    right = reader.patterns["a"].document
+    monkeypatch.setattr(
+        reader.patterns["a"],
+        "document",
+        lambda text: texts.append(text) or (tree if len(texts) >= wrong_from else right(text)),
+    )
+    return reader, texts
+
+
+@pytest.mark.parametrize("wrong_from", [1, CHECKED_FIRST, CHECK_EVERY, 2 * CHECK_EVERY])
+def test_a_wrong_shape_is_switched_off_and_logged_and_its_document_gets_the_tree_of_the_parser(
+    wrong_from: int, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    reader, texts = with_wrong_shape(monkeypatch, wrong_from, {"a": "wrong"})
+    body = order(1).replace("N &amp; M", "Meier").encode()
+    _, whole = outcomes(body)
+    assert {json.dumps(reader.document(body)) for _ in range(wrong_from)} == {whole}
+    for _ in range(LEARNING_CHARS // len(body) + 1):
+        assert outcomes(body, short=reader) == (None, whole)
+    assert (len(texts), list(reader.patterns)) == (wrong_from, ["z"])
+    (record,) = caplog.records
+    assert record.levelname == "ERROR" and "switched off" in record.getMessage()
+    assert "Meier" not in caplog.text and "wrong" not in record.getMessage()
+
+
+def test_a_shape_that_changes_the_order_of_keys_is_wrong(monkeypatch: pytest.MonkeyPatch) -> None:
+    reader, _ = with_wrong_shape(monkeypatch, 1, {"a": {"d": "2", "c": "1"}})
+    assert list(reader.document(b"<a><c>1</c><d>2</d></a>")["a"]) == ["c", "d"]
+
+
+def test_a_shape_that_passes_a_broken_document_is_switched_off_and_the_document_refused(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    reader, _ = with_wrong_shape(monkeypatch, 1, {"a": ""})
+    with pytest.raises(DecodeError):
+        reader.document(b"<a><Meier></a>")
+    assert "a" not in reader.patterns
+    assert "switched off" in caplog.text and "Meier" not in caplog.text
+
+
+def test_the_parser_reads_the_first_documents_after_each_learning_and_then_one_in_a_thousand(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    reader, parsed, parse = simple_reader(), [], Parser.parse
+    monkeypatch.setattr(Parser, "parse", lambda self, body: parsed.append(body) or parse(self, body))
+    for text in (order(1), order(1, "<note/>")):
+        reader.learn(reader.document(text.encode()), text)
+        parsed.clear()
+        for _ in range(3000):
+            reader.document(text.encode())
+        assert len(parsed) == CHECKED_FIRST + 3
