@@ -24,13 +24,14 @@ class Joined(NamedTuple):
 
 
 class BodyJoiner(Protocol):
-    """One value of `as`. Raises Rejected when the bodies cannot be joined; smaller batches of them may work."""
+    """Joins bodies in the format that `as` names. Raises Rejected when the bodies cannot be joined; smaller batches of
+    them may work."""
 
     async def join(self, name: str, deliveries: Sequence[Delivery], bodies: Sequence[bytes], /) -> Joined: ...
 
 
 def batch_id(deliveries: Sequence[str], target: str) -> str:
-    """The same deliveries in the same order have the same id."""
+    """The id of a batch. The same deliveries in the same order give the same id."""
     return f"{sha256(chr(10).join(deliveries).encode()).hexdigest()[:32]}.{target}"
 
 

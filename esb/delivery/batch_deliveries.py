@@ -38,7 +38,7 @@ class BatchResults:
         self._read = read
 
     def of(self, batch: Batch, receipt: Receipt | None) -> Sequence[Result]:
-        """The result of each delivery. Its receipt holds nothing that the target said of others."""
+        """The result of each delivery. A receipt has no part of the response that concerns other deliveries."""
         note = f"{len(batch.rows)} in batch {batch.id}" + ("" if receipt is None else f": {receipt.note[:200]}")
         accepted = Receipt(note=note)
         if self._each is None:
@@ -115,7 +115,7 @@ class BatchDeliveries:
         return Batch(batch_id([row.id for row in rows], self._target), rows)
 
     def close(self) -> None:
-        """Sends what has been collected, and waits for no more."""
+        """Stops waiting for more deliveries; the collected ones are sent."""
         self._closing = True
         self.queue.arrival().set()
 
@@ -161,8 +161,8 @@ class BatchDeliveries:
         )  # fmt: skip
 
         def on_recorded(done: asyncio.Future[None]) -> None:
-            """The deliveries are due again only now, so that each finds its half. If the halves could not be recorded,
-            the batch is sent and halved again."""
+            """Requeues the deliveries after their halves are recorded, so that each is sent with its half. If the
+            halves could not be recorded, the batch is sent and halved again."""
             if not done.cancelled() and done.exception() is not None:
                 log.warning("target %s: the halves of a batch were not recorded: %s", self._target, done.exception())
             for row in batch.rows:
@@ -178,7 +178,7 @@ class BatchDeliveries:
         )
 
     def _requeue_halves(self, halves: Sequence[Batch]) -> None:
-        """The deliveries stay in the frame that brought them. If the frame comes again, the same halves result."""
+        """Requeues the halves in memory only. If the broker redelivers their frame, the same halves result."""
         for half in reversed(halves):
             for row in reversed(half.rows):
                 row.batch = half.id

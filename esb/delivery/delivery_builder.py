@@ -33,7 +33,7 @@ def compile_templates(
 
 class DeliveryBuilder:
     """Builds the deliveries of one target. `programs` are the templates in its options. The main option is the
-    address of each attempt, unless the adapter tells another."""
+    address of each attempt, unless the adapter reports another."""
 
     def __init__(
         self, spec: TargetSpec, programs: Mapping[str, tuple[TemplateProgram, str | None]], store: Store

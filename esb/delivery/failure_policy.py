@@ -1,4 +1,4 @@
-"""What follows from a failed attempt: another try, a dead letter, a parked delivery or a paused target."""
+"""Decides the consequence of a failed attempt: another try, a dead letter, a parked delivery or a paused target."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ class LaneSettings(Struct):
     """The configuration of one lane. A reload that leaves the lane running replaces `spec` and `policy`.
 
     `route_policies` are the retry policies of routes that have their own. `expiry_suspended` is true while a jump of
-    the clock waits for an operator: nobody knows how old a delivery is, so none expires.
+    the clock waits for an operator: the age of a delivery is unknown, so none expires.
     """
 
     spec: TargetSpec
@@ -31,7 +31,7 @@ class LaneSettings(Struct):
 
 
 class FailurePolicy(Protocol):
-    """Decides what follows from a failure."""
+    """Decides the consequence of a failure."""
 
     def parks_unknown(self, row: StoredDelivery, /) -> bool:
         """Whether an operator decides when it is not known whether the target has the delivery."""
@@ -43,21 +43,21 @@ class FailurePolicy(Protocol):
         """How many deliveries the lane begins at once when begins are recorded for other nodes, 0 when they are not."""
 
     def age(self, since: float, now: float, /) -> float:
-        """The seconds since then that count towards the age of a delivery: those in which its target was not paused."""
+        """The age of a delivery in seconds, without the time in which its target was paused."""
 
     def decide(
         self, row: StoredDelivery, failure: Failure, history: History, now: float, /, *, counts: bool = True
     ) -> Disposition:
-        """What follows. The failure is held against the target unless `counts` is false."""
+        """Decides the consequence of a failure. The failure counts against the target unless `counts` is false."""
 
     def complete(self, row: StoredDelivery, attempt: AttemptRecord, /) -> AttemptRecord:
         """The record of an attempt, with where it was made."""
 
     def interrupted(self, row: StoredDelivery, now: float, /) -> AttemptRecord | None:
-        """The record of an attempt that was cut off. None where it is clear who was tried."""
+        """The record of an attempt that was cut off. None when only one target can have been tried."""
 
     def on_committed(self, row: StoredDelivery, /) -> None:
-        """The outcome of the delivery is on disk."""
+        """Called when the outcome of the delivery is on disk."""
 
 
 class TargetFailurePolicy:
@@ -110,4 +110,4 @@ class TargetFailurePolicy:
         return None
 
     def on_committed(self, row: StoredDelivery) -> None:
-        """Nothing to release."""
+        """Does nothing: this policy keeps no state for a delivery."""

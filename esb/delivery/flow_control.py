@@ -138,7 +138,7 @@ class FlowControl:
         return ready
 
     def admit_for_group(self) -> bool:
-        """The same for a delivery of a group of targets. It also starts the time until the next probe, because no
+        """Like `admit`, for a delivery of a group of targets. It also starts the time until the next probe, because no
         worker waits here for it."""
         self._end_expired_pause()
         pause, now = self.pause, self._clock.now()
@@ -214,7 +214,7 @@ class FlowControl:
         self._owes_recovery_line = before._owes_recovery_line
         pause = before.pause
         if pause is not None and pause.by == BY_OPENING_HOURS:
-            self._pauses[-1] = (self._pauses[-1][0], self._clock.now())  # its own window may be another
+            self._pauses[-1] = (self._pauses[-1][0], self._clock.now())  # the new lane may have other opening hours
         elif pause is not None:
             until = pause.until if pause.probe is None else self._clock.now()
             self.pause = Pause(pause.reason, until, pause.probe, pause.by)
@@ -274,14 +274,14 @@ class FlowControl:
         circuit breaker (`open_after`) pauses it with probes."""
         if failure.kind == "permanent":
             if self.pause is not None and self.pause.probe is not None:
-                self.record_success()  # it answers again: what it refuses is the message
+                self.record_success()  # a rejection shows that the target works again
             self._failed_in_a_row = 0
             self._circuit.record_success()  # a rejection ends a row of failures too
             self._rejected_in_a_row += 1
             limit = policy.permanent.in_a_row
             if limit is not None and self._rejected_in_a_row >= limit:
-                said = f"{limit} {_REJECTED_REASON}"
-                self._pause_and_store(f"{said}: {failure.text[:200]}", said, None)
+                reason = f"{limit} {_REJECTED_REASON}"
+                self._pause_and_store(f"{reason}: {failure.text[:200]}", reason, None)
         elif failure.kind in ("transient", "unknown"):
             self._failed_in_a_row += 1
             self._last_failure = f"{failure.code} {failure.text[:200]}"
@@ -314,7 +314,7 @@ def is_rejection_pause(reason: str) -> bool:
 
 
 def intersection(some: Spans, others: Spans) -> Spans:
-    """The periods that are in both."""
+    """The intersection of two lists of periods."""
     both = [(max(begin, start), min(end, stop)) for begin, end in some for start, stop in others]
     return [(begin, end) for begin, end in both if begin < end]
 

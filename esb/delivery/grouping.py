@@ -1,4 +1,4 @@
-"""Which deliveries of a target are tried together: one at a time here, several in `batch_deliveries` and in
+"""Groups the deliveries of a target for an attempt: one at a time here, several in `batch_deliveries` and in
 `pipelining`."""
 
 from __future__ import annotations
@@ -41,13 +41,13 @@ class Grouping(Protocol):
         """Deliveries in memory that wait for others to fill their batch."""
 
     def open(self) -> int:
-        """The target has been opened. Returns the number of workers for it."""
+        """Called when the target was opened. Returns the number of workers."""
 
     async def next(self) -> Batch:
         """The next batch. Waits until there is one."""
 
     def regroup(self, rows: Sequence[StoredDelivery], /) -> Batch:
-        """What is left of a batch that has not gone out yet."""
+        """A batch of the remaining rows of a batch that was not sent yet."""
 
     async def send(self, batch: Batch, task: asyncio.Task[Any], /) -> Sequence[Result]:
         """The result of each delivery. Raises the error that all have in common."""
@@ -86,4 +86,4 @@ class SingleDeliveries:
             outcomes.failed(row, error, started)
 
     def close(self) -> None:
-        """Nothing waits here."""
+        """Does nothing: no delivery waits for a batch."""

@@ -1,7 +1,7 @@
 """The workers of one target. Each takes a delivery from the queue, sends it and records the outcome.
 
 A lane is put together from parts that do one thing each: `grouping` (which deliveries go out together), `sender` (where
-they go), `failure_policy` (what follows from a failure), `outcomes` (what is written to the store), `flow_control`
+they go), `failure_policy` (the consequence of a failure), `outcomes` (the writes to the store), `flow_control`
 (pauses, opening hours, rate), `outage` (retries during and after an outage).
 """
 
@@ -73,7 +73,7 @@ class Lane:
 
     @property
     def queue(self) -> DeliveryQueue:
-        """Where the deliveries come from."""
+        """The queue of this lane's deliveries."""
         return self._grouping.queue
 
     @property
@@ -207,7 +207,7 @@ class Lane:
                 self._notify_if_idle()
 
     def _interrupt(self, batch: Batch, started: float) -> None:
-        """The deliveries that have a result keep it. The target may have the others."""
+        """Records an interrupted attempt. Deliveries with a result keep it; the target may have received the others."""
         known = sorted(batch.results)
         self.outcomes.answered([batch.rows[at] for at in known], [batch.results[at] for at in known], started)
         for at, row in enumerate(batch.rows):
@@ -221,12 +221,12 @@ class Lane:
         return batch if len(rows) == len(batch.rows) else self._grouping.regroup(rows)
 
     def _requeue(self, batch: Batch) -> None:
-        """The batch was not tried: its deliveries are the next ones again."""
+        """Puts a batch that was not tried back at the front of the queue."""
         for row in reversed(batch.rows):
             self.queue.requeue(row)
 
     def _release(self, batch: Batch) -> None:
-        """The deliveries are read again from the store."""
+        """Drops the deliveries from memory, so that they are read again from the store."""
         for row in batch.rows:
             self.queue.release(row)
         self.queue.refresh()
@@ -267,7 +267,8 @@ class Lane:
         self._grouping.close()
 
     async def drain(self) -> None:
-        """Closes the lane and returns when all that is under way is done and committed. The rest stays in the store."""
+        """Closes the lane and returns when all running attempts have ended and are committed. Other deliveries stay in
+        the store."""
         self.close()
         while not self.is_idle:
             self._idle.clear()

@@ -94,7 +94,7 @@ class LaneContext(Struct, frozen=True, kw_only=True):
     """`enqueue` passes on deliveries that became due; `on_reply` continues messages that wait for the outcome of a
     request; `replies` are the reply settings of routes whose senders wait; `policies` are the retry policies of routes
     that have their own; `health` reports the state of a component; `zone` is the time zone of opening hours;
-    `keeps_sent` tells whether a route keeps what it sent."""
+    `keeps_sent` returns whether a route stores the records of its requests."""
 
     store: Store
     pause_store: PauseStore
@@ -137,5 +137,5 @@ def policies_of(config: Config) -> dict[str, RetryPolicy]:
 
 
 def keeps_sent(config: Config, route: str) -> bool:
-    """Whether the deliveries of a route keep what they sent."""
+    """Whether the deliveries of a route store the records of their requests."""
     return config.routes.get(route, config.defaults).retain.sent != 0.0

@@ -41,7 +41,7 @@ def make_lane(
 ) -> Lane:
     """A lane that does not run yet. `lanes` are those of the bus, for a target that is a group of others. With
     `has_journal` the deliveries are rows of this node's store. `key_owner` sends to the node that owns the key of a
-    message, where the target is the way there."""
+    message, when the target is that node's internal one."""
     settings = LaneSettings(spec, config.retry[spec.retry], context.policies)
     flow = FlowControl(spec, context.clock, context.pause_store, context.health, context.zone)
     component_context = services.context(spec, f"target.{spec.name}")
@@ -58,7 +58,7 @@ def make_lane(
     if key_owner is None and _may_pipeline(spec, context):
         grouping = PipelinedDeliveries(
             queue, sender, connection, builder, concurrency=spec.concurrency,
-            is_careful=lambda: flow.pause is not None or settings.expiry_suspended,
+            must_send_singly=lambda: flow.pause is not None or settings.expiry_suspended,
         )  # fmt: skip
     if spec.batch is not None and not spec.members:
         each = None if spec.batch.each is None else services.expression(spec.batch.each)
@@ -75,7 +75,7 @@ def make_lane(
 
 
 def _may_pipeline(spec: TargetSpec, context: LaneContext) -> bool:
-    """Whether nothing has to count or to follow the deliveries of a target one by one."""
+    """Whether the deliveries of a target may be pipelined: no limit, group or tracer needs them one by one."""
     is_limited = spec.limit is not None or not isinstance(context.limits, LocalLimits)
     is_plain = is_own(spec.component) and not spec.members and context.tracer is None
     return is_plain and not is_limited and spec.concurrency >= MIN_CONCURRENCY

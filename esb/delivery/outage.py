@@ -25,7 +25,8 @@ log = logging.getLogger("esb.delivery")
 OPEN_AFTER_DELIVERIES: Final = 10
 """Different deliveries that fail, without a success between them, before the circuit opens."""
 PROBE_INTERVAL_S: Final = 10.0
-"""Between two probes. It is shorter at first, and grows by a second with each minute of a long outage."""
+"""Seconds between two probes. The interval is shorter at first, and grows by a second with each minute of a long
+outage."""
 MAX_DEFERRAL_S: Final = 300.0
 """The longest time by which a retry is put off."""
 MIN_OUTAGE_S: Final = 10.0
@@ -98,7 +99,7 @@ class OutageMonitor:
         return None if age + wait > max_age or (row.expires is not None and now + wait > row.expires) else now + wait
 
     def _applies_to(self, row: StoredDelivery, failure: Failure) -> bool:
-        """A policy with a number of attempts is left alone: probes would use them up."""
+        """Whether a retry may be deferred. Not with a limited number of attempts: probes would use them up."""
         is_temporary = failure.kind in ("transient", "unknown", "throttled") and failure.after is None
         return self._may_defer and is_temporary and self._settings.policy_of(row).transient.attempts == "forever"
 

@@ -30,10 +30,10 @@ ROOM_WAIT_S = 0.1
 """How long a split waits for a crowded window. A target that needs longer gets its rows from the store."""
 
 BATCH_POLL_S = 0.005
-"""Between two checks whether all deliveries of a batch are back."""
+"""Seconds between two checks whether all deliveries of a batch are back."""
 
 READ_RETRY_S = 1.0
-"""Before a failed read of the store is repeated."""
+"""Seconds before a failed read of the store is repeated."""
 
 _target_of = attrgetter("target")
 
@@ -115,7 +115,7 @@ class PrefetchWindow:
         self._total_bytes = 0
         self._more_in_store = True
         self.reading = False
-        """What became due is being paged in."""
+        """True while due rows are being read from the store."""
         self._paging = False
         self._removed_while_paging: set[int] = set()
         self._to_read_again: set[int] = set()
@@ -125,8 +125,8 @@ class PrefetchWindow:
         self._is_too_slow = False
 
     async def wait_for_room(self) -> bool:
-        """Waits a moment until half of the window is free. Returns False when the target is too slow for that; nobody
-        waits for it again until it has caught up."""
+        """Waits a moment until half of the window is free. Returns False when the target is too slow for that; later
+        calls then return at once until it has caught up."""
         if len(self._sizes) <= self._max_rows // 2 or self._more_in_store:
             return True
         if not self._is_too_slow:
@@ -253,7 +253,7 @@ class PrefetchWindow:
         """Does nothing: all rows in memory are in the store as well."""
 
     def reschedule(self) -> None:
-        """A row has a new due time, which may be earlier than the next read."""
+        """Notes a row's new due time, which may be earlier than the next read."""
         self._changed.set()
 
     def refresh(self) -> None:
@@ -296,7 +296,7 @@ class PrefetchWindow:
         self._changed.clear()
         room = self._max_rows - len(self._sizes)
         if room <= self._max_rows // 4 or self._total_bytes > MAX_BYTES // 2:
-            self._more_in_store = True  # read when there is room again: a retry may have its time meanwhile
+            self._more_in_store = True  # read when there is room again: a retry may become due meanwhile
             return None
         now = self._clock.now()
         self._more_in_store = False
@@ -336,7 +336,7 @@ class OutboxRelay:
         self.windows = windows
         self._staged = staged
         self.on_key_request: Callable[[], None] = staged.set
-        """Called for a message whose once-key is asked for first."""
+        """Called for a message that waits for the decision on its idempotency key."""
 
     def enqueue(self, rows: Sequence[StoredDelivery]) -> None:
         """Passes on the rows of one commit in order. A row without a window stays in the store."""
@@ -355,7 +355,7 @@ class OutboxRelay:
         return True
 
     def schedule(self, target: str) -> None:
-        """A new row is due later."""
+        """Notifies the window of a new row that is due later."""
         window = self.windows.get(target)
         if window is not None:
             window.reschedule()

@@ -40,29 +40,29 @@ attempts_log = logging.getLogger("esb.delivery.attempts")
 """One line for each failed attempt, which the journal has too. `logging_setup` leaves them out."""
 
 WRITE_RETRY_S = 1.0
-"""Before an outcome that could not be committed is committed again."""
+"""Seconds before a failed commit of an outcome is repeated."""
 
 ENDED_DURING_ATTEMPT = "outcome unknown: the process ended during the delivery"
 
 _UNCOUNTED = NullCounters()
 
-_likeness = attrgetter("route", "made", "nr", "media", "values", "exchange")
-"""Successful deliveries of a lane that are equal in this and in their receipt have the same outcome."""
+_outcome_key = attrgetter("route", "made", "nr", "media", "values", "exchange")
+"""Successful deliveries of a lane that are equal in these fields and in their receipt have the same outcome."""
 
 
 class BatchFailure(Struct, frozen=True):
     """How the failure of one delivery of a batch counts. With an `id` the whole batch failed: that is one failure of
     the target, held against it where `counts` is true, and `mask` hides the secrets of all its bodies. A delivery that
-    was rejected by itself leaves the batch: `apart`."""
+    was rejected by itself leaves the batch: `leaves_batch`."""
 
     id: str = ""
     counts: bool = True
     mask: Mask | None = None
-    apart: bool = False
+    leaves_batch: bool = False
 
 
 ALONE = BatchFailure()
-REJECTED_APART = BatchFailure(apart=True)
+REJECTED_APART = BatchFailure(leaves_batch=True)
 
 
 class OutcomeWriter:
@@ -105,11 +105,11 @@ class OutcomeWriter:
         return self._newest
 
     def begin_write(self) -> None:
-        """Another write of this lane is under way; `end_write` says that it is over."""
+        """Counts another write of this lane as running, until `end_write`."""
         self._uncommitted += 1
 
     def end_write(self) -> None:
-        """The write is over, whether it succeeded or not."""
+        """Ends a write, whether it succeeded or not."""
         self._uncommitted -= 1
         if not self._uncommitted:
             self.on_idle()
@@ -134,13 +134,13 @@ class OutcomeWriter:
     def answered(
         self, rows: Sequence[StoredDelivery], results: Sequence[Receipt | Exception | None], started: float
     ) -> None:
-        """The target has each of the deliveries, except those whose result is an error."""
+        """Records the results of an attempt. A delivery is delivered unless its result is an error."""
         ended = self._context.clock.now()
         if len(rows) == 1:
             self._answered_one(rows[0], results[0], started, ended)
             return
         at = 0
-        for (result, _), run in groupby(zip(results, list(map(_likeness, rows)), strict=True)):
+        for (result, _), run in groupby(zip(results, list(map(_outcome_key, rows)), strict=True)):
             alike = rows[at : at + len(list(run))]
             at += len(alike)
             if len(alike) > 1 and not isinstance(result, Exception) and not self._is_awaited(alike[0]):
@@ -186,7 +186,7 @@ class OutcomeWriter:
     def _delivered_all(
         self, rows: Sequence[StoredDelivery], receipt: Receipt | None, started: float, ended: float
     ) -> None:
-        """`_answered_one` for successful deliveries of one likeness that nobody waits for."""
+        """`_answered_one` for successful deliveries with equal outcomes for which no sender waits."""
         context, first = self._context, rows[0]
         self._flow.record_success()
         self.outage.record_answer(ended)
@@ -209,7 +209,7 @@ class OutcomeWriter:
         self._collect(settlements)
 
     def _collect(self, settlements: Sequence[Settlement]) -> None:
-        """The successes of one turn of the event loop that nobody waits for are written together."""
+        """Collects successes for which no sender waits. Those of one turn of the event loop are written together."""
         if self._store is None:  # over a broker each has a receipt of its own
             for settlement in settlements:
                 self.settle(settlement)
@@ -220,7 +220,7 @@ class OutcomeWriter:
         self._collected += settlements
 
     def failed(self, row: StoredDelivery, error: BaseException, started: float, batch: BatchFailure = ALONE) -> None:
-        """Decides what follows from a failure, and writes down both."""
+        """Decides the consequence of a failure, and stores the attempt with its outcome."""
         if isinstance(error, NeedsAttention):
             self._park(row, str(error))
             return
@@ -262,16 +262,16 @@ class OutcomeWriter:
         if isinstance(error, Rejected) and error.answer_type and not batch.id:
             refusal = Reply(status=502, body=recorder.answer(evidence), media_type=error.answer_type)
         outcome, reply = self._decide(row, failure, disposition, self.policy.complete(row, attempt), batch, refusal)
-        self.settle(replace(outcome, leaves_batch=batch.apart, sent=sent), reply)
+        self.settle(replace(outcome, leaves_batch=batch.leaves_batch, sent=sent), reply)
 
     def _take_exchange(self, row: StoredDelivery) -> tuple[Exchange | None, SentRecorder]:
-        """The exchange of the attempt that has ended, and its recorder. The row lets go of the response."""
+        """The exchange of the attempt that has ended, and its recorder. Removes the response from the row."""
         exchange, row.exchange = row.exchange, None
         self._recorder.prepare(exchange, self._context.mask.secret_values())
         return exchange, self._recorder
 
     def interrupted(self, row: StoredDelivery) -> None:
-        """An attempt was cut off from outside: the target may have the delivery."""
+        """Records a cancelled attempt: the target may have the delivery."""
         now = self._context.clock.now()
         attempt = self.policy.interrupted(row, now)
         if self.policy.parks_unknown(row):
@@ -283,7 +283,7 @@ class OutcomeWriter:
         self.settle(outcome)
 
     def _postpone(self, row: StoredDelivery, error: NotAttempted) -> None:
-        """What waits for a paused target does not become a dead letter by waiting."""
+        """Puts off a delivery that no target could take. This waiting never makes it a dead letter."""
         now, policy = self._context.clock.now(), self._settings.policy_of(row).transient
         wait = min(max(float(policy.first), now - (row.since or row.accepted_at)), float(policy.cap))
         self.settle(Settlement(delivery=row, state="due", due=now + wait, counts=False, reason=str(error)))
@@ -413,12 +413,12 @@ class OutcomeWriter:
             context.pending_replies.on_outcome(context.replies, row, reply, settled.state)
 
     def mask_for(self, *rows: StoredDelivery) -> Mask:
-        """Hides the secrets in what is said about deliveries: an error may repeat hidden values of their bodies."""
+        """Hides the secrets in errors and notes about deliveries: an error may repeat hidden values of their bodies."""
         bodies = ((row.content or b"")[:MAX_SEARCHED_BYTES].decode("utf-8", "replace") for row in rows)
         return self._context.mask.with_values_of(*bodies)
 
     def _counters(self, row: StoredDelivery) -> DeliveryCounters:
-        """The business figures. Test messages are not counted."""
+        """Updates the business metrics. Test messages are not counted."""
         return _UNCOUNTED if is_marked(row.headers) else self._context.counters
 
     def _log_failure(self, row: StoredDelivery, failure: Failure, error: BaseException) -> None:
@@ -443,7 +443,7 @@ class OutcomeWriter:
 
 
 def _answer_of(receipt: Receipt | None) -> Answer:
-    """The answer of a target to the message that asked it."""
+    """The target's response, as the reply to the message that sent the request."""
     reply = None if receipt is None else receipt.reply
     if reply is None:
         return Answer(reason="it accepts messages, but does not respond", taken=True)
@@ -451,7 +451,7 @@ def _answer_of(receipt: Receipt | None) -> Answer:
 
 
 def _evidence(error: BaseException, mask: Callable[[str], str]) -> Mapping[str, Any]:
-    """What the target answered, for the record of the attempt: at most 4 kB, without secrets."""
+    """The target's response, for the record of the attempt: at most 4 kB, without secrets."""
     params = {"text": mask(describe(error)[:500])}
     if isinstance(error, DeliveryError) and error.evidence:
         params["evidence"] = mask(error.evidence[:4096].decode("utf-8", "replace"))

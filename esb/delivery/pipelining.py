@@ -20,7 +20,7 @@ from esb.store.records import StoredDelivery
 WORKERS = 4
 """Workers that share the `concurrency` of a target. While some wait for outcomes, another one can send."""
 MIN_CONCURRENCY = 32
-"""With less the target's response time limits the rate, and a worker for each delivery costs little."""
+"""With a lower concurrency the target's response time limits the rate, and a worker for each delivery costs little."""
 
 
 @runtime_checkable
@@ -33,8 +33,8 @@ class PipelinedTarget(Protocol):
 
 
 class PipelinedDeliveries(SingleDeliveries):
-    """Sends what is ready together, where the open target can do so. `is_careful` tells whether deliveries must go
-    one by one now."""
+    """Sends all ready deliveries together, if the open target supports that. `must_send_singly` returns whether
+    deliveries must go one by one now."""
 
     def __init__(
         self,
@@ -44,12 +44,12 @@ class PipelinedDeliveries(SingleDeliveries):
         builder: DeliveryBuilder,
         *,
         concurrency: int,
-        is_careful: Callable[[], bool],
+        must_send_singly: Callable[[], bool],
     ) -> None:
         super().__init__(queue, sender, concurrency)
         self._connection = connection
         self._builder = builder
-        self._is_careful = is_careful
+        self._must_send_singly = must_send_singly
         self._per_worker = 1
 
     def open(self) -> int:
@@ -63,7 +63,7 @@ class PipelinedDeliveries(SingleDeliveries):
     async def next(self) -> Batch:
         queue = self.queue
         rows = [await queue.next()]
-        if self._per_worker > 1 and _is_ordinary(rows[0]) and not self._is_careful():
+        if self._per_worker > 1 and _is_ordinary(rows[0]) and not self._must_send_singly():
             rows += queue.take_ready(self._per_worker - 1)
             count = len(list(takewhile(_is_ordinary, rows)))
             while len(rows) > count:

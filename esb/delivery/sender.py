@@ -1,4 +1,4 @@
-"""Where the deliveries of a lane go: to its own target here, elsewhere to the member of a group or to another node."""
+"""Sends the deliveries of a lane to its own target. Other senders serve a group's members, or another node."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from esb.store.records import StoredDelivery
 
 
 class NotAttempted(Unavailable):
-    """Nobody could be given the delivery. It waits, and this counts as no attempt."""
+    """No target was available. The delivery waits, and this counts as no attempt."""
 
 
 class Sender(Protocol):

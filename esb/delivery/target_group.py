@@ -26,7 +26,8 @@ from esb.store.records import AttemptRecord, StoredDelivery
 MEMBER_FAILURES: Final[frozenset[ErrorClass]] = frozenset({"transient", "throttled", "auth"})
 """Failures of one member after which it certainly has not got the delivery."""
 NO_MEMBER, CUT_OFF, MEMBER_HOLDS = "D491", "D492", "D493"
-"""No member can be tried; an attempt was cut off; the member that may have the delivery cannot be tried."""
+"""Error codes: no member can be tried; an attempt was cut off; the member that may have the delivery cannot be
+tried."""
 
 
 class Attempt(Struct, frozen=True):
@@ -37,12 +38,12 @@ class Attempt(Struct, frozen=True):
 
 
 class TargetGroup:
-    """Sends the deliveries of a group to its members, and decides what follows from their failures.
+    """Sends the deliveries of a group to its members, and decides the consequences of their failures.
 
     The members are lanes of their own, with their addresses, logins, limits and pauses; `lanes` are all lanes of the
     bus. A delivery has the same id at each member. After an outcome that is not known, only the same member is asked
     again, unless the members recognise each other's ids. The journal says which member that is; after a crash the
-    record of what was under way does. With `has_journal` the rows are those of this node's store.
+    record of running attempts does. With `has_journal` the rows are those of this node's store.
     """
 
     def __init__(
@@ -125,7 +126,7 @@ class TargetGroup:
 
     async def _possible_holder(self, row: StoredDelivery, names: Sequence[str]) -> str | None:
         """The member that may have the delivery. None when no member was asked, or when an operator has released the
-        delivery although nobody can tell. Raises NeedsAttention when an operator has to decide."""
+        delivery although that member is unknown. Raises NeedsAttention when an operator has to decide."""
         if row.maybe_received:
             raise NeedsAttention("outcome unknown: another node may have sent it to a member")
         attempts = await self._store.query(message_queries.attempts, row.row)
@@ -142,14 +143,14 @@ class TargetGroup:
         return self._own_policy.parks_unknown(row)
 
     def needs_begin_record(self, row: StoredDelivery) -> bool:
-        """Another node does not know which member may have the delivery."""
+        """True unless the members share ids: another node would not know which member may have the delivery."""
         return not self._shares_ids or self._own_policy.needs_begin_record(row)
 
     def recorded_begins(self) -> int:
         return self._own_policy.recorded_begins() if self._shares_ids else self._settings.spec.concurrency
 
     def age(self, since: float, now: float) -> float:
-        """Time in which all members were paused does not count: nobody could take the delivery."""
+        """The age of a delivery in seconds, without the time in which all members were paused."""
         all_paused: Spans = [(since, now)]
         for name in self._settings.spec.members:
             if name in self._lanes:
@@ -174,7 +175,7 @@ class TargetGroup:
         return self._own_policy.decide(row, failure, replace(history, attempts=rounds), now, counts=counts)
 
     def _count_against_member(self, member: Lane | None, row: StoredDelivery, failure: Failure) -> None:
-        """The circuit breaker and the login check of the member that failed."""
+        """Counts the failure in the circuit breaker and the login check of its member."""
         if member is not None:
             policy = self._settings.policy_of(row)
             member.flow.record_failure(failure, policy)
@@ -211,7 +212,7 @@ class TargetGroup:
         return self.complete(row, AttemptRecord(n=row.attempts + 1, at=now, kind="unknown", code=CUT_OFF))
 
     def on_committed(self, row: StoredDelivery) -> None:
-        """Until now a member may have had the delivery under way."""
+        """Clears the record that a member may have the delivery."""
         self._store.inflight.leave(self._inflight_slots.pop(row.id, 0))
 
 

@@ -33,23 +33,23 @@ class Stragglers:
         self,
         owner: str,
         work: Coroutine[Any, Any, T],
-        what: str,
+        activity: str,
         *,
         at_least: float = 0.0,
         on_give_up: Callable[[], None] | None = None,
     ) -> T:
         """Awaits the work. A cancellation is passed on to it, and is raised here whatever the work does: when it has
         ended, or after the patience, which is `at_least` so many seconds."""
-        task = asyncio.create_task(_capture(work), name=f"{owner}: {what}")
+        task = asyncio.create_task(_capture(work), name=f"{owner}: {activity}")
         try:
             await asyncio.wait([task])
         except asyncio.CancelledError:
             await _cancel_and_wait(task, max(self.patience, at_least))
             if task.done():
                 work.close()  # it may never have begun
-                _log_failure(owner, what, task)
+                _log_failure(owner, activity, task)
             else:
-                self._give_up(owner, what, task)
+                self._give_up(owner, activity, task)
                 if on_give_up is not None:
                     on_give_up()
             raise
@@ -87,8 +87,8 @@ class Stragglers:
         except ExceptionGroup as errors:
             raise errors.exceptions[0] from None
 
-    def _give_up(self, owner: str, what: str, task: asyncio.Task[Any]) -> None:
-        self._given_up[owner][task] = what
+    def _give_up(self, owner: str, activity: str, task: asyncio.Task[Any]) -> None:
+        self._given_up[owner][task] = activity
         task.add_done_callback(partial(self._forget, owner))
         self._report(owner)
 
@@ -98,8 +98,8 @@ class Stragglers:
 
     def _report(self, owner: str) -> None:
         calls = self._given_up[owner].values()
-        what = ", ".join(sorted(set(calls)))
-        reason = f"{what} went on after its cancellation and was given up; calls that still run: {len(calls)}"
+        activity = ", ".join(sorted(set(calls)))
+        reason = f"{activity} went on after its cancellation and was given up; calls that still run: {len(calls)}"
         self._health(f"plugin.{owner}", "degraded" if calls else "up", reason if calls else "")
 
 
@@ -122,8 +122,8 @@ async def _cancel_and_wait(task: asyncio.Task[Any], seconds: float) -> None:
             return
 
 
-def _log_failure(owner: str, what: str, task: asyncio.Task[Any]) -> None:
+def _log_failure(owner: str, activity: str, task: asyncio.Task[Any]) -> None:
     if not task.cancelled() and (error := task.result()[1]) is not None:
         log.warning(
-            "%s: %s failed after its cancellation: %s", owner, what, describe(error), extra={"component": owner}
+            "%s: %s failed after its cancellation: %s", owner, activity, describe(error), extra={"component": owner}
         )

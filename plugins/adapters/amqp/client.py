@@ -1,4 +1,5 @@
-"""An AMQP 0-9-1 client: one connection with one channel. It implements what the adapter needs, and never retries.
+"""An AMQP 0-9-1 client: one connection with one channel. It implements only the methods that the adapter needs, and
+never retries.
 
 The adapter does not use aio-pika, for three reasons. aio-pika closes the connection over malformed properties, which
 other systems send (property_parser.py). Its errors do not tell whether a message was sent. And it is slower when each
@@ -406,7 +407,9 @@ class Client(asyncio.Protocol):
                 outcomes[number - confirms.first] = Unroutable()
             else:
                 outcomes[number - confirms.first] = None if accepted else PublishRefused()
-            if len(outcomes) == len(confirms.message_ids) and not confirms.complete.done():  # done: cancelled
+            if (
+                len(outcomes) == len(confirms.message_ids) and not confirms.complete.done()
+            ):  # a future that is done was cancelled
                 confirms.complete.set_result(None)
 
     def _on_other(self, method: Any) -> None:

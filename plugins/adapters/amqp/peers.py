@@ -27,7 +27,7 @@ _REPLIES: Final[Mapping[str, Any]] = {
 
 
 async def _frames(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> AsyncIterator[Any]:
-    """Yields each frame of a client, after it has answered those that open and close."""
+    """Yields each frame of a client, and answers the frames that open and close."""
     await reader.readexactly(8)
     writer.write(frame.marshal(commands.Connection.Start(server_properties={}), 0))
     name = ""

@@ -39,7 +39,7 @@ class UnacknowledgedMessages:
         self._messages.append(_without_delivery(message))
 
     def take(self, message: ReceivedMessage) -> bool:
-        """Whether this is one of them. Each is recognised once."""
+        """Whether this message was stored already. Each message is recognised once."""
         if not is_at_risk(message):
             return False
         try:

@@ -74,8 +74,8 @@ class AmqpTarget(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Envelope(Struct, frozen=True):
-    """Everything about a published message but its body, id and time. `made_of` are the values of the delivery that it
-    depends on."""
+    """The address and properties of a published message, without its body, id and time. `made_of` are the values of the
+    delivery that it depends on."""
 
     made_of: tuple[object, ...]
     header: HeaderPattern

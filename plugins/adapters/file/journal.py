@@ -94,7 +94,7 @@ class Journal:
                 self._entries[entry.delivery_id] = self._last_entry = entry
             return
         self._entries, self._last_entry, self._unfinished = {}, None, None
-        self.close_index()  # a network file system shows what others wrote only to a new open
+        self.close_index()  # a network file system shows the writes of other nodes only after a new open
         self._load()
         if not text.endswith(CONFIRMED):
             self._compact()

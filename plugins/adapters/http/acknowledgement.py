@@ -34,7 +34,8 @@ def acknowledge(request: web.BaseRequest, status: int, accepted: Accepted) -> we
 
 
 class _WrittenResponse(web.StreamResponse):
-    """A whole response as bytes, after which the connection stays open. It has only what the server uses to send it."""
+    """A whole response as bytes, after which the connection stays open. It has only the members that the server uses to
+    send it."""
 
     keep_alive = True
 
@@ -46,4 +47,4 @@ class _WrittenResponse(web.StreamResponse):
         await request.writer.write_eof(self._content)
 
     async def write_eof(self, data: bytes = b"") -> None:
-        """Does nothing: `prepare` has written all."""
+        """Does nothing: `prepare` has written the whole response."""

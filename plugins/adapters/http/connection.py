@@ -131,7 +131,7 @@ class ClientConnection(asyncio.Protocol):
         self.abort()
 
     def _fail(self, reason: str, code: str) -> None:
-        """Completes the exchange with what is known: an incomplete response, Unavailable or MaybeSent."""
+        """Completes the exchange as far as it has come: an incomplete response, Unavailable or MaybeSent."""
         future = self._response
         if future is None or future.done():
             return
@@ -156,7 +156,7 @@ class ClientConnection(asyncio.Protocol):
         if self.transport is not None:
             self.transport.abort()
 
-    # --- what the transport calls -------------------------------------------------------------------------------
+    # --- callbacks of the transport -----------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast("asyncio.Transport", transport)  # uvloop's transports are not subclasses of it
@@ -235,7 +235,7 @@ class ClientConnection(asyncio.Protocol):
         if self._writable is not None and not self._writable.done():
             self._writable.set_result(None)
 
-    # --- what the parser calls ----------------------------------------------------------------------------------
+    # --- callbacks of the parser --------------------------------------------------------------------------------
 
     def on_message_begin(self) -> None:
         if self._response is None or self._response.done():

@@ -27,8 +27,8 @@ def check_no_form(form: str, begin: bytes, accepted: str) -> None:
     """Raises RequestRefused when a route that reads another format gets a form.
 
     `begin` is the beginning of the body, `accepted` the media type that the route reads. curl calls every body
-    URLENCODED. A body that is JSON, XML, or has line ends is none. But `curl --data` removes the line ends of a file,
-    and then rows are lost.
+    URLENCODED. A body that is JSON, XML, or has line ends is no form. But `curl --data` removes the line ends of a
+    file, and then rows are lost.
     """
     media = ContentType.parse(accepted).name
     if not media or form_type(media):

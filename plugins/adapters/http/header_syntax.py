@@ -1,4 +1,4 @@
-"""The syntax of headers: what esb does not send, and what it accepts from old servers. Pure functions."""
+"""The syntax of headers: strict for the ones that esb sends, lenient for those of old servers. Pure functions."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 from typing import Final
 
 CONTROL_CHARACTER: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f-\x9f]")
-"""No header may contain one (RFC 9110, 5.5). A tab is allowed."""
+"""Control characters, which no header may contain (RFC 9110, 5.5). A tab is allowed."""
 END_OF_HEAD: Final = re.compile(rb"\r?\n\r?\n")
 _FOLD: Final = re.compile(rb"\r?\n[ \t]+")
 _INTERIM: Final = re.compile(rb"HTTP/1\.[01] 1(?!01)\d\d\b")

@@ -22,7 +22,7 @@ async def _read(reader: asyncio.StreamReader) -> tuple[bytes, bytes]:
     return head, await reader.readexactly(int(length[1]) if length else 0)
 
 
-def _spell(first_line: bytes, body: bytes = b"") -> bytes:
+def _http_message(first_line: bytes, body: bytes = b"") -> bytes:
     head = b"%b\r\nHost: check\r\nContent-Type: application/json\r\nContent-Length: %d" % (first_line, len(body))
     return head + b"\r\n\r\n" + body
 
@@ -36,7 +36,7 @@ async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
             if move == "late":
                 await script.overdue.wait()
             if move != "silence":
-                writer.write(_spell(b"HTTP/1.1 %d Status" % _STATUS_OF_MOVE[move]))
+                writer.write(_http_message(b"HTTP/1.1 %d Status" % _STATUS_OF_MOVE[move]))
 
     async with serve_streams(serve) as address:
         yield {"http": f"POST http://{address}/orders/{{body.id}}"}
@@ -57,7 +57,7 @@ async def source_peer(folder: Path) -> AsyncIterator[SourcePeer]:
             except ConnectionRefusedError:  # the source is starting
                 await asyncio.sleep(0.02)
         with closing(writer):
-            writer.write(_spell(b"POST /orders/north HTTP/1.1", message))
+            writer.write(_http_message(b"POST /orders/north HTTP/1.1", message))
             try:
                 answers.append(b"".join(await _read(reader)))
             except (OSError, EOFError):
@@ -78,7 +78,9 @@ async def poll_peer(folder: Path) -> AsyncIterator[SourcePeer]:
             since = int(found[1])
             for _, passed in items[:since]:
                 passed.set()
-            writer.write(_spell(b"HTTP/1.1 200 OK", b'{"data":[%b]}' % b",".join(item for item, _ in items[since:])))
+            writer.write(
+                _http_message(b"HTTP/1.1 200 OK", b'{"data":[%b]}' % b",".join(item for item, _ in items[since:]))
+            )
 
     async def send(message: bytes) -> Verdict:
         items.append((b'{"updated":%d,"order":%b}' % (len(items) + 1, message), asyncio.Event()))

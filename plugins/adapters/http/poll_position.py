@@ -1,4 +1,4 @@
-"""Where a poll stands: its saved progress, after the latest reset by an operator. Pure functions."""
+"""The position of a poll: its saved progress, after the latest reset by an operator. Pure functions."""
 
 from __future__ import annotations
 

@@ -21,7 +21,7 @@ from esb import ContentType, DecodeError, Incoming, MessageError, one_line
 
 MAX_PARTS: Final = 1000
 MAX_HEADER_CHARS: Final = 20_000
-"""What is read of one header."""
+"""Maximum length that is read of one header."""
 _WORDS: Final = re.compile(r"=\?[^?\s]+\?[bBqQ]\?[^?]*\?=(?:\s*=\?[^?\s]+\?[bBqQ]\?[^?]*\?=)*")
 _BARE_ADDRESS: Final = re.compile(r"[\w.+-]+@[\w.-]+")
 _TRANSFER_ENCODINGS: Final = ("", "7bit", "8bit", "binary", "base64", "quoted-printable", "x-uuencode", "uuencode")
@@ -44,7 +44,7 @@ class _PlainHeaders(Compat32):
 
 
 def extract(raw: bytes, content: MailContent) -> list[Incoming]:
-    """At least one message. Raises MessageError for a mail that is damaged, or lacks what `content` asks for."""
+    """At least one message. Raises MessageError for a mail that is damaged, or lacks the part that `content` names."""
     try:
         if content.take == "mail":
             mail = BytesHeaderParser(policy=_PlainHeaders()).parsebytes(raw)
@@ -107,7 +107,8 @@ def _file_name(part: Message) -> str:
 
 
 def _media_type(part: Message) -> str:
-    """Mail programs call every unknown file application/octet-stream, which says nothing."""
+    """The media type of an attachment. application/octet-stream does not count: mail programs give it to any unknown
+    file."""
     kind, charset = part.get_content_type(), part.get_content_charset() or ""
     if "content-type" not in part or kind == "application/octet-stream" or not re.fullmatch(r"[!-~]+", kind):
         return ""
@@ -182,7 +183,7 @@ def _decoded(header: str) -> str:
 
 
 def _header_text(raw: bytes, charset: str) -> str:
-    """Old programs write headers in the charset of Windows without saying so."""
+    """Decodes a raw header. Old programs use windows-1252 without declaring it."""
     try:
         return raw.decode(charset)
     except (ValueError, LookupError):

@@ -19,7 +19,7 @@ from esb import Context, Rejected, Tls, Unauthorized, Unavailable, describe, one
 _UID: Final = re.compile(rb"\bUID (\d+)")
 _SIZE: Final = re.compile(rb"\bRFC822\.SIZE (\d+)")
 ANSWER_BYTES: Final = 1_000_000
-"""What the answer to one command may have beside its mails."""
+"""Maximum size of the response to one command, without its mails."""
 
 
 class _Client(imaplib.IMAP4):
@@ -83,7 +83,7 @@ class Mailbox:
         secure = None if server.security == "none" else tls.client(self._context.folder)
         wire = socket.create_connection((server.host, server.port), self._options.answer_timeout)
         wire.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self._wire = wire.dup()  # TLS takes the first one over
+        self._wire = wire.dup()  # the TLS socket replaces the plain one
         if self._is_interrupted:
             self.interrupt()
         if secure is not None and server.security == "tls":

@@ -59,7 +59,7 @@ class MailSender:
             self._discard(client)
             raise
         self._idle.append(client)
-        return Receipt(note=_spelled(answer))
+        return Receipt(note=_answer_text(answer))
 
     async def _compose(self, delivery: Delivery) -> Mail:
         uses_body = self._composer.uses_body
@@ -103,7 +103,7 @@ class MailSender:
         if refused:
             others = ", so that no recipient got the mail" if len(refused) < len(mail.recipients) else ""
             worst = max(refused.values(), key=lambda answer: answer.code)
-            evidence = "\n".join(f"{recipient}: {_spelled(answer)}" for recipient, answer in refused.items())
+            evidence = "\n".join(f"{recipient}: {_answer_text(answer)}" for recipient, answer in refused.items())
             raise self._refusal(one_line(", ".join(refused), 300) + others, worst, evidence)
 
     async def _send_content(self, client: SMTP, mail: Mail) -> SMTPResponse:
@@ -116,9 +116,11 @@ class MailSender:
         except (SMTPException, OSError) as error:
             raise MaybeSent(f"{self._server} gave no answer: {_reason(error)}", code="D453") from error
 
-    def _refusal(self, what: str, answer: SMTPResponse, evidence: str = "") -> DeliveryError:
+    def _refusal(self, subject: str, answer: SMTPResponse, evidence: str = "") -> DeliveryError:
         kind = Unauthorized if answer.code in _LOGIN_CODES else Rejected if answer.code >= 500 else Unavailable
-        return kind(f"{self._server} refused {what}: {_spelled(answer)}", evidence=evidence or _spelled(answer))
+        return kind(
+            f"{self._server} refused {subject}: {_answer_text(answer)}", evidence=evidence or _answer_text(answer)
+        )
 
     async def _connect(self) -> SMTP:
         """Connects, starts TLS and logs in. Raises Unavailable or Unauthorized."""
@@ -170,7 +172,7 @@ class MailSender:
             raise kind(f"{self._server} refused the login of {user}: {_reason(error)}") from None
 
     def _not_connected(self, error: Exception) -> Unavailable:
-        """The library wraps errors of the network and of TLS in its own."""
+        """Describes an error by its cause: the library wraps errors of the network and of TLS."""
         cause = error.__cause__ if isinstance(error, SMTPException) else error
         if isinstance(cause, OSError) and not isinstance(cause, SMTPException):
             return unreachable(cause, str(self._server), self._options.connect, host=self._server.host)
@@ -203,12 +205,12 @@ def _is_accepted(answer: SMTPResponse) -> bool:
     return 200 <= answer.code < 300
 
 
-def _spelled(answer: SMTPResponse | SMTPResponseException) -> str:
+def _answer_text(answer: SMTPResponse | SMTPResponseException) -> str:
     return one_line(f"{answer.code} {' '.join(answer.message.encode(errors='replace').decode().split())}", 500)
 
 
 def _reason(error: BaseException) -> str:
-    return _spelled(error) if isinstance(error, SMTPResponseException) else describe(error)
+    return _answer_text(error) if isinstance(error, SMTPResponseException) else describe(error)
 
 
 @asynccontextmanager

@@ -46,7 +46,7 @@ async def _serving(play: Callable[[asyncio.StreamReader, asyncio.StreamWriter], 
 
 @asynccontextmanager
 async def smtp_server(script: Script) -> AsyncIterator[Mapping[str, Any]]:
-    """The script sees each mail with its text decoded."""
+    """An SMTP server. The script gets each mail with its text decoded."""
 
     async def play(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b"220 stand-in\r\n")
@@ -105,7 +105,7 @@ async def _connect_when_open(address: str) -> Connection:
 
 
 class _Folder:
-    """As much of IMAP as the source uses to fetch and delete mails."""
+    """The subset of IMAP that the source uses to fetch and delete mails."""
 
     def __init__(self) -> None:
         self.mails: dict[int, tuple[bytes, asyncio.Event]] = {}

@@ -1,4 +1,4 @@
-"""What happens on the server to a file whose message is stored or refused."""
+"""Moves or deletes a file on the server after its message is stored or refused."""
 
 from __future__ import annotations
 

@@ -33,17 +33,18 @@ class RemoteFile(Struct, frozen=True):
 
     @property
     def path(self) -> str:
-        """Where it is now."""
+        """The present path of the file."""
         return join(self.folder, f"{self.name}.esb-{self.claim}.tmp" if self.claim else self.name)
 
     @property
     def kept_path(self) -> str:
-        """Where it waits to be deleted. The name has the size that is stored, so that a restart forgets nothing."""
+        """The path at which the file waits to be deleted. The name has the size that is stored, so that a restart
+        forgets nothing."""
         return join(self.folder, f"{self.name}.esb-{self.claim[:6]}-{self.size:x}.tmp")
 
     @property
     def key(self) -> bytes:
-        """Recognises a file that is not renamed."""
+        """A digest of path, size and time, which identifies a file that is not renamed."""
         return hashlib.sha256(os.fsencode(f"{self.path}/{self.size}/{self.mtime:.3f}")).digest()[:KEY_BYTES]
 
 
@@ -54,7 +55,7 @@ def split_claimed(name: str) -> tuple[str, str]:
 
 
 def split_kept(name: str) -> tuple[str, int] | None:
-    """Of a file that waits to be deleted: the name that the sender gave, and the size that is stored."""
+    """The original name and the stored size of a file that waits to be deleted."""
     found = _KEPT.fullmatch(name)
     return (found[1], int(found[2], 16)) if found else None
 

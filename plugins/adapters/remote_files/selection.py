@@ -33,7 +33,7 @@ class Selection:
         return file_names.matches(name, self._options.match) and not self.is_marker(name)
 
     def in_order(self, files: Sequence[RemoteFile]) -> list[RemoteFile]:
-        """Files that were renamed earlier come first."""
+        """Sorts files by `order`. Files that were renamed earlier come first."""
         by_time = self._options.order == "mtime"
         return sorted(files, key=lambda file: (not file.claim, file.mtime if by_time else 0, file.name, file.mtime))
 
@@ -70,5 +70,5 @@ class Selection:
 
 
 def first_seen(files: Sequence[RemoteFile], before: Mapping[RemoteFile, float], now: float) -> dict[RemoteFile, float]:
-    """Since when each file has had its size and time."""
+    """The time since which each file has had its size and modification time."""
     return {file: before.get(file, now) for file in files}

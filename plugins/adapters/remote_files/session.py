@@ -1,4 +1,4 @@
-"""What source and target need of a server, whatever its protocol is, and the pool of such sessions."""
+"""The interface of a session with a server of any protocol, and the pool of such sessions."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from msgspec import Struct
 from esb import Context, EsbError, Secret, Unauthorized
 
 MAX_ENTRIES: Final = 100_000
-"""The most entries of one folder."""
+"""Maximum number of entries of one folder."""
 CHUNK_BYTES: Final = 1 << 20
-"""The most bytes of a file that are under way at once."""
+"""Maximum number of bytes of a file that are in transfer at once."""
 CHECK_AFTER_S: Final = 1.0
 """A session that was idle for longer is tried before it is used."""
 

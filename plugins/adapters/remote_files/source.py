@@ -137,7 +137,7 @@ class RemoteSource:
         return is_settling
 
     async def _recheck_kept(self, session: Session, files: Sequence[RemoteFile], now: float) -> None:
-        """Looks at the files of this source that are stored, and wait to be deleted."""
+        """Checks the files of this source that are stored and wait to be deleted."""
         self._disposal.kept = 0
         for file in files if self._options.renames else ():
             if (stored := split_kept(file.name)) is not None and self._selection.reads(stored[0]):
@@ -228,7 +228,7 @@ class RemoteSource:
             fetched = await self._fetch(session, batch, spools)
             last = [fetched.popitem()] if fetched and self._options.after == "leave" else []
             await self._store(session, fetched, accept)
-            for file, message in last:  # alone, because its checkpoint says that the others are stored
+            for file, message in last:  # alone, because its checkpoint implies that the others are stored
                 checkpoint = b"".join([*self._stored, file.key])
                 await self._store(session, {file: replace(message, checkpoint=checkpoint)}, accept)
 

@@ -116,7 +116,7 @@ class Endpoint:
 
 
 def _first_admitting(routes: Sequence[SoapRoute], headers: Mapping[str, str]) -> SoapRoute:
-    """A route whose `auth` takes these headers, so that nothing is read or shown for a stranger. Raises
+    """A route whose `auth` takes these headers, so that nothing is read or shown for an unauthorized caller. Raises
     RequestRefused."""
     if not routes:
         raise Closing("the route is stopped")

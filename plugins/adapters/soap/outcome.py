@@ -27,8 +27,8 @@ def _tags(fault: Fault) -> list[str]:
 def classify_fault(
     fault: Fault, status: int, declared: Collection[str], configured: Mapping[str, OutcomeClass]
 ) -> OutcomeClass:
-    """By the option `faults`, then by a status that says more than "fault", then by the fault itself. `declared` are
-    the details that the WSDL has for the operation: they are answers of the application, and final."""
+    """Classifies a fault by the option `faults`, then by a specific HTTP status, then by the fault itself. `declared`
+    are the details that the WSDL has for the operation: they are answers of the application, and final."""
     tags = _tags(fault)
     for name in (*map(local_name, tags), *_CODE_NAMES.get(fault.code, (fault.code,))):
         if name in configured:

@@ -24,7 +24,7 @@ _PARSER: Final = Parser()
 
 
 async def compute(context: Context, size: int, call: Callable[..., T], *arguments: Any) -> T:
-    """Runs the work on a large body in a thread, so that the bus goes on."""
+    """Runs the work on a large body in a thread, so that it does not block the event loop."""
     return call(*arguments) if size <= MAX_INLINE_BYTES else cast("T", await context.thread(call, *arguments))
 
 

@@ -1,4 +1,4 @@
-"""The interface of a connection to a database, and what its errors mean."""
+"""The interface of a connection to a database, and the meaning of its errors."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ Values = Sequence[Any]
 _NOT_ABOUT_THE_ROW: Final = ("0A", "25", "3D", "3F", "40", "42", "53", "55", "57", "58", "72", "HY", "IM", "S1", "XX")
 """Classes of SQLSTATE for a busy or broken database, and for a missing table or another fault of the configuration."""
 _ABOUT_THE_ROW: Final = ("40002", "428C9")
-"""Exceptions from those: a deferred constraint, and a value for a generated column."""
+"""Exceptions from these classes: a deferred constraint, and a value for a generated column."""
 
 
 class ConnectionLost(Unavailable):

@@ -87,7 +87,7 @@ class MarkedRows:
         else:
             sql = change + where([database.dialect.equal(pages.order), *pages.conditions])
             await in_time(database.execute_many(sql, [row.place for row in rows]))
-        # The first row that is left tells, unless another transaction has just committed it among those of the page.
+        # The first remaining row shows a failed mark, unless another transaction has just committed it into the page.
         places, left = [row.place for row in rows], await pages.read(after, 1)
         if left.rows and left.rows[0].place not in places and left.rows[0].place != page.following:
             left = await pages.read(after, len(rows))

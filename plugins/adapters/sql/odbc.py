@@ -83,7 +83,9 @@ class OdbcDriver:
 
     def error_of(self, error: Exception) -> DeliveryError:
         state, message = str(error.args[0]), str(error.args[-1])
-        is_constraint = self._is_sqlite and ("(19)" in message or "(20)" in message)  # its driver says HY000 to all
+        is_constraint = self._is_sqlite and (
+            "(19)" in message or "(20)" in message
+        )  # its driver reports HY000 for every error
         return error_of("23000" if is_constraint else state if len(state) == 5 else "HY000", message)
 
 

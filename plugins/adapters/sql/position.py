@@ -1,4 +1,4 @@
-"""Where a source stands in its growing column. Pure functions.
+"""The position of a source in its growing column. Pure functions.
 
 A transaction takes its value of the column first, and commits later. So a row can appear below the highest value that
 was read, but only within `overlap` after that value was first seen. Each poll therefore begins at the `floor`: the

@@ -181,7 +181,7 @@ def _column(name: str, declared: str, is_unique: bool = False) -> Column:
 
 
 def _texts(column: Values) -> Iterable[str | None]:
-    """`_text` of each value. A column of one simple type needs no look at each."""
+    """`_text` of each value. A column of one simple type is converted without a check of each value."""
     types = set(map(type, column))
     if types <= {str, NoneType}:
         return column

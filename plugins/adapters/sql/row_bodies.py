@@ -50,7 +50,7 @@ def row_text(value: Any, name: str) -> str | int | None:
 
 
 def _fields(column: Values, name: str) -> Iterable[Any]:
-    """`_field` of each value. A column of simple types needs no look at each."""
+    """`_field` of each value. A column of simple types is converted without a check of each value."""
     types = set(map(type, column))
     if types <= {int, bool, Raw, NoneType} or (types <= {str, NoneType} and "".join(filter(None, column)).isascii()):
         return column

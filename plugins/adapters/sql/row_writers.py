@@ -27,7 +27,8 @@ Layout = Sequence[tuple[str, Column]]
 
 
 class Writer(Protocol):
-    """`refuses_repeats`: a unique index refuses a delivery id that the table has, so nobody need look for it first."""
+    """`refuses_repeats`: a unique index refuses a delivery id that the table has, so no query has to search for it
+    first."""
 
     refuses_repeats: bool
 

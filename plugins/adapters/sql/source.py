@@ -26,12 +26,14 @@ REFUSED_LOGIN_DELAY_S: Final = 60.0
 
 class Reader(Protocol):
     async def read(self, database: Database, accept: Accept, *, is_poll: bool) -> str:
-        """Hands over what is new. `is_poll` is false after a notification. Returns what needs attention, or ""."""
+        """Submits the new rows. `is_poll` is false after a notification. Returns the description of rows that need
+        attention, or ""."""
         ...
 
 
 class RowSource:
-    """Runs one Reader. What a failure has interrupted is read again, and recognised by its source message ids."""
+    """Runs one Reader. After a failure the interrupted rows are read again, and recognised by their source message
+    ids."""
 
     def __init__(self, options: SqlSource, context: Context) -> None:
         self._options = options

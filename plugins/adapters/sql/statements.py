@@ -36,7 +36,7 @@ def parameters(count: int) -> str:
 
 
 class Dialect(Struct, frozen=True):
-    """What differs between databases. `quote` encloses a name. `limits`: it knows LIMIT. `lock` ends a SELECT that
+    """The SQL dialect of a database. `quote` encloses a name. `limits`: it knows LIMIT. `lock` ends a SELECT that
     locks its rows. `merges`: it knows ON CONFLICT. `arrays`: it takes a tuple of whole numbers as one parameter.
     `call` is the statement for a procedure and its parameters."""
 

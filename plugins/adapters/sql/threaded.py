@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 
 class Driver(Protocol):
-    """What differs between blocking drivers. `error` is the base of the driver's errors."""
+    """The interface of a blocking driver. `error` is the base of the driver's errors."""
 
     error: type[Exception]
 

@@ -18,7 +18,7 @@ _MISSPELT_BYTE: Final = re.compile(r"\\[rnxu0]|^0x[0-9a-fA-F]{2}|^(?:STX|ETX|EOT
 
 
 class Frame(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """How messages are told apart; see `Frames`."""
+    """The framing of messages; see `Frames`."""
 
     start: str = ""
     end: str = ""
@@ -38,7 +38,7 @@ _NAMED_FRAMES: Final = {
 
 
 class Dialect(Struct, frozen=True):
-    """What both sides of a line agree on: the frames, and the bytes that say yes and no to a message."""
+    """The protocol of a line: the frames, and the bytes that acknowledge and refuse a message."""
 
     frames: Frames
     ack: bytes

@@ -1,4 +1,4 @@
-"""What a source does with a frame: it stores the message, and answers as far as the dialect has answers."""
+"""Handles a received frame: stores the message, and responds if the dialect has responses."""
 
 from __future__ import annotations
 

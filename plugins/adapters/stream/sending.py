@@ -1,4 +1,4 @@
-"""What a target does with a delivery: it sends one frame, and waits for what the dialect lets the peer answer."""
+"""Sends a delivery as one frame, and waits for the response if the dialect has one."""
 
 from __future__ import annotations
 

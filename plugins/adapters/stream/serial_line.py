@@ -27,7 +27,7 @@ class _Device(serial.Serial):  # type: ignore[misc]
         return os.write(self.fd, data)
 
     def close(self) -> None:
-        """Discards what flow control holds back, since the system would wait for it for 30 seconds."""
+        """Discards the bytes that flow control holds back, since the system would wait for them for 30 seconds."""
         if self.is_open and (self.rtscts or self.xonxoff):
             with suppress(termios.error):  # the device may be gone
                 self.reset_output_buffer()
@@ -82,7 +82,7 @@ class SerialLine:
             raise
         connection = self._connection = _LineConnection(self._frames, self._options.device)
         SerialTransport(asyncio.get_running_loop(), connection, device)
-        await asyncio.sleep(0)  # the transport introduces itself in the next turn of the loop
+        await asyncio.sleep(0)  # the transport calls connection_made in the next turn of the loop
         return connection
 
     async def _close(self) -> None:
@@ -111,7 +111,7 @@ def _close_unused(opening: asyncio.Future[Any]) -> None:
 
 
 def check_device(path: Path) -> str:
-    """Says that the device may be opened. Raises Unavailable."""
+    """Checks that the device may be opened. Raises Unavailable."""
     if not path.is_char_device():
         raise Unavailable(f"{path} is not a device", code="D411")
     if not os.access(path, os.R_OK | os.W_OK):

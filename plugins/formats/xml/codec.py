@@ -74,7 +74,7 @@ class XmlCodec:
         )
 
     def decode(self, body: bytes, /) -> Decoded:
-        """Returns `{root: content}`. `memory` is the parsed document: it has what a tree cannot hold."""
+        """Returns `{root: content}`. `memory` is the parsed document: it has the details that a tree cannot hold."""
         self._check_size(body)
         if len(body) > LARGE_BYTES:
             memory = self._memory(body)

@@ -1,4 +1,5 @@
-"""What a plain tree loses of its original document: the namespaces by path, and the kinds of content that are lost."""
+"""The details of an original document that a plain tree loses: the namespaces by path, and the kinds of content that
+are lost."""
 
 from __future__ import annotations
 

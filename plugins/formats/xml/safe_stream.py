@@ -1,4 +1,5 @@
-"""Prepares a stream of XML for the parser: small chunks of UTF-8, checked for what the parser must not receive."""
+"""Prepares a stream of XML for the parser: small chunks of UTF-8, checked for constructs that the parser must not
+receive."""
 
 from __future__ import annotations
 
@@ -25,7 +26,7 @@ _WHOLE_TAG: Final = re.compile(rb"""<[^<>"']*(?:(?:"[^"<]*"|'[^'<]*')[^<>"']*)*>
 _SECTION_ENDS: Final = {b"<!--": b"-->", b"<![CDATA[": b"]]>", b"<?": b"?>"}
 _SECTION_START: Final = re.compile(b"|".join(map(re.escape, _SECTION_ENDS)))
 _DECLARATION_BYTES: Final = 1024
-"""So many bytes always contain the whole XML declaration."""
+"""Number of bytes that always contain the whole XML declaration."""
 
 
 def safe_chunks(chunks: Iterable[bytes], encoding: str | None, max_attributes: int) -> Iterator[bytes]:

@@ -111,7 +111,7 @@ class _Run:
     def values(self, text: str) -> list[Any]:
         """The values of the elements that a text consists of. Raises OtherShape."""
         parts = self._pattern.split(text)
-        if parts[-2] is not None:  # the last group takes all from the first element that does not match
+        if parts[-2] is not None:  # the last group captures the text from the first element that does not match
             raise OtherShape
         columns: list[Any] = [*self._columns_of(parts)]
         if "&" in text:
@@ -129,7 +129,8 @@ class _Run:
         return values if self._is_array or len(values) > 1 else values[0]
 
     def entries(self, texts: list[str | None]) -> Iterable[Any]:
-        """The same for several parents. Their runs are read at once if a count of start tags tells where each ends."""
+        """Like `entry`, for several parents. Their runs are read at once if a count of start tags tells where each
+        ends."""
         if not self._is_countable or not any(texts):
             return map(self.entry, texts)
         values = iter(self.values("".join(filter(None, texts))))
@@ -223,7 +224,7 @@ def _struct_of(keys: tuple[str, ...]) -> type[msgspec.Struct]:
 
 
 def without_entities(text: str) -> str:
-    """The text with letters in the place of the five entities that XML defines."""
+    """The text with characters in the place of the five entities that XML defines."""
     for entity, letter in _ENTITIES:
         text = text.replace(entity, letter)
     return text

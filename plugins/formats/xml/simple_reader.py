@@ -44,7 +44,7 @@ _INDENT: Final = re.compile(r">[ \t\n]+<")
 _CONTROL_BYTES: Final = bytes(byte for byte in range(32) if byte not in b"\t\n\r")
 _OTHER_ENTITY: Final = re.compile(r"&(?!(?:lt|gt|quot|apos|amp);)")
 _END: Final = "<"
-"""Stands behind the last piece of a document. No piece can be like it."""
+"""Sentinel behind the last piece of a document. No piece can equal it."""
 _MAX_CACHED_TAGS: Final = 1024
 _MAX_CACHED_CHARS: Final = 400
 _MAX_ROOTS: Final = 16
@@ -56,7 +56,7 @@ to this number: learning then takes a small share of the time."""
 CHECKED_FIRST: Final = 20
 """Number of documents after each learning that lxml reads too."""
 CHECK_EVERY: Final = 1000
-"""After them, lxml reads one of this many documents of a pattern."""
+"""Interval, in documents of one pattern, of the later comparisons with lxml."""
 
 Tag = tuple[str, str, Mapping[str, str]]
 """A start tag: its name, its end tag without "<" ("" for `<a/>`), and its attributes by their keys."""

@@ -204,8 +204,8 @@ class Writer:
         out.append(f"{separator if inner else ''}</{name}>")
 
     def _text_before(self, children: list[tuple[str, Any]], text: Any, place: str) -> str:
-        """What is written before the elements of a mixed text: the text without theirs. Raises EncodeError unless the
-        order may be lost."""
+        """The part of a mixed text that is written before its elements: the text without the texts of the elements.
+        Raises EncodeError unless the order may be lost."""
         if not self._options.may_lose_order:
             names = ", ".join(f'"{key}"' for key, _ in children[:8])
             message = (
@@ -217,7 +217,7 @@ class Writer:
         whole = rest = self.format_value(text, f"{place}.{TEXT_KEY}")
         for part in _texts_in([value for _, value in children]):
             if part not in rest:
-                return whole  # the text is another one now
+                return whole  # a step has changed the text
             rest = rest.replace(part, "", 1)
         return rest
 
