@@ -131,8 +131,21 @@ class LazyGroup(click.Group):
             raise click.UsageError(f'no command "{words[0]}"{hint}', context) from error
 
 
+def _print_version(context: click.Context, option: click.Parameter, is_given: bool) -> None:
+    if is_given and not context.resilient_parsing:
+        from importlib.metadata import version
+
+        from esb.store.sqlite.migrations import schema_version
+
+        click.echo(f"esb, version {version('esb')} (store format {schema_version()})")
+        context.exit()
+
+
 @click.command(cls=LazyGroup, context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110})
-@click.version_option(package_name="esb", prog_name="esb")
+@click.option(
+    "--version", is_flag=True, expose_value=False, is_eager=True, callback=_print_version,
+    help="Show the version and the format of the store, and exit.",
+)  # fmt: skip
 def esb() -> None:
     """A lightweight service bus with one configuration file. Begin with: esb init shop"""
 
