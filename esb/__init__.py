@@ -1,4 +1,4 @@
-"""esb: a lightweight asyncio service bus. This is the face: what a plugin may import; nothing inside esb imports it."""
+"""esb: a lightweight asyncio service bus. Plugins import these names; nothing inside esb imports this module."""
 
 from esb.clock import Clock
 from esb.config.tables.csv_cells import CellType, Mark, cell_number, cell_value
@@ -36,7 +36,7 @@ from esb.message.element_text import element_text, key_text
 from esb.message.encoding import as_declared
 from esb.message.file_signatures import refuse_other_format
 from esb.message.line_encoding import LineEncoding
-from esb.message.message import BadPart, Copy, Decoded, Delivery, Headers, Message, Part, Told
+from esb.message.message import BadPart, Copy, Decoded, Delivery, Headers, Message, Part, ReplyMark, Told
 from esb.message.scalar_format import read_moment, spell_moment, spell_number
 from esb.message.tree import levels_of, rows_of, spell_tree
 from esb.message.tree_path import TreePath
@@ -57,6 +57,7 @@ from esb.plugin.hookspecs import blocking, hook
 from esb.plugin.interfaces import (
     Accept,
     Accepted,
+    AcceptedFormat,
     Auth,
     BatchTarget,
     Block,
@@ -66,6 +67,7 @@ from esb.plugin.interfaces import (
     Dropped,
     Envelope,
     EnvelopeCodec,
+    Events,
     Fold,
     Folded,
     HeadedCodec,
@@ -74,15 +76,18 @@ from esb.plugin.interfaces import (
     Outcome,
     Parked,
     PipelinedAccept,
+    PlanResult,
     Program,
     Receipt,
     Reply,
     Run,
+    Share,
     Source,
     Step,
     Target,
     Text,
     instead,
+    value_for_missing,
 )
 from esb.plugin.option_types import (
     Duration,
@@ -105,6 +110,7 @@ from esb.redaction import is_secret, one_line, shown
 __all__ = [
     "Accept",
     "Accepted",
+    "AcceptedFormat",
     "Answer",
     "Auth",
     "BadPart",
@@ -139,6 +145,7 @@ __all__ = [
     "Envelope",
     "EnvelopeCodec",
     "EsbError",
+    "Events",
     "Expression",
     "ExpressionError",
     "Fold",
@@ -169,6 +176,7 @@ __all__ = [
     "Part",
     "Percent",
     "PipelinedAccept",
+    "PlanResult",
     "PoolOptions",
     "PortOptions",
     "Problem",
@@ -180,12 +188,14 @@ __all__ = [
     "Rejected",
     "RemoteStep",
     "Reply",
+    "ReplyMark",
     "Run",
     "Sample",
     "Script",
     "Secret",
     "SerialStep",
     "ServerTls",
+    "Share",
     "Size",
     "Source",
     "SourcePeer",
@@ -236,4 +246,5 @@ __all__ = [
     "split_address",
     "split_doctype",
     "unreachable",
+    "value_for_missing",
 ]

@@ -38,19 +38,19 @@ class SecretReader(Protocol):
     def secret(self, reference: str, /) -> str: ...
 
 
-class _Login:
+class _Login(Auth):
     """Implements `Auth`; each subclass overrides the inbound or the outbound half."""
 
     def __init__(self, spec: AuthSpec) -> None:
         self._name = spec.name
 
-    def use(self, post: PostForm, /) -> None:
+    def set_token_client(self, post: PostForm, /) -> None:
         """Does nothing: this login needs no token endpoint."""
 
     async def headers(self) -> Mapping[str, str]:
         raise Unauthorized(f"[auth.{self._name}] checks incoming requests; it cannot be used to log in", code="D432")
 
-    def refused(self) -> None:
+    def invalidate_token(self) -> None:
         """Does nothing: no token is cached."""
 
     def caller(self, headers: Mapping[str, str], /) -> str:
@@ -113,11 +113,11 @@ class OAuth2Login(_OutboundLogin):
         self._token: tuple[str, float] | None = None
         self._fetch_lock = asyncio.Lock()
 
-    def use(self, post: PostForm, /) -> None:
+    def set_token_client(self, post: PostForm, /) -> None:
         if self._post_form is None:
             self._post_form = post
 
-    def refused(self) -> None:
+    def invalidate_token(self) -> None:
         self._token = None
 
     async def headers(self) -> Mapping[str, str]:

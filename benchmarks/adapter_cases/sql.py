@@ -158,7 +158,7 @@ def bare_side(bare: Bare) -> Side:
     async def store(rows: Rows) -> None:
         assert rows
         bodies = (encode(dict(zip(NAMES, row, strict=True))) for row in rows)
-        await accept.many([Incoming(body=body, claim=blake2b(body, digest_size=16).hexdigest()) for body in bodies])
+        await accept.many([Incoming(body=body, source_id=blake2b(body, digest_size=16).hexdigest()) for body in bodies])
 
     async def empty(count: int) -> None:
         while len(accept.taken) < count:

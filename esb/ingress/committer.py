@@ -15,12 +15,12 @@ from esb.ingress.forwarding import KnownOutcome
 from esb.ingress.ingress_context import IngressContext
 from esb.ingress.preparer import GIVEN_UP, Prepared, Preparer
 from esb.ingress.reply_waiter import ReplyWaiter
-from esb.plugin.interfaces import Accepted, Incoming, Outcome, Reply
+from esb.plugin.interfaces import Accepted, Incoming, PlanResult, Reply
 from esb.store.outbox import unsaved_counts
 from esb.store.records import Acceptance, NewMessage, Stored
 from esb.store.store import has_large_bodies
 
-_OPEN, _DONE = KnownOutcome(Outcome(state="open")), KnownOutcome(Outcome(state="done"))
+_OPEN, _DONE = KnownOutcome(PlanResult(state="open")), KnownOutcome(PlanResult(state="done"))
 
 
 class Committer:
@@ -164,17 +164,17 @@ class Committer:
             context.counters.duplicate(self._route)
         else:
             context.counters.accepted(self._route, context.clock.now() - started)
-        planned = None if message.claim is None else self._planning_result(acceptance.message, stored)
+        planned = None if message.source_id is None else self._planning_result(acceptance.message, stored)
         return Accepted(id=stored.uid, duplicate=stored.duplicate, reply=reply, planned=planned)
 
-    def _planning_result(self, message: NewMessage, stored: Stored) -> Callable[[], Awaitable[Outcome]]:
+    def _planning_result(self, message: NewMessage, stored: Stored) -> Callable[[], Awaitable[PlanResult]]:
         """The outcome of planning when it is known, else the wait for it. Of a quarantined message only the store knows
         whether some targets get it all the same."""
         if message.stage or stored.duplicate or stored.state == "quarantined":
             return partial(self._context.wait_planned, stored.uid)
         if stored.state == "open" and not message.reason:
             return _OPEN
-        return KnownOutcome(Outcome(state=stored.state, reason=message.reason))
+        return KnownOutcome(PlanResult(state=stored.state, reason=message.reason))
 
     def _count_refusal(self, result: Accepted | BaseException) -> Accepted | Exception:
         if isinstance(result, EsbError):

@@ -8,7 +8,7 @@ from typing import Protocol
 from msgspec import Struct
 
 from esb.errors import Busy
-from esb.plugin.interfaces import Accepted, Incoming, Outcome
+from esb.plugin.interfaces import Accepted, Incoming, PlanResult
 
 
 class Forwarding(Protocol):
@@ -58,7 +58,7 @@ class NoForwarding:
 class KnownOutcome(Struct, frozen=True):
     """The `planned` callback of a message whose planning had ended when it was accepted."""
 
-    outcome: Outcome
+    outcome: PlanResult
 
-    async def __call__(self) -> Outcome:
+    async def __call__(self) -> PlanResult:
         return self.outcome

@@ -10,7 +10,7 @@ from msgspec import Struct
 from esb.clock import Clock
 from esb.ingress.forwarding import Forwarding, NoForwarding
 from esb.message.message import Message
-from esb.plugin.interfaces import Outcome
+from esb.plugin.interfaces import PlanResult
 from esb.plugin.watchdog import Watchdog
 from esb.routing.planner import Planner
 from esb.routing.probe_mark import ProbeMark
@@ -43,7 +43,7 @@ class IngressContext(Struct, frozen=True, kw_only=True):
     clock: Clock
     pending_replies: PendingReplies
     counters: IngressCounters
-    wait_planned: Callable[[str], Awaitable[Outcome]]
+    wait_planned: Callable[[str], Awaitable[PlanResult]]
     watchdog: Watchdog
     forwarding: Forwarding = NoForwarding()
     mark: ProbeMark | None = None

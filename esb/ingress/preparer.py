@@ -137,7 +137,7 @@ class Preparer:
         body = replace(await self._store.write_body(incoming.body), media=incoming.media_type)
         message = self._build_message(incoming, await self._store.read_new_body(body), now)
         new = self._current_planner().end_with_error(message, body, "source", DecisionLog(), error)
-        return Acceptance(message=new, claim=incoming.claim, source=self._name)
+        return Acceptance(message=new, claim=incoming.source_id, source=self._name)
 
     def _admit(self, incoming: Incoming) -> Planner:
         """Returns the planner for a message that may be accepted now."""
@@ -196,7 +196,7 @@ class Preparer:
         context, journal = self._context, self._store.inflight
         message = self._build_message(incoming, data, now)
         payload = body.sha256 or incoming.sha256 or hashlib.sha256(data).digest()
-        kind, key = ("body", payload) if incoming.claim is None else ("claim", incoming.claim)
+        kind, key = ("body", payload) if incoming.source_id is None else ("claim", incoming.source_id)
         crashes = self._store.count_crashes(kind, key)
         if crashes >= MAX_CRASHES:
             raise Invalid(f"poison: the process died {crashes} times while this message was planned", code="M295")
@@ -258,7 +258,7 @@ class Preparer:
             message=planned,
             key=plan.key,
             sender_key=None if incoming.once == plan.key else incoming.once,
-            claim=incoming.claim,
+            claim=incoming.source_id,
             payload=item.payload,
             once_for=float(spec.once_for),
             duplicate=spec.duplicate,
@@ -280,7 +280,7 @@ class Preparer:
         if self._context.mark is not None:
             headers.update(self._context.mark.headers)
         return Message(
-            uid=new_uid(now) if incoming.claim is None else uid_of_source_id(self._route, incoming.claim),
+            uid=new_uid(now) if incoming.source_id is None else uid_of_source_id(self._route, incoming.source_id),
             route=self._route,
             accepted_at=now,
             body=data,

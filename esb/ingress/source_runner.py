@@ -106,7 +106,7 @@ async def stop_sources(states: Sequence[SourceState]) -> None:
 
 def runs_on_one_node(source: SourceSpec) -> bool:
     """Whether only one node of a group runs the source."""
-    alone = source.component.alone
+    alone = source.component.single_node
     if source.placement is None and alone is not None and alone(source.options):
         return True
     return (source.placement or source.component.placement) == "one node"
@@ -148,7 +148,7 @@ async def _wait_for_hours(state: SourceState, hours: OpeningHours, runner: Sourc
 
 async def _serve_closed(state: SourceState, runner: SourceRunner) -> None:
     """Lets the source answer its senders that it is closed."""
-    closed = state.spec.component.closed
+    closed = state.spec.component.on_closed
     if closed is not None:
         await closed(state.spec.options, runner.services.context(state.spec, state.name))
 
@@ -222,8 +222,8 @@ async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share, 
     encoding = declared_encoding(runner.planner(state.route.name))
     accepted_format = RouteFormat(lambda: runner.planner(state.route.name))
     context = replace(
-        runner.services.context(state.spec, state.name), encoding=encoding, share=share, taken=accepted_format,
-        siblings=lambda: _sibling_options(state, runner.config()),
+        runner.services.context(state.spec, state.name), encoding=encoding, share=share,
+        accepted_format=accepted_format, siblings=lambda: _sibling_options(state, runner.config()),
     )  # fmt: skip
     async with AsyncExitStack() as stack:
         opening = threads.open_component(state.spec.component, state.spec.options, context)

@@ -30,8 +30,8 @@ def subscription_specs(config: Config) -> list[SubscriptionSpec]:
     ]
 
 
-class SubscriptionReader:
-    """Reads one subscription. `next` returns the same events until `taken` confirms them."""
+class SubscriptionReader(Events):
+    """Reads one subscription. `next` returns the same events until `confirm` is called."""
 
     def __init__(self, name: str, store: Store, source: str = "") -> None:
         self._name = name
@@ -63,7 +63,7 @@ class SubscriptionReader:
             self.is_busy = False
             await self.has_news.wait()
 
-    async def taken(self) -> None:
+    async def confirm(self) -> None:
         """Confirms the events of `next`: they are on disk as messages of the subscriber, and are not returned again."""
         state, page = self._state, self._page
         assert state is not None
@@ -91,7 +91,7 @@ def incoming_event(event: Event, state: SubscriptionState) -> Incoming:
             "event": event.uid,
             "published": datetime.fromtimestamp(event.published, UTC),
         },
-        claim=event_source_id(state.name, state.round, event.uid),
+        source_id=event_source_id(state.name, state.round, event.uid),
         media_type=event.media,
     )
 

@@ -95,7 +95,7 @@ class Copy(Struct, frozen=True):
     beside: str = ""
 
 
-class Told(Struct, frozen=True):
+class ReplyMark(Struct, frozen=True):
     """Marks an extra message from a step as a reply: its body, in bytes, goes to the caller.
 
     With `to` it answers another message, which is found by that id or business key.
@@ -103,6 +103,9 @@ class Told(Struct, frozen=True):
 
     status: int = 200
     to: str | None = None
+
+
+Told = ReplyMark
 
 
 class Message(Struct, frozen=True, kw_only=True):
@@ -139,7 +142,7 @@ class Message(Struct, frozen=True, kw_only=True):
     head: int = 0
     hops: int = 0
     caller: str = ""
-    aside: Copy | Told | None = None
+    aside: Copy | ReplyMark | None = None
     due: float | None = None
     expires: float | None = None
     plain: bool = False

@@ -24,8 +24,8 @@ def port_source(
 ) -> Component[Port]:
     """A source that serves a port and answers its senders. `fields` are further fields of the `Component`, at least
     `example`."""
-    usual = {"main": "address", "check": options.check, "claims": options.claims, "alone": options.alone}
-    fields = {**usual, "answers": True, **fields}
+    usual = {"main": "address", "check": options.check, "exclusive_names": options.exclusive_names}
+    fields = {**usual, "single_node": options.single_node, "answers": True, **fields}
     return Component(kind="source", name=name, about=about, options=options, open=open, **fields)
 
 

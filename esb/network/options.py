@@ -10,11 +10,13 @@ from msgspec import Struct
 from esb.errors import OptionError
 from esb.network.addresses import split_address
 from esb.network.tls import Tls
+from esb.plugin.old_names import renamed
 from esb.plugin.option_types import Duration, Size
 
 LISTENER_PREFIX: Final = "listener:"
 
 
+@renamed(claims="exclusive_names", alone="single_node")
 class PortOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """The options of a source that listens at `address`, or connects to it with `dial`. `port_source` makes its
     `Component`.
@@ -53,11 +55,11 @@ class PortOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
             raise OptionError("max_connections", "no connection would be accepted", "write 1 or more")
         self.networks()
 
-    def claims(self) -> list[str]:
+    def exclusive_names(self) -> list[str]:
         """The port, which no other source may use."""
         return [] if self.dial or self.address.endswith(":0") else [f"port {self.address}"]
 
-    def alone(self) -> bool:
+    def single_node(self) -> bool:
         """Only one node dials, since the peer would send each message to both."""
         return self.dial
 

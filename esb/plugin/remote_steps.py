@@ -10,6 +10,7 @@ from msgspec import Struct
 from esb.errors import DecodeError
 from esb.message.content_type import ContentType
 from esb.message.message import Message
+from esb.plugin.old_names import EitherName, renamed
 
 UNDO_PREFIX = "undo "
 """Prefix of the name of a request that undoes another one."""
@@ -105,7 +106,8 @@ class Answer(Struct, frozen=True, kw_only=True):
 
 
 @runtime_checkable
-class RemoteStep(Protocol):
+@renamed(lasts="reuse_seconds")
+class RemoteStep(Protocol, metaclass=EitherName):
     """A step that sends requests to other systems and continues with their replies. The step itself is pure and never
     waits: the core commits the message, sends the requests, stores the replies and continues with them.
 
@@ -127,7 +129,7 @@ class RemoteStep(Protocol):
         """The message with the replies worked in."""
         ...
 
-    def lasts(self, answer: Answer, /) -> float:
+    def reuse_seconds(self, answer: Answer, /) -> float:
         """Seconds for which a reply is reused for the same request of other messages."""
         ...
 

@@ -27,6 +27,7 @@ from esb.errors import ConfigError, OptionError, Problem
 from esb.expressions import Environment, Program, TemplateProgram
 from esb.message.topic_names import topic_matches
 from esb.plugin.interfaces import Fold
+from esb.plugin.old_names import with_new_names
 from esb.plugin.option_types import QUOTING, Template
 from esb.plugin.registry import is_foreign
 from esb.plugin.remote_steps import RemoteStep, SerialStep, requested_route
@@ -70,14 +71,14 @@ class Placeholder(Struct, frozen=True):
 class CompiledTarget(Struct, frozen=True, kw_only=True):
     """The part of a target that planning uses: its steps, its order key and its placeholders.
 
-    `rivals` returns the targets that get a copy of a delivery with these values, so that their answers are compared."""
+    `shadow_targets` returns the targets that get a copy of a delivery with these values, for comparison."""
 
     name: str
     steps: tuple[CompiledStep, ...]
     order_by: TemplateProgram | None
     placeholders: tuple[Placeholder, ...]
     expires: float | None
-    rivals: Callable[[Mapping[str, str]], Sequence[str]] | None = None
+    shadow_targets: Callable[[Mapping[str, str]], Sequence[str]] | None = None
 
 
 class CompiledRecipients(Struct, frozen=True, kw_only=True):
@@ -246,7 +247,7 @@ class RouteCompiler:
         asked = [name for step in spec.do for name in step.callees]
         for name in [*(to.target or "" for to in spec.recipients), *asked]:
             target = self._config.targets.get(name)
-            names |= dict.fromkeys(() if target is None or target.component.rivals is None else target.members)
+            names |= dict.fromkeys(() if target is None or target.component.shadow_targets is None else target.members)
         return {
             name: await self.compile_target(self._config.targets[name])
             for name in names
@@ -286,7 +287,7 @@ class RouteCompiler:
         target = None if spec.target is None else await self.compile_target(self._config.targets[spec.target])
         topic = None if spec.topic is None else self._compile_topic(spec.topic)
         steps = await self._compile_steps(spec.do, place)
-        direct = None if target is None or steps or target.steps or target.rivals is not None else target
+        direct = None if target is None or steps or target.steps or target.shadow_targets is not None else target
         return CompiledRecipients(
             name=spec.name, target=target, route=spec.route, topic=topic, steps=steps, direct=direct
         )
@@ -314,13 +315,13 @@ class RouteCompiler:
                 order_by=None if spec.order_by is None else self._environment.compile_template(spec.order_by),
                 placeholders=self._placeholders(spec),
                 expires=spec.expires,
-                rivals=self._rival_chooser(spec),
+                shadow_targets=self._shadow_chooser(spec),
             )
         return self._targets[spec.name]
 
-    def _rival_chooser(self, spec: TargetSpec) -> Callable[[Mapping[str, str]], Sequence[str]] | None:
+    def _shadow_chooser(self, spec: TargetSpec) -> Callable[[Mapping[str, str]], Sequence[str]] | None:
         """A function from planned values to the targets that get a copy of the delivery for comparison."""
-        choose = spec.component.rivals
+        choose = spec.component.shadow_targets
         if choose is None:
             return None
         programs = {
@@ -373,7 +374,7 @@ class RouteCompiler:
         return CompiledStep(
             name=spec.component.name,
             kind=kind,
-            step=step,
+            step=with_new_names(step, Fold if kind == "fold" else RemoteStep) if kind in ("fold", "remote") else step,
             condition=None if spec.condition is None else self._environment.compile(spec.condition),
             bad=spec.bad,
             foreign=is_foreign(step),

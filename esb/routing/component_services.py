@@ -29,7 +29,8 @@ from esb.expressions import Program as Compiled
 from esb.expressions.tree_access import refuse_repeated
 from esb.message.element_text import operand_text
 from esb.message.message import Message, MessageScope
-from esb.plugin.interfaces import Auth, Codec, Context, Events
+from esb.plugin.context import DecisionTable
+from esb.plugin.interfaces import Auth, Codec, Context, Events, Services
 from esb.plugin.option_types import decode_option
 from esb.plugin.registry import Registry
 from esb.plugin.stragglers import Stragglers
@@ -108,7 +109,7 @@ class ScopedMapping:
         self._mapping.drop_attributes(tree, warn=warn)
 
 
-class ScopedDecision:
+class ScopedDecision(DecisionTable):
     """A decision table over a message."""
 
     def __init__(self, decision: Decision, services: BusServices) -> None:
@@ -118,7 +119,7 @@ class ScopedDecision:
         self._when = [services.expression(text).program for text in decision.when.values()]
         self._services = services
 
-    def fitting(self, message: Message, /) -> Iterator[Rule]:
+    def matching_rules(self, message: Message, /) -> Iterator[Rule]:
         """Yields the rules that are true for the message, in order."""
         scope = self._services.scope(message)
         values = [operand_text(program.evaluate(scope)) for program in self._when]
@@ -128,7 +129,7 @@ class ScopedDecision:
         return self._finder.matching_rules(values)
 
 
-class BusServices:
+class BusServices(Services):
     """Implements `Services` for one configuration: compiles expressions, opens components, and shares resources."""
 
     def __init__(
@@ -138,7 +139,7 @@ class BusServices:
         clock: Clock,
         *,
         checkpoint: Callable[[str, str], Awaitable[bytes | None]] | None = None,
-        whereabouts: Callable[[str], Awaitable[Any]] | None = None,
+        message_status: Callable[[str], Awaitable[Any]] | None = None,
     ) -> None:
         self.config = config
         self.registry = registry
@@ -156,9 +157,9 @@ class BusServices:
         self.subscriptions: Callable[[str], AbstractAsyncContextManager[Events]] | None = None
         self.checkpoint_writer: Callable[[str, bytes], Awaitable[None]] | None = None
         self._checkpoint = checkpoint
-        self._whereabouts = whereabouts
+        self._message_status = message_status
         self._stack = AsyncExitStack()
-        self._left_behind = claim_check.ClaimCheckReader(config.data_folder)
+        self._stored_bodies = claim_check.ClaimCheckReader(config.data_folder)
         self._shared: dict[object, asyncio.Future[Any]] = {}
         self._maps: dict[str, CompiledMapping] = {}
         self._scope: tuple[Message | None, Any, MessageScope | None] = (None, None, None)
@@ -166,9 +167,11 @@ class BusServices:
     def for_config(self, config: Config, registry: Registry) -> BusServices:
         """The services for a new configuration. Shared resources stay open; health states and unchanged logins are
         kept."""
-        services = BusServices(config, registry, self.clock, checkpoint=self._checkpoint, whereabouts=self._whereabouts)
+        services = BusServices(
+            config, registry, self.clock, checkpoint=self._checkpoint, message_status=self._message_status
+        )
         services.healths, services._shared, services._stack = self.healths, self._shared, self._stack
-        services._left_behind, services.open_connections = self._left_behind, self.open_connections
+        services._stored_bodies, services.open_connections = self._stored_bodies, self.open_connections
         services.subscriptions, services.checkpoint_writer = self.subscriptions, self.checkpoint_writer
         services.stragglers = self.stragglers
         if config.secrets == self.config.secrets:
@@ -189,7 +192,7 @@ class BusServices:
                 self.auths[spec.name] = open_auth(spec, self, folder=self.config.folder, clock=self.clock)
 
     async def __aenter__(self) -> BusServices:
-        self._stack.callback(self._left_behind.close)
+        self._stack.callback(self._stored_bodies.close)
         return self
 
     async def __aexit__(self, *error: object) -> None:
@@ -333,18 +336,18 @@ class BusServices:
         if self.checkpoint_writer is not None:
             await self.checkpoint_writer(source, checkpoint)
 
-    async def whereabouts(self, uid: str, /) -> Any:
-        return None if self._whereabouts is None else await self._whereabouts(uid)
+    async def message_status(self, uid: str, /) -> Any:
+        return None if self._message_status is None else await self._message_status(uid)
 
     def events(self, subscription: str, /) -> AbstractAsyncContextManager[Events]:
         assert self.subscriptions is not None, "events need a running bus"
         return self.subscriptions(subscription)
 
-    def set_aside(self, uid: str, data: bytes, /) -> str:
+    def body_reference(self, uid: str, data: bytes, /) -> str:
         return claim_check.make_reference(uid, data)
 
-    def left_behind(self, reference: str, /) -> tuple[bytes, str] | None:
-        return self._left_behind.read(reference)
+    def load_body(self, reference: str, /) -> tuple[bytes, str] | None:
+        return self._stored_bodies.read(reference)
 
     async def shared(self, key: object, open: Callable[[], AbstractAsyncContextManager[Any]], /) -> Any:
         """Opens a shared resource at the first call. Concurrent callers wait for it and get the same error."""

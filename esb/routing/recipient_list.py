@@ -174,11 +174,11 @@ class RecipientList:
         )
         if is_probe:
             delivery = mark_delivery(delivery, target.name, headers)
-        elif target.rivals is not None:
-            for rival in target.rivals(values):
+        elif target.shadow_targets is not None:
+            for shadow in target.shadow_targets(values):
                 pair = derived_uid(message.uid, "compare", name, f"{context.first_step}.{number}")
                 delivery = replace(delivery, values=with_pair(values, pair, name))
-                context.copies.append(replace(message, aside=Copy(rival, pair=pair, beside=name)))
+                context.copies.append(replace(message, aside=Copy(shadow, pair=pair, beside=name)))
         if context.listener is not None:
             context.listener.on_delivery(message, delivery)
         context.deliveries.append(delivery)

@@ -15,7 +15,7 @@ from esb.config.model import OutcomeSpec
 from esb.errors import Invalid, MessageError, Problem, StepTimeout, describe
 from esb.expressions import TemplateProgram
 from esb.message.element_text import element_text, key_text
-from esb.message.message import Message, MessageScope, Told
+from esb.message.message import Message, MessageScope, ReplyMark
 from esb.message.tree import copy_tree
 from esb.plugin.interfaces import Dropped, Parked
 from esb.plugin.remote_steps import Answer, RemoteStep
@@ -390,7 +390,7 @@ def _separate_copies(result: Sequence[Any], context: PlanContext) -> Sequence[An
         aside = item.aside if type(item) is Message else None
         if aside is None:
             continuing.append(item)
-        elif not isinstance(aside, Told):
+        elif not isinstance(aside, ReplyMark):
             context.copies.append(item)
         elif context.reply is None:
             context.reply = Answer(status=aside.status, body=item.written(), media_type=item.media_type, to=aside.to)

@@ -331,7 +331,7 @@ async def open_bus(
         limit_backlogs(store, config)
         known = store if workers is None else AllWorkers(store, workers)
         services = await stack.enter_async_context(
-            BusServices(config, registry, clock, checkpoint=known.checkpoint, whereabouts=known.sender_status)
+            BusServices(config, registry, clock, checkpoint=known.checkpoint, message_status=known.sender_status)
         )
         tasks = await stack.enter_async_context(watched_tasks())
         services.checkpoint_writer = known.save_checkpoint

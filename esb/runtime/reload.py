@@ -206,7 +206,7 @@ async def _switch_sources(bus: Bus, left: Leftovers) -> None:
 
 async def _notify_removed(bus: Bus, state: SourceState) -> None:
     """Lets the component of a removed source clean up. An error is logged."""
-    gone = state.spec.component.gone
+    gone = state.spec.component.on_removed
     try:
         if gone is not None:
             await gone(state.spec.options, bus.services.context(state.spec, state.name))
@@ -221,7 +221,7 @@ async def _notify_removed(bus: Bus, state: SourceState) -> None:
 
 def _exclusive_names(source: SourceSpec) -> set[str]:
     """The paths, ports and folders that only one source may use."""
-    claims = source.component.claims
+    claims = source.component.exclusive_names
     return set() if claims is None else set(claims(source.options))
 
 

@@ -63,7 +63,7 @@ class SenderDigests:
         message = Incoming(
             body=json.dumps(digest).encode(),
             about={"name": sender, "path": {}, "query": {}},
-            claim=f"{name}.{until:.0f}",
+            source_id=f"{name}.{until:.0f}",
             checkpoint=str(until).encode(),
             media_type="application/json",
         )

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from esb.cluster.cluster import Cluster
 from esb.config.model import ReplySpec
-from esb.plugin.interfaces import Outcome
+from esb.plugin.interfaces import PlanResult
 from esb.routing.reply_correlation import PendingReplies
 from esb.routing.stateful.aggregator import Aggregator
 from esb.routing.stateful.request_reply import RequestReply
@@ -46,6 +46,6 @@ class StagedWork:
         """Whether every staged message waits for something from outside."""
         return self.splitter.is_idle and self.aggregator.is_idle and self.request_reply.is_idle
 
-    async def wait_planned(self, uid: str) -> Outcome:
+    async def wait_planned(self, uid: str) -> PlanResult:
         """Returns when the planning of a message has ended."""
         return await self.splitter.wait_planned(uid)

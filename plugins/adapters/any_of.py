@@ -126,6 +126,6 @@ any_of = ["erp1", "erp2"]""",
             idempotent="yes",
             check=check_options,
             targets=lambda options: options.members,
-            rivals=compared_members,
+            shadow_targets=compared_members,
         )
     ]

@@ -87,7 +87,7 @@ class Timer:
         message = Incoming(
             body=self._options.body.encode(),
             about={"name": name, "scheduled": scheduled},
-            claim=f"{name} {scheduled.isoformat()}",
+            source_id=f"{name} {scheduled.isoformat()}",
             checkpoint=repr(instant).encode(),
         )
         while True:

@@ -47,7 +47,7 @@ class TopicSubscription:
         async with self._context.events() as events:
             while True:
                 await self._accept_all(accept, await events.next())
-                await events.taken()
+                await events.confirm()
 
     async def _accept_all(self, accept: Accept, page: Sequence[Incoming]) -> None:
         """Returns when the route has accepted every event. A refused event is retried without limit, because a topic

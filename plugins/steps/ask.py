@@ -22,7 +22,7 @@ from esb import (
     Text,
     TreePath,
     hook,
-    instead,
+    value_for_missing,
 )
 
 
@@ -67,12 +67,12 @@ class Ask:
         if len(found) < self._min_answers:
             reasons = ", ".join(f"{name}: {answers[name].missing}" for name in self.targets if name not in found)
             text = f"{len(found)} of {self._min_answers} answered; {reasons}"
-            instead(self._missing, MissingField(text, code="M354", place="ask"))
+            value_for_missing(self._missing, MissingField(text, code="M354", place="ask"))
         if self._missing == "null":
             found = {name: found.get(name) for name in self.targets}
         return (message.with_fields([(self._into, found)], "ask"),)
 
-    def lasts(self, answer: Answer) -> float:
+    def reuse_seconds(self, answer: Answer) -> float:
         """Answers are not cached: each message sends its own requests."""
         return 0.0
 

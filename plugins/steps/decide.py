@@ -8,7 +8,7 @@ from typing import Any, Protocol
 
 from msgspec import Struct
 
-from esb import Component, Context, Message, MissingField, TreePath, hook, instead
+from esb import Component, Context, Message, MissingField, TreePath, hook, value_for_missing
 
 
 class Row(Protocol):
@@ -27,7 +27,7 @@ class Decision(Protocol):
     name: str
     every: bool
 
-    def fitting(self, message: Message, /) -> Iterator[Row]: ...
+    def matching_rules(self, message: Message, /) -> Iterator[Row]: ...
 
 
 class DecideOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -48,17 +48,17 @@ class Decide:
         self._miss = miss
 
     def apply(self, message: Message) -> Sequence[Message]:
-        rows = self._decision.fitting(message)
+        rows = self._decision.matching_rules(message)
         found: Any = [row.gives for row in rows] if self._decision.every else next((row.gives for row in rows), None)
         if not found:
             name = self._decision.name
             text = f"no row of decision table {name} fits"
-            found = instead(self._miss, MissingField(text, code="M352", place=f"decision.{name}"))
+            found = value_for_missing(self._miss, MissingField(text, code="M352", place=f"decision.{name}"))
         return (message.with_fields([(self._into, found)], "decide"),)
 
     def tells(self, message: Message) -> str:
         """Names the lines of the rows that apply, for `esb explain`."""
-        lines = [str(row.line) for row in self._decision.fitting(message)]
+        lines = [str(row.line) for row in self._decision.matching_rules(message)]
         applied = lines if self._decision.every else lines[:1]
         return f"{self._decision.name}, line {', '.join(applied)}" if applied else "no row fits: miss is taken"
 

@@ -22,7 +22,7 @@ from esb import (
     Text,
     TreePath,
     hook,
-    instead,
+    value_for_missing,
 )
 
 
@@ -60,7 +60,7 @@ class LookupEnrich:
         try:
             found = self._lookup.find(self._key.fill(message))
         except MissingField as error:
-            found = instead(self._miss, error)
+            found = value_for_missing(self._miss, error)
         return (message.with_fields([(self._into, found)], "enrich"),)
 
     def tells(self, message: Message) -> str:
@@ -97,10 +97,12 @@ class RequestEnrich:
         if answer.found:
             found = answer.tree(self._codec)
         else:
-            found = instead(self._options.miss, MissingField(f"{name}: {answer.missing}", code="M354", place=name))
+            found = value_for_missing(
+                self._options.miss, MissingField(f"{name}: {answer.missing}", code="M354", place=name)
+            )
         return (message.with_fields([(self._into, found)], "enrich"),)
 
-    def lasts(self, answer: Answer) -> float:
+    def reuse_seconds(self, answer: Answer) -> float:
         """Returns the cache time of an answer in seconds. A failed request is not cached."""
         seconds = self._options.cache if answer.found else self._options.negative if answer.status else None
         return 0.0 if seconds is None else float(seconds)

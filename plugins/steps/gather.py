@@ -13,6 +13,7 @@ from esb import (
     Context,
     Duration,
     Expression,
+    Fold,
     Folded,
     Message,
     MessageError,
@@ -53,7 +54,7 @@ class GatherOptions(Struct, frozen=True, forbid_unknown_fields=True):
     max_size: Size = Size(64_000_000)
 
 
-class Gather:
+class Gather(Fold):
     """Aggregates one group. Its state is the number of messages `n` and the start time `began`; after its end the time
     `ended` and the reason `why`, if late messages are parked or dropped."""
 
@@ -104,7 +105,7 @@ class Gather:
         fate: Literal["parked", "dropped"] = "parked" if self._options.late == "park" else "dropped"
         return Folded(state=state, due=state["ended"] + self._options.late_for, fate=fate, reason=reason)
 
-    def over(self, state: Any, now: float) -> Folded:
+    def on_timeout(self, state: Any, now: float) -> Folded:
         if self.of_parts:
             return Folded(ends="last part")
         if "ended" in state:
@@ -112,7 +113,7 @@ class Gather:
         age = self._options.until.max_age
         return self._end_group("max_age" if age is not None and now >= state["began"] + age else "idle", now)
 
-    def told(self, message: Message) -> str:
+    def explain(self, message: Message) -> str:
         if self.of_parts:
             return "waits for the other parts: one message is made of them with the last one"
         until = self._options.until

@@ -8,7 +8,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
-from esb import Codec, Component, Context, Message, Template, Text, Told, hook
+from esb import Codec, Component, Context, Message, ReplyMark, Template, Text, hook
 
 
 class ReplyOptions(Struct, frozen=True, forbid_unknown_fields=True):
@@ -30,7 +30,7 @@ class Reply:
 
     def apply(self, message: Message) -> Sequence[Message]:
         reply_to = None if self._key is None else str(self._key.fill(message))
-        return (message, self._build_reply(message).with_(aside=Told(self._status, reply_to)))
+        return (message, self._build_reply(message).with_(aside=ReplyMark(self._status, reply_to)))
 
     def tells(self, message: Message) -> str:
         """Describes the reply, for `esb explain`."""

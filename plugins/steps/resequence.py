@@ -8,7 +8,7 @@ from typing import Any, Literal
 
 from msgspec import Struct
 
-from esb import Component, Context, Duration, Folded, Message, MessageError, Template, Text, hook, key_text
+from esb import Component, Context, Duration, Fold, Folded, Message, MessageError, Template, Text, hook, key_text
 
 MAX_RELEASED = 200
 """Messages that are released at a time."""
@@ -33,7 +33,7 @@ class ResequenceOptions(Struct, frozen=True, forbid_unknown_fields=True):
     forget: Duration = Duration(30 * 86400)
 
 
-class Resequence:
+class Resequence(Fold):
     """Orders one stream. Its state is the `next` number, the ranges of numbers that `wait` (each with its start time),
     the `gaps` that were skipped, and the time of the `last` message."""
 
@@ -95,7 +95,7 @@ class Resequence:
         first, _, since = state["wait"][0]
         return now if first == state["next"] else float(since + self._options.gap)
 
-    def over(self, state: Any, now: float) -> Folded:
+    def on_timeout(self, state: Any, now: float) -> Folded:
         if not state["wait"]:
             is_expired = now >= state["last"] + self._options.forget
             return Folded() if is_expired else Folded(state=state, due=self._next_deadline(state, now))
@@ -112,7 +112,7 @@ class Resequence:
         state = {**state, "next": released_until + 1, "wait": [*rest, *others], "gaps": gaps}
         return Folded(state=state, due=self._next_deadline(state, now), frees=released_until)
 
-    def told(self, message: Message) -> str:
+    def explain(self, message: Message) -> str:
         stream = f' of stream "{self.key(message)}"' if self.key(message) else ""
         last = f"behind the ones before it, or after {self._options.gap}"
         return f"number {self._parse_number(message)}{stream} goes on {last}"

@@ -48,7 +48,7 @@ class StoreBody:
         if len(data) <= self._over:
             return (message,)
         tree = {
-            REFERENCE_FIELD: self._context.set_aside(message.uid, data),
+            REFERENCE_FIELD: self._context.body_reference(message.uid, data),
             "size": len(data),
             "media": message.media_type,
         }
@@ -96,7 +96,7 @@ class FetchBody:
         text = self._reference_of(message)
         if text is None:
             return (message,)
-        found = self._context.left_behind(text)
+        found = self._context.load_body(text)
         if found is None:
             raise MessageError(f"the body {text:.60} is not kept here, or no longer", code="M662", place="fetch_body")
         data, media = found

@@ -81,7 +81,7 @@ class TopicBridge(Struct, frozen=True):
                             if refused := await _publish(topic_exchange, events):
                                 await self.store.write(partial(refused_events.save, reasons=refused))
                                 await self._report_refused()
-                            await reader.taken()
+                            await reader.confirm()
                             self.health("topics", "up", "")
                             raise_if_cancelled()
                             events = await reader.events()
@@ -189,7 +189,7 @@ async def _to_broker_event(event: Event) -> BrokerEvent:
     )  # fmt: skip
 
 
-class RemoteSubscription:
+class RemoteSubscription(Events):
     """A subscription to another bus. Events that were not acknowledged when the connection is lost are received
     again."""
 
@@ -201,7 +201,7 @@ class RemoteSubscription:
         """Waits for events and returns them as messages."""
         return [self._incoming(event) for event in await self._queue.next()]
 
-    async def taken(self) -> None:
+    async def confirm(self) -> None:
         """Acknowledges the events of the last `next`: they are stored as messages of the subscriber."""
         await self._queue.acknowledge()
 
@@ -211,6 +211,6 @@ class RemoteSubscription:
             body=event.body,
             headers=event.headers,
             about=about if event.key is None else {**about, "key": event.key},
-            claim=f"{self._name}:{event.id}" if event.id else None,
+            source_id=f"{self._name}:{event.id}" if event.id else None,
             media_type=event.media,
         )

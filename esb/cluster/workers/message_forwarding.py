@@ -14,7 +14,7 @@ from esb.cluster.workers.rpc import RETRY_AFTER_S
 from esb.cluster.workers.worker_group import WorkerGroup
 from esb.errors import Busy, Closing, Conflict, EsbError, Invalid, MessageError, Problem, StoreError, describe
 from esb.ingress.forwarding import KnownOutcome
-from esb.plugin.interfaces import Accepted, Incoming, Outcome, Reply
+from esb.plugin.interfaces import Accepted, Incoming, PlanResult, Reply
 from esb.store import Store
 from esb.store.sqlite.body_files import MAX_INLINE_BYTES
 
@@ -48,7 +48,7 @@ class AcceptResult(Struct, frozen=True, kw_only=True):
     id: str = ""
     duplicate: bool = False
     reply: Reply | None = None
-    outcome: Outcome | None = None
+    outcome: PlanResult | None = None
     kind: str = ""
     code: str = ""
     text: str = ""
@@ -63,13 +63,13 @@ class OutcomeRequest(Struct, frozen=True, tag="planned"):
     uid: str
 
 
-class WhereaboutsRequest(Struct, frozen=True, tag="whereabouts"):
+class StatusRequest(Struct, frozen=True, tag="whereabouts"):
     """Asks for the state of a message, as far as its sender may know it."""
 
     uid: str
 
 
-WorkerRequest = AcceptRequest | OutcomeRequest | WhereaboutsRequest
+WorkerRequest = AcceptRequest | OutcomeRequest | StatusRequest
 
 
 class MessageForwarding:
@@ -136,7 +136,7 @@ class MessageForwarding:
             headers=dict(message.headers),
             about=message.about,
             once=message.once,
-            claim=message.claim,
+            claim=message.source_id,
             caller=message.caller,
             media_type=message.media_type,
             can_reject=message.can_reject,
@@ -145,11 +145,11 @@ class MessageForwarding:
     def _to_accepted(self, owner: int, message: Incoming, result: AcceptResult) -> Accepted | Exception:
         if result.kind:
             return to_error(result)
-        planned: Callable[[], Awaitable[Outcome]] | None = None
+        planned: Callable[[], Awaitable[PlanResult]] | None = None
         if result.outcome is not None:
             planned = KnownOutcome(result.outcome)
-        elif message.claim is not None:
-            planned = partial(self._workers.request, owner, OutcomeRequest(result.id), Outcome)
+        elif message.source_id is not None:
+            planned = partial(self._workers.request, owner, OutcomeRequest(result.id), PlanResult)
         return Accepted(id=result.id, duplicate=result.duplicate, reply=result.reply, planned=planned)
 
 
@@ -160,7 +160,7 @@ def to_incoming(item: ForwardedMessage) -> Incoming:
         headers=item.headers,
         about=item.about,
         once=item.once,
-        claim=item.claim,
+        source_id=item.claim,
         caller=item.caller,
         media_type=item.media_type,
         can_reject=item.can_reject,

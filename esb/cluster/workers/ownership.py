@@ -63,7 +63,7 @@ class Ownership:
     def _by_key(self, route: str, message: Incoming, key: str | None) -> int | None:
         if key is not None:
             return key_owner(f"once {route} {message.caller} {key}", self._count)
-        return None if message.claim is None else source_message_owner(message.claim, self._count)
+        return None if message.source_id is None else source_message_owner(message.source_id, self._count)
 
 
 def group_routes(config: Config) -> Mapping[str, str]:

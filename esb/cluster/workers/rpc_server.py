@@ -12,14 +12,14 @@ from msgspec import Raw
 from esb.cluster.workers.message_forwarding import (
     AcceptRequest,
     OutcomeRequest,
-    WhereaboutsRequest,
+    StatusRequest,
     WorkerRequest,
     to_incoming,
     to_result,
 )
 from esb.cluster.workers.worker_group import WorkerGroup
 from esb.errors import Busy, StoreError
-from esb.plugin.interfaces import Accept, Outcome
+from esb.plugin.interfaces import Accept, PlanResult
 from esb.store import Store
 from esb.store.records import SenderStatus
 
@@ -34,7 +34,7 @@ class RequestHandler:
         self,
         store: Store,
         accept: Callable[[str, str], Accept],
-        wait_for_outcome: Callable[[str], Awaitable[Outcome]],
+        wait_for_outcome: Callable[[str], Awaitable[PlanResult]],
     ) -> None:
         self._store = store
         self._accept = accept
@@ -49,7 +49,7 @@ class RequestHandler:
                 ]
             case OutcomeRequest(uid):
                 return await self._wait_for_outcome(uid)
-            case WhereaboutsRequest(uid):
+            case StatusRequest(uid):
                 return await self._store.sender_status(uid)
 
     async def _accept_messages(self, route: str, source: str, messages: Any) -> Any:
@@ -73,7 +73,7 @@ class AllWorkers:
         status = await self._store.sender_status(uid)
         if status is not None:
             return status
-        others = await asyncio.gather(*(self._whereabouts_at(number, uid) for number in self._workers.others))
+        others = await asyncio.gather(*(self._status_at(number, uid) for number in self._workers.others))
         return next((item for item in others if item is not None), None)
 
     async def checkpoint(self, source: str, name: str) -> bytes | None:
@@ -85,8 +85,8 @@ class AllWorkers:
         await self._store.save_checkpoint(source, checkpoint)
         self._workers.save_checkpoint(source, checkpoint)
 
-    async def _whereabouts_at(self, number: int, uid: str) -> SenderStatus | None:
+    async def _status_at(self, number: int, uid: str) -> SenderStatus | None:
         try:
-            return await self._workers.request(number, WhereaboutsRequest(uid), SenderStatus | None)  # type: ignore[arg-type]
+            return await self._workers.request(number, StatusRequest(uid), SenderStatus | None)  # type: ignore[arg-type]
         except (Busy, StoreError):
             return None

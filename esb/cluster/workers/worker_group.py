@@ -139,13 +139,13 @@ class SourceShare(Share):
         number = self._workers.key_owner(name)
         return number == self._workers.number or self._is_away(number)
 
-    def claim(self) -> str:
+    def new_work_id(self) -> str:
         while not self.owns(source_id := uuid4().hex):
             pass
         return source_id
 
-    def owns(self, claim: str, /) -> bool:
-        return source_message_owner(claim, self._workers.count) == self._workers.number
+    def owns(self, work_id: str, /) -> bool:
+        return source_message_owner(work_id, self._workers.count) == self._workers.number
 
     def _is_away(self, number: int) -> bool:
         checked_at, is_away = self._away.get(number, (0.0, False))

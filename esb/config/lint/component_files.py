@@ -19,7 +19,7 @@ def check_component_files(config: Config, context_of: Callable[[ComponentSpec, s
     for name, spec in _sources_and_targets(config):
         if spec.component.check_files is not None:
             answered = isinstance(spec, SourceSpec) and spec.reply.kind == "from"
-            context = replace(context_of(spec, name), taken=partial(AcceptedFormat, answered=answered))
+            context = replace(context_of(spec, name), accepted_format=partial(AcceptedFormat, answered=answered))
             try:
                 spec.component.check_files(spec.options, context)
             except OptionError as error:

@@ -264,7 +264,7 @@ class Linter:
         try:
             if component.check is not None:
                 component.check(spec.options)
-            claims = () if component.claims is None else component.claims(spec.options)
+            claims = () if component.exclusive_names is None else component.exclusive_names(spec.options)
         except OptionError as error:
             self._diagnostics.problems += locate_option_error(spec, error, self._config)
             return
@@ -277,7 +277,7 @@ class Linter:
         policy = self._config.retry.get(spec.retry)
         named = spec.id_header is not None or "headers" not in keys.struct_keys(component.options)
         knows = component.idempotent == "yes" or (component.idempotent == "by id" and named)
-        harmless = component.harmless is not None and component.harmless(spec.options)
+        harmless = component.safe_to_repeat is not None and component.safe_to_repeat(spec.options)
         if policy is None or policy.unknown.as_ == "park" or knows or harmless:
             return
         message = f'if a response gets lost, target "{spec.name}" may receive a message twice'

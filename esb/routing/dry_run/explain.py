@@ -21,7 +21,7 @@ from esb.message.topic_names import TOPIC_PREFIX
 from esb.redaction import MAX_SEARCHED_BYTES, Mask
 from esb.routing.compiled_route import CompiledChoice, CompiledRoute, CompiledStep, hidden_fields
 from esb.routing.dry_run.explain_lines import ExplainLine, ExplainWriter
-from esb.routing.dry_run.replan import PlanResult, Replanner
+from esb.routing.dry_run.replan import Replanner, ReplanResult
 from esb.routing.step_runner import PlanListener
 from esb.store.records import NewDelivery, OpenMessage
 
@@ -109,7 +109,7 @@ def _explain(
     )
 
 
-def _made_line(result: PlanResult, inner: PlanResult) -> ExplainLine:
+def _made_line(result: ReplanResult, inner: ReplanResult) -> ExplainLine:
     """A line for a message that was made of this one: a copy, an event, a message for another route, or the aggregated
     message."""
     if inner.tapped:
@@ -131,7 +131,7 @@ class PartOutcomes:
         self._outcomes: Counter[str] = Counter()
         self._first: dict[str, int] = {}
 
-    def add(self, part: PlanResult) -> bool:
+    def add(self, part: ReplanResult) -> bool:
         """Counts one part. Returns whether more parts should be planned."""
         self.count += 1
         fate = outcome_text(part)
@@ -145,11 +145,11 @@ class PartOutcomes:
             yield ExplainLine("parts", f"{n} part{'s' if n > 1 else ''}, the first is {self._first[fate]}", fate, True)
 
 
-def _targets(result: PlanResult) -> set[str]:
+def _targets(result: ReplanResult) -> set[str]:
     return {delivery.target for delivery in result.deliveries}
 
 
-def outcome_text(result: PlanResult) -> str:
+def outcome_text(result: ReplanResult) -> str:
     """A message's cases and destinations, or its final state with the reason."""
     cases = result.decision.cases
     case = f"case {', '.join(cases)}: " if cases else ""

@@ -80,7 +80,7 @@ class ExplainWriter(PlanListener):
         if step.kind != "fold":
             return
         try:
-            text, well = self._mask.text(step.step.told(message)), True
+            text, well = self._mask.text(step.step.explain(message)), True
         except Exception as error:
             text, well = f"{_error_name(error)} {self._mask.text(describe(error))}", False
         self.lines.append(ExplainLine("step", step.name, text, well))

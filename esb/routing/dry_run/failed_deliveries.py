@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from esb.message.diff import describe_changes
 from esb.redaction import Mask
 from esb.routing.dry_run.impact import FAILED_STATES
-from esb.routing.dry_run.replan import PlanResult, Replanner
+from esb.routing.dry_run.replan import Replanner, ReplanResult
 from esb.routing.shadow_comparison import planned_values
 from esb.store.operator.dead_letter_queries import DeadLetter, read_by_row
 from esb.store.operator.message_queries import last_action_times
@@ -120,7 +120,7 @@ def _new_trial(letter: DeadLetter, mask: Mask, verdict: Verdict, details: tuple[
     )  # fmt: skip
 
 
-def _message_trial(letter: DeadLetter, result: PlanResult, mask: Mask) -> DeliveryTrial:
+def _message_trial(letter: DeadLetter, result: ReplanResult, mask: Mask) -> DeliveryTrial:
     """The trial of a message that ended in planning, with all deliveries that would be made of it."""
     if result.state in FAILED_STATES:
         return _new_trial(letter, mask, "fails", (mask.text(f"{result.state}: {result.reason}"),))
@@ -138,7 +138,7 @@ def _message_trial(letter: DeadLetter, result: PlanResult, mask: Mask) -> Delive
 
 
 def _compare(
-    delivery: DeadLetter, sent: StoredDelivery, before: bytes, result: PlanResult, replanner: Replanner, mask: Mask
+    delivery: DeadLetter, sent: StoredDelivery, before: bytes, result: ReplanResult, replanner: Replanner, mask: Mask
 ) -> DeliveryTrial:
     found = next((new for new in result.deliveries if (new.target, new.nr) == (sent.target, sent.nr)), None)
     if found is None:
@@ -160,11 +160,11 @@ def _compare(
     return replace(trial, outputs=(EncodedOutput(after, found.media, params),))
 
 
-def _content(new: NewDelivery, result: PlanResult) -> bytes:
+def _content(new: NewDelivery, result: ReplanResult) -> bytes:
     return result.body if new.body is None else new.body.data or b""
 
 
-def _outputs(result: PlanResult) -> tuple[EncodedOutput, ...]:
+def _outputs(result: ReplanResult) -> tuple[EncodedOutput, ...]:
     return tuple(
         EncodedOutput(
             _content(new, result), new.media, DeliveryParams(new.values, new.headers, None, new.head), new.target,
@@ -175,7 +175,7 @@ def _outputs(result: PlanResult) -> tuple[EncodedOutput, ...]:
     )  # fmt: skip
 
 
-def _moved_trial(trial: DeliveryTrial, result: PlanResult) -> DeliveryTrial:
+def _moved_trial(trial: DeliveryTrial, result: ReplanResult) -> DeliveryTrial:
     """The trial of a delivery whose message now goes to other targets, or to none."""
     others = _outputs(result)
     names = ", ".join(sorted({new.target for new in others}))

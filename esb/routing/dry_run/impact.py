@@ -20,7 +20,7 @@ from esb.message.diff import describe_changes
 from esb.message.topic_names import TOPIC_PREFIX
 from esb.plugin.registry import Registry
 from esb.plugin.watchdog import Watchdog
-from esb.routing.dry_run.replan import PlanResult, Replanner, open_replanner
+from esb.routing.dry_run.replan import Replanner, ReplanResult, open_replanner
 from esb.store import open_reader
 from esb.store.outbox.engine_queries import messages_with_answers, read_newest
 from esb.store.outbox.rows import fingerprint
@@ -160,7 +160,7 @@ class ImpactComparison:
         if len(group.examples) < MAX_EXAMPLES:
             group.examples = (*group.examples, uid)
 
-    def _difference(self, before: PlanResult, after: PlanResult) -> Difference | None:
+    def _difference(self, before: ReplanResult, after: ReplanResult) -> Difference | None:
         """The difference between two plans; None when every target gets the same."""
         old, new = _failures(before), _failures(after)
         if new != old and new.total() >= old.total():
@@ -173,7 +173,7 @@ class ImpactComparison:
             return Difference("elsewhere", f"{_destination_text(after)}, was {_destination_text(before)}")
         return self._content_difference(before, after)
 
-    def _content_difference(self, before: PlanResult, after: PlanResult) -> Difference | None:
+    def _content_difference(self, before: ReplanResult, after: ReplanResult) -> Difference | None:
         """The difference between two plans with the same targets."""
         pairs = list(zip(_sent_bodies(before), _sent_bodies(after), strict=True))
         for (old, was), (new, now) in pairs:
@@ -249,21 +249,21 @@ _METADATA: Final = {
 """The compared fields of a delivery apart from its body, with their names in texts."""
 
 
-def _needs_unknown_reply(result: PlanResult) -> bool:
+def _needs_unknown_reply(result: ReplanResult) -> bool:
     """Whether planning needs a reply that is not known."""
     return any(item.state == "unknown" for item in result.with_inner())
 
 
-def _failures(result: PlanResult) -> Counter[tuple[str, str, str]]:
+def _failures(result: ReplanResult) -> Counter[tuple[str, str, str]]:
     """The messages of a plan that failed or were rejected, counted by route, state and code."""
     return Counter(_failure(item) for item in result.with_inner() if item.state in FAILED_STATES)
 
 
-def _failure(result: PlanResult) -> tuple[str, str, str]:
+def _failure(result: ReplanResult) -> tuple[str, str, str]:
     return result.route, result.state, result.code
 
 
-def _sent_bodies(result: PlanResult) -> list[tuple[NewDelivery, bytes]]:
+def _sent_bodies(result: ReplanResult) -> list[tuple[NewDelivery, bytes]]:
     """Every delivery with its bytes, sorted by target, since the order of a `to` makes no difference. An event counts
     as a delivery to its topic, whoever subscribes."""
     found = [
@@ -274,25 +274,25 @@ def _sent_bodies(result: PlanResult) -> list[tuple[NewDelivery, bytes]]:
     return sorted(found, key=lambda pair: pair[0].target) if len(found) > 1 else found
 
 
-def _targets(result: PlanResult) -> list[str]:
+def _targets(result: ReplanResult) -> list[str]:
     return sorted([item.target for item, _ in _sent_bodies(result)])
 
 
-def _is_event(result: PlanResult) -> bool:
+def _is_event(result: ReplanResult) -> bool:
     return result.route.startswith(TOPIC_PREFIX)
 
 
-def _end_states(result: PlanResult) -> list[tuple[str, str]]:
+def _end_states(result: ReplanResult) -> list[tuple[str, str]]:
     """State and reason of all messages without deliveries."""
     return [(item.state, item.reason) for item in result.with_inner() if not (item.deliveries or _is_event(item))]
 
 
-def _destination_text(result: PlanResult) -> str:
+def _destination_text(result: ReplanResult) -> str:
     """The targets of a plan, or its final state."""
     targets = dict.fromkeys(_targets(result))
     return f"to {', '.join(sorted(targets))}" if targets else _state_text(result)
 
 
-def _state_text(result: PlanResult) -> str:
+def _state_text(result: ReplanResult) -> str:
     """State, code and the reason without its values, so that equal failures have equal texts."""
     return " ".join(filter(None, (result.state, result.code, fingerprint(result.reason))))

@@ -38,7 +38,7 @@ Codecs = Callable[[str, Mapping[str, Any]], Codec]
 """Returns a codec by its name and options."""
 
 
-class PlanResult(Struct, frozen=True):
+class ReplanResult(Struct, frozen=True):
     """The plan of a message in one route.
 
     `state` is "refused" when the sender would get an error, with the HTTP status in `reason`. `inner`: the parts of a
@@ -51,7 +51,7 @@ class PlanResult(Struct, frozen=True):
     key: str | None = None
     body: bytes = b""
     deliveries: tuple[NewDelivery, ...] = ()
-    inner: tuple[PlanResult, ...] = ()
+    inner: tuple[ReplanResult, ...] = ()
     trace: bytes = b""
     refusal: str = ""
     cut: bool = False
@@ -69,7 +69,7 @@ class PlanResult(Struct, frozen=True):
         """The decision log: true cases, findings, and the step where the message ended."""
         return _trace(self.trace) if self.trace else DecisionLog()
 
-    def with_inner(self) -> Iterator[PlanResult]:
+    def with_inner(self) -> Iterator[ReplanResult]:
         """Yields this plan and those of all messages that were made of it."""
         yield self
         for item in self.inner:
@@ -95,8 +95,8 @@ class Replanner:
             return None
 
     def plan(
-        self, row: OpenMessage, listener: PlanListener | None = None, each: Callable[[PlanResult], bool] | None = None
-    ) -> PlanResult:
+        self, row: OpenMessage, listener: PlanListener | None = None, each: Callable[[ReplanResult], bool] | None = None
+    ) -> ReplanResult:
         """Plans a stored message. For a split message the result has the first chunk of parts; with `each` it has none,
         and `each` gets the parts one by one, as long as it returns True.
 
@@ -124,7 +124,7 @@ class Replanner:
                 )  # fmt: skip
                 new, key = plan.message, plan.key
         except Invalid as refusal:
-            return PlanResult(row.route, "refused", f"{refusal.status} {describe(refusal)}", refusal=refusal.code)
+            return ReplanResult(row.route, "refused", f"{refusal.status} {describe(refusal)}", refusal=refusal.code)
         recorded = {answer.about: answer for step in row.answers.values() for answer in step.values()}
         onward = _Continuation(self.planners, self._json, self._watchdog, {**row.recorded, **recorded}, listener, each)
         return onward.result(new, key, data, row)
@@ -139,9 +139,9 @@ class _Continuation(Struct, frozen=True):
     watchdog: Watchdog
     replies: Mapping[bytes, Answer]
     listener: PlanListener | None
-    each: Callable[[PlanResult], bool] | None
+    each: Callable[[ReplanResult], bool] | None
 
-    def result(self, new: NewMessage, key: str | None, data: bytes, row: OpenMessage | None = None) -> PlanResult:
+    def result(self, new: NewMessage, key: str | None, data: bytes, row: OpenMessage | None = None) -> ReplanResult:
         if new.stage.startswith("remote:"):
             return self._continue_requests(new, key, data, row)
         inner = self._made_results(new.made_messages)
@@ -154,45 +154,47 @@ class _Continuation(Struct, frozen=True):
             state = "gathered"  # with the other parts
         elif new.stage:
             return self._aggregate_alone(new, key, data, row)
-        return PlanResult(
+        return ReplanResult(
             new.route, state, reason, key, data, tuple(new.deliveries), tuple(inner), new.trace, cut=more,
             uid=new.uid, tapped=new.made == "tap",
         )  # fmt: skip
 
-    def _made_results(self, made: Iterable[NewMessage]) -> list[PlanResult]:
+    def _made_results(self, made: Iterable[NewMessage]) -> list[ReplanResult]:
         """The plans of messages that were made of this one, without a listener."""
         quiet = replace(self, listener=None, each=None)
         return [quiet.result(item, item.once, item.body.data or b"") for item in made]
 
-    def _continue_requests(self, new: NewMessage, key: str | None, data: bytes, row: OpenMessage | None) -> PlanResult:
+    def _continue_requests(
+        self, new: NewMessage, key: str | None, data: bytes, row: OpenMessage | None
+    ) -> ReplanResult:
         """Continues a message in front of a step with requests, with the recorded replies to the same requests."""
         staged = replace(_as_stored(new, row), answers={})
         while new.stage.startswith("remote:"):
             found = replay_requests(self.planners[new.route], staged, self.replies, self.json, self.listener)
             if found.new is None:
                 reason = f"the reply of {' and '.join(found.unknown)}"
-                return PlanResult(new.route, "unknown", reason, key, data, trace=new.trace, uid=new.uid)
+                return ReplanResult(new.route, "unknown", reason, key, data, trace=new.trace, uid=new.uid)
             new = found.new
             staged = replace(_as_stored(new, staged), answers=found.answers)
         return self.result(new, key, data, staged)
 
-    def _aggregate_alone(self, new: NewMessage, key: str | None, data: bytes, row: OpenMessage | None) -> PlanResult:
+    def _aggregate_alone(self, new: NewMessage, key: str | None, data: bytes, row: OpenMessage | None) -> ReplanResult:
         """Continues a message in front of an aggregating step, as if no other message came."""
         [progress], made = aggregate_alone(self.planners[new.route], [_as_stored(new, row)], self.json, self.listener)
         inner = self._made_results((*progress.made, *made))
-        return PlanResult(
+        return ReplanResult(
             new.route, progress.state, "" if progress.state == "gathered" else progress.reason, key, data,
             tuple(progress.deliveries), tuple(inner), progress.trace or new.trace, uid=new.uid,
         )  # fmt: skip
 
-    def _aggregate_parts(self, parts: Sequence[NewMessage]) -> list[PlanResult]:
+    def _aggregate_parts(self, parts: Sequence[NewMessage]) -> list[ReplanResult]:
         """The plans of messages that are aggregated from these parts."""
         rows = [_as_stored(part, None) for part in parts if part.stage]
         return self._made_results(
             aggregate_alone(self.planners[rows[0].route], rows, self.json, self.listener)[1] if rows else ()
         )
 
-    def _split(self, new: NewMessage, row: OpenMessage | None) -> tuple[list[PlanResult], MessageError | None, bool]:
+    def _split(self, new: NewMessage, row: OpenMessage | None) -> tuple[list[ReplanResult], MessageError | None, bool]:
         """The plans of the first chunk of parts, the error that ends the input, and whether there are more parts."""
         cut = PartReader(self.planners[new.route], _as_stored(new, row), self.json, self.watchdog, self.listener)
         error, finished = cut.start(0), False

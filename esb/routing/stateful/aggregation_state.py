@@ -267,7 +267,7 @@ class AggregationBatch:
         """Handles a group whose time or last part has come. Returns the place up to which waiting messages are
         released."""
         step: Fold = planner.route.steps[stop].step
-        folded = step.over(_decode_state(group), self._now)
+        folded = step.on_timeout(_decode_state(group), self._now)
         if folded.due is not None and folded.due <= self._now and not folded.ends and folded.frees is None:
             folded = replace(folded, due=self._now + 1.0)  # the step would be called again without end
         self._apply(group, planner, stop, folded, _encode_state(folded), details)

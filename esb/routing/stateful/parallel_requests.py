@@ -104,7 +104,7 @@ class ParallelRequests:
             name = request.target
             deadline, reply = state.waiting.get(name), state.answers.get(name)
             if reply is not None:
-                self.cache.put(name, reply, now + step.lasts(reply), now)
+                self.cache.put(name, reply, now + step.reuse_seconds(reply), now)
             elif name in state.failed:
                 replies[name] = Answer(reason=state.failed[name], about=state.marks.get(name, b""))
             elif deadline is not None and deadline <= now and self._can_expire():

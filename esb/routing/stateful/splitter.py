@@ -13,7 +13,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from esb.errors import MessageError, StoreError, describe
-from esb.plugin.interfaces import Outcome
+from esb.plugin.interfaces import PlanResult
 from esb.routing.log_extras import about_message
 from esb.routing.planner import Planner
 from esb.routing.stateful.chunk_writer import ChunkWriter
@@ -167,7 +167,7 @@ class Splitter:
             await self._split(planner, row)
         self.notify(row.uid)
 
-    async def wait_planned(self, uid: str) -> Outcome:
+    async def wait_planned(self, uid: str) -> PlanResult:
         """Waits until the message is fully planned. Returns its state and its rejected parts."""
         store = self._context.store
         while True:
@@ -180,10 +180,10 @@ class Splitter:
         if future in self._planning_waiters.get(uid, ()):
             self._planning_waiters[uid].remove(future)
         if state is None:
-            return Outcome(state="done")
+            return PlanResult(state="done")
         rejected = tuple(await store.rejected_parts(uid)) if state.parts else ()
         final = "open" if state.has_recipients and state.state == "quarantined" else state.state
-        return Outcome(state=final, reason=state.reason, parts=state.parts, rejected=rejected)
+        return PlanResult(state=final, reason=state.reason, parts=state.parts, rejected=rejected)
 
     async def _replan(self, planner: Planner, row: OpenMessage) -> None:
         """Plans a released message again from its bytes."""

@@ -9,7 +9,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from esb.errors import EsbError, MessageError
-from esb.plugin.interfaces import Accepted, Incoming, Outcome
+from esb.plugin.interfaces import Accepted, Incoming, PlanResult
 
 
 class Offer(Struct, frozen=True):
@@ -56,9 +56,9 @@ class ScriptedAccept:
         self._checkpoint = checkpoint
 
     async def _accept(self, message: Incoming, *, can_reject: bool) -> Accepted:
-        offer = Offer(await _read_body(message), message.claim, message.once)
+        offer = Offer(await _read_body(message), message.source_id, message.once)
         self.offers.append(offer)
-        self.texts += [message.about, message.claim, message.once, message.caller]
+        self.texts += [message.about, message.source_id, message.once, message.caller]
         await self.gate.wait()
         await asyncio.sleep(0.001)  # a source that repeats at once must not keep the check from running
         error = self.error or self.invalid.get(offer)
@@ -72,8 +72,8 @@ class ScriptedAccept:
         return Accepted(id=f"check-{len(self.stored)}", planned=_planned)
 
 
-async def _planned() -> Outcome:
-    return Outcome(state="open")
+async def _planned() -> PlanResult:
+    return PlanResult(state="open")
 
 
 async def _read_body(message: Incoming) -> bytes:

@@ -13,6 +13,7 @@ from esb.errors import MessageError, describe
 from esb.message.ids import new_uid
 from esb.message.message import Headers, Message
 from esb.plugin.interfaces import Block, Dropped, Fold, Folded, Parked
+from esb.plugin.old_names import with_new_names
 from esb.plugin.remote_steps import RemoteStep, SerialStep
 from esb.testing.plugin_checks.findings import Violation
 from esb.testing.plugin_checks.trial import Trial
@@ -58,7 +59,7 @@ async def _apply(trial: Trial, step: Any, body: Any) -> str:
 def _run_step(step: Any, message: Message, now: float) -> Any:
     """Applies a step of any kind to a message. A remote step gets no reply."""
     if isinstance(step, Fold):
-        return _run_fold(step, message, now)
+        return _run_fold(with_new_names(step, Fold), message, now)
     if isinstance(step, Block):
         return step.around(message, lambda number, given: (given,))
     if isinstance(step, SerialStep):
@@ -77,9 +78,9 @@ def _run_fold(step: Fold, message: Message, now: float) -> Sequence[Message]:
         if folded != again:
             raise TypeError(f"fold returned {folded!r:.80}, then {again!r:.80} for the same state and message")
         state = msgspec.msgpack.decode(msgspec.msgpack.encode(folded.state))
-    if not isinstance(key, str) or not isinstance(step.told(message), str):
+    if not isinstance(key, str) or not isinstance(step.explain(message), str):
         raise TypeError("key and told must return texts")
-    if state is not None and not isinstance(step.over(state, now), Folded):
+    if state is not None and not isinstance(step.on_timeout(state, now), Folded):
         raise TypeError("over must return Folded")
     step.body([message.body])
     return (message,)

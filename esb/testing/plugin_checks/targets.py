@@ -56,7 +56,9 @@ class Session:
     def may_repeat(self) -> bool:
         """Whether a message that arrives twice does no harm."""
         component = self._trial.component
-        return component.idempotent == "yes" or bool(component.harmless and component.harmless(self._spec.options))
+        return component.idempotent == "yes" or bool(
+            component.safe_to_repeat and component.safe_to_repeat(self._spec.options)
+        )
 
     def new_delivery(self) -> Delivery:
         """The next delivery, with a body of the sample and an id of its own."""

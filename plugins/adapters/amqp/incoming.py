@@ -55,7 +55,7 @@ def to_incoming(
             "content_encoding": properties.content_encoding,
             "timestamp": None if properties.timestamp is None else parse_timestamp(properties.timestamp),
         },
-        claim=claim,
+        source_id=claim,
         can_reject=can_reject,
         media_type=media_type_of(properties.content_type, properties.content_encoding),
         sha256=digest,

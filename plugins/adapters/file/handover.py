@@ -86,7 +86,7 @@ class Handover:
             headers = {"x-file-name": display_name(name), "x-file-sha256": about["sha256"], **contexts.get(path, {})}
             body = path if data is None else data
             items.append(
-                FileItem(path, name, folder, Incoming(body=body, about=about, headers=headers, claim=claim_id))
+                FileItem(path, name, folder, Incoming(body=body, about=about, headers=headers, source_id=claim_id))
             )
         return items
 
@@ -291,7 +291,9 @@ def _member_item(
         "x-archive-member": name,
         **trace,
     }
-    incoming = Incoming(body=member.path, about=about, headers=headers, claim=f"{claim_id}/{archive['sha256']}/{name}")
+    incoming = Incoming(
+        body=member.path, about=about, headers=headers, source_id=f"{claim_id}/{archive['sha256']}/{name}"
+    )
     return FileItem(member.path, f"{archive['name']}-{number}-{about['name']}", folder, incoming, member=True)
 
 

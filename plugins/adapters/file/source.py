@@ -159,7 +159,7 @@ class FileSource:
         submitted; if the loop ends early, its files are leftovers for the next poll."""
 
         def claim(files: Sequence[FileState]) -> asyncio.Future[list[Path]]:
-            claims = (folder, folder / "work", files, self._share.claim, partial(self._block, folder))
+            claims = (folder, folder / "work", files, self._share.new_work_id, partial(self._block, folder))
             return asyncio.ensure_future(self._context.thread(claimed_files.claim_files, *claims))
 
         next_claim: asyncio.Future[list[Path]] | None = None
@@ -362,7 +362,7 @@ def check_trigger(trigger: str | None) -> None:
         )
 
 
-def claims(options: FileOptions) -> list[str]:
+def exclusive_names(options: FileOptions) -> list[str]:
     """Returns the files that this source claims, for the check that no other source claims the same."""
     folder = os.path.normpath(options.folder)
     place = f"in folder {folder if Path(folder).is_absolute() else f'{{here}}{folder}'}"
@@ -378,7 +378,7 @@ SOURCE = Component(
     main="folder",
     open=open_source,
     check=check_options,
-    claims=claims,
+    exclusive_names=exclusive_names,
     sample=Sample(
         body=b'{"id":"A-1"}',
         other=b'{"id":"A-2"}',

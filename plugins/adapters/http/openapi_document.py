@@ -77,7 +77,7 @@ class RouteDescription:
         return True
 
     def schemas(self) -> Mapping[str, Any]:
-        return self._context.taken().schemas
+        return self._context.accepted_format().schemas
 
     def operation(self, method: str, parameters: list[dict[str, Any]], path: str) -> dict[str, Any]:
         """Returns the OpenAPI operation of one method: its parameters, body and responses."""
@@ -85,7 +85,7 @@ class RouteDescription:
         operation: dict[str, Any] = {
             "operationId": f"{method.lower()}_{name}".rstrip("_"),
             "parameters": [*parameters, _IDEMPOTENCY_KEY],
-            "responses": _TARGET_RESPONSES if self._context.taken().answered else _RESPONSES,
+            "responses": _TARGET_RESPONSES if self._context.accepted_format().answered else _RESPONSES,
         }
         if method not in _BODILESS:
             operation["requestBody"] = self._body()
@@ -94,7 +94,7 @@ class RouteDescription:
         return operation
 
     def _body(self) -> dict[str, Any]:
-        accepted = self._context.taken()
+        accepted = self._context.accepted_format()
         media = ContentType.parse(accepted.media_type).name or "*/*"
         description = {"description": f"Keeps the contract {accepted.contract}"} if accepted.contract else {}
         names = {None: (media,), "fields": (URLENCODED, MULTIPART), "file": (media, MULTIPART)}[self._options.form]

@@ -145,7 +145,7 @@ class OutcomeClassifier:
         if outcome == "delivered":
             return to_receipt(response)
         if outcome == "auth" and auth is not None:
-            auth.refused()
+            auth.invalidate_token()
         raise delivery_error(response, outcome, self._clock.now())
 
     def _classify_by_expression(self, response: Response, ok: Program, outcome: OutcomeClass) -> OutcomeClass:

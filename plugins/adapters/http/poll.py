@@ -26,7 +26,7 @@ async def open_source(options: HttpPoll, context: Context) -> AsyncIterator[Sour
     login = None if options.proxy_login is None else partial(context.secret, options.proxy_login)
     async with Client(ClientSettings(ca=ca, cert=cert, key=key, proxy=options.proxy, proxy_login=login)) as client:
         if context.auth is not None:
-            context.auth.use(post_form)
+            context.auth.set_token_client(post_form)
         yield HttpPoller(options, context, client)
 
 

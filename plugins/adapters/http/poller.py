@@ -217,7 +217,7 @@ class HttpPoller:
         outcome = classify(response.status)
         if outcome != "delivered":
             if outcome == "auth" and auth is not None:
-                auth.refused()
+                auth.invalidate_token()
             raise delivery_error(response, outcome, self._context.clock.now())
         if not response.is_complete:
             raise Rejected("the answer broke off, or is longer than max_reply", code="D446")
@@ -299,7 +299,7 @@ class HttpPoller:
         ids = source_message_ids(prefix, page.digests)
         about = {"url": url, "count": len(page.bodies)}
         messages = [
-            Incoming(body=body, claim=name, media_type=media, about={**about, "index": index})
+            Incoming(body=body, source_id=name, media_type=media, about={**about, "index": index})
             for index, (body, name) in enumerate(zip(page.bodies, ids, strict=True), 1)
         ]
         checkpoint = json.encode(to_builtins(position, builtin_types=(Decimal,)))

@@ -117,7 +117,7 @@ class RouteHandler:
             caller = caller_of(self._context.auth, lowercase_headers(request))
         except RequestRefused:
             return None
-        found = await self._context.whereabouts(uid) if len(uid) == MESSAGE_ID_CHARS else None
+        found = await self._context.message_status(uid) if len(uid) == MESSAGE_ID_CHARS else None
         if found is None or found.caller != caller or found.route != self._name:
             return None
         fields = {"id": uid, "state": found.state}
@@ -146,7 +146,7 @@ class RouteHandler:
         key = idempotency_key(request, headers)
         media = headers.get("content-type", "")
         if (declared := ContentType.parse(media)).charset:
-            is_converted = self._context.taken().follows_charset and not declared.is_wide
+            is_converted = self._context.accepted_format().follows_charset and not declared.is_wide
             check_charset(declared, self._options.charset or (None if is_converted else self._context.encoding))
         check_transfer_coding(headers)
         url, connection = request.rel_url, connection_of(request)
@@ -160,7 +160,7 @@ class RouteHandler:
         }
         form = form_type(media)
         if form == MULTIPART and self._options.form is None:
-            check_no_form(form, b"", self._context.taken().media_type)
+            check_no_form(form, b"", self._context.accepted_format().media_type)
         send_continue(request, headers, self._limits.size)
         connection.current_request = request
         if (rule := self._options.verify) is None:
@@ -171,7 +171,7 @@ class RouteHandler:
             key = key or signed
         forwarded = stored_headers(headers)
         if form and self._options.form is None:
-            accepted = self._context.taken().media_type
+            accepted = self._context.accepted_format().media_type
             body = await check_beginning(body, lambda begin: check_no_form(form, begin, accepted))
         elif form:
             body, media, name = self._read_form(media, await collect(body))

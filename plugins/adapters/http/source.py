@@ -22,7 +22,7 @@ def check_options(options: HttpSource) -> None:
         raise OptionError("verify", "a GET has no body to sign", "remove GET and HEAD")
 
 
-def claims(options: HttpSource) -> list[str]:
+def exclusive_names(options: HttpSource) -> list[str]:
     """Returns each method of the path on its listener, for the check that no other source claims the same. The names of
     parameters are ignored."""
     pattern = parse_pattern(options.http)
@@ -76,10 +76,10 @@ SOURCE: Final = Component(
     main="http",
     open=open_source,
     check=check_options,
-    claims=claims,
+    exclusive_names=exclusive_names,
     answers=True,
-    closed=answer_closed,
-    gone=remove_path,
+    on_closed=answer_closed,
+    on_removed=remove_path,
     sample=Sample(
         body=b'{"id":"A-1"}',
         other=b'{"id":"A-2"}',

@@ -182,7 +182,7 @@ class HttpCaller:
         outcome = classify(response.status, self._options.auth_status)
         if outcome not in ("delivered", "permanent") and response.status != 501:
             if outcome == "auth" and auth is not None:
-                auth.refused()
+                auth.invalidate_token()
             raise delivery_error(response, outcome, self._context.clock.now())
         said = f"{root[0]} takes connections, and answered {response.status} to {method}"
         is_proof = outcome == "delivered" and method == "HEAD"
@@ -272,7 +272,7 @@ async def open_target(options: HttpTarget, context: Context) -> AsyncIterator[Ht
     )
     async with Client(settings) as client:
         if context.auth is not None:
-            context.auth.use(partial(post_form, seconds=min(10.0, context.timeout / 2)))
+            context.auth.set_token_client(partial(post_form, seconds=min(10.0, context.timeout / 2)))
         yield HttpCaller(options, context, client, classifier)
 
 
@@ -296,7 +296,7 @@ TARGET: Final = Component(
     main="http",
     open=open_target,
     idempotent="by id",
-    harmless=lambda options: options.http.partition(" ")[0] in _REPEATABLE,
+    safe_to_repeat=lambda options: options.http.partition(" ")[0] in _REPEATABLE,
     probe=probe,
     ping=ping,
     check=check_options,

@@ -171,7 +171,7 @@ class FolderReader:
             replace(
                 message,
                 about={**message.about, "folder": self._options.folder, "uid": uid},
-                claim=f"{mail}/{number}/{message.about['sha256'][:16]}",
+                source_id=f"{mail}/{number}/{message.about['sha256'][:16]}",
                 can_reject=False,
             )
             for number, message in enumerate(extract(raw, self._content))

@@ -207,7 +207,7 @@ class ImapSource(ClientOptions, frozen=True, forbid_unknown_fields=True, kw_only
     def folder(self) -> str:
         return self.server().path or "INBOX"
 
-    def claims(self) -> list[str]:
+    def exclusive_names(self) -> list[str]:
         """Two sources would take each other's mails, unless each has a search of its own."""
         search = re.sub(r"[*?]", "_", self.search)
         return [f"the mails of {self.user} in {self.server()}/{self.folder} {search}".strip()]

@@ -177,7 +177,7 @@ class MailPort:
             replace(
                 message,
                 about={**message.about, "mail_from": sender, "recipients": recipients, "peer": _host(session)},
-                claim=_source_id(message, number, recipients),
+                source_id=_source_id(message, number, recipients),
                 caller=self.options.user or "",
                 can_reject=len(found) == 1,
             )

@@ -20,7 +20,7 @@ from esb_plugins.adapters.remote_files.options import (
     TargetOptions,
     address_of,
     check_options,
-    claims,
+    exclusive_names,
 )
 from esb_plugins.adapters.remote_files.session import Refused, Session, Sessions
 
@@ -91,7 +91,7 @@ def _source(name: str, about: str, options: type[Any], library: str, server: str
         main="url",
         open=open_source,
         check=check_options,
-        claims=claims,
+        exclusive_names=exclusive_names,
         probe=probe,
         needs={library: name},
         placement="one node",

@@ -57,7 +57,7 @@ class Download:
             body=bytes(self._content) if self._spool is None else Path(self._spool.name),
             about=about,
             headers={"x-file-name": name, "x-file-sha256": sha256},
-            claim=f"{file.claim or file.key.hex()}/{name}/{sha256}",
+            source_id=f"{file.claim or file.key.hex()}/{name}/{sha256}",
             can_reject=bool(file.claim),
         )
 

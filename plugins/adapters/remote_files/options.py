@@ -169,7 +169,7 @@ def _check_other_folder(option: str, path: str, address: Address) -> None:
         )
 
 
-def claims(options: SourceOptions) -> list[str]:
+def exclusive_names(options: SourceOptions) -> list[str]:
     """The files that a source removes, for the check that no other source removes the same."""
     if options.after == "leave":
         return []

@@ -26,7 +26,7 @@ async def probe(options: SoapTarget, context: Context) -> str:
         return str(await target.http.check_connection())
 
 
-def claims(options: SoapSource) -> list[str]:
+def exclusive_names(options: SoapSource) -> list[str]:
     operation = "every other operation" if options.operation is None else f"operation {options.operation}"
     return [f"{operation} of {options.served_path} on listener {options.listener}"]
 
@@ -49,10 +49,10 @@ SOURCE: Final = Component(
     open=_lazy("source", "open_source"),
     check=check_source,
     check_files=_lazy("route", "SoapRoute"),
-    claims=claims,
+    exclusive_names=exclusive_names,
     answers=True,
-    closed=_lazy("source", "answer_closed"),
-    gone=_lazy("source", "remove_route"),
+    on_closed=_lazy("source", "answer_closed"),
+    on_removed=_lazy("source", "remove_route"),
     sample=SAMPLE,
     example="""
 esb = 1

@@ -52,7 +52,7 @@ class SoapRoute:
         self.wire = Wire(options, context)
         self._tokens = TokenChecker(self._password_of, float(options.tolerance))
         self._xml = context.codec("xml")
-        self._waits_for_target = context.taken().answered
+        self._waits_for_target = context.accepted_format().answered
         self._fixed = self._fixed_responses()
 
     def _password_of(self, user: str) -> str | None:

@@ -56,8 +56,8 @@ async def _reserve(options: SoapSource, context: Context) -> tuple[Listener, End
 @asynccontextmanager
 async def open_source(options: SoapSource, context: Context) -> AsyncIterator[SoapReceiver]:
     listener, endpoint = await _reserve(options, context)
-    taken = context.taken()  # it reads the running configuration, which is not for other threads
-    route: SoapRoute = await context.thread(SoapRoute, options, replace(context, taken=lambda: taken))
+    accepted = context.accepted_format()  # it reads the running configuration, which is not for other threads
+    route: SoapRoute = await context.thread(SoapRoute, options, replace(context, accepted_format=lambda: accepted))
     await context.thread(route.wire.check_files)
     if not endpoint.routes:
         listener.add(options.pattern, endpoint.handle)

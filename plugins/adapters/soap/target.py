@@ -171,7 +171,7 @@ class SoapCaller:
             return await compute(context, len(response.body), self._call.receipt, response, delivery.id)
         except Unauthorized:
             if context.auth is not None:
-                context.auth.refused()
+                context.auth.invalidate_token()
             raise
 
 

@@ -104,7 +104,7 @@ TARGET: Final = Component(
     check=check_target,
     needs_with=driver_of,
     probe=probe,
-    harmless=lambda options: options.id_column is not None or bool(options.upsert),
+    safe_to_repeat=lambda options: options.id_column is not None or bool(options.upsert),
     sample=Sample(body=SAMPLE_ROW, other=OTHER_ROW, options=NO_TABLE, target_peer=target_peer, moves=TARGET_MOVES),
     example="""
 [target.out]

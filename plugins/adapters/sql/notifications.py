@@ -31,7 +31,7 @@ class Notifications:
     def add(self, payload: str) -> None:
         if len(self._waiting) < MAX_WAITING:
             self._waiting.append(
-                Incoming(body=payload.encode(), about=self._about, claim=uuid4().hex, can_reject=False)
+                Incoming(body=payload.encode(), about=self._about, source_id=uuid4().hex, can_reject=False)
             )
         else:
             self._lost += 1

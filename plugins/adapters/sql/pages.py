@@ -98,7 +98,7 @@ class Pages:
             return [_payload_message(row, claim, table, payload) for row, claim in zip(rows, claims, strict=True)]
         bodies = row_bodies(rows[0].names, [row.values for row in rows]) if rows else []
         return [
-            Incoming(body=body, media_type=JSON, about={"table": table}, claim=claim, can_reject=False)
+            Incoming(body=body, media_type=JSON, about={"table": table}, source_id=claim, can_reject=False)
             for body, claim in zip(bodies, claims, strict=True)
         ]
 
@@ -116,7 +116,7 @@ def _payload_message(row: Row, claim: str, table: str, payload: str) -> Incoming
     index = _index(row.names, payload)
     body = payload_body(row.values[index], payload)
     others = {name: row_text(row.values[place], name) for place, name in enumerate(row.names) if place != index}
-    return Incoming(body=body, media_type="", about={"table": table, "row": others}, claim=claim, can_reject=False)
+    return Incoming(body=body, media_type="", about={"table": table, "row": others}, source_id=claim, can_reject=False)
 
 
 def _index(names: Sequence[str], name: str) -> int:

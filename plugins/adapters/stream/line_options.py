@@ -34,5 +34,5 @@ class LineOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
         if self.dialect().ends_with_connection:
             raise OptionError("frame", "nothing ends a message on this line", "give end, length, size or quiet")
 
-    def claims(self) -> list[str]:
+    def exclusive_names(self) -> list[str]:
         return [f"serial line {self.device}"]

@@ -1,0 +1,68 @@
+"""The interfaces of a codec, which reads and writes a format."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any, Protocol, runtime_checkable
+
+from msgspec import Struct
+
+from esb.message.message import BadPart, Decoded, Part
+
+
+@runtime_checkable
+class Codec(Protocol):
+    """Converts bytes to a plain tree and back. Raises `DecodeError` and `EncodeError` only.
+
+    Two members are optional. `keeps(codec)` tells whether this codec writes the format that `codec` reads, so that an
+    unchanged body is sent as its original bytes; without it they are always sent. `whole = True`: a body is read to its
+    end before its first part is used, because the end can make it invalid.
+
+    `personal` is optional too: the paths of numbered fields about persons (`"PID"`, `"PV1.7"`), for `esb record`.
+    A `?` stands for any character.
+    """
+
+    media_type: str
+
+    def decode(self, body: bytes, /) -> Decoded: ...
+
+    def encode(self, tree: Any, memory: Any = None, /) -> bytes:
+        """The same tree gives the same bytes. `memory` is the `memory` that `decode` returned with this tree."""
+        ...
+
+    def decode_part(self, raw: bytes, /) -> Decoded:
+        """Decodes the `Part.raw` of a part to the same tree that the part had (a CSV row, an element's content)."""
+        ...
+
+    def parts(self, chunks: Iterable[bytes], path: str, /) -> Iterable[Part | BadPart]:
+        """Yields the parts at `path` in constant memory. A DecodeError ends them."""
+        ...
+
+
+@runtime_checkable
+class HeadedCodec(Codec, Protocol):
+    """A codec whose bodies may begin with a header, such as the column names of a CSV file. A file that joins several
+    bodies has the header once."""
+
+    def head(self, tree: Any, /) -> bytes:
+        """The header at the beginning of `encode(tree)`; b"" when these options write none."""
+        ...
+
+
+class Envelope(Struct, frozen=True, kw_only=True):
+    """The batch that an `EnvelopeCodec` joins. `id` is the id of the batch, and `created` the time at which its oldest
+    message was accepted, in seconds since the epoch. Both are the same on every attempt."""
+
+    id: str
+    created: float
+
+
+@runtime_checkable
+class EnvelopeCodec(Codec, Protocol):
+    """A codec that joins several bodies between a head and a foot, for a target with `batch = { as = "FORMAT" }`. Its
+    `Component` declares `joins=True`."""
+
+    def join(self, bodies: Sequence[bytes], envelope: Envelope, /) -> bytes:
+        """One document with all bodies, in their order. The same arguments give the same bytes. Runs in a thread.
+        Raises `DecodeError` or `EncodeError` when the bodies do not fit into one envelope: the batch is then halved."""
+        ...

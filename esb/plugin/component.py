@@ -1,0 +1,144 @@
+"""The declaration of a component: everything that the bus knows about it before it is opened."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager
+from typing import Any, Final, Generic, Literal, TypeVar
+
+from msgspec import UNSET, Struct, UnsetType
+
+from esb.plugin.context import Context
+from esb.plugin.old_names import move_old_fields, renamed
+from esb.plugin.samples import Sample
+from esb.plugin.steps import Inner
+
+Kind = Literal["source", "target", "codec", "step"]
+
+RESERVED_KEYS: Final[Mapping[str, frozenset[str]]] = {
+    "source": frozenset(
+        {"reply", "once", "every", "auth", "placement", "window", "except", "name", "node", "sender", "digest"}
+    ),
+    "target": frozenset(
+        {
+            "auth", "limit", "concurrency", "order_by", "when_stuck", "retry", "accepts", "timeout", "batch", "owner",
+            "about", "off", "paused", "window", "except", "open_after", "probe_every", "do", "id_header", "expires",
+            "backlog", "partitions", "policy",
+        }
+    ),
+    "step": frozenset({"if", "bad", "note"}),
+    "codec": frozenset({"if", "bad", "note"}),
+}  # fmt: skip
+"""Configuration keys that the bus reads itself and never passes to a plugin. A component whose name or options use one
+is refused at load. (`bad` of a source belongs to the plugin: it is the file source's folder. The route's own `bad`
+decides what happens to bad messages.)"""
+
+
+O = TypeVar("O", bound=Struct)  # noqa: E741
+
+
+@renamed(
+    claims="exclusive_names", alone="single_node", closed="on_closed", gone="on_removed", harmless="safe_to_repeat",
+    rivals="shadow_targets",
+)  # fmt: skip
+class Component(Struct, Generic[O], frozen=True, kw_only=True):
+    """The declaration of a component. Parsing, lint, docs, the editor's schema and a test follow from it."""
+
+    kind: Kind
+    name: str
+    """The component's key in the configuration."""
+    about: str
+    """One line for `esb plugin list` and the editor."""
+    options: type[O]
+    main: str
+    """The option that takes the value beside the component's key."""
+    open: Callable[[O, Context], AbstractAsyncContextManager[Any]]
+    """Yields the source, target, codec or step."""
+    example: str
+    """TOML that `esb check` accepts."""
+    sample: Sample | None = None
+    """A message and a stand-in for the peer, with which `esb plugin check` tries the component."""
+    api: int = 1
+    """The version of the plugin interface that the component was written for."""
+    blocking: bool = False
+    """The component's code blocks, and runs in a thread."""
+    needs: Mapping[str, str] = {}
+    """Import names and the extras that install them: `{"asyncssh": "sftp"}`."""
+    needs_with: Callable[[O], Mapping[str, str]] | None = None
+    """Like `needs`, for packages that only some options need."""
+    check: Callable[[O], None] | None = None
+    """Raises OptionError for wrong options before anything is opened."""
+    exclusive_names: Callable[[O], Sequence[str]] | None = None
+    """Names that only one place of the configuration may use, such as a path on a port. `*` in a name matches any text,
+    `?` any character, and `{here}` is the folder that relative paths count from."""
+    targets: Callable[[O], Sequence[str]] | None = None
+    """The targets that the options name. A step sends them messages with `aside`. A target with `targets` is a group:
+    the opened object has `order(delivery)`, the names in the order in which they are tried, and `share_ids`, whether
+    all members know a delivery that one of them accepted."""
+    heads: Callable[[O], bool] | None = None
+    """Codecs: bodies with these options have a separate header. Targets: the header is written once for all bodies that
+    the target joins."""
+
+    # Sources and targets
+    probe: Callable[[O, Context], Awaitable[str]] | None = None
+    """Connects and logs in, but sends nothing. Returns a description."""
+    check_files: Callable[[O, Context], object] | None = None
+    """Reads the files that describe the peer, such as a WSDL, and raises OptionError; connects to nothing. The
+    component is opened again when a file in `contracts` has changed."""
+
+    # Sources
+    placement: Literal["every node", "one node"] = "every node"
+    single_node: Callable[[O], bool] | None = None
+    """With these options the source runs on one node, whatever its `placement` is."""
+    shares: Callable[[O], bool] | None = None
+    """With these options several processes of one machine may run the source at once, each with its `Context.share`."""
+    rereads: Callable[[O], bool] | None = None
+    """With these options only the source's node knows what it has read, and another node would read all of it again. So
+    no other node takes it over while the broker is away."""
+    answers: bool = False
+    """The sender gets the route's `reply`."""
+    on_closed: Callable[[O, Context], Awaitable[None]] | None = None
+    """Tells senders that the route is paused or off."""
+    on_removed: Callable[[O, Context], Awaitable[None]] | None = None
+    """Undoes `on_closed` when a new configuration has no such source."""
+    position: Callable[[O, bytes | None, bytes | None], Mapping[str, str]] | None = None
+    """The source's position as texts by name, from its checkpoint and from the checkpoint "reset" that `esb sources
+    reset` saves. Raises ValueError for a wrong reset."""
+
+    # Targets
+    idempotent: Literal["yes", "by id", "no"] = "no"
+    """Whether a repeated delivery has no further effect: always, when the peer gets the delivery id, or never."""
+    safe_to_repeat: Callable[[O], bool] | None = None
+    """With these options a repeated delivery has no further effect, even when the peer does not recognise its id."""
+    shadow_targets: Callable[[O, Mapping[str, str]], Sequence[str]] | None = None
+    """The targets that get a copy of a delivery with these values, so that their answers are compared."""
+    ping: Callable[[O, Context], Awaitable[tuple[bool, str]]] | None = None
+    """Replaces `probe` for an operator, and may send a request without effect. Returns whether the answer proves that
+    the target works, and a description."""
+
+    # Codecs
+    reading: frozenset[str] = frozenset()
+    """The options that only a `read` uses."""
+    writing: frozenset[str] = frozenset()
+    """The options that only a `write` uses."""
+    joins: bool = False
+    """The codec is an `EnvelopeCodec`."""
+
+    # Steps
+    stateful: bool = False
+    """The step is a `Fold`."""
+    asks: Callable[[O], Sequence[str]] | None = None
+    """The targets that the step sends requests to. It is then a `RemoteStep`."""
+    inner: Callable[[O], Sequence[Inner]] | None = None
+    """The lists of steps within the step. It is then a `Block`."""
+
+    # Old names
+    claims: Callable[[O], Sequence[str]] | UnsetType | None = UNSET
+    alone: Callable[[O], bool] | UnsetType | None = UNSET
+    closed: Callable[[O, Context], Awaitable[None]] | UnsetType | None = UNSET
+    gone: Callable[[O, Context], Awaitable[None]] | UnsetType | None = UNSET
+    harmless: Callable[[O], bool] | UnsetType | None = UNSET
+    rivals: Callable[[O, Mapping[str, str]], Sequence[str]] | UnsetType | None = UNSET
+
+    def __post_init__(self) -> None:
+        move_old_fields(self, Component)

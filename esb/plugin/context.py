@@ -1,0 +1,263 @@
+"""The environment of a component, and the services that the bus offers through it."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager
+from pathlib import Path
+from typing import Any, Literal, Protocol
+
+from msgspec import UNSET, Struct, UnsetType
+from msgspec.structs import force_setattr
+
+from esb.clock import Clock
+from esb.message.message import Message
+from esb.plugin.codecs import Codec
+from esb.plugin.old_names import move_old_fields, renamed, with_new_names
+from esb.plugin.sources import AcceptedFormat, Events, Share
+
+
+class Program(Protocol):
+    """A compiled expression (see esb.expressions)."""
+
+    text: str
+
+    def evaluate(self, scope: Message | Mapping[str, Any], /) -> Any:
+        """Evaluates over a message, or over plain variables where there is no message (`ok`: status, reply)."""
+        ...
+
+
+class Text(Protocol):
+    """A compiled template, filled from a message or from plain variables. `quote` escapes each value: `"url"`,
+    `"header"`, `"html"`, `"file"`, or None for none. `"log"` writes pseudonyms for the hidden values of a message."""
+
+    text: str
+
+    def fill(self, given: Message | Mapping[str, Any], /, quote: str | None = None) -> Any: ...
+
+
+PostForm = Callable[[str, Mapping[str, str], Mapping[str, str]], Awaitable[tuple[int, bytes]]]
+"""Posts a form with headers to a URL and returns status and body. Raises DeliveryError. Used for token endpoints."""
+
+
+@renamed(use="set_token_client", refused="invalidate_token")
+class Auth(Protocol):
+    """A login of `[auth.NAME]`."""
+
+    def set_token_client(self, post: PostForm, /) -> None:
+        """Outbound: sets the function that reaches a token endpoint. An HTTP adapter calls this before `headers`."""
+        ...
+
+    async def headers(self) -> Mapping[str, str]:
+        """Outbound: the login headers for a request. Raises `Unauthorized` or `Unavailable`."""
+        ...
+
+    def invalidate_token(self) -> None:
+        """Outbound: discards a cached token, after the peer has answered 401."""
+        ...
+
+    def caller(self, headers: Mapping[str, str], /) -> str:
+        """Inbound: the id of the API key in these headers. Raises `Unauthorized`."""
+        ...
+
+
+@renamed(fitting="matching_rules")
+class DecisionTable(Protocol):
+    """A `[decision.NAME]`."""
+
+    def matching_rules(self, message: Message, /) -> Iterable[Any]:
+        """The rows whose conditions are true for the message, in order."""
+        ...
+
+
+@renamed(whereabouts="message_status", set_aside="body_reference", left_behind="load_body")
+class Services(Protocol):
+    """Services of the bus for components, reached through `Context`."""
+
+    def expression(self, text: str, /) -> Program: ...
+
+    def template(self, text: str, /) -> Text: ...
+
+    def secret(self, reference: str, /) -> str: ...
+
+    def codec(self, name: str, options: Mapping[str, Any], /) -> Codec: ...
+
+    def contract(self, name: str, /) -> Any: ...
+
+    def mapping(self, name: str, /) -> Any: ...
+
+    def lookup(self, name: str, /) -> Any: ...
+
+    def decision(self, name: str, /) -> Any: ...
+
+    def resource(self, path: str, /) -> Path: ...
+
+    def function(self, reference: str, /) -> Callable[..., Any]: ...
+
+    def listener(self, name: str, /) -> Any: ...
+
+    def namespaces(self) -> Mapping[str, str]: ...
+
+    def health(self, component: str, state: str, reason: str, /) -> None: ...
+
+    def count_connections(self, component: str, change: int, /) -> None: ...
+
+    async def checkpoint(self, source: str, name: str, /) -> bytes | None: ...
+
+    async def save_checkpoint(self, source: str, checkpoint: bytes, /) -> None: ...
+
+    async def message_status(self, uid: str, /) -> Any: ...
+
+    def events(self, subscription: str, /) -> AbstractAsyncContextManager[Events]: ...
+
+    def body_reference(self, uid: str, data: bytes, /) -> str: ...
+
+    def load_body(self, reference: str, /) -> tuple[bytes, str] | None: ...
+
+    async def shared(self, key: object, open: Callable[[], AbstractAsyncContextManager[Any]], /) -> Any: ...
+
+    async def thread(self, call: Callable[..., Any], /, *arguments: Any) -> Any: ...
+
+    def waiting(self, seconds: float, /) -> AbstractContextManager[None]: ...
+
+
+@renamed(taken="accepted_format", whereabouts="message_status", set_aside="body_reference", left_behind="load_body")
+class Context(Struct, frozen=True, kw_only=True):
+    """The environment of one component: its name, the common options, and the services of the bus."""
+
+    name: str
+    """The component in logs and in `esb status`, for example `route.orders` or `target.erp`."""
+    folder: Path
+    """The base of relative paths: the folder of the configuration file."""
+    services: Services
+    clock: Clock
+    every: float | None = None
+    """The option `every` of a source, in seconds."""
+    timeout: float = 30.0
+    """The option `timeout` of a target, in seconds."""
+    auth: Auth | None = None
+    """The login of `auth = "NAME"`."""
+    time_zone: str = "UTC"
+    """The time zone of the bus."""
+    id_header: str | None = None
+    """Targets: the header under which the delivery id is sent."""
+    reply: str | None = None
+    """Sources: the option `reply`, such as "202 after stored" or "from:erp"."""
+    encoding: str | None = None
+    """Sources: the encoding that the route's first read expects."""
+    share: Share = Share()
+    """Sources: divides the work when several processes run the source."""
+    accepted_format: Callable[[], AcceptedFormat] = AcceptedFormat
+    """Sources: returns the message format of the route in the running configuration."""
+    siblings: Callable[[], Sequence[Any]] = tuple
+    """Sources: returns the options of the other sources of this kind in the running configuration, open or not."""
+    subscription: str = ""
+    """Sources: the name of a subscription to topics."""
+    shares_ports: bool = False
+    """Other workers of this bus listen on the same ports."""
+    is_traced: bool = False
+    """The bus sends spans, so a trace context is worth reading."""
+
+    taken: Callable[[], AcceptedFormat] | UnsetType = UNSET
+
+    def __post_init__(self) -> None:
+        move_old_fields(self, Context)
+        force_setattr(self, "auth", with_new_names(self.auth, Auth))
+        force_setattr(self, "share", with_new_names(self.share, Share))
+
+    def expression(self, text: str) -> Program:
+        """Compiles a CEL expression. Raises OptionError with the offset of the fault."""
+        return self.services.expression(text)
+
+    def template(self, text: str) -> Text:
+        """Compiles a text with `{CEL}` in it. Raises OptionError with the offset of the fault."""
+        return self.services.template(text)
+
+    def secret(self, reference: str) -> str:
+        """The current value of `secret:NAME`."""
+        return self.services.secret(reference)
+
+    def codec(self, name: str, options: Mapping[str, Any] | None = None) -> Codec:
+        return self.services.codec(name, options or {})
+
+    def contract(self, name: str) -> Any:
+        """The contract `NAME@VERSION` (esb.config.contracts.Contract)."""
+        return self.services.contract(name)
+
+    def mapping(self, name: str) -> Any:
+        """The compiled `[map.NAME]` (esb.routing.mapping.Mapping)."""
+        return self.services.mapping(name)
+
+    def lookup(self, name: str) -> Any:
+        """The rows of `[lookup.NAME]` (esb.config.tables.lookup.Lookup)."""
+        return self.services.lookup(name)
+
+    def decision(self, name: str) -> Any:
+        """The decision table `[decision.NAME]` (esb.routing.component_services.ScopedDecision)."""
+        return with_new_names(self.services.decision(name), DecisionTable)
+
+    def resource(self, path: str) -> Path:
+        """A file beside the configuration, such as a stylesheet. It is stored with the configuration's version. Raises
+        OptionError."""
+        return self.services.resource(str(self.folder / path))
+
+    def function(self, reference: str) -> Callable[..., Any]:
+        """The function `MODULE:FUNCTION` in the folder of `[bus] plugins`. Raises OptionError."""
+        return self.services.function(reference)
+
+    def listener(self, name: str = "default") -> Any:
+        """The `[listener.NAME]` settings (esb.config.model.Listener)."""
+        return self.services.listener(name)
+
+    def namespaces(self) -> Mapping[str, str]:
+        """`[namespaces]` of the configuration: prefix to URI."""
+        return self.services.namespaces()
+
+    def health(self, state: Literal["up", "down", "degraded"], reason: str = "") -> None:
+        """Reports the health of this component, for `esb status`, `esb doctor` and the `ready` endpoint."""
+        self.services.health(self.name, state, reason)
+
+    def count_connections(self, change: int) -> None:
+        """Reports that this component has opened (1) or closed (-1) a connection, for `esb status` and the metrics."""
+        self.services.count_connections(self.name, change)
+
+    async def checkpoint(self, name: str = "") -> bytes | None:
+        """The cursor that was last committed with a message of this source."""
+        return await self.services.checkpoint(self.name, name)
+
+    async def save_checkpoint(self, checkpoint: bytes) -> None:
+        """Commits the cursor of this source without a message. Raises StoreError."""
+        await self.services.save_checkpoint(self.name, checkpoint)
+
+    async def message_status(self, uid: str) -> Any:
+        """The status of a message for its sender: `route`, `caller`, `state`. None when the message is unknown."""
+        return await with_new_names(self.services, Services).message_status(uid)
+
+    @asynccontextmanager
+    async def events(self) -> AsyncIterator[Events]:
+        """Opens this source's subscription to topics for the duration of the block."""
+        async with self.services.events(self.subscription) as events:
+            yield with_new_names(events, Events)
+
+    def body_reference(self, uid: str, data: bytes) -> str:
+        """A reference to a body that is stored with the message of this uid. A `Copy("")` with that body stores it.
+        So `keep` stores all messages of a route with a plugin's step, unless that has `sets_aside = False`."""
+        return with_new_names(self.services, Services).body_reference(uid, data)
+
+    def load_body(self, reference: str) -> tuple[bytes, str] | None:
+        """The stored body of such a reference with its media type; None when it is no longer stored."""
+        return with_new_names(self.services, Services).load_body(reference)
+
+    async def shared(self, key: object, open: Callable[[], AbstractAsyncContextManager[Any]]) -> Any:
+        """A resource that several components use, such as a port or a pool. It is opened once and closed with the
+        bus."""
+        return await self.services.shared(key, open)
+
+    async def thread(self, call: Callable[..., Any], *arguments: Any) -> Any:
+        """Runs a blocking call in a thread."""
+        return await self.services.thread(call, *arguments)
+
+    def waiting(self, seconds: float) -> AbstractContextManager[None]:
+        """For a step with `blocking = true`: waiting in this block, up to that many seconds, does not count against
+        `step_timeout`."""
+        return self.services.waiting(seconds)

@@ -1,0 +1,169 @@
+"""The interface of a source: how it passes messages to the bus, and what it gets back."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Any, ClassVar, Literal, Protocol, runtime_checkable
+from uuid import uuid4
+
+from msgspec import UNSET, Struct, UnsetType
+
+from esb.plugin.old_names import move_old_fields, renamed
+from esb.plugin.targets import Reply
+
+Body = bytes | Path | AsyncIterator[bytes]
+
+
+@renamed(claim="source_id")
+class Incoming(Struct, frozen=True, kw_only=True):
+    """A received message, as a source passes it to `accept`."""
+
+    body: Body
+    """A Path is copied, never moved; an iterator is read once."""
+    headers: Mapping[str, str] = {}
+    """Names become lower-case, and names that begin with `esb-` are removed."""
+    about: Mapping[str, Any] = {}
+    """The values of `source.*` in expressions."""
+    once: str | None = None
+    """The sender's own id of the message."""
+    source_id: str | None = None
+    """The source's id of the message until the source has acknowledged it. It recognises the repeat after a crash
+    between the commit and that acknowledgement."""
+    checkpoint: bytes | None = None
+    """A cursor that is committed with the message."""
+    caller: str = ""
+    """The id under which the sender has logged in."""
+    media_type: str = ""
+    can_reject: bool = True
+    """False when the source cannot leave an invalid message with its sender: `Accept.many` then quarantines it."""
+    on_stored: Callable[[], None] | None = None
+    """Called once when the message is on disk, before `accept` waits for the route's reply."""
+    urgent: bool = False
+    """The source is ending and has the only copy: the message is stored although a backlog is full or the bus stops."""
+    sha256: bytes = b""
+    """The digest of the body, where the source has computed it anyway."""
+    keep: Literal["all", "undelivered"] = "all"
+    """With "undelivered" a busy `Accept.many` may send a message with a `source_id` first, and only count it when that
+    succeeds."""
+    maybe_sent: bool = False
+    """Beside `keep`: the source may have passed this message before."""
+
+    claim: str | UnsetType | None = UNSET
+    _claim: ClassVar[object]
+
+    def __post_init__(self) -> None:
+        if self._claim is not UNSET:
+            move_old_fields(self, Incoming)
+
+
+class PlanResult(Struct, frozen=True, kw_only=True):
+    """The result of planning a message wholly, with all its parts.
+
+    `state` is the message's state in the accounting: "open" while deliveries wait, and when only some of its targets
+    cannot get it. `rejected` are the parts that no target gets, in order: (line, raw, reason).
+    """
+
+    state: str
+    reason: str = ""
+    parts: int = 0
+    rejected: Sequence[tuple[int | None, bytes, str]] = ()
+
+
+Outcome = PlanResult
+
+
+class Accepted(Struct, frozen=True, kw_only=True):
+    """The message is on disk. `duplicate`: its `once` or `source_id` is known; the source answers as the first time.
+
+    `reply` is set when the route replies with more than "stored". `planned()` returns when planning is finished.
+    """
+
+    id: str
+    duplicate: bool = False
+    reply: Reply | None = None
+    planned: Callable[[], Awaitable[PlanResult]] | None = None
+
+
+class Accept(Protocol):
+    """Stores and routes a message. It is on disk when the call returns.
+
+    Raises `Busy` or `Closing` when the message cannot be accepted now, a `MessageError` when it never can (`Invalid`
+    carries the HTTP `status`), and `StoreError` when it is unknown whether it was stored."""
+
+    async def __call__(self, message: Incoming, /) -> Accepted: ...
+
+    async def many(self, messages: Sequence[Incoming], /) -> Sequence[Accepted | Exception]:
+        """Accepts several messages in one commit. Returns their results in order."""
+        ...
+
+
+@runtime_checkable
+class PipelinedAccept(Accept, Protocol):
+    """An `accept` that can plan one batch while the batch before it is committed."""
+
+    async def many_after(
+        self, messages: Sequence[Incoming], earlier: Callable[[], Awaitable[object]], /
+    ) -> Sequence[Accepted | Exception]:
+        """Like `many`, but commits only when `earlier` has returned, and raises what that raises."""
+        ...
+
+
+@renamed(claim="new_work_id")
+class Share:
+    """Divides the work of a source among the processes that run it. This one runs alone and does everything."""
+
+    is_contested = False
+    """Whether another node may run the whole source at the same time, as it does while the broker is away."""
+
+    def is_ending(self) -> bool:
+        """Whether another node is taking the source over, so that this process should begin nothing."""
+        return False
+
+    def takes(self, name: str, /) -> bool:
+        """Whether this process should begin an item of this name that no process has begun."""
+        return True
+
+    def new_work_id(self) -> str:
+        """A new id for an item of work. This process finishes the work that is begun under it."""
+        return uuid4().hex
+
+    def owns(self, work_id: str, /) -> bool:
+        """Whether this process finishes the work that an earlier run left under this id."""
+        return True
+
+
+class AcceptedFormat(Struct, frozen=True, kw_only=True):
+    """The message format of a route, for its senders.
+
+    `media_type`: the format that the route reads, "" for any bytes. `contract`: the name of the contract that each
+    message must meet. `schema`: the contract as a JSON Schema 2020-12, empty when it restricts nothing. `schemas`: the
+    schemas that it refers to under `#/components/schemas/`. `answered`: the reply comes from a target.
+    `follows_charset`: the route reads a body in the charset of its media type."""
+
+    media_type: str = ""
+    contract: str = ""
+    schema: Any = {}
+    schemas: Mapping[str, Any] = {}
+    answered: bool = False
+    follows_charset: bool = False
+
+
+@runtime_checkable
+class Source(Protocol):
+    """Receives messages and passes them to `accept`. Runs until cancelled; a running `accept` is not cancelled."""
+
+    async def run(self, accept: Accept, /) -> None: ...
+
+
+@renamed(taken="confirm")
+class Events(Protocol):
+    """The events of a subscription to topics, each as a message."""
+
+    async def next(self) -> Sequence[Incoming]:
+        """The next events in order; waits until there are some. Returns the same ones until `confirm` is called."""
+        ...
+
+    async def confirm(self) -> None:
+        """Confirms the events of the last `next`: the subscription continues after them."""
+        ...

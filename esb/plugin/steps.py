@@ -1,0 +1,132 @@
+"""The interfaces of steps that send no requests, and the errors with which a step ends a message."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any, Final, Literal, NamedTuple, Protocol, runtime_checkable
+
+from msgspec import Struct
+
+from esb.errors import MessageError
+from esb.message.message import Message
+from esb.plugin.old_names import EitherName, renamed
+
+
+@runtime_checkable
+class Step(Protocol):
+    """A pure function from one message to none, one or several. It must not wait."""
+
+    def apply(self, message: Message, /) -> Sequence[Message]: ...
+
+
+Fate = Literal["taken", "waits", "passes", "dropped", "parked"]
+
+
+class Folded(Struct, frozen=True, kw_only=True):
+    """The decision of a stateful step (`Fold`) about a message or an expired time."""
+
+    state: Any = None
+    """Plain values for the next message of the same key; None clears the state."""
+    due: float | None = None
+    """When `on_timeout` is called, in seconds since the epoch."""
+    fate: Fate = "taken"
+    """The message's future. "taken" stores its `item` until the aggregation group ends, "waits" holds it until it is
+    released, "passes" lets it continue, "dropped" and "parked" end it."""
+    reason: str = ""
+    """Why the message is dropped or parked."""
+    item: Any = None
+    """The message's contribution to the group; `Fold.body` gets it."""
+    place: int = 0
+    """The position of the item in the group."""
+    ends: str = ""
+    """Why the group is complete. One message is then made of all its items."""
+    frees: int | None = None
+    """Releases the waiting messages up to this place, in order. Allowed only in the result of `on_timeout`."""
+
+
+@runtime_checkable
+@renamed(over="on_timeout", told="explain")
+class Fold(Protocol, metaclass=EitherName):
+    """A step with a state between messages: pure functions of the state, the message and the time. The core stores the
+    state, in one commit with the outcome of the message and with the messages that were made.
+
+    `version` numbers the format of the state. A state of another version is not continued: its group ends as it is.
+    `of_parts`: a group consists of the parts of one split message and ends with the last of them.
+    """
+
+    version: int
+    of_parts: bool
+
+    def key(self, message: Message, /) -> str:
+        """The key that all messages of one aggregation group have in common."""
+        ...
+
+    def fold(self, state: Any, message: Message, now: float, /) -> Folded: ...
+
+    def on_timeout(self, state: Any, now: float, /) -> Folded:
+        """Called when the `due` time or the last part has come. `fate`, `item` and `place` of the result are
+        ignored."""
+        ...
+
+    def explain(self, message: Message, /) -> str:
+        """Describes the step's effect on this message, for `esb explain`."""
+        ...
+
+    def body(self, items: Sequence[Any], /) -> Any:
+        """The body tree of the message that is made of all items, which come in the order of their places."""
+        ...
+
+
+Run = Callable[[int, Message], Sequence[Message]]
+"""Runs one inner list of steps, by its number from 0, over a message. When the message ends there, it ends wholly."""
+
+
+class Inner(NamedTuple):
+    """A list of steps within a step, as configured, and the path of keys from the step to the list."""
+
+    path: tuple[str | int, ...]
+    steps: Sequence[Any]
+
+
+@runtime_checkable
+class Block(Protocol):
+    """A pure step with inner steps. It decides which of them run."""
+
+    def around(self, message: Message, run: Run, /) -> Sequence[Message]: ...
+
+
+class Dropped(Exception):
+    """Raised by a pure step to end the message on purpose. The reason is mandatory."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(reason)
+        self.reason = reason
+
+
+class Parked(Exception):
+    """Raised by a step to park the message for an operator, with the reason. When released it is planned again."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(reason)
+        self.reason = reason
+
+
+MISS_ERROR: Final = "error"
+"""The default of a step's option `miss`: the message is bad data, and the route's `bad` decides about it."""
+
+
+def value_for_missing(miss: Any, error: MessageError) -> Any:
+    """The configured replacement of a missing value: None for `"null"`, else `miss` itself. Raises the error for
+    `"error"` and Parked for `"park"`."""
+    match miss:
+        case "error":
+            raise error
+        case "park":
+            raise Parked(str(error)) from error
+        case "null":
+            return None
+        case _:
+            return miss
+
+
+instead = value_for_missing

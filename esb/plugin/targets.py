@@ -1,0 +1,39 @@
+"""The interface of a target, and its response."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Protocol, runtime_checkable
+
+from msgspec import Struct
+
+from esb.message.message import Delivery
+
+
+class Reply(Struct, frozen=True, kw_only=True):
+    """A reply to the sender with an HTTP status. Sources of other protocols translate the status."""
+
+    status: int = 200
+    body: bytes = b""
+    headers: Mapping[str, str] = {}
+    media_type: str = "application/json"
+
+
+class Receipt(Struct, frozen=True, kw_only=True):
+    """The response of a target: `note`, at most 1 kB, is stored with the delivery; `reply` is for a waiting sender."""
+
+    note: str = ""
+    reply: Reply | None = None
+
+
+@runtime_checkable
+class Target(Protocol):
+    """Sends a delivery. Raises `Unavailable`, `Throttled`, `Unauthorized`, `Rejected` or `MaybeSent` when that fails.
+    Any other exception counts as a fault of the plugin."""
+
+    async def deliver(self, delivery: Delivery, /) -> Receipt | None: ...
+
+
+@runtime_checkable
+class BatchTarget(Target, Protocol):
+    async def deliver_many(self, batch: Sequence[Delivery], /) -> Sequence[Receipt | Exception | None]: ...
