@@ -11,6 +11,7 @@ from msgspec.structs import force_setattr
 T = TypeVar("T")
 C = TypeVar("C", bound=type)
 
+OLD_EXPORTS: Final = {"Outcome": "PlanResult", "Told": "ReplyMark", "instead": "value_for_missing"}
 OLD_NAMES: Final[dict[type, Mapping[str, str]]] = {}
 """For each class with renamed members: the present name by the old one."""
 
@@ -44,7 +45,7 @@ def renamed(**names: str) -> Callable[[C], C]:
 def move_old_fields(value: Struct, kind: type) -> None:
     """Moves the values that were given under old names to the present fields."""
     for old, new in OLD_NAMES[kind].items():
-        if (given := getattr(value, f"_{old}")) is not UNSET:
+        if (given := getattr(value, f"_{old}", UNSET)) is not UNSET:
             force_setattr(value, new, given)
             force_setattr(value, f"_{old}", UNSET)
 

@@ -26,7 +26,7 @@ from esb.cluster.rabbitmq.topic_exchange import (
 from esb.cluster.rabbitmq.topology import Topology
 from esb.errors import EsbError, StoreError, describe
 from esb.ingress.topic_subscriptions import SubscriptionReader
-from esb.plugin.interfaces import Incoming
+from esb.plugin.interfaces import Events, Incoming
 from esb.store import Store
 from esb.store.cluster import refused_events
 from esb.store.outbox.topic_events import Event, SubscriptionSpec, read_event

@@ -18,6 +18,7 @@ from esb.message.message import Decoded, Delivery
 from esb.network.frames import BrokenFrame
 from esb.plugin import interfaces
 from esb.plugin.interfaces import Accepted, Codec, Component, Context, Incoming, Receipt, Reply
+from esb.plugin.old_names import OLD_EXPORTS, OLD_NAMES
 from esb.plugin.samples import Sample, SourcePeer
 
 CLASSES: Final[tuple[type, ...]] = (
@@ -50,7 +51,7 @@ def list_members(kind: type) -> dict[str, str]:
         function = member.fget if isinstance(member, property) else member
         if inspect.isfunction(function) and not name.startswith("_"):
             members[name] = function.__annotations__["return"] if function is not member else _signature(function)
-    return members
+    return {name: text for name, text in members.items() if name not in OLD_NAMES.get(kind, ()) and name[0] != "_"}
 
 
 def _signature(function: Any) -> str:
@@ -82,11 +83,19 @@ def _error_lines(words: Mapping[str, list[str]]) -> Iterator[str]:
         yield _row(f"`{name}`", f"`{kind.__base__.__name__}`", getattr(kind, "code", ""), meaning, f"`{example}`")
 
 
+def _old_name_lines() -> Iterator[str]:
+    about = "These names of earlier versions still work, also in a plugin that implements or overrides them."
+    yield from ("", "## Old names", "", about, "", _row("old", "now"), _row("---", "---"))
+    yield from (_row(f"`{old}`", f"`{new}`") for old, new in OLD_EXPORTS.items())
+    for kind in sorted(OLD_NAMES, key=lambda kind: kind.__name__):
+        yield from (_row(f"`{kind.__name__}.{old}`", f"`{new}`") for old, new in OLD_NAMES[kind].items())
+
+
 def render_page() -> str:
     """The whole page. Raises LookupError for a member without words."""
     words = read_words()
     lines = [line for kind in CLASSES for line in _class_lines(kind, words[kind.__name__])]
-    return "\n".join([HEAD, *lines, *_error_lines(words["errors"]), ""])
+    return "\n".join([HEAD, *lines, *_error_lines(words["errors"]), *_old_name_lines(), ""])
 
 
 if __name__ == "__main__":
