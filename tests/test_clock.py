@@ -6,6 +6,7 @@ import asyncio
 import time
 
 import pytest
+from support.waiting import until_called
 
 from esb import clock as clock_module
 from esb.clock import SystemClock, VirtualClock
@@ -22,8 +23,9 @@ async def test_who_waits_for_a_time_wakes_when_the_machine_has_slept_past_it(mon
     up, slept = time.clock_gettime, 0.0
     monkeypatch.setattr(clock_module, "MAX_SLEEP_S", 0.01)
     monkeypatch.setattr(time, "clock_gettime", lambda which: up(which) + slept)
-    sleeper = asyncio.ensure_future(SystemClock().sleep(4 * 3600))
-    await asyncio.sleep(0.05)
+    clock = SystemClock()
+    sleeper = asyncio.ensure_future(clock.sleep(4 * 3600))
+    await until_called(clock, "now", 5)
     assert not sleeper.done()
     slept = 5 * 3600.0
     await asyncio.wait_for(sleeper, 30)

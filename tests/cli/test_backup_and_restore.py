@@ -10,7 +10,9 @@ from typing import Any
 
 import aiohttp
 from support.bus_process import BusProcess, Peer, typed
+from support.faulty_bus import drained
 from support.ports import free_port
+from support.waiting import pace, until
 
 TABLE = """
 esb = 1
@@ -49,17 +51,8 @@ async def send(port: int, stop: asyncio.Event, acknowledged: list[str]) -> None:
                     if answer.status == 202:
                         acknowledged.append((await answer.json())["id"])
             except (aiohttp.ClientError, OSError):
-                await asyncio.sleep(0.05)
-            await asyncio.sleep(0.02)
-
-
-async def settled(running_bus: BusProcess, acknowledged: list[str], peers: list[Peer]) -> None:
-    for _ in range(600):
-        _, status = await running_bus.ask("/status")
-        if not sum(item["waiting"] for item in status["targets"]):
-            return
-        await asyncio.sleep(0.1)
-    raise AssertionError("not all was delivered")
+                await pace(0.05)
+            await pace(0.02)
 
 
 async def test_a_bus_restored_from_a_backup_starts_paused_and_then_delivers_all_with_the_same_ids_r29(
@@ -72,8 +65,7 @@ async def test_a_bus_restored_from_a_backup_starts_paused_and_then_delivers_all_
     async with one.serving(), two.serving():
         async with running_bus.running(port):
             sending = [asyncio.ensure_future(send(port, stop, acknowledged)) for _ in range(3)]
-            while len(acknowledged) < 60:
-                await asyncio.sleep(0.02)
+            await until(lambda: len(acknowledged) >= 60)
             before = set(acknowledged)
             assert (await told(tmp_path, "backup", "copy"))["bytes"] > 100_000
             assert await typed(tmp_path, "backup", "copy") == (
@@ -83,8 +75,7 @@ async def test_a_bus_restored_from_a_backup_starts_paused_and_then_delivers_all_
             code, output = await typed(tmp_path, "restore", "copy")
             assert (code, output.split()[0]) == (3, "S540")
             during = len(acknowledged)
-            while len(acknowledged) < during + 20:
-                await asyncio.sleep(0.02)
+            await until(lambda: len(acknowledged) >= during + 20)
             running_bus.kill()
             stop.set()
             await asyncio.gather(*sending)
@@ -108,10 +99,7 @@ async def test_a_bus_restored_from_a_backup_starts_paused_and_then_delivers_all_
             async with aiohttp.ClientSession() as session, session.post(f"http://127.0.0.1:{port}/orders") as refused:
                 assert (refused.status, "Retry-After" in refused.headers) == (503, True)
             assert (await told(tmp_path, "resume", "target", "two"))["resumed"] == "target two"
-            for _ in range(1200):
-                if before <= {name.removesuffix(".two") for name in two.taken}:
-                    break
-                await asyncio.sleep(0.05)
+            await until(lambda: before <= {name.removesuffix(".two") for name in two.taken})
             assert one.taken.total() + two.taken.total() > arrived
             assert (await running_bus.ask("/ready"))[0] == 503, "one of three things goes on"
             running_bus.kill()
@@ -123,7 +111,7 @@ async def test_a_bus_restored_from_a_backup_starts_paused_and_then_delivers_all_
             assert output.count("degraded") == 1, output
             assert (await typed(tmp_path, "resume", "bus")) == (0, "resumed bus\nnext: esb status\n")
             assert (await running_bus.ask("/ready"))[0] == 200
-            await settled(running_bus, acknowledged, [one, two])
+            await drained(running_bus)
             assert await running_bus.balanced()
             async with aiohttp.ClientSession() as session, session.post(f"http://127.0.0.1:{port}/orders") as taken:
                 assert taken.status == 202

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import json
 import shlex
-import time
 from collections.abc import Iterator
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -59,6 +58,12 @@ class Shop(CommandBus):
         names = [f"{self.send('orders', body)}.strict" for body in bodies]
         block_until(lambda: {item["id"] for item in self.json("dead", "list")["deliveries"]} >= set(names))
         return names
+
+    def time_after_dead_letters(self) -> str:
+        """A time later than every dead letter's, also when both are rounded to milliseconds."""
+        newest = max(datetime.fromisoformat(item["accepted"]) for item in self.json("dead", "list")["deliveries"])
+        block_until(lambda: datetime.now(UTC) > newest + timedelta(milliseconds=2))
+        return datetime.now(UTC).isoformat()
 
 
 @pytest.fixture
@@ -138,8 +143,7 @@ def test_a_text_that_is_no_utf8_is_shown_as_a_text(shop: Shop, tmp_path: Path) -
 
 def test_list_show_and_export_take_one_a_group_a_time_range_or_all(shop: Shop, tmp_path: Path) -> None:
     names = shop.dead('{"total": 1}', '{"total": 2}')
-    time.sleep(0.02)
-    middle = datetime.now(UTC).isoformat()
+    middle = shop.time_after_dead_letters()
     names += shop.dead('{"total": 3}')
     (group,) = shop.json("dead", "list")["groups"]
     ranges = {
@@ -208,8 +212,7 @@ def test_a_group_is_edited_from_the_folder_it_was_exported_to(shop: Shop, tmp_pa
 
 def test_replay_and_discard_take_a_time_range(shop: Shop) -> None:
     names = shop.dead('{"total": 1}')
-    time.sleep(0.02)
-    middle = datetime.now(UTC).isoformat()
+    middle = shop.time_after_dead_letters()
     names += shop.dead('{"total": 2}')
     assert shop.json("dead", "discard", "--until", middle, "--reason", "old")["discarded"] == 1
     assert [item["id"] for item in shop.json("dead", "list")["deliveries"]] == names[1:]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 from collections.abc import Sequence
 from itertools import chain
@@ -11,10 +10,11 @@ from typing import Any
 
 import pytest
 from support import held_items
-from support.waiting import until
+from support.waiting import record_calls, until
 
 from esb import Delivery, Rejected, Reply
 from esb.config.loader import load, load_with_problems
+from esb.delivery.flow_control import TokenBucket
 from esb.plugin.registry import load_plugins
 from esb.store import OperatorAction
 from esb.store.operator.dead_letter_queries import Selection
@@ -173,14 +173,14 @@ async def test_a_part_that_a_person_releases_has_an_id_of_its_own_so_that_the_re
 
 async def test_a_limit_counts_batches_and_a_key_has_one_delivery_in_each_r14() -> None:
     async with open_harness(table("count = 4", 'limit = "1/s"')) as bus:
-        await send(bus, *range(12))
-        seen = []
-        for _ in range(3):
-            await until(lambda: len(calls(bus)) > len(seen))
-            for _ in range(50):
-                await asyncio.sleep(0.002)
-            seen.append(len(calls(bus)))
-            bus.clock.advance(1)
+        with record_calls(TokenBucket, "acquire") as waits:
+            await send(bus, *range(12))
+            seen = []
+            for _ in range(3):
+                await until(lambda: len(calls(bus)) > len(seen))
+                await until(lambda: len(calls(bus)) == 3 or len(waits.begun) > len(waits.ended))
+                seen.append(len(calls(bus)))
+                bus.clock.advance(1)
         assert seen == [1, 2, 3]
         await bus.settled()
     async with open_harness(table("count = 4", "order_by = '{string(body.n % 2)}'")) as bus:

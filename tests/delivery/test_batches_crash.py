@@ -13,9 +13,10 @@ from uuid import uuid4
 import aiohttp
 import pytest
 from support.bus_process import ESB, BusProcess, Peer
+from support.faulty_bus import drained
 from support.ports import free_port
 from support.servers.rabbit import Rabbit
-from support.waiting import until
+from support.waiting import delay_fault, pace, until
 
 TABLE = """
 esb = 1
@@ -56,9 +57,9 @@ class Senders:
             count += 1
             name = f"{sender}-{count}"
             while not await self._post(session, name):
-                await asyncio.sleep(0.2)
+                await pace(0.2)
             self.sent.add(name)
-            await asyncio.sleep(0.05)
+            await pace(0.05)
 
     async def _post(self, session: aiohttp.ClientSession, name: str) -> bool:
         try:
@@ -93,14 +94,12 @@ async def killed_again_and_again(folder: Path, broker: str) -> tuple[Peer, set[s
         for number in range(8):
             async with running_bus.running(port):
                 await until(partial(has_delivered, running_bus, len(senders.sent) + 20), pause=0.1)
-                await asyncio.sleep(chance.uniform(0.1, 0.6))
+                await delay_fault(chance.uniform(0.1, 0.6))
                 await kill(running_bus, erp, before_an_answer=number % 4 == 0)
         async with running_bus.running(port):
             senders.over, erp.failing = True, 0.0
             await sending
-            async with asyncio.timeout(100):
-                while sum(item["waiting"] for item in (await running_bus.ask("/status"))[1]["targets"]):
-                    await asyncio.sleep(0.1)
+            await drained(running_bus)
             assert await running_bus.balanced()
     return erp, senders.sent
 

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 from msgspec import Struct
-from support.waiting import until
+from support.waiting import hang, until
 
 from esb import Closing, Component, Incoming, hook
 from esb.testing.harness import open_harness
@@ -49,7 +49,7 @@ class Device:
     async def run(self, accept):
         self.accepts.append(accept)
         await self.ignore("run")
-        await asyncio.sleep(0 if self.released.is_set() else 3600)
+        await (asyncio.sleep(0) if self.released.is_set() else hang())
 
     async def deliver(self, delivery):
         body = await delivery.body()

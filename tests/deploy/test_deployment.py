@@ -25,6 +25,7 @@ from support.bus_process import ESB, BusProcess, Peer
 from support.paths import ROOT
 from support.ports import free_port
 from support.servers.rabbit import rabbit
+from support.waiting import until
 
 from esb.admin.alerts.gauges import Details
 from esb.admin.monitoring.metrics import Metrics
@@ -341,9 +342,7 @@ async def ordered(running_bus: BusProcess, port: int, peer: Peer) -> None:
         order = {"id": "7", "total": 12}
         async with client.post(f"http://127.0.0.1:{port}/orders", json=order) as answer:
             assert answer.status == 202, await answer.text()
-        async with asyncio.timeout(60):
-            while not peer.taken:
-                await asyncio.sleep(0.02)
+        await until(lambda: peer.taken)
 
 
 async def test_the_table_of_the_compose_file_delivers_without_a_broker_and_its_password(tmp_path: Path) -> None:

@@ -19,6 +19,7 @@ from support.bus_process import BusProcess
 from support.documents import Neighbour, blocks, commands, shows
 from support.paths import ROOT
 from support.ports import free_port
+from support.waiting import block_thread
 
 from esb.cli import esb
 
@@ -56,7 +57,7 @@ def name_of(page: Path) -> str:
 def answer(path: str, body: bytes) -> tuple[int, bytes]:
     """The system behind the targets: it answers with the status that its path names; `/silent` keeps its caller waiting."""
     if path == "/silent":
-        time.sleep(2)
+        block_thread(2)
     status = int(path[1:]) if path[1:].isdigit() else 200
     return status, {422: b"no such article", 200: b'{"success": false}'}.get(status, b"")
 

@@ -7,14 +7,14 @@ import re
 import signal
 import subprocess
 import sys
-import time
 import urllib.request
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pytest
 from support.paths import ROOT
+from support.waiting import block_until
 
 ROOM = ROOT / ".build"
 VENV = Path(sys.executable).parents[1]
@@ -60,10 +60,9 @@ def left_over(*names: str) -> list[str]:
 
 def all_gone(*names: str) -> list[str]:
     """The same, when they had time to end: the helpers of an Erlang machine do so once they see that it is gone."""
-    until = time.monotonic() + 60
-    while (found := left_over(*names)) and time.monotonic() < until:
-        time.sleep(0.1)
-    return found
+    with suppress(AssertionError):  # the caller shows what is left
+        block_until(lambda: not left_over(*names), seconds=60, pause=0.1)
+    return left_over(*names)
 
 
 @pytest.mark.rabbitmq

@@ -9,7 +9,7 @@ import pytest
 from support.certificates import Authority
 from support.plugin_context import FakeAccept, FakeServices, make_context, make_listener, running
 from support.ports import free_port
-from support.waiting import until
+from support.waiting import record_calls, until
 
 from esb import (
     Connection,
@@ -134,8 +134,9 @@ async def test_a_source_that_ends_answers_what_has_arrived(monkeypatch):
     async with serving(accept) as (address, task), client(address) as peer:
         await peer.send_raw(b"\x02a\x03\x02b\x03")
         await accept.arrived.wait()
-        task.cancel()
-        await asyncio.sleep(0.01)
+        with record_calls(Connection, "stop_reading") as stops:
+            task.cancel()
+            await until(lambda: stops.ended)
         accept.hold.set()
         assert [await peer.receive(), await peer.receive()] == [b"ok a", b"ok b"]
         with pytest.raises(Unavailable):

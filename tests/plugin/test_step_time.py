@@ -6,9 +6,9 @@ import os
 import signal
 import subprocess
 import sys
-import time
 
 import pytest
+from support.waiting import block_thread
 
 from esb.plugin.time_meter import Times, counted_seconds
 
@@ -32,7 +32,7 @@ with dog.watching():
 def test_a_pause_of_the_process_stops_no_step(call: str) -> None:
     with subprocess.Popen([sys.executable, "-c", PAUSED.replace("CALL", call)]) as process:
         assert os.WIFSTOPPED(os.waitpid(process.pid, os.WUNTRACED)[1])
-        time.sleep(1.7)
+        block_thread(1.7)
         process.send_signal(signal.SIGCONT)
         assert process.wait(60) == 0
 

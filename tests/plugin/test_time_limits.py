@@ -5,14 +5,13 @@ from __future__ import annotations
 import asyncio
 import json
 import threading
-import time
 from contextlib import asynccontextmanager
 from typing import Any
 
 import pytest
 from msgspec import Struct
 from support import held_items
-from support.waiting import until
+from support.waiting import block_thread, until
 
 from esb import Component, Incoming, hook
 from esb.clock import SystemClock
@@ -71,7 +70,7 @@ class Block:
 
     def apply(self, message: Any) -> Any:
         Block.threads.append(threading.current_thread().name)
-        time.sleep(0.1)
+        block_thread(0.1)
         return [message]
 
 
@@ -98,7 +97,7 @@ class Slow:
         self.opened_in = opened_in
 
     async def deliver(self, delivery: Any) -> None:
-        time.sleep(0.3)  # noqa: ASYNC251 - it blocks on purpose
+        block_thread(0.3)
         Slow.taken.append((threading.current_thread().name, await delivery.body()))
 
 
@@ -118,7 +117,7 @@ class BlockingSource:
         BlockingSource.thread = threading.current_thread().name
         BlockingSource.accepted.append((await accept(Incoming(body=b'{"id": 7}'))).id)
         while True:
-            time.sleep(0.01)  # noqa: ASYNC251 - it blocks on purpose
+            block_thread(0.01)
 
 
 def made(thing: Any) -> Any:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
 
 import aiohttp
@@ -10,6 +9,7 @@ import pytest
 from support.bus_process import BusProcess
 from support.faulty_bus import running
 from support.ports import free_port
+from support.waiting import until
 
 TABLE = """
 esb = 1
@@ -35,12 +35,11 @@ async def test_a_route_whose_target_posts_to_itself_ends_dead_after_sixteen_hops
     async with running(running_bus, port), aiohttp.ClientSession() as client:
         async with client.post(f"http://127.0.0.1:{port}/round", data=b"x", headers={"esb-hops": sent}) as answer:
             assert answer.status == 202
-        for _ in range(1200):
-            _, listed = await running_bus.ask("/messages?state=dead")
-            if listed["messages"]:
-                break
-            await asyncio.sleep(0.05)
-        (dead,) = listed["messages"]
+
+        async def dead_messages() -> list[dict[str, str]]:
+            return (await running_bus.ask("/messages?state=dead"))[1]["messages"]
+
+        (dead,) = await until(dead_messages)
         assert dead["reason"] == "loop: more than 16 hops"
         _, listed = await running_bus.ask("/messages?limit=100")
         assert len(listed["messages"]) == 18 - (int(sent) if sent.isdigit() else 0)

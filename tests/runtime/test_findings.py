@@ -265,12 +265,15 @@ async def test_a_source_that_its_library_cancels_is_opened_again_after_a_wait_fa
     (tmp_path / "routes.toml").write_text(table("[route.r]\nfrom = { cancels = 'x' }\nto = ['x']\n"))
     registry = load_plugins(extra=[Plugin()])
     file = load(tmp_path / "routes.toml", registry)
-    async with open_bus(file, registry, clock=VirtualClock(), durable=False) as bus:
+    clock = VirtualClock()
+    async with open_bus(file, registry, clock=clock, durable=False) as bus:
         await until(lambda: bus.services.healths["route.r"].state == "down")
-        await asyncio.sleep(0.1)
+        await bus.store.check_accounting()  # many turns of the loop, in which the clock stands still
         assert Cancels.runs == 1
         assert bus.services.healths["route.r"].state == "down"
         assert "cancelled" in bus.services.healths["route.r"].reason
+        clock.advance(60)
+        await until(lambda: Cancels.runs == 2)
 
 
 async def test_a_route_that_hands_over_or_splits_has_no_one_outcome_to_answer_with(tmp_path: Path) -> None:

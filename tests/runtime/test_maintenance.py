@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import time
 from contextlib import nullcontext
@@ -11,7 +10,7 @@ from typing import Any
 
 import pytest
 from msgspec import Struct
-from support.waiting import until
+from support.waiting import record_calls, until, until_called
 
 from esb import Component, Decoded, hook
 from esb.admin.api.http_api import create_control_bus
@@ -72,10 +71,14 @@ class Plugin:
 
 
 async def rounds(bus: Harness) -> None:
-    """Several of them; nobody waits for one."""
-    for _ in range(10):
-        await bus.advance(10)
-        await asyncio.sleep(0.01)
+    """Advances the clock until the maintenance has run twice."""
+    with record_calls(bus.bus.maintenance, "run_once") as runs:
+
+        async def has_run_twice() -> bool:
+            await bus.advance(10)
+            return len(runs.ended) >= 2
+
+        await until(has_run_twice)
 
 
 async def test_a_message_that_a_codec_chokes_on_ends_nothing_but_itself() -> None:
@@ -119,7 +122,7 @@ async def test_status_says_that_the_clock_of_the_machine_was_set_since_the_start
     (tmp_path / "routes.toml").write_text(TABLE.partition("[route.odd]")[0])
     registry, real = load_plugins(), time.time
     async with open_bus(load(tmp_path / "routes.toml", registry), registry, durable=False, before_start=often) as bus:
-        await asyncio.sleep(0.05)
+        await until_called(bus.maintenance, "run_once", 2)
         assert await told() == []
         monkeypatch.setattr(time, "time", lambda: real() + 7200)
         await until(lambda: "the clock" in bus.maintenance.errors)

@@ -59,11 +59,7 @@ def soon(seconds: float) -> str:
 
 def is_refused_within(shop: Shop, seconds: float) -> bool:
     end = time.monotonic() + seconds
-    while shop.sent()[0] != 503:
-        if time.monotonic() > end:
-            return False
-        time.sleep(0.05)
-    return True
+    return block_until(lambda: "refused" if shop.sent()[0] == 503 else time.monotonic() > end) == "refused"
 
 
 def test_a_route_that_is_paused_stays_so_over_a_restart_and_says_come_again(tmp_path: Path) -> None:
@@ -97,8 +93,9 @@ def test_a_route_paused_until_a_time_goes_on_by_itself_also_when_that_passed_whi
             raise AssertionError("no pause refused a message")
         block_until(lambda: shop.sent()[0] == 202)
         assert shop.state("route", "orders") == ""
-        assert shop.call("pause", "route", "orders", "--reason", "short", "--until", soon(0.5)).exit_code == 0
-    time.sleep(0.5)
+        end = soon(0.5)
+        assert shop.call("pause", "route", "orders", "--reason", "short", "--until", end).exit_code == 0
+    block_until(lambda: datetime.now(UTC) > datetime.fromisoformat(end))
     with shop.running():
         block_until(lambda: shop.sent()[0] == 202)
 

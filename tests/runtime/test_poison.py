@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
 from uuid import uuid4
 
@@ -136,8 +135,10 @@ async def test_a_delivery_from_the_broker_that_kills_the_process_is_parked_after
             _, status = await running_bus.ask("/status")
             return [(item["parked"], item["waiting"]) for item in status["targets"]]
 
-        while await left() != [(1, 0)]:
-            await asyncio.sleep(0.1)
+        async def is_parked() -> bool:
+            return await left() == [(1, 0)]
+
+        await until(is_parked, pause=0.1)
         assert await running_bus.balanced()
 
 

@@ -9,6 +9,7 @@ import sqlite3
 import subprocess
 import sys
 import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -32,7 +33,7 @@ from support.faulty_bus import (
 )
 from support.ports import free_port
 from support.servers.rabbit import Rabbit
-from support.waiting import until
+from support.waiting import measure_for, pace, prolong_fault, until
 
 PEER = """
 [target.peer]
@@ -47,14 +48,11 @@ to = ["peer"]
 
 async def status_becomes(port: int, wanted: int, body: bytes, seconds: float = 60.0) -> None:
     """Sends until it is answered so."""
-    deadline = time.monotonic() + seconds
-    got: int | None = None
-    while time.monotonic() < deadline:
-        got = await post(port, body)
-        if got == wanted:
-            return
-        await asyncio.sleep(0.05)
-    raise AssertionError(f"{got}, not {wanted}, after {seconds:g} s")
+
+    async def is_answered_so() -> bool:
+        return await post(port, body) == wanted
+
+    await until(is_answered_so, f"status {wanted}", seconds=seconds, pause=0.05)
 
 
 @pytest.mark.parametrize("carried", ["embedded", "over RabbitMQ"])
@@ -78,7 +76,7 @@ async def test_a_full_disk_refuses_and_resumes_by_itself_faults_36(
                 statuses.add(status)
                 if status == 202:
                     acknowledged.add(body)
-                await asyncio.sleep(0.05)
+                await pace(0.05)
             assert statuses <= {202, 503, 507}
             assert statuses & {503, 507}, "a full disk is told to the sender"
             code, _ = await running_bus.ask("/health")
@@ -189,7 +187,7 @@ async def test_without_file_descriptors_it_does_not_spin_and_goes_on_when_there_
         assert len(crowd) > 50
         assert running_bus.process is not None
         begun = cpu_seconds(running_bus.process.pid)
-        await asyncio.sleep(1)
+        await measure_for(1)
         assert cpu_seconds(running_bus.process.pid) - begun < 0.6, "it spins"
         assert running_bus.process.poll() is None
         for writer in crowd:
@@ -211,7 +209,7 @@ async def test_a_process_that_was_stopped_goes_on_and_repeats_only_with_the_same
                 await until(lambda: len(sent) > 40, "a load")
                 tell(running_bus, signal.SIGSTOP)
                 # Longer than the target's timeout: what was under way looks late when the process goes on.
-                await asyncio.sleep(1.5)
+                await prolong_fault(1.5)
                 before = len(sent)
                 tell(running_bus, signal.SIGCONT)
                 await until(lambda: len(sent) > before + 40, "the load goes on")
@@ -292,9 +290,8 @@ async def test_a_year_s_jump_of_the_wall_clock_expires_and_repeats_nothing_fault
                 assert await post(port, f"{number}".encode()) == 202
             (tmp_path / "jump").write_text(str(365 * 86400))
             assert await post(port, b"during") == 202
-            await asyncio.sleep(1)
-            while 0 in (attempts := [row["attempts"] for row in await waiting(running_bus)]):
-                await asyncio.sleep(0.05)
+            await measure_for(1)
+            attempts = await attempts_when(running_bus, lambda counts: 0 not in counts)
             assert len(attempts) == 6, "nothing expired"
             assert time.monotonic() - begun >= max(attempts) / 15, "a wait of up to 400 ms between two tries stays one"
             assert running_bus.stop() == 0
@@ -303,9 +300,8 @@ async def test_a_year_s_jump_of_the_wall_clock_expires_and_repeats_nothing_fault
             assert "the clock jumped by" in running_bus.tail(), "a start after a jump says so"
             begun = time.monotonic()
             before = [row["attempts"] for row in await waiting(running_bus)]
-            await asyncio.sleep(1)
-            while (after := [row["attempts"] for row in await waiting(running_bus)]) == before:
-                await asyncio.sleep(0.05)
+            await measure_for(1)
+            after = await attempts_when(running_bus, lambda counts: counts != before)
             assert len(before) == len(after) == 6, "and nothing expires or is too old before a person agrees (R12)"
             assert time.monotonic() - begun >= (sum(after) - sum(before)) / (6 * 15) > 0, "tried, and not in a storm"
             peer.failing = 0.0
@@ -313,6 +309,16 @@ async def test_a_year_s_jump_of_the_wall_clock_expires_and_repeats_nothing_fault
             assert await running_bus.balanced()
             assert running_bus.stop() == 0
     assert sorted(b"".join(set(bodies)) for bodies in peer.bodies.values()) == [b"0", b"1", b"2", b"3", b"4", b"during"]
+
+
+async def attempts_when(running_bus: BusProcess, holds: Callable[[list[int]], bool]) -> list[int]:
+    """The attempts of each waiting delivery, once the condition holds for them."""
+
+    async def matching() -> list[list[int]]:
+        counts = [row["attempts"] for row in await waiting(running_bus)]
+        return [counts] if holds(counts) else []
+
+    return (await until(matching))[0]
 
 
 async def waiting(running_bus: BusProcess) -> list[dict[str, Any]]:

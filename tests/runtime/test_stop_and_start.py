@@ -11,10 +11,11 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
-from support.waiting import until
+from support.waiting import hang, pace, record_calls, until
 
 from esb.clock import VirtualClock
 from esb.config.loader import load
+from esb.delivery.flow_control import TokenBucket
 from esb.errors import Busy
 from esb.plugin.option_types import Duration
 from esb.plugin.registry import load_plugins
@@ -170,11 +171,11 @@ async def test_what_a_stop_cuts_off_is_parked_where_an_unknown_outcome_is_r16(tm
     calls: list[str] = []
     async with start(tmp_path, text, clock) as bus:
 
-        async def hang(delivery: Any) -> None:
+        async def never_answer(delivery: Any) -> None:
             calls.append(delivery.id)
-            await asyncio.sleep(3600)
+            await hang()
 
-        bus.targets["erp"].deliver = hang  # type: ignore[method-assign,assignment]
+        bus.targets["erp"].deliver = never_answer  # type: ignore[method-assign,assignment]
         await bus.send("orders", "{}")
         await until(lambda: calls)
     assert len(calls) == 1
@@ -187,15 +188,15 @@ async def test_what_a_stop_cuts_off_is_parked_where_an_unknown_outcome_is_r16(tm
 async def test_a_stop_waits_once_for_what_is_under_way(tmp_path: Path) -> None:
     under_way = asyncio.Event()
 
-    async def hang(delivery: Any) -> None:
+    async def never_answer(delivery: Any) -> None:
         under_way.set()
-        await asyncio.sleep(3600)
+        await hang()
 
     async with (
         asyncio.timeout(120),
         start(tmp_path, "esb = 1\n" + PARK + PLAIN.removeprefix("esb = 1\n"), VirtualClock()) as bus,
     ):
-        bus.targets["erp"].deliver = hang  # type: ignore[method-assign,assignment]
+        bus.targets["erp"].deliver = never_answer  # type: ignore[method-assign,assignment]
         await bus.send("orders", "{}")
         await under_way.wait()
         assert not await bus.bus.drain()  # what SIGTERM does; then the house is left
@@ -224,16 +225,18 @@ async def test_a_head_that_is_set_aside_without_an_attempt_is_passed_by_too_r14(
 
 async def test_nothing_goes_out_after_a_pause_whatever_waits_for_the_rate_limit() -> None:
     async with open_harness(PLAIN.replace('memory = "erp"', 'memory = "erp"\nlimit = "1/m"')) as bus:
-        for number in range(3):
-            await bus.send("orders", json.dumps({"n": number}))
-        await until(lambda: bus.targets["erp"].taken)
-        for _ in range(50):
-            await asyncio.sleep(0.002)
-        await bus.bus.pauses.pause("target", "erp", "stop now")
-        for _ in range(5):
-            bus.clock.advance(60)
-            for _ in range(20):
-                await asyncio.sleep(0.002)
+        with record_calls(TokenBucket, "acquire") as waits:
+            for number in range(3):
+                await bus.send("orders", json.dumps({"n": number}))
+            await until(lambda: bus.targets["erp"].taken and len(waits.begun) > len(waits.ended))
+            await bus.bus.pauses.pause("target", "erp", "stop now")
+
+            def is_idle_a_minute_later() -> bool:
+                bus.clock.advance(60)
+                return bus.is_idle
+
+            await until(is_idle_a_minute_later)
+            await bus.advance(300)
         assert len(bus.targets["erp"].taken) == 1
 
 
@@ -283,7 +286,7 @@ async def passed(clock: VirtualClock, seconds: float) -> None:
     """Time goes by in small steps, whatever is under way."""
     for _ in range(int(seconds * 10)):
         clock.advance(0.1)
-        await asyncio.sleep(0.02)
+        await pace(0.02)
 
 
 async def test_a_target_may_have_a_backlog_of_its_own_r9(tmp_path: Path) -> None:

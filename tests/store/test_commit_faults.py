@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 from support.store_builders import NOW, accept, attempt, check_books, delivery, opened, rows_of, settle, state_of
+from support.waiting import until
 
 from esb.errors import Busy, OutcomeUnknown, StoreCorrupt, StoreError, StoreFull
 from esb.store import Store, writer
@@ -72,16 +73,14 @@ def held_lock(folder: Path) -> Iterator[None]:
         other.close()
 
 
-async def test_a_locked_file_is_waited_for_without_holding_the_loop(tmp_path: Path) -> None:
+async def test_a_locked_file_is_waited_for_without_holding_the_loop(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     async with opened(tmp_path) as store:
         with held_lock(tmp_path):
             task = asyncio.ensure_future(accept(store, "erp"))
-            turns = 0
-            for _ in range(20):
-                await asyncio.sleep(0.002)
-                turns += 1
+            await until(lambda: "locked by another program" in caplog.text)
             assert not task.done()
-        assert turns == 20
         assert not (await task).duplicate
 
 

@@ -13,6 +13,7 @@ import pytest
 from support.bus_process import ESB, BusProcess
 from support.faulty_bus import running
 from support.ports import free_port
+from support.waiting import until
 
 TABLE = """
 esb = 1
@@ -59,7 +60,9 @@ async def test_an_fdatasync_lies_between_a_request_and_its_202(tmp_path: Path) -
     async with running(running_bus, port):
         for number in range(5):
             assert await post(port, f"marker-{number}".encode()) == 202
-        await asyncio.sleep(0.3)
+        await until(
+            lambda: log.read_text(errors="replace").count("HTTP/1.1 202") >= 5, "strace has logged every answer"
+        )
         assert running_bus.process is not None
         found = subprocess.run(
             ["pgrep", "-P", str(running_bus.process.pid)], capture_output=True, text=True, check=True

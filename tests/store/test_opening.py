@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 from support import held_items
 from support.store_builders import NOW, accept, attempt, check_books, delivery, opened, rows_of, settle
+from support.waiting import until
 
 from esb.clock import SystemClock, VirtualClock
 from esb.errors import StoreCorrupt, StoreError, StoreLocked
@@ -491,10 +492,7 @@ async def test_a_large_file_is_checked_beside_the_work_and_stops_accepting_at_a_
         await crashed(tmp_path / "0", tmp_path / "1")
     monkeypatch.setattr(package, "check_integrity", lambda db: "row 7 missing from index delivery_due")
     async with opened(tmp_path / "1") as store:
-        for _ in range(60_000):
-            if store.refusal is not None:
-                break
-            await asyncio.sleep(0.001)
+        await until(lambda: store.refusal is not None)
         with pytest.raises(StoreCorrupt, match="row 7 missing"):
             await accept(store, "erp")
         ((row,), _) = await store.read_due("erp", NOW, 1)

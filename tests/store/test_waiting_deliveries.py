@@ -23,6 +23,7 @@ from support.store_builders import (
     settle_all,
     state_of,
 )
+from support.waiting import until
 
 from esb.clock import VirtualClock
 from esb.delivery.outbox_relay import PrefetchWindow
@@ -212,7 +213,7 @@ async def test_a_store_that_could_not_be_opened_again_is_tried_again(
         with pytest.raises(StoreError):
             await accept(store, "a")
         assert store.refusal is not None
-        await asyncio.sleep(0.02)
+        await until(lambda: asyncio.get_running_loop().time() > writer._reopen_at)
         await accept(store, "a")
         assert store.refusal is None
         await check_books(store)

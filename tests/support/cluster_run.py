@@ -16,6 +16,7 @@ import aiohttp
 from support.bus_process import ESB, BusProcess, Peer, typed
 from support.ports import free_port
 from support.servers.rabbit import Rabbit
+from support.waiting import delay_fault, pace, prolong_fault, until
 
 TABLE = """
 esb = 1
@@ -94,11 +95,11 @@ class ClusterRun:
                 for name, running_bus in self.houses.items():
                     await running_bus.ready(self.ports[name])
                 # RabbitMQ 3.10 loses the use of a queue that was declared less than a second before a SIGKILL.
-                await asyncio.sleep(1.5)
+                await delay_fault(1.5)
                 senders = [asyncio.ensure_future(self._send(number)) for number in range(8)]
                 try:
                     for event in events:
-                        await asyncio.sleep(self.random.uniform(0.2, 0.7))
+                        await delay_fault(self.random.uniform(0.2, 0.7))
                         await event(self)
                         self.events += 1
                 finally:
@@ -120,7 +121,7 @@ class ClusterRun:
         self.down |= set(names)
         for name in names:
             self.houses[name].kill()
-        await asyncio.sleep(self.random.uniform(0.0, 0.4))
+        await prolong_fault(self.random.uniform(0.0, 0.4))
         for name in names:
             self.houses[name].start()
         for name in names:
@@ -131,8 +132,7 @@ class ClusterRun:
 
     async def acknowledging(self, count: int) -> None:
         """Returns when so many messages are acknowledged."""
-        while len(self.acknowledged) < count:
-            await asyncio.sleep(0.05)
+        await until(lambda: len(self.acknowledged) >= count, seconds=600)
 
     async def _send(self, sender: int) -> None:
         """One message after the other, each to one of the nodes; what is not acknowledged is not counted."""
@@ -145,9 +145,9 @@ class ClusterRun:
                 body = json.dumps({"id": name, "key": f"s{sender}.{count % 13}", "n": count, "pad": "x" * 100}).encode()
                 if await self._post(session, place, body):
                     self.acknowledged[name] = time.monotonic()
-                    await asyncio.sleep(self.pause * (1 if len(self.acknowledged) < self.enough else 15))
+                    await pace(self.pause * (1 if len(self.acknowledged) < self.enough else 15))
                 else:
-                    await asyncio.sleep(0.1)
+                    await pace(0.1)
 
     async def _post(self, session: aiohttp.ClientSession, place: str, body: bytes) -> bool:
         try:
@@ -159,15 +159,15 @@ class ClusterRun:
 
     async def _drained(self, patience: float) -> None:
         """Returns when all has arrived, or when nothing has moved for `patience` seconds; then it prints why."""
-        until, before = 0.0, None
+        deadline, before = 0.0, None
         while True:
             # The books first: looking through all bodies takes the time that the targets need to answer.
             left = await self._left()
             if not left and not self.lost():
                 return
             if left != before:
-                until, before = time.monotonic() + patience, left
-            elif time.monotonic() > until:
+                deadline, before = time.monotonic() + patience, left
+            elif time.monotonic() > deadline:
                 break
             await self._let_go_on()
             await asyncio.sleep(0.5)
@@ -239,8 +239,8 @@ def killing(*names: str) -> Event:
 def broker_dies(node: Rabbit, *, by: str, meanwhile: Event | None = None) -> Event:
     async def event(run: ClusterRun) -> None:
         await asyncio.to_thread(node.kill if by == "kill" else node.stop)
-        await asyncio.sleep(run.random.uniform(0.1, 1.0))
+        await prolong_fault(run.random.uniform(0.1, 1.0))
         await asyncio.gather(asyncio.to_thread(node.start), *([] if meanwhile is None else [meanwhile(run)]))
-        await asyncio.sleep(2)
+        await delay_fault(2)
 
     return event

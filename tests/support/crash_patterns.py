@@ -15,6 +15,7 @@ import aiohttp
 from aiohttp import web
 from support.bus_process import Peer
 from support.crash_flows import FILES, FLOWS, HELD, PARTS, peers_of, table
+from support.waiting import pace
 
 UID = 36
 """Characters of a message's id, which that of its deliveries begins with."""
@@ -112,7 +113,7 @@ class Patterns:
             await asyncio.gather(*(self._post(session, route, body) for body in bodies))
             self.wanted |= {(target, _said(value)) for target, value in wanted}
             self.sent[route] = number
-            await asyncio.sleep(0.02)
+            await pace(0.02)
 
     async def _post(self, session: aiohttp.ClientSession, route: str, body: Any) -> None:
         """A key makes one message of all attempts. A 502 tells of a message that is stored (R6)."""
@@ -125,7 +126,7 @@ class Patterns:
                         return
             except (aiohttp.ClientError, OSError, TimeoutError):
                 pass
-            await asyncio.sleep(0.05)
+            await pace(0.05)
 
     def _bodies(self) -> Iterator[tuple[str, str, Any]]:
         """All that came: the delivery's id, its target and the message; of a batch each one. A job is asked for as often

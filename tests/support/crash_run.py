@@ -14,6 +14,7 @@ import aiohttp
 from support.bus_process import BusProcess, Peer, typed
 from support.crash_patterns import Patterns
 from support.ports import free_port
+from support.waiting import delay_fault, pace
 
 from esb.store.outbox.rows import HELD_STATES
 
@@ -140,7 +141,7 @@ class CrashRun:
             slow = max(1.0, (time.monotonic() - begun) / 2)
             if not await self.running_bus.balanced():
                 self.tally.unbalanced.append(number)
-            await asyncio.sleep(slow * self.random.uniform(0.05, 0.5))
+            await delay_fault(slow * self.random.uniform(0.05, 0.5))
             self.running_bus.kill()
             self.tally.kills += 1
 
@@ -155,7 +156,7 @@ class CrashRun:
                 route, kind = ("keyed", "") if count % 2 else ("orders", "refuse" if count % 10 == 0 else "")
                 body = json.dumps({"id": name, "kind": kind, "pad": "x" * self.random.randint(0, 300)}).encode()
                 await self._until_known(session, route, name, body)
-                await asyncio.sleep(self.random.uniform(0, 0.04))
+                await pace(self.random.uniform(0, 0.04))
 
     async def _until_known(self, session: aiohttp.ClientSession, route: str, name: str, body: bytes) -> None:
         while True:
@@ -168,9 +169,9 @@ class CrashRun:
                 return
             if route != "keyed" or self._stop:
                 self.tally.unknown.add(name)
-                await asyncio.sleep(0.1)
+                await pace(0.1)
                 return
-            await asyncio.sleep(0.1)
+            await pace(0.1)
 
     async def _post(self, session: aiohttp.ClientSession, route: str, body: bytes) -> int | None:
         try:
@@ -185,7 +186,7 @@ class CrashRun:
         count = 0
         while not self._stop:
             if len([*self.folder.glob("drop/*.csv")]) >= 2:
-                await asyncio.sleep(0.1)
+                await pace(0.1)
                 continue
             count += 1
             names = [f"f{count}-{row}" for row in range(self.random.randint(1, 400))]
@@ -193,7 +194,7 @@ class CrashRun:
             part.write_text("id,n\n" + "".join(f"{name},{len(name)}\n" for name in names))
             part.rename(self.folder / "drop" / f"{count:05}.csv")
             self.tally.rows.update(names)
-            await asyncio.sleep(self.random.uniform(0.05, 0.3))
+            await pace(self.random.uniform(0.05, 0.3))
 
     async def _drained(self) -> None:
         """Until nothing waits and no file lies in the folder. What was under way at three deaths waits for a person, who

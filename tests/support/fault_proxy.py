@@ -6,6 +6,8 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
+from support.waiting import be_slow
+
 CHUNK = 65536
 
 
@@ -65,7 +67,7 @@ class Proxy:
         counter = Frames() if to_server else None
         while data := await reader.read(CHUNK):
             if self.delay:
-                await asyncio.sleep(self.delay)
+                await be_slow(self.delay)
             if self.black_hole or (self.deaf and not to_server):
                 continue
             if counter is not None and self.cut_at is not None:

@@ -7,7 +7,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager
@@ -18,7 +17,7 @@ import aiohttp
 import pytest
 from support.bus_process import ESB, BusProcess
 from support.ports import free_port
-from support.waiting import until
+from support.waiting import pace, until
 
 HEAD = """
 esb = 1
@@ -155,7 +154,7 @@ async def under_load(port: int, senders: int, acknowledged: set[bytes]) -> Async
             if await post(port, body) == 202:
                 acknowledged.add(body)
             else:
-                await asyncio.sleep(0.02)
+                await pace(0.02)
 
     running = [asyncio.ensure_future(send(sender)) for sender in range(senders)]
     try:
@@ -180,13 +179,16 @@ def small_disk(place: Path, size: str) -> Iterator[None]:
 
 async def drained(running_bus: BusProcess, seconds: float = 90.0) -> None:
     """Returns when nothing waits in the store."""
-    deadline = time.monotonic() + seconds
-    while time.monotonic() < deadline:
+
+    async def is_empty() -> bool:
         _, status = await running_bus.ask("/status")
-        if all(target["waiting"] == 0 for target in status["targets"]):
-            return
-        await asyncio.sleep(0.05)
-    raise AssertionError(f"something still waits after {seconds:g} s:\n{running_bus.tail()}")
+        return all(target["waiting"] == 0 for target in status["targets"])
+
+    try:
+        await until(is_empty, "nothing waits", seconds=seconds, pause=0.05)
+    except AssertionError as error:
+        error.add_note(running_bus.tail())
+        raise
 
 
 def taken(folder: Path, name: str = "out") -> list[bytes]:
@@ -230,7 +232,15 @@ async def sums(running_bus: BusProcess, book: str = "messages") -> dict[str, int
 
 async def comes_to(running_bus: BusProcess, book: str, entry: str, count: int) -> None:
     """Returns when so many of a book came to this."""
-    deadline = time.monotonic() + 60
-    while (await sums(running_bus, book)).get(entry, 0) != count:
-        assert time.monotonic() < deadline, f"not {count} {entry}: {await sums(running_bus, book)}"
-        await asyncio.sleep(0.05)
+    found: dict[str, int] = {}
+
+    async def has_count() -> bool:
+        nonlocal found
+        found = await sums(running_bus, book)
+        return found.get(entry, 0) == count
+
+    try:
+        await until(has_count, f"{count} {book} are {entry}", pause=0.05)
+    except AssertionError as error:
+        error.add_note(str(found))
+        raise

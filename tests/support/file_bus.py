@@ -6,6 +6,9 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from esb_plugins.adapters.file.source import FileSource
+from support.waiting import until_called
+
 from esb.config.loader import load
 from esb.plugin.registry import load_plugins
 from esb.runtime.bus import Bus, open_bus
@@ -18,3 +21,8 @@ async def file_bus(folder: Path, text: str) -> AsyncIterator[Bus]:
     registry = load_plugins()
     async with open_bus(load(folder / "routes.toml", registry), registry, durable=False) as bus:
         yield bus
+
+
+async def ten_polls() -> None:
+    """Waits for ten polls of the folder: with `every = "20ms"` far longer than a file needs to settle for 50 ms."""
+    await until_called(FileSource, "_poll", 10)

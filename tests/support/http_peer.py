@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from msgspec import Struct
+from support.waiting import connect_when_open
 
 
 class Seen(Struct, frozen=True):
@@ -120,12 +121,8 @@ Script = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Any]
 
 async def ask(port: int, call: str, body: bytes = b"", **headers: str) -> tuple[int, dict[str, str], bytes]:
     """Sends one request as it is given, as soon as the port is open. Returns status, headers and body."""
+    reader, writer = await connect_when_open(port)
     async with asyncio.timeout(30):
-        while True:
-            with contextlib.suppress(ConnectionRefusedError):
-                reader, writer = await asyncio.open_connection("127.0.0.1", port)
-                break
-            await asyncio.sleep(0.02)
         length = {} if "transfer_encoding" in headers else {"content_length": str(len(body))}
         lines = "".join(f"{name.replace('_', '-')}: {value}\r\n" for name, value in (headers | length).items())
         writer.write(f"{call} HTTP/1.1\r\nHost: esb\r\nConnection: close\r\n{lines}\r\n".encode() + body)

@@ -15,6 +15,7 @@ from support.bus_process import BusProcess
 from support.documents import Neighbour
 from support.paths import ROOT
 from support.ports import free_port
+from support.waiting import until
 
 TABLE = """
 esb = 1
@@ -131,16 +132,16 @@ def _post(port: int, body: str) -> None:
 
 async def _until(night: Night, running_bus: BusProcess) -> None:
     """Returns when the night is as bad as it gets."""
-    for _ in range(400):
+
+    async def has_every_problem() -> bool:
         held = {kind: (await running_bus.ask(f"/held/{kind}"))[1]["groups"] for kind in HELD}
         back = (night.folder / "drop" / "bad" / "away.xml.reason.txt").exists()
         enough = back and all(sum(group["count"] for group in held[kind]) >= count for kind, count in HELD.items())
         _, status = await running_bus.ask("/status")
         targets = {item["name"]: item for item in status["targets"]}
-        if enough and targets["bank"]["paused"] and targets["crm"]["waiting"]:
-            return
-        await asyncio.sleep(0.05)
-    raise AssertionError(f"the night is not bad enough: {held} {status}")
+        return enough and targets["bank"]["paused"] and targets["crm"]["waiting"]
+
+    await until(has_every_problem, pause=0.05)
 
 
 @contextmanager

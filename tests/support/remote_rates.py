@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections.abc import Awaitable, Callable
 from typing import Any
 
 from support.plugin_context import FakeAccept, running
 from support.remote_folders import Server, delivery_of, opened, services_for
+from support.waiting import until
 
 BODY = b"LIN+1++4000862141404:SRS'QTY+21:48'" * 60
 
@@ -29,8 +29,7 @@ async def compare(
 
     async def next_poll() -> None:
         polls = len(services.healths)
-        while len(services.healths) == polls:
-            await asyncio.sleep(0.002)
+        await until(lambda: len(services.healths) > polls, pause=0.002)
 
     ours, bare, watched, services, accept = *(server.folder() for _ in range(3)), services_for(server), FakeAccept()
     async with opened("target", server, ours) as target:

@@ -5,8 +5,11 @@ from __future__ import annotations
 import asyncio
 import inspect
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
 from typing import Any
+from unittest import mock
 
 Condition = Callable[[], Any]
 TIMEOUT_S = 90.0
@@ -59,3 +62,90 @@ def _describe_timeout(condition: Condition, what: str, seconds: float) -> str:
     except (OSError, TypeError):
         text = repr(condition)
     return f"not within {seconds:g} s: {what}\n{text}"
+
+
+@dataclass
+class Calls:
+    """The positional arguments of the calls that have begun, and of those that have ended."""
+
+    begun: list[tuple[Any, ...]] = field(default_factory=list)
+    ended: list[tuple[Any, ...]] = field(default_factory=list)
+
+
+@contextmanager
+def record_calls(owner: object, name: str) -> Iterator[Calls]:
+    """Records the calls of a plain or async method of an object or a class."""
+    method, calls = getattr(owner, name), Calls()
+
+    @contextmanager
+    def recorded(arguments: tuple[Any, ...]) -> Iterator[None]:
+        calls.begun.append(arguments)
+        try:
+            yield
+        finally:
+            calls.ended.append(arguments)
+
+    def call(*arguments: Any, **options: Any) -> Any:
+        with recorded(arguments):
+            return method(*arguments, **options)
+
+    async def call_async(*arguments: Any, **options: Any) -> Any:
+        with recorded(arguments):
+            return await method(*arguments, **options)
+
+    with mock.patch.object(owner, name, call_async if inspect.iscoroutinefunction(method) else call):
+        yield calls
+
+
+async def until_called(owner: object, name: str, times: int = 1) -> None:
+    """Waits until a method has run that often from start to end: the proof that a periodic job had its chance."""
+    with record_calls(owner, name) as calls:
+        await until(lambda: len(calls.ended) >= times, f"{times} calls of {name}")
+
+
+async def connect_when_open(port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    """Connects to a local port as soon as it is open."""
+
+    async def connect() -> Any:
+        with suppress(ConnectionRefusedError):
+            return await asyncio.open_connection("127.0.0.1", port)
+
+    return await until(connect, f"port {port} is open")
+
+
+# Time as the subject of a test. None of these may stand for "until the bus has done something".
+
+
+async def be_slow(seconds: float) -> None:
+    """Makes a double, a peer or a network slow."""
+    await asyncio.sleep(seconds)
+
+
+async def hang() -> None:
+    """Never returns, like a peer that does not answer."""
+    await asyncio.Event().wait()
+
+
+async def pace(seconds: float) -> None:
+    """Separates two messages, pieces or attempts of a sender."""
+    await asyncio.sleep(seconds)
+
+
+async def delay_fault(seconds: float) -> None:
+    """Chooses the moment of a kill, a stop or a cut."""
+    await asyncio.sleep(seconds)
+
+
+async def prolong_fault(seconds: float) -> None:
+    """Lets an outage last."""
+    await asyncio.sleep(seconds)
+
+
+async def measure_for(seconds: float) -> None:
+    """Spans the time over which a rate is measured."""
+    await asyncio.sleep(seconds)
+
+
+def block_thread(seconds: float) -> None:
+    """Makes a blocking double slow, or lets an outage last in a test without an event loop."""
+    time.sleep(seconds)

@@ -15,7 +15,7 @@ import aiohttp
 import pytest
 from aiohttp import web
 from support.bus_process import ESB, BusProcess
-from support.faulty_bus import ORDERS, OUT, books, make, post, running
+from support.faulty_bus import ORDERS, OUT, comes_to, make, post, running
 from support.paths import SUPPORT
 from support.ports import free_port
 from support.waiting import until
@@ -89,12 +89,6 @@ async def command(folder: Path, *arguments: str) -> subprocess.CompletedProcess[
     )
 
 
-async def entries(running_bus: BusProcess, book: str) -> dict[str, int]:
-    _, account = await running_bus.ask("/account")
-    assert account["balanced"], account["differences"]
-    return books(account, book)
-
-
 async def test_a_redirect_is_never_given_the_login_and_no_secret_is_told_faults_66_85_87(tmp_path: Path) -> None:
     seen = Seen()
     async with target(seen) as address:
@@ -107,10 +101,7 @@ async def test_a_redirect_is_never_given_the_login_and_no_secret_is_told_faults_
             seen.status = 422
             assert await post(port, b"two", "/erp") == 202
             await until(lambda: len(seen.asked) >= 2, "it is tried")
-            deadline = asyncio.get_running_loop().time() + 60
-            while (await entries(running_bus, "deliveries")).get("dead", 0) != 2:
-                assert asyncio.get_running_loop().time() < deadline
-                await asyncio.sleep(0.05)
+            await comes_to(running_bus, "deliveries", "dead", 2)
             assert all(headers["authorization"] == f"Bearer {SECRET}" for _, headers, _ in seen.asked)
             assert seen.elsewhere == 0, "a redirect is not followed"
             told = [
@@ -128,10 +119,7 @@ async def test_a_redirect_is_never_given_the_login_and_no_secret_is_told_faults_
             seen.status = 200
             before = len(seen.asked)
             await asyncio.gather(*(command(tmp_path, "dead", "release", "--all") for _ in range(2)))
-            deadline = asyncio.get_running_loop().time() + 60
-            while (await entries(running_bus, "deliveries")).get("delivered", 0) != 2:
-                assert asyncio.get_running_loop().time() < deadline
-                await asyncio.sleep(0.05)
+            await comes_to(running_bus, "deliveries", "delivered", 2)
             assert len(seen.asked) - before == 2
             _, actions = await running_bus.ask("/actions")
             assert "release" in {item["what"] for item in actions["actions"]}, "and it is written down who did"

@@ -16,6 +16,7 @@ from support.bus_process import ESB, BusProcess
 from support.certificates import Authority
 from support.ports import free_port
 from support.users import PASSWORD, SECTIONS, USERS, bearer, key_of, sign_in
+from support.waiting import until
 
 from esb.admin.api.http_api import serve_api
 from esb.admin.monitoring.metrics import Metrics
@@ -121,9 +122,11 @@ async def test_users_have_the_same_rights_with_workers_and_lose_them_with_a_relo
                     return response.status, await response.text()
 
             await running_bus.ready(port)
-            async with asyncio.timeout(180):
-                while "absent" in (await running_bus.ask("/health"))[1]:
-                    await asyncio.sleep(0.05)
+
+            async def has_all_workers() -> bool:
+                return "absent" not in (await running_bus.ask("/health"))[1]
+
+            await until(has_all_workers, seconds=180)
             _, sent = await call("/inject", bearer("otto"), route="orders", body=base64.b64encode(b"Wren").decode())
             path = f"/messages/{json.loads(sent)['id']}"
             assert "Wren" in (await call(f"{path}?body=1", bearer("paula")))[1]
@@ -142,9 +145,11 @@ async def test_users_have_the_same_rights_with_workers_and_lose_them_with_a_relo
             assert [(item["actor"], item["object"]) for item in actions if "view" in item["what"]] == [("paula", path)]
 
             running_bus.table.write_text(text + SECTIONS["ada"])
-            async with asyncio.timeout(180):
-                while (await call("/health", {}))[0] != 401:
-                    await asyncio.sleep(0.05)
+
+            async def is_signed_out() -> bool:
+                return (await call("/health", {}))[0] == 401
+
+            await until(is_signed_out, seconds=180)
             assert (await call("/health", bearer("ada")))[0] == 200
     finally:
         assert await asyncio.to_thread(running_bus.stop) == 0

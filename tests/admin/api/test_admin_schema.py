@@ -6,8 +6,8 @@ import asyncio
 import json
 import subprocess
 import sys
-import time
 import urllib.request
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +15,7 @@ import pytest
 from support.bus_process import BusProcess
 from support.ports import free_port
 from support.users import USERS, key_of
+from support.waiting import block_until
 
 pytestmark = pytest.mark.slow
 
@@ -39,13 +40,14 @@ KEY = "k" * 32
 
 def wait(port: int, running_bus: BusProcess) -> None:
     request = urllib.request.Request(f"http://127.0.0.1:{port}/health", headers={"Authorization": f"Bearer {KEY}"})
-    for _ in range(1800):
-        try:
-            with urllib.request.urlopen(request, timeout=5):
-                return
-        except OSError:
-            time.sleep(0.05)
-    raise AssertionError(running_bus.tail())
+
+    def answers() -> bool:
+        with suppress(OSError), urllib.request.urlopen(request, timeout=5):
+            return True
+        assert running_bus.process.poll() is None, running_bus.tail()
+        return False
+
+    block_until(answers)
 
 
 def fetch(port: int, path: str) -> Any:

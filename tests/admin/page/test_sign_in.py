@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from support.page_bus import PageBus, open_page_bus
 from support.users import PASSWORD, SECTIONS, USERS, bearer, key_of, sign_in, user_section
+from support.waiting import until
 
 from esb.admin.access.logins import Login, LoginCheck
 from esb.admin.access.sessions import MAX_SESSIONS_PER_USER, SESSION_S, Sessions
@@ -150,8 +151,7 @@ async def test_passwords_are_hashed_off_the_event_loop_and_few_at_a_time(monkeyp
     users = {"ann": UserSpec(password_hash=hash_password(PASSWORD, ScryptCost(16, 1, 1)))}
     logins = LoginCheck(None, lambda: users, VirtualClock(1000.0), lambda: None)
     tries = [asyncio.create_task(logins.check("guess", "a", "ann")) for _ in range(10)]
-    while not threads:
-        await asyncio.sleep(0.01)
+    await until(lambda: threads)
     with pytest.raises(Busy):
         await logins.check("guess", "a", "ann")
     assert len(threads) == 1

@@ -13,7 +13,7 @@ from support.amqp_bus import channel
 from support.fault_proxy import Proxy
 from support.nodes import BEGIN, PLAIN, group, node
 from support.servers.rabbit import Rabbit
-from support.waiting import until
+from support.waiting import record_calls, until
 
 from esb import Incoming
 from esb.cluster.nodes import leases
@@ -147,8 +147,9 @@ async def test_a_source_that_can_wait_stays_with_its_node_while_the_broker_is_aw
                 await holder.declare_queue(member.topology.lease_name(source), exclusive=True)
             await member.broker.wait_until_ready()
             poll, timer = asyncio.create_task(run("poll")), asyncio.create_task(run("timer"))
-            for _ in range(5):
-                await asyncio.sleep(leases.CHECK_INTERVAL_S)
+            with record_calls(member.broker.exclusive_locks, "holds") as checks:
+                refused = (member.topology.lease_name("poll"),)
+                await until(lambda: checks.ended.count(refused) >= 4, "the lease is refused several times")
             proxy.refuse(True)
             proxy.cut()
             await timer

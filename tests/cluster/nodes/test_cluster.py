@@ -13,7 +13,7 @@ import pytest
 from aio_pika.abc import AbstractChannel, AbstractIncomingMessage
 from support.nodes import BEGIN, PLAIN, Node, node
 from support.servers.rabbit import Rabbit, rabbit
-from support.waiting import until
+from support.waiting import be_slow, hang, until
 
 from esb.cluster.rabbitmq.topology import Topology
 from esb.errors import StoreError
@@ -142,7 +142,7 @@ async def test_a_node_that_stops_leaves_nothing_half_done_to_the_others(
             await until(lambda: two.bus.cluster.node is not None and two.bus.cluster.node.broker.connected)
 
             async def slow(delivery: Delivery) -> None:
-                await asyncio.sleep(0.005)
+                await be_slow(0.005)
                 await Double.deliver(one.targets["erp"], delivery)
 
             one.targets["erp"].deliver = slow  # type: ignore[assignment,method-assign]
@@ -166,8 +166,8 @@ async def test_a_second_node_with_a_copy_of_the_store_does_not_start_r29(
         assert one.bus.cluster.node is not None
         await one.bus.cluster.node.broker.wait_until_ready()
         with pytest.raises(StoreError, match="copy of this one's store") as refused:
-            async with node(tmp_path, broker.url, PLAIN, name, "b"):
-                await asyncio.sleep(20)
+            async with asyncio.timeout(60), node(tmp_path, broker.url, PLAIN, name, "b"):
+                await hang()
         assert refused.value.code == "S563"
         await settled(one, (await one.send("{}")).id)
 
@@ -320,10 +320,13 @@ async def test_a_queue_that_is_deleted_is_made_anew_and_its_rows_go_out_again_fa
 
 
 async def test_rows_of_a_paused_target_wait_at_home(broker: Rabbit, tmp_path: Path) -> None:
-    async with node(tmp_path, broker.url, PLAIN, group()) as one:
+    other = '[target.other]\nmemory = "other"\n[route.other]\nfrom = {{ memory = "other" }}\nto = ["other"]\n'
+    async with node(tmp_path, broker.url, PLAIN + other, group()) as one:
         await one.bus.pauses.pause("target", "erp", "maintenance")
         sent = await one.send("{}")
-        await asyncio.sleep(1.5)
+        for _ in range(3):  # later messages make the whole round through the broker
+            await settled(one, (await one.send("{}", "other")).id)
+        assert await one.forwarded() == 0
         assert not one.targets["erp"].taken
         await one.bus.pauses.resume("target", "erp")
         await settled(one, sent.id)
@@ -448,10 +451,7 @@ async def test_the_arguments_are_exactly_these_and_a_frame_outlives_thirty_consu
 async def _there_again(channel: AbstractChannel, queue: str) -> AbstractIncomingMessage:
     """What a closed channel had goes back a moment later (4.3, tried)."""
     known = await channel.get_queue(queue)
-    async with asyncio.timeout(60):
-        while (got := await known.get(fail=False)) is None:
-            await asyncio.sleep(0.02)
-    return got
+    return await until(lambda: known.get(fail=False))
 
 
 async def test_a_frame_that_is_none_is_kept_and_said_and_stops_nothing(broker: Rabbit, tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ from uuid import uuid4
 from support.fault_proxy import Proxy
 from support.nodes import PLAIN, Node, controlled, group
 from support.servers.rabbit import Rabbit
-from support.waiting import until
+from support.waiting import delay_fault, until
 
 from esb.admin.held.replay_members import has_failed_elsewhere
 from esb.cluster.rabbitmq.interfaces import ControlMessage
@@ -242,4 +242,4 @@ async def test_a_node_that_is_stopped_while_it_connects_ends(broker: Rabbit, tmp
     for moment in range(12):
         async with asyncio.timeout(60):
             async with controlled(tmp_path, broker.url, PLAIN, name, "a"):
-                await asyncio.sleep(moment * 0.02)
+                await delay_fault(moment * 0.02)

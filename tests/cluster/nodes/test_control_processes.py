@@ -13,6 +13,7 @@ from uuid import uuid4
 from click.testing import CliRunner, Result
 from support.bus_process import ESB, BusProcess
 from support.servers.rabbit import Rabbit
+from support.waiting import until
 
 from esb.cli import esb
 
@@ -44,10 +45,11 @@ async def typed(at: BusProcess, *words: str) -> Result:
 
 async def says(at: BusProcess, true: Any, *words: str) -> Result:
     """Types a command until its answer is so."""
-    async with asyncio.timeout(90):
-        while not true(found := await typed(at, *words)):
-            await asyncio.sleep(0.1)
-    return found
+
+    async def matching() -> Result | None:
+        return found if true(found := await typed(at, *words)) else None
+
+    return await until(matching, " ".join(words), pause=0.1)
 
 
 async def test_workers_and_other_nodes_answer_once_each_whoever_is_asked_r19_r27(

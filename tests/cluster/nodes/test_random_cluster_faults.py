@@ -13,7 +13,7 @@ import pytest
 from support import held_items
 from support.memory_broker import Cluster
 from support.nodes import PLAIN, Node, node
-from support.waiting import until
+from support.waiting import be_slow, delay_fault, pace, until
 
 from esb.cluster.nodes.group_node import GroupNode
 from esb.errors import Rejected, StoreError, Unavailable
@@ -56,7 +56,7 @@ async def test_two_nodes_on_a_broker_at_its_worst(
     text = PLAIN.replace('memory = "erp"', f'memory = "erp"\n{order}', 1) + FAST
 
     async def moody(delivery: Any) -> None:
-        await asyncio.sleep(chance.choice([0, 0, 0.001]))
+        await be_slow(chance.choice([0, 0, 0.001]))
         if not cluster.calm and chance.random() < 0.2:
             raise Unavailable("not now")
 
@@ -78,11 +78,11 @@ async def test_two_nodes_on_a_broker_at_its_worst(
             place = (one, two)[key % 2]
             sent.setdefault(key, []).append((place, (await place.send(f'{{"k": "{key}"}}')).id))
             if chance.random() < 0.1:
-                await asyncio.sleep(0.002)
+                await pace(0.002)
             if chance.random() < 0.05:
                 cluster.cut()
         for _ in range(5):
-            await asyncio.sleep(0.01)
+            await delay_fault(0.01)
             cluster.cut()
         cluster.calm = True
 
@@ -119,7 +119,7 @@ class Pair:
         self._open: dict[str, tuple[Any, Node]] = {}
 
     async def _deliver(self, delivery: Any) -> None:
-        await asyncio.sleep(self._chance.choice(self.answers))
+        await be_slow(self._chance.choice(self.answers))
         if not self._cluster.calm and self._chance.random() < 0.3:
             raise self._chance.choice([Unavailable("not now"), Unavailable("not now"), Rejected("never")])
         self.taken.append(delivery.id)
@@ -214,7 +214,7 @@ async def test_nodes_that_die_and_a_target_that_refuses(
         pad = "x" * chance.choices([0, 70_000, 1_100_000], [94, 5, 1])[0]
         sent.setdefault(key, []).append((await pair["ab"[key % 2]].send(f'{{"k": "{key}", "pad": "{pad}"}}')).id)
         if chance.random() < 0.1:
-            await asyncio.sleep(0.002)
+            await pace(0.002)
         if chance.random() < 0.08:
             await pair.misfortune()
     cluster.calm = True
@@ -263,7 +263,7 @@ async def test_a_group_whose_target_and_broker_change_with_each_start(
     for number in range(150):
         sent.append((await pair["ab"[number % 2]].send(f'{{"k": "{number % 6}"}}')).id)
         if chance.random() < 0.1:
-            await asyncio.sleep(0.002)
+            await pace(0.002)
         if chance.random() < 0.1:
             await pair.misfortune()
     cluster.calm = True
@@ -308,7 +308,7 @@ async def test_a_group_that_takes_other_queues_while_it_runs(
         key = number % 6
         sent.setdefault(key, []).append((await pair["ab"[key % 2]].send(f'{{"k": "{key}"}}')).id)
         if chance.random() < 0.1:
-            await asyncio.sleep(0.002)
+            await pace(0.002)
         if chance.random() < 0.1:
             await pair["ab"[chance.randrange(2)]].take(chance.choice(pair.texts).format(group="g"))
         if chance.random() < 0.08:
@@ -361,7 +361,7 @@ async def test_a_group_whose_targets_come_and_go_while_it_runs_r11(
     for number in range(150):
         sent.append((await pair["ab"[number % 2]].send(f'{{"k": "{number % 6}"}}')).id)
         if chance.random() < 0.1:
-            await asyncio.sleep(0.002)
+            await pace(0.002)
         if chance.random() < 0.1:
             node = pair["ab"[chance.randrange(2)]]
             [old] = node.bus.config.targets
@@ -449,7 +449,7 @@ async def test_what_a_target_may_have_it_gets_no_second_time_unless_a_person_say
         if delivery.id in begun:
             twice.append(delivery.id)
         begun.add(delivery.id)
-        await asyncio.sleep(chance.choice(SLOW))
+        await be_slow(chance.choice(SLOW))
         if not cluster.calm and chance.random() < 0.1:
             begun.discard(delivery.id)
             raise Unavailable("not now")
@@ -463,7 +463,7 @@ async def test_what_a_target_may_have_it_gets_no_second_time_unless_a_person_say
     for number in range(100):
         sent.append((await pair["ab"[number % 2]].send(f'{{"k": "{number % 6}"}}')).id)
         if chance.random() < 0.1:
-            await asyncio.sleep(0.002)
+            await pace(0.002)
         if chance.random() < 0.05:
             cluster.cut()
         if chance.random() < 0.04:

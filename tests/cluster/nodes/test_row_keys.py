@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
@@ -27,11 +26,10 @@ CUT_OFF, CORRECTED = 'id,n\n1,5\n2,6\n"3,7\n', "id,n\n1,5\n2,6\n3,7\n"
 
 
 async def has_states(at: Node, *states: str) -> None:
-    async with asyncio.timeout(60):
-        while True:
-            if sorted(row.state for row in await at.bus.store.messages()) == [*states, "split"]:
-                return
-            await asyncio.sleep(0.02)
+    async def has_them() -> bool:
+        return sorted(row.state for row in await at.bus.store.messages()) == [*states, "split"]
+
+    await until(has_them)
 
 
 async def release(at: Node, body: bytes) -> None:

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from support.cluster_run import ClusterRun, broker_dies
 from support.servers.rabbit import cluster
+from support.waiting import prolong_fault
 
 
 @pytest.mark.timeout(600)
@@ -23,13 +24,13 @@ async def test_a_leader_stands_still_and_one_and_two_of_three_brokers_die_faults
             (line,) = [line for line in queues.splitlines() if ".target.one" in line]
             (leader,) = [node for node in brokers if node.node in line]
             leader.pause()
-            await asyncio.sleep(8)
+            await prolong_fault(8)
             leader.go_on()
 
         async def two_die(run: ClusterRun) -> None:
             for node in brokers[:2]:
                 await asyncio.to_thread(node.kill)
-            await asyncio.sleep(2)
+            await prolong_fault(2)
             for node in brokers[:2]:
                 await asyncio.to_thread(node.launch)
             for node in brokers[:2]:

@@ -12,7 +12,7 @@ import pytest
 from support.fault_proxy import Proxy
 from support.nodes import PLAIN, Node, node
 from support.servers.rabbit import Rabbit
-from support.waiting import until
+from support.waiting import prolong_fault, until
 
 from esb.errors import Busy
 
@@ -127,7 +127,7 @@ async def test_while_a_broker_takes_nothing_that_is_said_and_what_it_has_is_deli
         try:
             late = [(await asyncio.wait_for(one.send("{}"), 60)).id for _ in range(20)]
             await until(lambda: "accepts nothing" in one.bus.services.healths["broker"].reason)
-            await asyncio.sleep(4)
+            await prolong_fault(4)
             await stack.enter_async_context(node(tmp_path, broker.url, PLAIN, name, "b", one.targets))
             await until(lambda: arrived(one) & {f"{uid}.erp" for uid in first})
             assert {await one.state(uid) for uid in late} == {"open"}

@@ -14,7 +14,7 @@ import pytest
 from support.fault_proxy import Proxy
 from support.nodes import PLAIN, Node, node
 from support.servers.rabbit import Rabbit
-from support.waiting import until
+from support.waiting import pace, record_calls, until
 
 from esb.cluster.rabbitmq.broker import RabbitMQBroker
 from esb.cluster.rabbitmq.wire_format import DELIVERIES, decode_deliveries
@@ -60,7 +60,7 @@ async def test_what_a_full_queue_does_not_take_waits_in_the_outbox_faults_22(
         while f"queue {queue} accepts nothing" not in caplog.text:
             assert len(sent) < 1000, "it never was full"
             sent.append((await one.send("{}")).id)
-            await asyncio.sleep(0.01)
+            await pace(0.01)
         assert await one.forwarded() < len(sent)
         assert one.bus.cluster.node is not None
         one.bus.cluster.node.broker.consume(queue, one.bus.cluster.node.consumers["erp"].on_frame, prefetch=2)
@@ -129,8 +129,7 @@ async def test_a_frame_that_the_broker_gives_up_becomes_dead_letters_at_its_node
         sent = (await nodes[0].send("{}")).id
         async with await aio_pika.connect(broker.url) as connection:
             queue = await (await connection.channel()).get_queue(f"{name}.target.erp")
-            while (frame := await queue.get(fail=False)) is None:
-                await asyncio.sleep(0.02)
+            frame = await until(lambda: queue.get(fail=False))
             await frame.reject(requeue=False)
         await all_are(nodes[0], [sent], "dead")
         assert await nodes[0].balanced()
@@ -170,9 +169,11 @@ async def test_a_queue_that_is_let_go_while_its_consumer_begins_is_let_go(
             return await opened(**options)
 
         monkeypatch.setattr(connection, "channel", meanwhile)
-        transported.consume(queue, transported._consumers.by_queue[queue].handler, prefetch=2)
-        await asyncio.wait_for(begun.wait(), 60)
-        await asyncio.sleep(1)
+        consumer = transported._consumers.by_queue[queue]
+        with record_calls(transported._consumers, "_start") as starts:
+            transported.consume(queue, consumer.handler, prefetch=2)
+            await asyncio.wait_for(begun.wait(), 60)
+            await until(lambda: (consumer,) in starts.ended)
 
         async def has_no_consumer() -> bool:
             return await transported._queues._count_consumers(queue) == 0

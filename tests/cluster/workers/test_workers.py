@@ -17,7 +17,7 @@ import aiohttp
 from aiohttp import web
 from support.bus_process import ESB, BusProcess, Peer, typed
 from support.ports import free_port
-from support.waiting import until
+from support.waiting import be_slow, delay_fault, pace, until
 
 from esb.errors import StoreLocked
 from esb.store.sqlite.open_checks import lock_folder
@@ -96,7 +96,7 @@ class Narrow(Peer):
     async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
         self.here += 1
         self.most = max(self.most, self.here)
-        await asyncio.sleep(0.002)
+        await be_slow(0.002)
         try:
             return await super()._handle(request)
         finally:
@@ -164,7 +164,8 @@ class Crew:
     def pids(self) -> dict[str, int]:
         """The workers' process ids, as their stores' locks tell."""
         folders = (self.folder / "var" / "workers").glob("*")
-        return {folder.name: int((folder / "lock").read_text()) for folder in folders if (folder / "lock").exists()}
+        locks = {folder.name: (folder / "lock").read_text() for folder in folders if (folder / "lock").exists()}
+        return {name: int(pid) for name, pid in locks.items() if pid}  # a worker that starts empties it first
 
     async def settled(self) -> None:
         async def done() -> bool:
@@ -333,9 +334,10 @@ async def test_a_dead_worker_is_started_again_and_nothing_is_lost_whatever_the_t
         async def kill() -> None:
             for worker, text in (("1", "[somebody is writing"), ("2", other), ("1", other)):
                 table.write_text(text)
-                await asyncio.sleep(0.3)
-                os.kill(crew.pids()[worker], signal.SIGKILL)
-                await asyncio.sleep(0.5)
+                await delay_fault(0.3)
+                killed = crew.pids()[worker]
+                os.kill(killed, signal.SIGKILL)
+                await until(lambda worker=worker, killed=killed: crew.pids()[worker] != killed)
                 await until(crew.whole)
 
         await asyncio.gather(kill(), *(send(1000 * n) for n in range(4)))
@@ -502,7 +504,7 @@ async def test_the_stores_of_all_workers_are_copied_under_load_and_restored_paus
                 status, _ = await crew.post(session, "orders", id=n, pad="x" * (100_000 if n % 10 == 0 else 1))
                 if status == 202:
                     acknowledged.add(n)
-            await asyncio.sleep(0.05)
+            await pace(0.05)
 
     async def reaches(count: int) -> bool:
         return len(acknowledged) >= count

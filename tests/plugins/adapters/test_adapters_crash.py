@@ -8,7 +8,6 @@ import itertools
 import random
 import re
 import smtplib
-import time
 from collections import defaultdict
 from contextlib import ExitStack, closing, suppress
 from email.message import EmailMessage
@@ -20,6 +19,7 @@ from support.ports import free_port
 from support.servers import databases, dovecot
 from support.servers.sshd import running_sshd
 from support.smtp_server import smtp_server
+from support.waiting import delay_fault, pace, until
 
 pytestmark = [pytest.mark.dovecot, pytest.mark.postgres, pytest.mark.sshd]
 
@@ -115,11 +115,11 @@ class Systems:
         for number in itertools.count():
             mark = f"mark-{source}-{number}"
             while not await self.send(source, mark):
-                await asyncio.sleep(0.05)
+                await pace(0.05)
             self.acknowledged.add(mark.encode())
             if self.is_over:
                 return
-            await asyncio.sleep(0.1 if source in self.ports else 0.5)
+            await pace(0.1 if source in self.ports else 0.5)
 
     async def send(self, source, mark):
         if source == "mllp":
@@ -172,16 +172,22 @@ def ids_by_mark(arrived):
     return found
 
 
-async def wait_for(running_bus, condition):
-    """What three kills have found under way is parked (R15), and is released as an operator would."""
-    until = time.monotonic() + 300
-    for turn in itertools.count(1):
+async def release_until(running_bus, condition, pause=0.02):
+    """Waits for the condition. Releases the deliveries that were parked after three kills, as an operator would."""
+    turns = itertools.count(1)
+
+    async def holds_or_release():
         if await condition():
-            return
-        assert time.monotonic() < until, ((await running_bus.ask("/status"))[1], running_bus.tail())
-        if turn % 50 == 0 and any(item["parked"] for item in (await running_bus.ask("/status"))[1]["targets"]):
+            return True
+        if next(turns) % 50 == 0 and any(item["parked"] for item in (await running_bus.ask("/status"))[1]["targets"]):
             await typed(running_bus.folder, "parked", "release", "--all")
-        await asyncio.sleep(0.02)
+        return False
+
+    try:
+        await until(holds_or_release, condition.__name__, seconds=300, pause=pause)
+    except AssertionError as error:
+        error.add_note(f"{(await running_bus.ask('/status'))[1]}\n{running_bus.tail()}")
+        raise
 
 
 async def kill_at_random(running_bus, systems):
@@ -196,8 +202,8 @@ async def kill_at_random(running_bus, systems):
                 f"mark-{source}".encode() in bodies[0] for bodies in list(systems.witness.bodies.values())[known:]
             )
 
-        await wait_for(running_bus, has_arrived)
-        await asyncio.sleep(chance.uniform(0, 0.4))
+        await release_until(running_bus, has_arrived)
+        await delay_fault(chance.uniform(0, 0.4))
         running_bus.kill()
         running_bus.start()
     await running_bus.ready()
@@ -218,13 +224,12 @@ async def test_twenty_kills_lose_nothing_between_mllp_sftp_sql_and_mail_and_keep
                 await asyncio.gather(*senders)
 
                 async def has_all():
-                    await asyncio.sleep(0.1)
                     if any(book["left"] for book in (await running_bus.ask("/account"))[1]["books"]):
                         return False
                     return ids_by_mark(systems.at_witness()).keys() >= systems.acknowledged
 
-                await wait_for(running_bus, has_all)
-                await wait_for(running_bus, has_all)  # a message may have come between its two questions
+                await release_until(running_bus, has_all, 0.1)
+                await release_until(running_bus, has_all, 0.1)  # a message may have come between its two questions
                 assert await running_bus.balanced()
                 assert await asyncio.to_thread(running_bus.stop) == 0
             for arrived in (systems.at_witness(), systems.at_own_targets(postbox)):

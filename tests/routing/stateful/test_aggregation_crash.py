@@ -16,7 +16,7 @@ import pytest
 from support.bus_process import ESB, BusProcess, Peer
 from support.ports import free_port
 from support.servers.rabbit import Rabbit
-from support.waiting import until
+from support.waiting import delay_fault, pace, until
 
 TABLE = """
 esb = 1
@@ -71,9 +71,8 @@ class Senders:
         while not self.over:
             number += 1
             yield number
-            await asyncio.sleep(0.02)
-            while self.paused:
-                await asyncio.sleep(0.02)
+            await pace(0.02)
+            await until(lambda: not self.paused, seconds=300)
 
     async def _lines(self, session: aiohttp.ClientSession) -> None:
         async for number in self._numbers():
@@ -107,7 +106,7 @@ class Senders:
                         return
             except (aiohttp.ClientError, OSError, TimeoutError):
                 pass
-            await asyncio.sleep(0.1)
+            await pace(0.1)
 
 
 def made(peer: Peer) -> list[Any]:
@@ -129,9 +128,9 @@ def judge(senders: Senders, groups: Peer, moves: Peer) -> None:
 
 async def all_there(senders: Senders, groups: Peer, moves: Peer) -> None:
     """Returns when everything that was sent has come."""
-    async with asyncio.timeout(100):
-        while len(groups.bodies) < len(senders.groups) or len(moves.bodies) < senders.moves:
-            await asyncio.sleep(0.1)
+    await until(
+        lambda: len(groups.bodies) >= len(senders.groups) and len(moves.bodies) >= senders.moves, seconds=100, pause=0.1
+    )
 
 
 async def catch_up(senders: Senders, groups: Peer, moves: Peer) -> None:
@@ -140,8 +139,7 @@ async def catch_up(senders: Senders, groups: Peer, moves: Peer) -> None:
     senders.paused = True
     await all_there(senders, groups, moves)
     senders.paused, wanted = False, len(senders.groups) + 5
-    while len(senders.groups) < wanted:
-        await asyncio.sleep(0.02)
+    await until(lambda: len(senders.groups) >= wanted)
 
 
 @pytest.mark.timeout(300)
@@ -158,7 +156,7 @@ async def test_groups_are_made_once_and_whole_and_numbers_keep_their_order_throu
             running_bus.start()
             await running_bus.ready(port)
             await catch_up(senders, groups, moves)
-            await asyncio.sleep(chance.uniform(0.1, 0.6))
+            await delay_fault(chance.uniform(0.1, 0.6))
             running_bus.kill()
         async with running_bus.running(port):
             senders.over, groups.failing, moves.failing = True, 0.0, 0.0
@@ -186,7 +184,7 @@ async def test_so_they_are_on_two_nodes_that_both_get_lines_of_every_group_r27(b
             await stack.enter_async_context(running_bus.running(ports[name]))
         sending = asyncio.ensure_future(senders.run())
         for names in ("a", "b", "ab"):
-            await asyncio.sleep(chance.uniform(0.8, 1.6))
+            await delay_fault(chance.uniform(0.8, 1.6))
             for name in names:
                 houses[name].kill()
             for name in names:

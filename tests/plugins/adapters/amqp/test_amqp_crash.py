@@ -12,7 +12,7 @@ import pytest
 from support.amqp_bus import channel, waiting
 from support.bus_process import BusProcess, typed
 from support.servers.rabbit import Rabbit
-from support.waiting import until
+from support.waiting import delay_fault, until
 
 COUNT = 3000
 TABLE = """
@@ -50,7 +50,7 @@ async def through_kills(broker: Rabbit, running_bus: BusProcess, found: dict[byt
     for _ in range(10):
         running_bus.start()
         await running_bus.ready()
-        await asyncio.sleep(dice.uniform(0.05, 0.4))
+        await delay_fault(dice.uniform(0.05, 0.4))
         running_bus.kill()
     running_bus.start()
     await running_bus.ready()

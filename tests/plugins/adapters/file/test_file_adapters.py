@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import errno
 import os
 from collections.abc import Callable
@@ -15,7 +14,7 @@ import pytest
 from esb_plugins.adapters.file import claimed_files, durable_files, rejected_rows
 from esb_plugins.adapters.file.outcome_folders import OutcomeFolder
 from esb_plugins.adapters.file.source import ActiveFiles, FileOptions, FileSource, check_options
-from support.file_bus import file_bus
+from support.file_bus import file_bus, ten_polls
 from support.plugin_context import FakeServices, make_context
 from support.waiting import until
 
@@ -277,7 +276,7 @@ async def test_a_recursive_source_takes_what_lies_below_and_never_its_own_output
     async with running(tmp_path, text) as bus:
         await until(lambda: not [*(tmp_path / "drop").glob("*.csv"), *(tmp_path / "drop" / "branch").glob("*.csv")])
         await until(lambda: len(list((tmp_path / "out").glob("[!.]*"))) >= 2)
-        await asyncio.sleep(0.3)
+        await ten_polls()
         assert len(list((tmp_path / "out").glob("[!.]*"))) == 2
         assert (await bus.store.check_accounting()).balanced
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import shutil
 import stat
@@ -15,7 +14,7 @@ import pytest
 from esb_plugins.adapters.file import claimed_files
 from support.faulty_bus import resident, small_disk
 from support.file_bus import file_bus
-from support.waiting import until
+from support.waiting import delay_fault, until
 
 from esb.runtime.bus import Bus
 
@@ -142,7 +141,7 @@ async def test_files_that_vanish_and_folders_that_come_again_stop_nothing_faults
         for number in range(24):
             flying = drop / f"flying-{number}.xml"
             flying.write_text("flying")
-            await asyncio.sleep(0.005 * (number % 12))
+            await delay_fault(0.005 * (number % 12))
             flying.unlink(missing_ok=True)
         for number in range(3):
             await until(lambda: not list((drop / "work").glob("*")))

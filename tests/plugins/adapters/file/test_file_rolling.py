@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import csv
 import io
 import random
@@ -329,12 +328,11 @@ async def test_a_message_with_another_header_is_dead_and_goes_out_when_the_file_
         )
         drop(tmp_path, "b.json", '{"other": 2}')
         await until((tmp_path / "drop" / "done" / "b.json").exists)
-        for _ in range(6000):
-            dead = [row for row in await bus.store.messages(limit=10) if row.state == "dead"]
-            if dead:
-                break
-            await asyncio.sleep(0.01)
-        assert len(dead) == 1
+
+        async def dead() -> list[object]:
+            return [row for row in await bus.store.messages(limit=10) if row.state == "dead"]
+
+        assert len(await until(dead)) == 1
     assert contents(tmp_path / "out") == {"all.csv": "id\n1\n"}
 
 
@@ -394,11 +392,15 @@ async def test_a_write_that_goes_on_after_its_timeout_keeps_the_others_waiting_a
         drop(tmp_path, "a.json", '{"id": 1}')
         await until(stood.is_set)
         drop(tmp_path, "b.json", '{"id": 2}')
-        await asyncio.sleep(1)
+
+        async def both_have_timed_out() -> bool:
+            rows = await bus.store.with_reader(lambda reader: reader.deliveries(state="due"))
+            return [row.attempts > 0 for row in rows] == [True, True]
+
+        async def both_are_done() -> bool:
+            return [row.state for row in await bus.store.messages(limit=10)] == ["done", "done"]
+
+        await until(both_have_timed_out)
         goes_on.set()
-        for _ in range(6000):
-            if [row.state for row in await bus.store.messages(limit=10)] == ["done", "done"]:
-                break
-            await asyncio.sleep(0.01)
-        assert [row.state for row in await bus.store.messages(limit=10)] == ["done", "done"]
+        await until(both_are_done)
     assert sorted(contents(tmp_path / "out")["all.csv"].splitlines()) == ["1", "2", "id"]

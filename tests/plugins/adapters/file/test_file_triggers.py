@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import errno
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
@@ -12,7 +11,7 @@ import pytest
 from esb_plugins.adapters.file import claimed_files, durable_files, triggers
 from esb_plugins.adapters.file.source import FileOptions, check_options
 from esb_plugins.adapters.file.triggers import Trigger
-from support.file_bus import file_bus
+from support.file_bus import file_bus, ten_polls
 from support.waiting import until
 
 from esb.errors import OptionError
@@ -54,7 +53,7 @@ async def test_a_file_waits_for_its_own_marker_which_goes_with_it_and_releases_n
         await until((drop / "done" / "a.csv").exists)
         assert left(tmp_path) == {"b.csv"}
         (drop / "a.csv").write_text("second")
-        await asyncio.sleep(0.3)
+        await ten_polls()
         assert left(tmp_path) == {"a.csv", "b.csv"}, "the marker of the first one is used up"
         (drop / "a.csv.ok").touch()
         await until((drop / "done" / "a-2.csv").exists)
@@ -65,7 +64,7 @@ async def test_a_marker_without_its_file_waits_and_is_never_taken_for_one(tmp_pa
     drop = tmp_path / "drop"
     async with running(tmp_path):
         (drop / "a.csv.ok").touch()
-        await asyncio.sleep(0.2)
+        await ten_polls()
         assert left(tmp_path) == {"a.csv.ok"}
         (drop / "a.csv").write_text("a")
         await until((drop / "done" / "a.csv").exists)
@@ -77,13 +76,13 @@ async def test_one_marker_for_all_releases_what_is_there_and_nothing_that_comes_
     async with running(tmp_path, ALL):
         for name in "abc":
             (drop / name).write_text(name)
-        await asyncio.sleep(0.2)
+        await ten_polls()
         assert left(tmp_path) == {"a", "b", "c"}
         (drop / "all.ok").touch()
         await until(lambda: len(delivered(tmp_path)) == 3)
         assert not left(tmp_path)
         (drop / "d").write_text("d")
-        await asyncio.sleep(0.3)
+        await ten_polls()
         assert left(tmp_path) == {"d"}
         (drop / "all.ok").touch()
         await until((drop / "done" / "d").exists)

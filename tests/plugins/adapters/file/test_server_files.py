@@ -27,12 +27,13 @@ async def test_a_file_name_with_control_characters_becomes_a_dead_letter(tmp_pat
     text = HEAD + 'name = "o-{body.no}"\n' + ROUTE + 'do = [{ read = "json" }, { split = "body" }]\n'
     async with file_bus(tmp_path, text) as bus:
         (tmp_path / "drop/a.json").write_text(json.dumps([{"no": name} for name in names]))
-        ended = []
-        async with asyncio.timeout(60):
-            while len(ended) < len(names):
-                await asyncio.sleep(0.02)
-                query = "SELECT state FROM delivery WHERE state <> 'due' ORDER BY 1"
-                ended = await bus.store.query(lambda db, query=query: [state for (state,) in db.execute(query)])
+        query = "SELECT state FROM delivery WHERE state <> 'due' ORDER BY 1"
+
+        async def all_ended() -> list[str]:
+            states = await bus.store.query(lambda db: [state for (state,) in db.execute(query)])
+            return states if len(states) >= len(names) else []
+
+        ended = await until(all_ended)
     assert ended == ["dead"] * 5 + ["delivered"] * 2
     assert {path.name for path in (tmp_path / "out").iterdir()} == {f"o-{name}" for name in names[5:]}
 

@@ -12,15 +12,16 @@ from typing import Any
 import pytest
 from esb_plugins.adapters.http.source import SOURCE
 from support.plugin_context import FakeAccept, FakeServices, make_context, make_listener, options_of, running
-from support.waiting import until
+from support.waiting import pace, until
 
 
 class Door:
     """A listening route, and raw connections to it."""
 
-    def __init__(self, port: int, accept: FakeAccept) -> None:
+    def __init__(self, port: int, accept: FakeAccept, server: Any) -> None:
         self.port = port
         self.accept = accept
+        self.server = server
 
     async def open(self, first: bytes = b"") -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         """`first` is sent before the listener accepts the connection, so that none of its timeouts can end earlier."""
@@ -39,7 +40,7 @@ class Door:
             output = asyncio.ensure_future(_all(reader))
             with suppress(ConnectionError):
                 for piece in pieces:
-                    await asyncio.sleep(pause)
+                    await pace(pause)
                     if writer.is_closing():
                         break
                     writer.write(piece)
@@ -73,7 +74,7 @@ async def door(options: dict[str, Any] | None = None, **listener: Any) -> AsyncI
     async with services, SOURCE.open(made, make_context(services)) as source, running(source, accept):
         shared = await services.shared(("http", "default"), lambda: None)
         await until(lambda: shared.port)
-        yield Door(shared.port, accept)
+        yield Door(shared.port, accept, shared._server)
 
 
 HEAD = b"POST /orders HTTP/1.1\r\nHost: x\r\n"
@@ -158,7 +159,7 @@ async def test_a_head_that_comes_a_byte_at_a_time_is_cut_off() -> None:
         while not closed.done():
             if not writer.is_closing():
                 writer.write(b"x")
-            await asyncio.wait([closed], timeout=0.03)
+            await pace(0.03)
         writer.close()
         output = closed.result()
         assert output in (b"",) or output.startswith(b"HTTP/1.1 408")
@@ -239,7 +240,7 @@ async def test_what_follows_a_smuggled_length_is_never_a_second_request() -> Non
 async def test_one_connection_too_many_is_told_so_and_closed() -> None:
     async with door(max_connections=3) as there:
         idle = [await there.open() for _ in range(3)]
-        await asyncio.sleep(0.02)
+        await until(lambda: len(there.server.connections) == 3)
         output = await there.say()
         assert output.startswith(b"HTTP/1.1 503")
         assert b"A320" in output

@@ -291,7 +291,7 @@ async def test_a_missing_secret_costs_no_attempt_at_the_target_and_counts_once_i
     async with opened(tmp_path, registry, token("one"), table=LOGINS) as running_bus:
         status, _ = await running_bus.post("/orders", b"1", X_API_Key=key)
         assert status == 202
-        await asyncio.sleep(0.1)
+        await until(lambda: "erp.key" in running_bus.bus.services.healths["target.erp"].reason, seconds=9)
         assert running_bus.there.seen == []
         (tmp_path / "erp.key").write_text("s3cr3t")
         await until(lambda: len(running_bus.there.seen) == 2)

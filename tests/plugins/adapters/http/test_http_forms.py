@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 from pathlib import Path
 from typing import Any
@@ -12,7 +11,7 @@ import pytest
 from esb_plugins.formats.form.reader import read_fields, read_file
 from support.file_bus import file_bus
 from support.ports import free_port
-from support.waiting import until
+from support.waiting import connect_when_open, until
 
 from esb import DecodeError
 
@@ -57,13 +56,9 @@ async def posted(folder: Path, path: str, data: Any, media: str = "", *, files: 
     port = free_port()
     async with file_bus(folder, TABLE.replace("PORT", str(port))), aiohttp.ClientSession() as client:
         headers = {"Content-Type": media} if media else {}
-        for _ in range(1200):
-            try:
-                async with client.post(f"http://127.0.0.1:{port}{path}", data=data, headers=headers) as output:
-                    detail = (await output.json()).get("detail", "")
-                    break
-            except aiohttp.ClientConnectorError:
-                await asyncio.sleep(0.05)
+        (await connect_when_open(port))[1].close()
+        async with client.post(f"http://127.0.0.1:{port}{path}", data=data, headers=headers) as output:
+            detail = (await output.json()).get("detail", "")
         await until(lambda: len(list((folder / "out").glob("*.json"))) >= files, "nothing comes out")
     return output.status, detail, sorted((file.read_bytes() for file in (folder / "out").glob("*.json")), key=repr)
 

@@ -15,7 +15,7 @@ import pytest
 from esb_plugins.adapters.http import acknowledgement
 from esb_plugins.adapters.http.source import SOURCE
 from support.plugin_context import FakeAccept, FakeServices, make_context, make_listener, options_of, running
-from support.waiting import until
+from support.waiting import hang, pace, until
 
 from esb import (
     Accepted,
@@ -281,7 +281,7 @@ async def test_a_port_in_use_takes_the_route_down_with_the_reason_and_is_tried_a
             return 0.0
 
         async def sleep(self, seconds: float) -> None:
-            await asyncio.sleep(0.01 if seconds < 60 else seconds)
+            await (pace(0.01) if seconds < 60 else hang())
 
     async with opened(bind=f"127.0.0.1:{port}") as running_bus:
         made = options_of(SOURCE, http="POST /orders")

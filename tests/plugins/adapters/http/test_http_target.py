@@ -16,7 +16,7 @@ from esb_plugins.adapters.http.target import TARGET
 from support.http_peer import Close, Peer, Silence, answer, peer
 from support.plugin_context import FakeServices, make_context, options_of
 from support.ports import free_port
-from support.waiting import until
+from support.waiting import pace, until
 
 from esb import (
     Decoded,
@@ -372,7 +372,7 @@ async def test_a_connection_lost_in_the_middle_of_the_body_is_unavailable() -> N
         await sent.wait()
         for _ in range(100):
             yield b"x" * 100_000
-            await asyncio.sleep(0.001)
+            await pace(0.001)
 
     async with peer(Close(reset=True), early=True) as there, target(there.url()) as made:
         work = asyncio.ensure_future(made.deliver(delivery(content=None, size=10_100_000, stream=stream)))
@@ -387,7 +387,7 @@ async def test_an_answer_before_the_body_ended_counts() -> None:
     async def stream() -> AsyncIterator[bytes]:
         for _ in range(200):
             yield b"x" * 50_000
-            await asyncio.sleep(0.001)
+            await pace(0.001)
 
     async def refuse(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(answer(413, "too large"))

@@ -113,8 +113,7 @@ async def test_a_route_quarantines_one_attachment_and_delivers_the_other(
     table = IMAP_SOURCE.example.replace("imaps://mail.example.org", f"imap://127.0.0.1:{imap_server.port}")
     table = table.replace('"orders"', f'"{user}"').replace(".csv", ".json") + 'do = [{ read = "json" }]'
     async with open_harness(table, sources=True) as bus:
-        while not await asyncio.to_thread(imap_server.mails, user, "esb-done"):
-            await asyncio.sleep(0.05)
+        await until(lambda: asyncio.to_thread(imap_server.mails, user, "esb-done"), pause=0.05)
         await bus.settled()
         assert bus.targets["out"].bodies == [b'{"id": 1}']
         rows = await bus.bus.store.read(lambda db: db.execute("SELECT state FROM message").fetchall())

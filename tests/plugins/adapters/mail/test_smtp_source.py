@@ -59,13 +59,19 @@ async def send(
     return await asyncio.to_thread(talk)
 
 
+def greet(port: int) -> None:
+    with smtplib.SMTP("127.0.0.1", port, "test", timeout=120) as client:
+        client.ehlo()
+
+
 async def test_a_mail_is_confirmed_only_after_its_attachments_are_stored() -> None:
     accept = FakeAccept()
     accept.hold = asyncio.Event()
     async with listening(accept, match="*.csv") as port:
         sending = asyncio.create_task(send(port, mail_with({"ä.CSV": b"a\n.\n", "logo.png": b"x", "b.csv": b"\xff"})))
         await accept.arrived.wait()
-        assert not (await asyncio.wait([sending], timeout=0.1))[0]
+        await asyncio.to_thread(greet, port)  # an early confirmation would arrive before this session ends
+        assert not sending.done()
         accept.hold.set()
         assert await sending == "250 2.0.0 Stored as id-1 id-2"
     assert [(item.incoming.about["name"], item.body) for item in accept.taken] == [

@@ -17,7 +17,7 @@ from support.plugin_context import FakeAccept, FakeServices, running
 from support.remote_folders import Server, component_for, delivery_of, opened, services_for, tree
 from support.servers.sshd import Sshd, running_sshd
 from support.servers.vsftpd import PASSWORD, running_vsftpd
-from support.waiting import until
+from support.waiting import pace, until
 
 from esb import Accepted, Busy, Incoming, Invalid, Rejected, Unavailable
 from esb.clock import SystemClock
@@ -68,7 +68,7 @@ class SteppedClock(SystemClock):
         return self.seconds
 
     async def sleep(self, seconds: float) -> None:
-        await asyncio.sleep(seconds)
+        await pace(seconds)
 
 
 async def polls(services: FakeServices, count: int = 2) -> str:

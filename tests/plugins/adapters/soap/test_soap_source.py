@@ -6,7 +6,7 @@ import asyncio
 import time
 from base64 import b64encode
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from copy import deepcopy
 from datetime import UTC, datetime
 from pathlib import Path
@@ -97,14 +97,12 @@ to = ["{to}"]
 
 
 async def listening(served: Served) -> None:
-    async with asyncio.timeout(60):
-        while True:
-            try:
-                if (await asyncio.to_thread(served.session.get, served.url)).status_code != 503:
-                    break
-            except requests.ConnectionError:
-                pass
-            await asyncio.sleep(0.01)
+    async def serves() -> bool:
+        with suppress(requests.ConnectionError):
+            return (await asyncio.to_thread(served.session.get, served.url)).status_code != 503
+        return False
+
+    await until(serves)
     bus = served.harness.bus
     await until(
         lambda: all(getattr(bus.services.healths.get(item.name), "state", "") == "up" for item in bus.inbound.sources)

@@ -13,7 +13,7 @@ from support.certificates import Authority
 from support.plugin_context import FakeAccept, FakeServices, make_context, options_of, running
 from support.ports import free_port
 from support.servers.socat import client, is_listening, listening, read, server, socat
-from support.waiting import until
+from support.waiting import pace, until
 
 from esb import Busy, Delivery, Invalid, MaybeSent, OptionError, Rejected, Reply, Unavailable
 from esb.testing.harness import open_harness
@@ -103,7 +103,7 @@ async def test_pauses_separate_messages_also_while_the_bus_is_slow():
             for body in (b"two", b"three"):
                 peer.sendall(body)
                 for _ in range(3):
-                    await asyncio.sleep(0.02)
+                    await pace(0.02)
             accept.hold.set()
             await until(lambda: b"".join(bodies(accept)) == b"onetwothree")
     assert bodies(accept) == [b"one", b"two", b"three"]

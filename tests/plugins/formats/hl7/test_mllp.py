@@ -16,7 +16,7 @@ from hl7.mllp import start_hl7_server
 from support.hl7_corpus import corpus_files
 from support.plugin_context import FakeAccept, FakeServices, make_context, options_of, running
 from support.ports import free_port
-from support.waiting import until
+from support.waiting import connect_when_open, until
 
 from esb import Accepted, Busy, Delivery, Invalid, MaybeSent, Rejected, Reply, StoreError, Unavailable
 from esb.testing.harness import Harness, open_harness
@@ -54,12 +54,8 @@ class Line:
 
 @asynccontextmanager
 async def line_to(port: int) -> AsyncIterator[Line]:
+    line = Line(*await connect_when_open(port))
     async with asyncio.timeout(60):
-        while True:
-            with suppress(ConnectionRefusedError):
-                line = Line(*await asyncio.open_connection("127.0.0.1", port))
-                break
-            await asyncio.sleep(0.01)
         with closing(line.writer):
             yield line
 
@@ -195,7 +191,9 @@ async def test_nothing_is_acknowledged_before_it_is_stored_and_the_commit_comes_
     async with source_line(accept) as line:
         first = asyncio.create_task(line.ask(message(asks="AL|AL")))
         await until(lambda: calls)
-        assert not (await asyncio.wait([first], timeout=0.05))[0]
+        async with line_to(line.writer.get_extra_info("peername")[1]) as other:
+            await other.ask(b"no HL7")  # an early acknowledgement would arrive before this refusal
+        assert not first.done()
         stored.set()
         assert (await first)["MSA.1"] == "CA"
         delivered.set()
