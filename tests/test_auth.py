@@ -146,7 +146,7 @@ async def test_what_goes_wrong_at_the_token_endpoint_sent_nothing_to_the_target(
     assert await auth.headers() == {"Authorization": "Bearer t2"}
 
 
-async def test_the_way_to_the_endpoint_may_come_later() -> None:
+async def test_the_client_for_the_token_endpoint_may_be_set_later() -> None:
     auth = open_auth(spec("oauth2", **OAUTH), VAULT)
     with pytest.raises(Unavailable, match="no adapter"):
         await auth.headers()
@@ -239,7 +239,7 @@ def test_a_date_counts_to_its_end() -> None:
     assert key.expires == 1_751_328_000.0
 
 
-def test_while_the_file_cannot_be_read_nobody_is_let_in_and_nobody_is_called_wrong(keys: Keys) -> None:
+def test_while_the_key_file_cannot_be_read_no_key_is_admitted_or_called_wrong(keys: Keys) -> None:
     with pytest.raises(Busy):
         keys.auth.caller({"x-api-key": new_key("acme")[0]})
     key, line = new_key("acme")
@@ -262,7 +262,7 @@ def test_a_line_that_is_no_key_lets_nobody_in_and_is_named(caplog: pytest.LogCap
     ]
 
 
-async def test_a_login_elsewhere_is_no_key_and_a_key_is_no_login_elsewhere(keys: Keys) -> None:
+async def test_an_outgoing_login_and_an_incoming_key_cannot_be_swapped(keys: Keys) -> None:
     with pytest.raises(Unauthorized):
         open_auth(spec("bearer", "secret:key"), VAULT).caller({})
     with pytest.raises(Unauthorized):

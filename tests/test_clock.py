@@ -19,7 +19,7 @@ def test_the_system_clock_runs_on_when_the_wall_clock_jumps_r12(monkeypatch: pyt
     assert clock.now() - before < 5
 
 
-async def test_who_waits_for_a_time_wakes_when_the_machine_has_slept_past_it(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_sleeper_wakes_when_the_machine_was_suspended_past_its_time(monkeypatch: pytest.MonkeyPatch) -> None:
     up, slept = time.clock_gettime, 0.0
     monkeypatch.setattr(clock_module, "MAX_SLEEP_S", 0.01)
     monkeypatch.setattr(time, "clock_gettime", lambda which: up(which) + slept)

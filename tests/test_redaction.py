@@ -102,7 +102,7 @@ def test_values_of_secret_fields_are_hidden_in_every_form(text: str, shown: str)
     assert mask(text) == shown
 
 
-def test_what_the_table_hides_is_hidden_too() -> None:
+def test_fields_that_the_configuration_hides_are_hidden_too() -> None:
     assert mask('{"Birthday": "1.1.", "name": "a"}', ["birthday"]) == '{"Birthday": "***", "name": "a"}'
 
 

@@ -44,7 +44,7 @@ def verdict(*what: Any) -> tuple[int, int, int, int]:
     return output.lost, output.twice, output.unmarked, output.wrong
 
 
-def test_equal_is_every_message_once_with_the_same_values_in_its_place() -> None:
+def test_a_result_is_equal_when_every_message_arrives_once_with_the_same_values() -> None:
     assert verdict(came(1), came(3), came(2)) == (0, 0, 0, 0)
     assert verdict(came(1), came(3)) == (1, 0, 0, 0)
     assert verdict(came(1), came(2), came(3, total=1.0)) == (1, 0, 0, 1)
@@ -56,14 +56,14 @@ def test_a_repeat_counts_as_one_and_is_told_apart_by_its_id() -> None:
     assert verdict(came(1), came(2), came(3), came(3, id="b")) == (0, 1, 1, 0)
 
 
-def test_what_came_without_an_answer_to_its_sender_is_no_fault_and_what_is_no_order_is() -> None:
+def test_an_unacknowledged_arrival_is_no_fault_but_an_unknown_message_is() -> None:
     from judge import Came
 
     assert verdict(came(1), came(2), came(3), came(4)) == (0, 0, 0, 0)
     assert verdict(came(1), came(2), came(3), Came("big", "x", b"{}"), Came("big", "x", b"<")) == (0, 0, 0, 2)
 
 
-def test_what_is_not_installed_is_named() -> None:
+def test_a_product_that_is_not_installed_is_named() -> None:
     from products import bento, camel, faststream
 
     assert camel(lambda name: None).missing == "mvn and java"
@@ -98,7 +98,7 @@ class Killed:
     unmarked: int = 0
 
 
-def test_the_table_has_what_was_lost_beside_the_rate_and_the_ratio_within_each_run() -> None:
+def test_the_table_has_the_losses_beside_the_rate_and_the_ratio_within_each_run() -> None:
     from table import Result, table
 
     ours = Result("from_queue", "esb", "its outbox", [Measured(1000), Measured(100), Measured(1000)], Killed(0, 7))
@@ -109,7 +109,9 @@ def test_the_table_has_what_was_lost_beside_the_rate_and_the_ratio_within_each_r
 
 
 @pytest.mark.parametrize("table", sorted((PEERS / "routes").glob("*.toml")), ids=lambda path: path.stem)
-def test_our_own_side_of_a_job_is_a_valid_table_with_the_addresses_of_the_run(table: Path, tmp_path: Path) -> None:
+def test_our_own_side_of_a_job_is_a_valid_configuration_with_the_addresses_of_the_run(
+    table: Path, tmp_path: Path
+) -> None:
     from products import Place, with_addresses
 
     place = Place(tmp_path, "amqp://guest:guest@127.0.0.1:1234/", 2345, "http://127.0.0.1:3456/in")

@@ -68,7 +68,7 @@ def by(*names: str) -> list[str]:
     return sorted(f'{{"by":"{name}"}}' for name in names)
 
 
-def test_a_planned_table_is_taken_and_left_again_and_a_restart_takes_no_table_that_was_left(tmp_path: Path) -> None:
+def test_a_plan_is_applied_and_rolled_back_and_a_restart_keeps_the_rollback(tmp_path: Path) -> None:
     shop, two = Shop(tmp_path, TABLE), TABLE.replace("ONE", "TWO")
     with shop.running():
         shop.order()
@@ -105,7 +105,7 @@ def test_a_planned_table_is_taken_and_left_again_and_a_restart_takes_no_table_th
         assert shop.json("status")["problems"] == []
 
 
-def test_a_wrong_table_and_a_plan_for_another_are_refused_in_words_and_nothing_changes(tmp_path: Path) -> None:
+def test_an_invalid_configuration_and_an_outdated_plan_are_refused_and_change_nothing(tmp_path: Path) -> None:
     shop = Shop(tmp_path, TABLE)
     with shop.running():
         before = shop.json("status")["hash"]
@@ -121,7 +121,7 @@ def test_a_wrong_table_and_a_plan_for_another_are_refused_in_words_and_nothing_c
         assert shop.json("status")["hash"] == before
 
 
-def test_what_waits_for_a_removed_target_goes_where_the_plan_said(tmp_path: Path) -> None:
+def test_deliveries_of_a_removed_target_go_where_the_plan_said(tmp_path: Path) -> None:
     shop = Shop(tmp_path, TABLE)
     with shop.running():
         shop.accepted("left", "x")
@@ -134,7 +134,7 @@ def test_what_waits_for_a_removed_target_goes_where_the_plan_said(tmp_path: Path
         assert shop.json("account")["balanced"]
 
 
-def test_a_table_may_wait_until_its_new_targets_answer(tmp_path: Path) -> None:
+def test_a_configuration_may_wait_until_its_new_targets_answer(tmp_path: Path) -> None:
     shop = Shop(tmp_path, TABLE)
     with shop.running(), socket.create_server(("127.0.0.1", 0)) as bank:
         port = bank.getsockname()[1]
@@ -152,12 +152,12 @@ def test_a_table_may_wait_until_its_new_targets_answer(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("words", [("apply", "12345678"), ("rollback",)])
-def test_a_stopped_bus_takes_no_table(tmp_path: Path, words: tuple[str, ...]) -> None:
+def test_a_stopped_bus_refuses_apply(tmp_path: Path, words: tuple[str, ...]) -> None:
     assert Shop(tmp_path, TABLE).call(*words).exit_code == 3
 
 
 @pytest.mark.parametrize("words", [(), ("--workers", "2")])
-def test_a_table_is_taken_as_it_is_written_and_a_wrong_one_leaves_the_old_one_serving(
+def test_a_saved_configuration_is_reloaded_and_an_invalid_one_leaves_the_old_one_serving(
     tmp_path: Path, words: tuple[str, ...]
 ) -> None:
     text = TABLE.replace("[bus]", '[bus]\nreload = "watch"')
@@ -191,7 +191,7 @@ async def asked(folder: Path, worker: int, method: str, path: str) -> Any:
             return await answer.json()
 
 
-def test_all_workers_of_a_machine_take_a_table_or_none_does(tmp_path: Path) -> None:
+def test_all_workers_of_a_machine_apply_a_configuration_or_none_does(tmp_path: Path) -> None:
     shop = Shop(tmp_path, TABLE)
 
     def hashes() -> set[str]:

@@ -33,7 +33,7 @@ to = ["out"]
 NEXT = "".join(line for line in HEAD.splitlines(keepends=True) if "canary" not in line) + ROUTE
 
 
-def test_a_restart_takes_up_neither_what_was_undone_nor_what_was_left_by_a_promotion(tmp_path: Path) -> None:
+def test_a_restart_resumes_neither_an_undone_nor_a_promoted_canary(tmp_path: Path) -> None:
     (tmp_path / "next.toml").write_text(NEXT.replace("ONE", "TWO"))
     shop = CommandBus(tmp_path, HEAD + ROUTE)
     with shop.running():
@@ -64,7 +64,7 @@ def test_a_restart_takes_up_neither_what_was_undone_nor_what_was_left_by_a_promo
         assert shop.json("canary", "status")["state"] == "none"
 
 
-def test_a_killed_bus_goes_on_with_its_trial_and_knows_all_that_was_seen(tmp_path: Path) -> None:
+def test_a_killed_bus_resumes_its_canary_with_all_its_evidence(tmp_path: Path) -> None:
     (tmp_path / "next.toml").write_text(NEXT.replace("ONE", "TWO"))
     shop = CommandBus(tmp_path, HEAD.replace("0.1%", "2%") + ROUTE)
     with shop.running() as running_bus:
@@ -103,9 +103,7 @@ def signed(text: str) -> str:
     return once.replace("[bus]", f'{login}[bus]\napprove = 1\napprovers = "ops"').replace("0.1%", "50%")
 
 
-def test_workers_tell_as_one_of_a_trial_undo_it_by_one_word_and_promote_it_together(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_workers_report_undo_and_promote_a_canary_together(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "next.toml").write_text(signed(NEXT.replace("ONE", "TWO")))
     (tmp_path / "keys").touch(0o600)
     crew = CommandBus(tmp_path, signed(HEAD + ROUTE))

@@ -66,19 +66,19 @@ def test_every_command_is_in_the_list() -> None:
     assert all(f"  {name} " in output for name in COMMANDS)
 
 
-def test_a_slip_in_a_command_s_name_is_2_and_names_the_right_one() -> None:
+def test_a_misspelt_command_exits_with_2_and_names_the_right_one() -> None:
     output = call("chekc")
     assert output.exit_code == 2
     assert 'did you mean "check"?' in output.output
 
 
-def test_a_name_alone_is_not_paused_before_it_is_said_what_it_is() -> None:
+def test_pause_needs_the_kind_before_the_name() -> None:
     output = call("pause", "erp", "--reason", "maintenance")
     assert output.exit_code == 2
     assert "esb pause target erp, or esb pause route erp" in output.output
 
 
-def test_a_word_of_other_tools_leads_to_what_does_it_here_and_not_to_another_command_that_looks_like_it() -> None:
+def test_a_command_name_of_other_tools_leads_to_its_equivalent_and_not_to_a_similar_name() -> None:
     assert 'no command "restart"; SIGTERM stops the bus, esb run starts it' in call("restart").output
     assert "esb waiting now TARGET" in call("retry").output
     assert all(name in COMMANDS for output in COMMAND_HINTS.values() for name in re.findall(r"\besb (\w+)", output))
@@ -97,7 +97,7 @@ def test_the_commands_for_messages_and_held_items_do_not_load_the_engine() -> No
     assert output.stdout.strip() == "False"
 
 
-def test_a_fresh_project_is_right_and_passes_its_own_test(shop: str) -> None:
+def test_a_new_project_is_valid_and_passes_its_own_test(shop: str) -> None:
     assert call("check", "-f", shop).exit_code == 0
     output = call("test", "-f", shop)
     assert output.exit_code == 0
@@ -110,7 +110,7 @@ def test_init_writes_into_no_folder_that_holds_something(tmp_path: Path) -> None
     assert (tmp_path / "mine").read_text() == "mine"
 
 
-def test_a_wrong_table_is_2_with_every_error_at_its_place(shop: str) -> None:
+def test_an_invalid_configuration_exits_with_2_and_has_every_error_at_its_place(shop: str) -> None:
     table = Path(shop)
     table.write_text(table.read_text().replace("read =", "raed =").replace('to = ["out"]', 'to = ["owt"]'))
     output = call("check", "-f", shop, "--json")
@@ -122,7 +122,7 @@ def test_a_wrong_table_is_2_with_every_error_at_its_place(shop: str) -> None:
 
 
 @pytest.mark.parametrize("workers", ["1", "2"])
-def test_a_bus_whose_folder_is_too_deep_for_its_sockets_is_3_and_says_so(tmp_path: Path, workers: str) -> None:
+def test_a_folder_too_deep_for_the_sockets_exits_with_3_and_says_so(tmp_path: Path, workers: str) -> None:
     deep = tmp_path / ("d" * (100 - len(str(tmp_path))))
     assert call("init", str(deep)).exit_code == 0
     words = [sys.executable, "-m", "esb.cli", "run", "--workers", workers, "-f", str(deep / "routes.toml")]
@@ -131,23 +131,23 @@ def test_a_bus_whose_folder_is_too_deep_for_its_sockets_is_3_and_says_so(tmp_pat
     assert output.stderr.startswith("S585 ")
 
 
-def test_a_code_is_explained_and_an_unknown_one_is_2() -> None:
+def test_a_code_is_explained_and_an_unknown_one_exits_with_2() -> None:
     assert "E181" in call("check", "--explain", "e181").output
     assert call("check", "--explain", "E999").exit_code == 2
 
 
-def test_a_bus_that_is_not_there_is_3(shop: str) -> None:
+def test_a_missing_bus_exits_with_3(shop: str) -> None:
     for words in (["status"], ["account"], ["pause", "target", "out", "--reason", "x"], ["probe", "out"]):
         assert call(*words, "-f", shop).exit_code == 3, words
 
 
-def test_a_discard_without_its_reason_is_2(shop: str) -> None:
+def test_a_discard_without_a_reason_exits_with_2(shop: str) -> None:
     output = call("dead", "discard", "some-id", "-f", shop)
     assert output.exit_code == 2
     assert "--reason" in output.output
 
 
-def test_a_key_s_name_that_the_keys_file_cannot_hold_is_2(shop: str) -> None:
+def test_a_key_name_that_the_keys_file_cannot_hold_exits_with_2(shop: str) -> None:
     Path(shop).write_text(Path(shop).read_text() + '\n[auth.partners]\napi-key = "file:partners.keys"\n')
     output = call("key", "new", "partners", "Smith, Jones", "-f", shop)
     assert (output.exit_code, isinstance(output.exception, SystemExit)) == (2, True)
@@ -171,7 +171,7 @@ def test_an_expression_prints_json_with_money_exact() -> None:
     assert (output.exit_code, output.stdout) == (0, "3.30\n")
 
 
-def test_an_expression_s_slip_is_2_and_its_failure_on_a_message_is_1() -> None:
+def test_an_invalid_expression_exits_with_2_and_its_failure_on_a_message_with_1() -> None:
     assert call("eval", "body.").exit_code == 2
     assert call("eval", "body.none", "--input", "-", text="{}").exit_code == 1
 
@@ -182,14 +182,14 @@ def test_a_trace_gives_the_value_of_a_leaf() -> None:
     assert "body.n > 3" in json.dumps(json.loads(output.stdout))
 
 
-def test_a_file_is_carried_from_csv_to_json_and_bad_data_is_1() -> None:
+def test_a_file_is_converted_from_csv_to_json_and_bad_data_exits_with_1() -> None:
     output = call("convert", "--from", "csv", "--to", "json", "--from-opt", "delimiter=;", "-", text="a;b\n1;x\n")
     assert output.exit_code == 0
     assert '"a":"1"' in output.stdout.replace(" ", "")
     assert call("convert", "--from", "json", "--to", "xml", "-", text='{"a": 1, "a": 2}').exit_code == 1
 
 
-def test_explain_tells_the_case_its_leaves_the_retries_and_the_once_key(shop: str) -> None:
+def test_explain_reports_the_case_its_leaves_the_retries_and_the_once_key(shop: str) -> None:
     output = call("explain", "orders", "--input", str(Path(shop).with_name("sample.xml")), "-f", shop)
     assert output.exit_code == 0
     for word in ("closed: false", "body.Order.Customer", "rest: otherwise", "retry after", "once: 4711"):
@@ -235,7 +235,7 @@ def test_a_condition_that_is_certainly_no_condition_is_found_by_check(shop: str)
 @pytest.mark.parametrize(
     ("slip", "code"), [("'EUR'", "E221"), ("'bodi.Order'", "E221"), ("'body.x +'", "E220"), ("'(body.x'", "E220")]
 )
-def test_a_faulty_expression_in_a_map_is_told_once_and_at_its_place(shop: str, slip: str, code: str) -> None:
+def test_a_faulty_expression_in_a_map_is_reported_once_and_at_its_place(shop: str, slip: str, code: str) -> None:
     text = Path(shop).read_text().replace("do = [", 'do = [{ read = "json" }, { map = "slipped" }, ', 1)
     Path(shop).write_text(f"{text}\n[map.slipped]\ncurrency = {slip}\n")
     told = call("check", "-f", shop, "--json")
@@ -244,7 +244,7 @@ def test_a_faulty_expression_in_a_map_is_told_once_and_at_its_place(shop: str, s
     assert (problem["code"], problem["line"]) == (code, len(Path(shop).read_text().splitlines()))
 
 
-def test_a_plugin_file_with_a_slip_is_told_in_one_line(tmp_path: Path) -> None:
+def test_a_plugin_file_with_a_mistake_is_reported_in_one_line(tmp_path: Path) -> None:
     for name, text in (("slip", "def x(:\n"), ("gone", "import nothing_of_that_name\n")):
         path = tmp_path / f"{name}.py"
         path.write_text(text)
@@ -287,7 +287,7 @@ def test_a_plugin_whose_hook_fails_is_named(shop: str) -> None:
     assert "(line 6); fix this line" in output.output
 
 
-def test_a_secret_that_is_not_there_is_2_with_its_code(shop: str) -> None:
+def test_a_missing_secret_exits_with_2_and_its_code(shop: str) -> None:
     table = Path(shop)
     admin = '[bus]\nadmin = "127.0.0.1:9"\nadmin_key = "secret:gone"\n'
     table.write_text(table.read_text().replace("[bus]\n", admin) + SECRETS)
@@ -317,7 +317,7 @@ def test_nothing_a_sender_wrote_breaks_a_log_line(form: logging.Formatter) -> No
     assert "\x1b" not in line
 
 
-def test_an_error_s_own_words_cannot_steer_a_terminal_either() -> None:
+def test_the_text_of_an_error_cannot_control_a_terminal() -> None:
     try:
         raise ValueError("bad \x1b[2J body\rFAKE")
     except ValueError:
@@ -327,7 +327,7 @@ def test_an_error_s_own_words_cannot_steer_a_terminal_either() -> None:
     assert "\r" not in line
 
 
-def test_check_tells_missing_contracts_beside_other_errors(shop: str) -> None:
+def test_check_reports_missing_contracts_beside_other_errors(shop: str) -> None:
     table = Path(shop)
     table.write_text(
         table.read_text()
@@ -339,7 +339,7 @@ def test_check_tells_missing_contracts_beside_other_errors(shop: str) -> None:
     assert "E206" in output.output and "no.json" in output.output, output.output
 
 
-def test_a_file_is_named_behind_the_route_as_it_is_for_send(shop: str) -> None:
+def test_the_file_argument_follows_the_route_as_in_send(shop: str) -> None:
     sample = str(Path(shop).parent / "sample.xml")
     output = call("explain", "-f", shop, "orders", sample)
     assert (output.exit_code, output.output.splitlines()[-1]) == (0, "=> goes to out")
@@ -374,12 +374,12 @@ def shown_in(room: int, rows: list[list[Any]], heads: list[str]) -> list[str]:
         (12, ["count", "2", "    reason: answered 422", "    id: A-1", "1", "    reason: late"]),
     ],
 )
-def test_what_is_too_wide_for_the_terminal_stands_below_its_row(room: int, expected: list[str]) -> None:
+def test_a_cell_too_wide_for_the_terminal_is_printed_below_its_row(room: int, expected: list[str]) -> None:
     rows = [[2, "answered 422", "A-1"], [1, "late", None]]
     assert shown_in(room, rows, ["count", "reason", "id"]) == expected
 
 
-def test_short_ones_below_a_row_stand_beside_each_other() -> None:
+def test_short_cells_below_a_row_share_a_line() -> None:
     assert shown_in(24, [["a" * 24, "done", "7"]], ["id", "state", "size"])[1:] == [
         "a" * 24,
         "    state: done  size: 7",

@@ -30,7 +30,9 @@ cases = [{ name = "big", when = "body.total > 100", to = ["bank"] }, { name = "r
 CONTRACT = '{"type": "object", "properties": {"phone": {"type": "string", "writeOnly": true}}, "required": ["total"]}'
 
 
-def test_a_message_is_explained_by_its_table_whatever_stands_on_disk_and_whether_the_bus_runs(tmp_path: Path) -> None:
+def test_a_message_is_explained_by_the_configuration_that_accepted_it_also_when_the_bus_is_stopped(
+    tmp_path: Path,
+) -> None:
     bus = CommandBus(tmp_path, TABLE)
     (tmp_path / "contracts").mkdir()
     (tmp_path / "contracts" / "order@1.json").write_text(CONTRACT)

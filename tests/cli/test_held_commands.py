@@ -141,7 +141,7 @@ def test_a_text_that_is_no_utf8_is_shown_as_a_text(shop: Shop, tmp_path: Path) -
     assert "AAH/" in shop.call("quarantine", "show", name).stdout
 
 
-def test_list_show_and_export_take_one_a_group_a_time_range_or_all(shop: Shop, tmp_path: Path) -> None:
+def test_list_show_and_export_select_by_id_group_time_range_or_all(shop: Shop, tmp_path: Path) -> None:
     names = shop.dead('{"total": 1}', '{"total": 2}')
     middle = shop.time_after_dead_letters()
     names += shop.dead('{"total": 3}')
@@ -184,7 +184,7 @@ def test_every_list_ends_with_the_command_that_gives_the_ids_and_then_shows_one(
         assert shop.call(kind, "list").stderr == f"nothing\nnext: esb status {shop.option}\n"
 
 
-def test_one_is_exported_to_standard_output_in_the_form_that_is_asked_for(shop: Shop) -> None:
+def test_a_dead_letter_is_exported_to_standard_output_in_the_requested_form(shop: Shop) -> None:
     (name,) = shop.dead('{"total": 2}')
     assert shop.call("dead", "export", name).stdout == '{"total": 2}'
     assert shop.call("dead", "export", name, "--as", "failing").stdout == '{"total":4}'
@@ -228,7 +228,7 @@ def test_replay_and_discard_take_a_time_range(shop: Shop) -> None:
     assert [(line[0], line[2]) for line in tries] == [("1.", "permanent"), ("2.", "delivered")]
 
 
-def test_nothing_chosen_is_a_slip_and_nothing_found_is_1(shop: Shop) -> None:
+def test_no_selection_is_a_usage_error_and_no_match_exits_with_1(shop: Shop) -> None:
     for words in (["show"], ["export"], ["edit", str(shop.folder / "routes.toml")]):
         output = shop.call("dead", *words)
         assert (output.exit_code, "select items" in output.output) == (2, True), words
@@ -237,7 +237,7 @@ def test_nothing_chosen_is_a_slip_and_nothing_found_is_1(shop: Shop) -> None:
     assert shop.call("dead", "show", "--all").exit_code == 1
 
 
-def test_a_stopped_bus_shows_its_dead_from_the_store(tmp_path: Path) -> None:
+def test_a_stopped_bus_shows_its_dead_letters_from_the_store(tmp_path: Path) -> None:
     shop = Shop(tmp_path)
     with shop.running():
         (name,) = shop.dead('{"total": 2}')
@@ -264,7 +264,7 @@ def test_a_long_body_is_cut_unless_the_whole_is_asked_for(shop: Shop) -> None:
     assert shop.call("dead", "export", name).stdout == long
 
 
-def test_what_to_type_next_about_bad_data_lets_it_pass_or_go_on(shop: Shop, tmp_path: Path) -> None:
+def test_the_suggested_commands_for_bad_data_waive_or_release_it(shop: Shop, tmp_path: Path) -> None:
     name = shop.send("checked", '{"total": 7}')
     output = shop.call("quarantine", "show", name)
     assert output.stderr.endswith(

@@ -35,7 +35,7 @@ to = ["out"]
 
 
 @pytest.mark.parametrize("reply", ['{"eur": "1.25"}', "<eur>1.25</eur>"])
-def test_a_scripted_reply_is_read_as_what_it_is(reply: str, tmp_path: Path) -> None:
+def test_the_bus_classifies_a_scripted_reply_like_a_real_one(reply: str, tmp_path: Path) -> None:
     bus = CommandBus(tmp_path, TABLE.replace("PORT", str(free_port())))
     words = [*ESB, "mock", "prices", "--reply", reply, "--count", "1", "-f", str(tmp_path / "routes.toml")]
     with subprocess.Popen(words) as stand_in, bus.running():

@@ -89,12 +89,12 @@ def counts(answer: Any) -> dict[str, int]:
     return {kind: n for kind, n in answer["impact"]["counts"].items() if n}
 
 
-def test_a_table_that_runs_changes_nothing(shop: Shop) -> None:
+def test_the_plan_of_the_running_configuration_has_no_change(shop: Shop) -> None:
     answer = shop.plan()
     assert (answer["changes"], answer["hash"], counts(answer)) == ([], None, {})
 
 
-def test_a_case_that_takes_more_says_which_messages_go_elsewhere_and_whose_they_are_r20(shop: Shop) -> None:
+def test_a_wider_case_lists_the_rerouted_messages_and_their_owners_r20(shop: Shop) -> None:
     before = shop.json("account")
     answer = shop.plan(("total >= 100", "total >= 50"))
     assert answer["changes"] == [
@@ -113,7 +113,7 @@ def test_a_case_that_takes_more_says_which_messages_go_elsewhere_and_whose_they_
     assert shop.json("account") == before, "nothing was stored or sent"
 
 
-def test_a_topic_is_a_place_that_messages_go_to(shop: Shop) -> None:
+def test_a_plan_counts_a_topic_as_a_destination(shop: Shop) -> None:
     answer = shop.plan(('{ write = "json" }], to = ["erp"]', '{ write = "json" }], to = ["topic:order.small"]'))
     (group,) = answer["impact"]["groups"]
     assert (group["what"], group["count"]) == ("to topic:order.small, was to erp", 2)
@@ -129,7 +129,7 @@ def test_a_map_that_changes_shows_the_bodies_side_by_side(shop: Shop) -> None:
     assert set(group["details"]) == {"total: 100, was 50", "new: 1", "token: changed, the value is hidden"}
 
 
-def test_messages_that_now_fail_a_check_are_counted_by_what_they_fail_of(shop: Shop) -> None:
+def test_messages_that_now_fail_a_check_are_counted_by_cause(shop: Shop) -> None:
     (shop.folder / "contracts").mkdir()
     (shop.folder / "contracts" / "order@1.json").write_text(CONTRACT % 50)
     answer = shop.plan(('do = [{ read = "json" }]', 'do = [{ read = "json" }, { check = "order@1" }]'))
@@ -148,7 +148,7 @@ def test_the_parts_of_a_split_are_compared_too(shop: Shop) -> None:
     assert answer["impact"]["groups"][0]["details"] == ["n: 2, was 1"]
 
 
-def test_a_part_that_no_longer_fails_is_told_by_its_own_reason(tmp_path: Path) -> None:
+def test_a_part_that_no_longer_fails_is_reported_by_its_own_reason(tmp_path: Path) -> None:
     steps = """{ set = { "body.n" = 'int(body.n)' } }, { enrich = "articles", with = "{body.sku}", into = "body.it" }"""
     table = TABLE.replace('{ split = "body.lines" }', f'{{ split = "body.lines" }}, {steps}')
     bus = CommandBus(tmp_path, f'{table}[lookup.articles]\ncsv = "articles.csv"\nkey = "sku"\n')
@@ -163,7 +163,7 @@ def test_a_part_that_no_longer_fails_is_told_by_its_own_reason(tmp_path: Path) -
     assert (group["kind"], "lookup articles has no" in group["what"]) == ("passes", True), group
 
 
-def test_a_target_that_goes_tells_what_waits_for_it_and_takes_another(shop: Shop) -> None:
+def test_a_removed_target_lists_its_waiting_deliveries_and_can_be_replaced(shop: Shop) -> None:
     gone = ('[target.old]\nfile = "nowhere"\npaused = "moves out"\n', ""), ('to = ["old"]', 'to = ["erp"]')
     answer = shop.plan(*gone)
     assert answer["waiting"] == [{"target": "old", "waiting": 1, "to": "", "has": 0}]
@@ -178,7 +178,7 @@ def test_a_target_that_goes_tells_what_waits_for_it_and_takes_another(shop: Shop
     assert (output.exit_code, "C455" in output.output) == (2, True), "a start would park what waits"
 
 
-def test_a_person_reads_it_in_words(shop: Shop) -> None:
+def test_a_plan_is_printed_as_text(shop: Shop) -> None:
     mended = ("total >= 100", "total >= 50")
     shop.change(mended)
     assert "next: esb apply " in shop.call("plan").output
@@ -196,7 +196,7 @@ def test_a_person_reads_it_in_words(shop: Shop) -> None:
         assert line in output.output
 
 
-def test_a_stopped_bus_is_compared_with_the_table_that_ran_last(tmp_path: Path) -> None:
+def test_a_stopped_bus_is_compared_with_the_configuration_that_ran_last(tmp_path: Path) -> None:
     made = Shop(tmp_path)
     output = made.call("plan")
     assert (output.exit_code, "nothing to compare with" in output.output) == (1, True)
@@ -209,7 +209,7 @@ def test_a_stopped_bus_is_compared_with_the_table_that_ran_last(tmp_path: Path) 
     assert (output.exit_code, "E206" in output.output) == (2, True)
 
 
-def test_what_waits_for_a_target_that_goes_is_not_sent_again_to_one_that_has_it_r13(shop: Shop) -> None:
+def test_deliveries_of_a_removed_target_are_not_moved_to_a_target_that_has_the_message_r13(shop: Shop) -> None:
     shop.change(('to = ["old"]', 'to = ["old", "erp"]'))
     assert shop.call("apply", shop.json("plan")["hash"]).exit_code == 0
     both = shop.accepted("left", "both")
@@ -231,7 +231,7 @@ def test_what_waits_for_a_target_that_goes_is_not_sent_again_to_one_that_has_it_
     assert shop.json("account")["balanced"]
 
 
-def test_a_wrong_table_is_told_once_when_it_is_to_be_taken(shop: Shop) -> None:
+def test_an_invalid_configuration_is_reported_once_on_apply(shop: Shop) -> None:
     shop.change(('to = ["old"]', 'to = ["nobody"]'))
     output = shop.call("apply", "0123456789")
     assert (output.exit_code, output.output.count('"nobody"'), "1 problems" in output.output) == (1, 1, False), (

@@ -40,7 +40,7 @@ async def probed(folder: Path, *script: Any, table: str = TABLE) -> tuple[Any, A
 
 
 @pytest.mark.parametrize(("status", "ok"), [(200, True), (405, True), (501, True), (401, False), (500, False)])
-async def test_the_status_decides(status: int, ok: bool, tmp_path: Path) -> None:
+async def test_the_http_status_decides_the_result_of_a_probe(status: int, ok: bool, tmp_path: Path) -> None:
     result, [seen] = await probed(tmp_path, answer(status))
     assert (result["ok"], str(status) in result["said"]) == (ok, True)
     assert (seen.line, seen.headers["x-key"], "x-id" in seen.headers) == ("HEAD /orders/ HTTP/1.1", "k", False)

@@ -71,7 +71,7 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
         yield made
 
 
-def test_what_was_parked_for_a_target_that_is_back_is_told_and_released_r11(shop: Shop) -> None:
+def test_deliveries_parked_for_a_target_that_is_back_are_reported_and_released_r11(shop: Shop) -> None:
     assert shop.call("pause", "target", "erp", "--reason", "moves out").exit_code == 0
     shop.send("one", "two")
     shop.write(HEAD + ROUTE % "wms")
@@ -89,7 +89,7 @@ def test_what_was_parked_for_a_target_that_is_back_is_told_and_released_r11(shop
     assert shop.json("account")["balanced"]
 
 
-def test_a_target_that_paused_itself_says_so_wherever_one_looks_or_sends(shop: Shop) -> None:
+def test_a_target_that_paused_itself_is_shown_so_by_every_command(shop: Shop) -> None:
     for name in ("a", "b", "c"):
         (shop.folder / "erp" / name).touch()
     dead = shop.send("a", "b", "c")

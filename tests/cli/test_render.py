@@ -47,7 +47,7 @@ until = 2999-12-31
 
 
 @pytest.mark.parametrize("text", [ODD, (ROOT / "routes.toml").read_text()], ids=["odd", "demo"])
-def test_what_is_printed_is_the_same_table(text: str, tmp_path: Path) -> None:
+def test_the_rendered_configuration_equals_the_original(text: str, tmp_path: Path) -> None:
     (tmp_path / "routes.toml").write_text(text)
     printed = CliRunner().invoke(esb, ["render", "-f", str(tmp_path / "routes.toml")])
     assert printed.exit_code == 0, printed.output

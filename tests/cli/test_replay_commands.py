@@ -133,7 +133,7 @@ def test_a_comparison_warns_that_a_correction_would_be_replaced(shop: Shop, tmp_
     assert shop.json("dead", "replay", name, "--through", "sent")["replayed"] == 1
 
 
-def test_the_first_that_fails_again_ends_a_replay_and_the_others_stay(shop: Shop) -> None:
+def test_the_first_new_failure_ends_a_replay_and_the_others_stay(shop: Shop) -> None:
     names = shop.dead(11, 12, 13, 14, 15)
     plan = shop.mend()
     shop.erp.dislikes = {11}
@@ -146,7 +146,7 @@ def test_the_first_that_fails_again_ends_a_replay_and_the_others_stay(shop: Shop
     assert shop.json("account")["balanced"]
 
 
-def test_a_replay_of_more_than_one_command_takes_says_so(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_replay_that_exceeds_the_limit_of_one_command_says_so(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("esb.cli.replay.MAX_DELIVERIES", 1)
     names = shop.dead(16, 17)
     plan = shop.mend()
@@ -158,13 +158,13 @@ def test_a_replay_of_more_than_one_command_takes_says_so(shop: Shop, monkeypatch
 
 
 @pytest.mark.parametrize("option", [("--rate", "1/s"), ("--through", "sent")])
-def test_an_option_that_does_not_go_with_delivered_is_told(shop: Shop, option: tuple[str, str]) -> None:
+def test_an_option_that_does_not_go_with_delivered_is_reported(shop: Shop, option: tuple[str, str]) -> None:
     output = shop.call("dead", "replay", "--until", "2001-01-01", "--delivered", *option)
     assert "has no effect with" in output.stderr
     assert "esb messages replay" in output.stderr
 
 
-def test_a_slow_target_has_not_failed_and_is_told_as_slow(shop: Shop) -> None:
+def test_a_slow_target_is_reported_as_slow_and_not_as_failed(shop: Shop) -> None:
     names = shop.dead(18, 19)
     plan = shop.mend()
     shop.erp.awake.clear()
@@ -177,7 +177,7 @@ def test_a_slow_target_has_not_failed_and_is_told_as_slow(shop: Shop) -> None:
     assert shop.json("dead", "replay", "--all", "--through", plan)["open"] == []
 
 
-def test_what_died_at_the_wrong_target_goes_to_the_right_one_once(shop: Shop) -> None:
+def test_a_dead_letter_of_the_wrong_target_goes_to_the_right_one_once(shop: Shop) -> None:
     names = shop.dead(16, 17)
     file = shop.folder / "routes.toml"
     file.write_text((TABLE % shop.erp.server.server_port).replace('to = ["erp"]', 'to = ["bank", "erp2"]') + BANKS)
@@ -201,7 +201,7 @@ def test_what_died_at_the_wrong_target_goes_to_the_right_one_once(shop: Shop) ->
     assert shop.call("apply", shop.json("plan")["hash"]).exit_code == 0
 
 
-def test_what_was_delivered_is_sent_anew_as_a_replay_that_the_target_can_tell(shop: Shop) -> None:
+def test_a_delivered_message_is_sent_again_marked_as_a_replay(shop: Shop) -> None:
     shop.erp.wants = "id"
     name = f"{shop.accepted('orders', json.dumps({'id': 21}))}.erp"
     block_until(lambda: shop.json("messages", "show", name)["state"] == "done")
@@ -224,13 +224,13 @@ def test_what_was_delivered_is_sent_anew_as_a_replay_that_the_target_can_tell(sh
     assert shop.json("account")["balanced"]
 
 
-def test_a_plan_that_there_is_not_and_a_word_that_is_none_are_slips(shop: Shop) -> None:
+def test_an_unknown_plan_and_an_unknown_option_value_are_usage_errors(shop: Shop) -> None:
     for through, output in (("plan:0123456789", "C432"), ("tomorrow", "plan:HASH")):
         result = shop.call("dead", "replay", "--all", "--through", through)
         assert (result.exit_code, output in result.output) == (2, True), result.output
 
 
-def test_what_waits_goes_out_as_planned_until_it_is_planned_anew_in_its_place_r11(shop: Shop) -> None:
+def test_a_waiting_delivery_goes_out_as_planned_unless_it_is_replanned_r11(shop: Shop) -> None:
     file = shop.folder / "routes.toml"
     file.write_text(TABLE % shop.erp.server.server_port)
     if (plan := shop.json("plan")["hash"]) is not None:

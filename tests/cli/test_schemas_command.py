@@ -73,7 +73,7 @@ def test_the_avro_schemas_are_fetched_by_their_numbers_and_messages_are_read_by_
     assert CliRunner().invoke(esb, command, prog_name="esb").stdout == '{"id":7}'
 
 
-def test_a_login_of_the_table_is_used(registry: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_login_of_the_configuration_is_used(registry: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("KEY", "s3cret")
     table = '[secrets]\nkey = "env:KEY"\n[auth.registry]\nbasic = "esb"\npassword = "secret:key"\n'
@@ -84,7 +84,7 @@ def test_a_login_of_the_table_is_used(registry: str, tmp_path: Path, monkeypatch
     assert typed(registry, "--auth", "nobody")[0] == 2
 
 
-def test_what_is_no_registry_is_told_in_one_line(
+def test_a_server_that_is_no_registry_is_reported_in_one_line(
     registry: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)

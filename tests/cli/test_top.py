@@ -46,7 +46,7 @@ def test_top_and_report_have_the_figures_of_all_workers_and_of_a_stopped_bus(tmp
     assert bus.json("report")["targets"][0]["delivered"] == 2
 
 
-async def test_it_fits_a_small_window_with_the_trouble_first_and_reasons_as_text():
+async def test_top_fits_a_small_window_with_problems_first_and_reasons_as_text():
     async with open_harness(BEGIN + "".join(ROUTE.format(f"route-{n:02}", n) for n in range(40)), sources=True) as bus:
         control = ControlBus(bus.bus.config, writable_access(bus.bus.store), bus.bus)
         handlers = {item.path: item.handler for item in ENDPOINTS if item.method == "GET"}
@@ -68,7 +68,7 @@ async def test_it_fits_a_small_window_with_the_trouble_first_and_reasons_as_text
     assert ("waiting" in text, "owner" in text) == (True, False)
 
 
-async def test_in_a_terminal_it_is_updated_until_ctrl_c(tmp_path: Path):
+async def test_top_updates_in_a_terminal_until_ctrl_c(tmp_path: Path):
     bus = CommandBus(tmp_path, BEGIN + ROUTE.format("orders", "in"))
     async with open_store(bus.folder / "var", clock=SystemClock()):
         pass

@@ -30,7 +30,7 @@ to = ["bank"]
 """
 
 
-def test_a_person_sees_who_lags_behind_and_gives_events_again(tmp_path: Path) -> None:
+def test_an_operator_sees_which_subscriber_lags_and_replays_its_events(tmp_path: Path) -> None:
     made = CommandBus(tmp_path, TABLE)
     bank = tmp_path / "bank"
     with made.running():
@@ -71,7 +71,7 @@ def test_a_plan_says_how_many_old_events_a_new_subscriber_begins_with(tmp_path: 
         assert made.json("plan")["begins"] == []
 
 
-def test_a_message_is_sent_right_behind_the_start_of_the_bus(tmp_path: Path) -> None:
+def test_a_message_can_be_sent_right_after_the_start_of_the_bus(tmp_path: Path) -> None:
     made = CommandBus(tmp_path, TABLE)
     running_bus = BusProcess(tmp_path, [*ESB, "run", "-f", str(tmp_path / "routes.toml")])
     running_bus.start()

@@ -61,12 +61,12 @@ def test_each_row_is_a_case(tmp_path: Path) -> None:
         ("to\nerp\n", "routes.toml:15:19 E353"),
     ],
 )
-def test_what_is_wrong_with_a_row_is_told_at_its_cell(rows: str, place: str, tmp_path: Path) -> None:
+def test_an_error_in_a_row_is_reported_at_its_cell(rows: str, place: str, tmp_path: Path) -> None:
     first = find_problems(written(tmp_path, rows), REGISTRY)[0]
     assert f"{Path(first.file or '').name}:{first.line}:{first.column} {first.code}" == place
 
 
-def test_the_rows_are_one_look_into_a_table(tmp_path: Path) -> None:
+def test_the_rows_are_matched_by_one_lookup(tmp_path: Path) -> None:
     rows = "".join(f"P{number},erp\n" for number in range(50))
     table = load(written(tmp_path, f"key,to\n{rows}"), REGISTRY)
     cases = build_environment(table, REGISTRY).compile_cases([case.when for case in table.routes["orders"].cases])

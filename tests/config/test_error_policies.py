@@ -34,7 +34,7 @@ to = ["erp"]
 """
 
 
-def test_a_route_and_a_target_take_what_they_do_not_say_themselves(tmp_path: Path) -> None:
+def test_a_route_and_a_target_inherit_unset_values_from_the_policy(tmp_path: Path) -> None:
     table = load(written(tmp_path, TABLE), registry())
     route, target = table.routes["orders"], table.targets["erp"]
     assert (route.bad.kind, route.bad.reason, route.unmatched.kind, route.retry) == ("reply", "ask us", "park", "short")
@@ -53,7 +53,7 @@ FAULTS = {
 
 
 @pytest.mark.parametrize(("change", "expected"), FAULTS.items())
-def test_what_is_wrong_with_a_policy_is_told_where_it_stands(change: tuple[str, str], expected: str) -> None:
+def test_an_error_in_a_policy_is_reported_where_it_stands(change: tuple[str, str], expected: str) -> None:
     lines = [line for line in lint_messages(TABLE.replace(*change)) if not line.startswith("warning")]
     assert [
         " ".join(word.rpartition("/")[2] if "routes.toml" in word else word for word in line.split()) for line in lines

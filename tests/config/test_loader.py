@@ -16,11 +16,11 @@ from esb.plugin.registry import PluginFile
 ROUTE = '[route.orders]\nfrom = { http = "POST /orders" }\nto = ["erp"]\n'
 
 
-def test_a_right_table_has_nothing_to_be_told_of() -> None:
+def test_a_valid_configuration_has_no_problems() -> None:
     assert lint_messages(BEGIN + ROUTE) == []
 
 
-def test_all_faults_are_told_at_once_by_place() -> None:
+def test_all_faults_are_reported_at_once_by_place() -> None:
     text = 'esb = 2\nrout = 1\n[defaluts]\n[bus]\nname = "Plant 1"\ndrain = 30\nbudget = "12"\n' + TARGETS + ROUTE
     assert lint_messages(text) == [
         "1:7 E106 this esb reads format 1, not 2; this esb is too old for the configuration",
@@ -45,7 +45,7 @@ def test_load_raises_every_error_and_keeps_warnings_to_itself(tmp_path: Path) ->
     assert {problem.file for problem in raised.value.problems} == {str(file)}
 
 
-def test_a_table_that_is_not_there_is_an_error_and_no_crash(tmp_path: Path) -> None:
+def test_a_configuration_that_is_not_there_is_an_error_and_no_crash(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="E103"):
         load(tmp_path / "routes.toml", registry())
 
@@ -69,7 +69,7 @@ SETTINGS = {
 
 
 @pytest.mark.parametrize(("text", "expected"), SETTINGS.items())
-def test_a_wrong_setting_is_told_with_the_right_spelling(text: str, expected: str) -> None:
+def test_a_wrong_setting_is_reported_with_the_right_spelling(text: str, expected: str) -> None:
     (line,) = [line for line in errors(BEGIN + ROUTE + "[bus]\n" + text) if expected in line]
     assert line.startswith("11:" if "admin_key" not in text else "12:")
 
@@ -89,7 +89,7 @@ RETRY = {
 
 
 @pytest.mark.parametrize(("text", "expected"), RETRY.items())
-def test_a_wrong_retry_policy_is_told_at_its_value(text: str, expected: tuple[str, str]) -> None:
+def test_a_wrong_retry_policy_is_reported_at_its_value(text: str, expected: tuple[str, str]) -> None:
     (line,) = errors(HEAD + '[retry.own]\n# "forever", "20%"\n\n' + text)
     assert line.startswith(expected[0] + " ")
     assert 'retry "own": ' in line
@@ -116,7 +116,7 @@ def test_a_listener_named_default_is_the_one_of_bus_http() -> None:
     ]
 
 
-def test_fractions_of_the_table_are_exact_and_dates_are_texts() -> None:
+def test_fractions_of_the_configuration_are_exact_and_dates_are_texts() -> None:
     table = loaded(BEGIN + ROUTE + "[var]\nvat = 0.19\nsince = 2026-01-02\nnested = { list = [1.10] }\n")
     assert table.var == {"vat": Decimal("0.19"), "since": "2026-01-02", "nested": {"list": [Decimal("1.10")]}}
     assert errors(BEGIN + ROUTE + "[var]\nx = nan\n") == [
@@ -132,7 +132,7 @@ def test_namespaces_are_prefixes_with_texts() -> None:
     ]
 
 
-def test_a_value_where_a_table_belongs_is_told() -> None:
+def test_a_value_where_a_section_belongs_is_reported() -> None:
     assert errors(HEAD + '[[route]]\nname = "x"\n[target]\nhttp = "POST http://x/"\n') == [
         "4:3 E112 route must be a section; write [route.NAME]",
         '7:1 E115 "http" cannot be in [target] itself; put it under a [target.NAME]',
@@ -158,7 +158,7 @@ def test_includes_are_merged_and_each_fault_names_its_own_file() -> None:
     assert loaded(text, routes_d__one=one).routes["one"].owner == "tests@example.org"
 
 
-def test_a_name_in_two_files_is_told_with_both_places() -> None:
+def test_a_name_in_two_files_is_reported_with_both_places() -> None:
     text = 'include = ["a.toml"]\n' + BEGIN + ROUTE
     (line,) = lint_messages(text, a=ROUTE)
     assert line.startswith('a.toml:1:8 E105 route "orders" is defined twice; the first definition is in ')
@@ -179,7 +179,7 @@ def test_the_bus_and_the_defaults_stand_in_the_main_file_only() -> None:
 
 
 @pytest.mark.parametrize("pattern", ["", ".", "/", "//"])
-def test_an_include_that_names_a_folder_is_told(pattern: str) -> None:
+def test_an_include_that_names_a_folder_is_reported(pattern: str) -> None:
     assert [line for line in lint_messages(f'esb = 1\ninclude = ["{pattern}"]\n') if "E103" in line] == [
         f'2:12 E103 file not found: "{pattern}"; the path starts at the folder of this file'
     ]
@@ -191,7 +191,7 @@ def test_an_include_that_is_not_there_is_an_error_and_a_pattern_may_match_nothin
     ]
 
 
-def test_a_syntax_error_in_each_of_two_includes_is_told_for_both() -> None:
+def test_a_syntax_error_in_each_of_two_includes_is_reported_for_both() -> None:
     text = 'include = ["a.toml", "b.toml"]\n' + BEGIN + ROUTE
     assert [line[:15] for line in lint_messages(text, a="x = yes", b="y = no")] == [
         "a.toml:1:5 E101",
@@ -217,7 +217,7 @@ def test_tests_of_all_files_are_joined_and_keep_their_places() -> None:
     ]
 
 
-def test_an_older_table_is_loaded_from_its_kept_texts(tmp_path: Path) -> None:
+def test_an_older_configuration_is_loaded_from_its_kept_texts(tmp_path: Path) -> None:
     file = written(tmp_path, 'include = ["a.toml"]\n' + BEGIN + ROUTE, a="[var]\nx = 1\n")
     first = load(file, registry())
     file.write_text("broken")
@@ -240,7 +240,7 @@ def test_the_hash_covers_includes_contracts_maps_and_local_plugins_and_no_place(
     assert len({same, hashed("3", include="[var]\nx = 1"), hashed("4", contract="[]"), hashed("5", plugin="ab")}) == 4
 
 
-def test_a_table_locates_a_place_and_an_offset_in_it(tmp_path: Path) -> None:
+def test_a_configuration_locates_a_place_and_an_offset_in_it(tmp_path: Path) -> None:
     file = written(tmp_path, BEGIN + ROUTE)
     table = load(file, registry())
     placed = table.locate(("route", "orders", "from", "http"), Problem("E120", "wrong"), 5)
@@ -267,7 +267,9 @@ LOGINS = {
 
 
 @pytest.mark.parametrize(("text", "expected"), LOGINS.items())
-def test_a_wrong_login_is_told_and_no_secret_stands_in_the_table(text: str, expected: tuple[str, str]) -> None:
+def test_a_wrong_login_is_reported_and_no_secret_stands_in_the_configuration(
+    text: str, expected: tuple[str, str]
+) -> None:
     found = errors(HEAD + text)
     assert any(line.startswith(expected[0]) and expected[1] in line for line in found), found
     assert not any("hunter2" in line or "s3cret" in line for line in found)

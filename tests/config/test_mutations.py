@@ -62,7 +62,7 @@ def problems_of(file: Path) -> list[Problem]:
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_whatever_stands_in_a_table_its_faults_are_told_at_their_places(seed: int, tmp_path: Path) -> None:
+def test_a_mutated_configuration_never_crashes_the_check_and_each_fault_has_a_place(seed: int, tmp_path: Path) -> None:
     chance = random.Random(seed)
     file = tmp_path / "routes.toml"
     for _ in range(100):

@@ -72,7 +72,7 @@ def test_another_adapter_loses_the_options_of_the_old_one_and_keeps_the_keys_of_
     assert (target.component.name, target.timeout, target.auth) == ("http", 5.0, "erp")
 
 
-def test_an_environment_says_something_else_to_a_template(tmp_path: Path) -> None:
+def test_an_environment_overrides_a_parameter_of_a_template(tmp_path: Path) -> None:
     made = """
 [template.copy]
 params = { folder = { default = "in" }, match = { default = "*" } }
@@ -92,7 +92,7 @@ with = { folder = "here" }
     assert rendered(table)["route.copy.from.match"][1] == "routes.prod.toml:4"
 
 
-def test_every_value_says_where_it_comes_from_and_what_it_won_against(tmp_path: Path) -> None:
+def test_every_value_shows_its_origin_and_what_it_overrides(tmp_path: Path) -> None:
     found = rendered(load(production(tmp_path), registry()))
     assert found["route.orders.from.match"] == ("*.txt", "routes.prod.toml:11", "routes.toml:13")
     assert found["route.orders.from.file"] == ("in", "routes.toml:13", "")
@@ -122,7 +122,7 @@ FAULTS = {
 
 
 @pytest.mark.parametrize(("text", "expected"), FAULTS.items())
-def test_a_fault_is_told_at_its_line_of_the_environment_s_file(text: str, expected: str, tmp_path: Path) -> None:
+def test_a_fault_is_reported_at_its_line_of_the_environments_file(text: str, expected: str, tmp_path: Path) -> None:
     (tmp_path / "routes.prod.toml").write_text(text)
     with pytest.raises(ConfigError) as raised:
         load(written(tmp_path, TABLE), registry())
@@ -141,7 +141,9 @@ def test_a_pattern_of_include_does_not_take_the_file_of_the_environment_that_is_
     assert load(file, registry()).targets["erp"].component.name == "http"
 
 
-def test_the_last_good_table_comes_back_in_its_environment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_last_good_configuration_comes_back_in_its_environment(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     file = production(tmp_path, PROD.replace("/var/lib/esb", "store"))
     good = load(file, registry())
     places.save_last_good(good)

@@ -16,12 +16,12 @@ def table(allow: str, by: str = "{body.to}", do: str = READS) -> str:
     return HEAD + TARGETS + route
 
 
-def test_what_is_allowed_is_led_to_and_drawn() -> None:
+def test_allowed_recipients_are_destinations_and_are_drawn() -> None:
     assert lint_messages(table('["a", "b"]')) == []
     assert build_graph(loaded(table('["a", "b"]'))).routes[0].to == {"a": [], "b": []}
 
 
-def test_a_wrong_choice_is_told_where_it_stands() -> None:
+def test_a_wrong_choice_is_reported_where_it_stands() -> None:
     assert lint_messages(table('["a", "x"]')) == [
         '11:43 E206 route "r": no target named "x"; there is a, b',
     ]

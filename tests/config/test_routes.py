@@ -80,7 +80,7 @@ UNKNOWN = {
 
 
 @pytest.mark.parametrize(("text", "expected"), UNKNOWN.items())
-def test_a_wrong_target_is_told_with_what_would_be_right(text: str, expected: str) -> None:
+def test_a_wrong_target_is_reported_with_what_would_be_right(text: str, expected: str) -> None:
     found = errors(HEAD + text)
     assert any(line.startswith(expected) for line in found), found
 
@@ -101,7 +101,7 @@ def with_component(*added: Component[Any], plugins: Iterable[PluginFile] = ()) -
     return replace(known, components=components, plugins=(*known.plugins, *plugins))
 
 
-def test_a_missing_extra_is_told_with_the_line_to_type() -> None:
+def test_a_missing_extra_is_reported_with_the_line_to_type() -> None:
     sftp = Component(
         kind="target", name="sftp", about="", options=Nothing, main="name", open=_open, example="",
         needs={"no_such_module": "sftp"},
@@ -118,7 +118,7 @@ def test_a_plugin_that_was_left_out_is_named_with_its_reason() -> None:
     ]
 
 
-def test_a_component_named_like_another_s_option_breaks_no_table() -> None:
+def test_a_component_named_like_an_option_of_another_breaks_no_configuration() -> None:
     """Installing a plugin whose target is called `headers` must not break a table that has the option."""
     headers = Component(kind="target", name="headers", about="", options=Nothing, main="name", open=_open, example="")
     text = BEGIN + '[target.x]\nhttp = "POST http://x/"\nid_header = "I"\nheaders = { a = "1" }\n'
@@ -170,7 +170,7 @@ SOURCES = {
 
 
 @pytest.mark.parametrize(("text", "expected"), SOURCES.items())
-def test_a_wrong_source_is_told(text: str, expected: str) -> None:
+def test_a_wrong_source_is_reported(text: str, expected: str) -> None:
     found = errors(BEGIN + f'[route.a]\n{text}\nto = "erp"\n')
     assert any(line.startswith(expected) for line in found), found
 
@@ -212,7 +212,7 @@ WRONG_REPLIES = {
 
 
 @pytest.mark.parametrize(("text", "expected"), WRONG_REPLIES.items())
-def test_a_wrong_reply_is_told_at_the_word_that_is_wrong(text: str, expected: tuple[str, str]) -> None:
+def test_a_wrong_reply_is_reported_at_the_word_that_is_wrong(text: str, expected: tuple[str, str]) -> None:
     (line,) = errors(BEGIN + f'[route.a]\nfrom = {{ http = "POST /a", reply = {text} }}\nto = "erp"\n')
     assert line.startswith(expected[0])
     assert expected[1] in line
@@ -257,13 +257,13 @@ WRONG_OUTCOMES = {
 
 
 @pytest.mark.parametrize(("text", "expected"), WRONG_OUTCOMES.items())
-def test_a_wrong_outcome_is_told_inside_its_text(text: str, expected: tuple[str, str]) -> None:
+def test_a_wrong_outcome_is_reported_inside_its_text(text: str, expected: tuple[str, str]) -> None:
     (line,) = errors(BEGIN + OPEN + text + '\nto = "erp"\n')
     assert line.startswith(expected[0])
     assert expected[1] in line
 
 
-def test_a_wrong_default_outcome_is_told_in_the_defaults() -> None:
+def test_a_wrong_default_outcome_is_reported_in_the_defaults() -> None:
     assert errors('esb = 1\n[defaults]\nowner = "x"\nbad = "parc"\nretry = "x"\n') == [
         '4:7 E140 this outcome is not possible here; write "quarantine" or "reply 422 why" or "dead" or "note"',
         '5:10 E208 no retry policy named "x"; there is patient',
@@ -288,12 +288,12 @@ CASES = {
 
 
 @pytest.mark.parametrize(("text", "expected"), CASES.items())
-def test_a_wrong_case_is_told(text: str, expected: tuple[str, str]) -> None:
+def test_a_wrong_case_is_reported(text: str, expected: tuple[str, str]) -> None:
     found = errors(BEGIN + OPEN + READ + f"cases = [   {text}]\n")
     assert any(line.startswith(expected[0]) and expected[1] in line for line in found), found
 
 
-def test_a_case_after_the_otherwise_and_a_name_twice_are_told() -> None:
+def test_a_case_after_the_otherwise_and_a_name_twice_are_reported() -> None:
     text = """cases = [
   { name = "x", when = 'header.x == "1"', to = "erp" },
   { name = "x", otherwise = true, to = "erp" },
@@ -325,7 +325,7 @@ ROUTES = {
 
 
 @pytest.mark.parametrize(("text", "expected"), ROUTES.items())
-def test_a_wrong_route_is_told(text: str, expected: str) -> None:
+def test_a_wrong_route_is_reported(text: str, expected: str) -> None:
     found = errors(BEGIN + OPEN + text + "\n")
     assert any(line.startswith(expected) for line in found), found
 
@@ -370,12 +370,12 @@ STEPS = {
 
 
 @pytest.mark.parametrize(("text", "expected"), STEPS.items())
-def test_a_wrong_step_is_told(text: str, expected: tuple[str, str]) -> None:
+def test_a_wrong_step_is_reported(text: str, expected: tuple[str, str]) -> None:
     found = errors(BEGIN + OPEN + f'do = [{text}]\nto = "erp"\n')
     assert any(line.startswith(expected[0]) and expected[1] in line for line in found), found
 
 
-def test_use_writes_out_the_steps_with_what_it_says_beside_the_name() -> None:
+def test_use_expands_the_named_steps_with_its_parameters() -> None:
     text = (
         '[steps.reading]\ndo = [{ read = "json" }, { keep = \'body.a\', reason = "x", if = \'body.b\', bad = "dead" }]\n'
         + OPEN + "do = [{ use = \"reading\", if = 'header.x == \"1\"', bad = \"note\" }]\nto = \"erp\"\n"
@@ -386,7 +386,7 @@ def test_use_writes_out_the_steps_with_what_it_says_beside_the_name() -> None:
     assert (keep.condition, keep.bad) == ('(header.x == "1") && (body.b)', OutcomeSpec("dead"))
 
 
-def test_steps_that_use_themselves_are_told_by_name() -> None:
+def test_steps_that_use_themselves_are_reported_by_name() -> None:
     text = (
         '[steps.a]\ndo = [{ use = "b" }]\n[steps.b]\ndo = [{ use = "a" }]\n'
         + OPEN
@@ -395,7 +395,7 @@ def test_steps_that_use_themselves_are_told_by_name() -> None:
     assert errors(BEGIN + text) == ['10:15 E211 steps "a" use themselves: a -> b -> a; remove one of them']
 
 
-def test_a_codec_s_options_reach_the_step_and_are_checked_as_its_own() -> None:
+def test_a_codecs_options_reach_the_step_and_are_checked_as_its_own() -> None:
     route = loaded(BEGIN + OPEN + 'do = [{ read = "csv", delimiter = ";" }]\nto = "erp"\n').routes["a"]
     assert (route.do[0].options.format, route.do[0].options.codec_options) == ("csv", {"delimiter": ";"})
 
@@ -415,7 +415,7 @@ MAPS = {
 
 
 @pytest.mark.parametrize(("text", "expected"), MAPS.items())
-def test_a_wrong_field_of_a_map_is_told(text: str, expected: tuple[str, str]) -> None:
+def test_a_wrong_field_of_a_map_is_reported(text: str, expected: tuple[str, str]) -> None:
     route = OPEN + 'do = [{ read = "json" }, { map = "order" }, { write = "json" }]\nto = "erp"\n'
     found = errors(BEGIN + f"[map.order]\n{text}\n[map.line]\nsku = 'item.sku'\n" + route)
     assert len(found) == 1, found
@@ -444,7 +444,7 @@ def test_the_names_in_a_test_are_looked_up() -> None:
     ]
 
 
-def test_what_a_test_does_not_know_is_told_at_its_key() -> None:
+def test_an_unknown_key_of_a_test_is_reported_at_its_place() -> None:
     test = (
         '[[test]]\nname = "t"\nroute = "a"\ngiven = { txet = "x" }\nexpect = { delivred = { erp = 1 }, colour = 1 }\n'
     )
@@ -473,18 +473,18 @@ ONCE = [
 
 
 @pytest.mark.parametrize(("text", "expected"), TWICE.items())
-def test_a_target_that_would_get_a_message_twice_is_told_r13(text: str, expected: str) -> None:
+def test_a_target_that_would_get_a_message_twice_is_reported_r13(text: str, expected: str) -> None:
     other = '[route.b]\nfrom = { route = true }\nto = ["erp"]\n'
     (line,) = lint_messages(f"{BEGIN}{OPEN}{text}\n{other}")
     assert line.startswith(f"warning {expected}")
 
 
 @pytest.mark.parametrize("text", ONCE)
-def test_two_deliveries_that_differ_or_exclude_each_other_are_no_slip(text: str) -> None:
+def test_two_deliveries_that_differ_or_exclude_each_other_are_no_mistake(text: str) -> None:
     assert [line for line in lint_messages(f"{BEGIN}{OPEN}{READ}{text}\n") if "W308" in line] == []
 
 
-def test_a_test_without_a_name_is_told() -> None:
+def test_a_test_without_a_name_is_reported() -> None:
     found = errors(BEGIN + OPEN + 'to = "erp"\n[[test]]\nroute = "a"\ngvien = {}\n')
     assert [line.split(";")[0] for line in found] == [
         '10:1 E111 "name" is missing',

@@ -59,7 +59,7 @@ def states() -> dict[str, tuple[str, str]]:
     return {item["name"]: (item["version"], item["state"]) for item in found}
 
 
-def test_what_is_shared_has_its_version_and_the_first_folder_wins(shared: Path) -> None:
+def test_a_shared_file_has_its_version_and_the_first_folder_wins(shared: Path) -> None:
     assert states() == {
         "contracts/order@1.json": ("1", "not taken"),
         "maps/order.xsl": ("3", "not taken"),
@@ -68,7 +68,7 @@ def test_what_is_shared_has_its_version_and_the_first_folder_wins(shared: Path) 
     }
 
 
-def test_what_is_taken_shapes_the_table_and_stays_until_it_is_updated(shared: Path) -> None:
+def test_a_copied_file_is_part_of_the_configuration_and_stays_until_it_is_updated(shared: Path) -> None:
     assert typed("esb check").exit_code == 2, "the template is not there yet"
     taken = typed("esb library update partner.part.toml contracts/* plugins/*")
     assert taken.stdout.splitlines() == ["contracts/order@1.json 1", "partner.part.toml 1.2", "adapters/fax.py 0.9"]
@@ -108,11 +108,11 @@ WRONG = {
 
 
 @pytest.mark.parametrize(("line", "expected"), WRONG.items())
-def test_a_table_without_a_shared_folder_is_told_so(line: str, expected: str, shared: Path) -> None:
+def test_a_missing_shared_folder_is_reported(line: str, expected: str, shared: Path) -> None:
     Path("routes.toml").write_text(f"esb = 1\n[bus]\n{line}\n")
     ended = typed("esb library list")
     assert (ended.exit_code, ended.stderr) == (2, f"{expected}\n")
 
 
-def test_a_name_that_is_not_shared_is_told(shared: Path) -> None:
+def test_a_name_that_is_not_shared_is_reported(shared: Path) -> None:
     assert typed("esb library update maps/ordr.xsl").stderr == "there is no maps/ordr.xsl; esb library list\n"

@@ -31,11 +31,11 @@ async def problems_of(table: Config) -> list:  # type: ignore[type-arg]
         return await try_open_steps(table, services.open)
 
 
-async def test_a_table_whose_steps_can_be_opened_is_right(tmp_path: Path) -> None:
+async def test_a_configuration_whose_steps_can_be_opened_is_right(tmp_path: Path) -> None:
     assert await opened(tmp_path, BEGIN + OPEN + 'do = [{ read = "json" }]\nto = "erp"\n') == []
 
 
-async def test_every_step_that_cannot_be_opened_is_told_at_its_option(tmp_path: Path) -> None:
+async def test_every_step_that_cannot_be_opened_is_reported_at_its_option(tmp_path: Path) -> None:
     text = OPEN + (
         'do = [\n  { read = "json" },\n  { check = "order@1" },\n  { split = "body.a[0]" },\n'
         '  { set = { "bdy.x" = \'1\' } },\n  { map = "m", into = "header.x" },\n]\nto = "erp"\n[map.m]\nx = \'1\'\n'
@@ -49,7 +49,7 @@ async def test_every_step_that_cannot_be_opened_is_told_at_its_option(tmp_path: 
     ]
 
 
-async def test_the_same_fault_in_two_places_is_told_at_both_and_a_shared_step_once(tmp_path: Path) -> None:
+async def test_the_same_fault_in_two_places_is_reported_at_both_and_a_shared_step_once(tmp_path: Path) -> None:
     steps = '[steps.s]\ndo = [{ read = "json" }, { check = "y@1" }]\n'
     a = OPEN + 'do = [{ use = "s" }, { check = "x@1" }]\nto = "erp"\n'
     b = a.replace("route.a", "route.b").replace("/a", "/b")

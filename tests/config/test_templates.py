@@ -75,7 +75,7 @@ FAULTS = {
 
 
 @pytest.mark.parametrize(("text", "expected"), FAULTS.items())
-def test_what_is_wrong_with_a_route_of_a_template_is_told_once(text: str, expected: str) -> None:
+def test_an_error_in_a_route_of_a_template_is_reported_once(text: str, expected: str) -> None:
     assert output(PARTNER + "[route.acme]\n" + text) == [expected]
 
 
@@ -87,6 +87,6 @@ def test_an_error_inside_a_template_names_each_route_that_uses_it() -> None:
     ]
 
 
-def test_a_template_with_a_gap_that_nothing_fills_is_wrong_whether_used_or_not() -> None:
+def test_a_template_with_an_unfilled_placeholder_is_an_error_whether_used_or_not() -> None:
     (line,) = errors(BEGIN + PARTNER.replace("partners/${name}", "partners/${nam}"))
     assert line.startswith('13:17 E273 template "partner": no parameter named "nam"; did you mean "name"?')

@@ -71,7 +71,7 @@ def test_a_package_that_is_not_installed_stops_its_route() -> None:
     assert table.stopped_routes == {"needs": "sftp needs the package no_such_module: pip install 'esb[sftp]'"}
 
 
-def test_a_slip_beside_a_refused_plugin_is_an_error_of_the_table() -> None:
+def test_a_mistake_beside_a_refused_plugin_is_an_error_of_the_configuration() -> None:
     text = f'{HEAD}{OUT}{GOOD}[route.needs]\nfrom = {{ memory = "x" }}\ndo = [{{ raed = "json" }}]\nto = ["out"]\n'
     with pytest.raises(ConfigError) as wrong:
         loaded(text, plugins=without())

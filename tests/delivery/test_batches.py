@@ -59,7 +59,7 @@ async def ends(bus: Harness) -> dict[str, int]:
     return {name: count for name, count in sums.entries.items() if count and name not in ("planned", "adopted")}
 
 
-async def test_as_many_as_fit_go_out_as_one_and_the_rest_when_the_time_is_over() -> None:
+async def test_a_full_batch_goes_out_at_once_and_the_rest_when_its_time_is_over() -> None:
     async with open_harness(table()) as bus:
         await send(bus, *range(6))
         await bus.settled()
@@ -93,7 +93,7 @@ async def test_a_batch_that_is_rejected_is_halved_until_the_bad_one_is_found() -
         assert await ends(bus) == {"delivered": 7, "dead": 1}
 
 
-async def test_one_that_is_no_json_does_not_go_out_with_the_others() -> None:
+async def test_a_body_that_is_no_json_is_left_out_of_the_batch() -> None:
     text = table("count = 4").replace('do = [{ read = "json" }]\n', "")
     async with open_harness(text) as bus:
         for body in ('{"n": 0}', '{"n": 1}, {"n": 9}', '{"n": 2}', '{"n": 3}'):
@@ -103,7 +103,7 @@ async def test_one_that_is_no_json_does_not_go_out_with_the_others() -> None:
         assert await ends(bus) == {"delivered": 3, "dead": 1}
 
 
-async def test_the_answer_tells_them_apart() -> None:
+async def test_the_answer_gives_each_delivery_of_a_batch_its_own_outcome() -> None:
     output = [{"ok": True}, {"ok": False}, {"ok": True}]  # of the last one it says nothing
     async with open_harness(table("count = 4, each = 'reply.results[i].ok'")) as bus:
         bus.targets["erp"].answer(Reply(body=json.dumps({"results": output}).encode()))
@@ -149,9 +149,7 @@ async def test_a_batch_that_a_stop_cut_off_is_the_same_after_the_start_r13(tmp_p
         assert await ends(bus) == {"delivered": 6}
 
 
-async def test_a_part_that_a_person_releases_has_an_id_of_its_own_so_that_the_rest_is_not_taken_for_a_repeat_r13() -> (
-    None
-):
+async def test_a_released_part_of_a_batch_has_its_own_id_so_that_the_rest_is_not_taken_for_a_repeat_r13() -> None:
     text = table(more='retry = "careful"\n[retry.careful]\nunknown = { as = "park" }')
     async with open_harness(text) as bus:
         bus.targets["erp"].answer("timeout")
@@ -223,7 +221,7 @@ class Several:
         return [Rejected("not this one") if index == 1 else None for index in range(len(batch))]
 
 
-async def test_a_plugin_that_takes_several_gets_the_deliveries_themselves() -> None:
+async def test_a_plugin_with_batches_gets_the_deliveries_themselves() -> None:
     target = Several()
     async with open_harness(table()) as bus:
         await bus.settled()
@@ -244,13 +242,13 @@ WRONG = {
 
 
 @pytest.mark.parametrize("target", WRONG)
-def test_a_batch_that_cannot_be_is_refused_with_its_place(target: str, tmp_path: Path) -> None:
+def test_an_invalid_batch_option_is_refused_with_its_place(target: str, tmp_path: Path) -> None:
     text = f'esb = 1\n[defaults]\nowner = "a"\n[target.erp]\n{target}\n[route.r]\nfrom = {{ memory = "in" }}\nto = ["erp"]\n'
     _, problems = load_with_problems(write_config(tmp_path, text, {}), REGISTRY, {})
     assert [item.code for item in problems if item.severity == "error"] == [WRONG[target]]
 
 
-def test_who_waits_for_an_answer_gets_none_of_a_batch(tmp_path: Path) -> None:
+def test_a_sender_that_waits_gets_no_answer_from_a_batch(tmp_path: Path) -> None:
     asking = table().replace('from = { memory = "in" }', 'from = { http = "POST /r", reply = "from:erp" }')
     stepping = table().replace(
         'do = [{ read = "json" }]', 'do = [{ read = "json" }, { ask = ["erp"], into = "body.a" }]'

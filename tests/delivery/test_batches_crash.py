@@ -120,5 +120,7 @@ async def test_a_target_that_dedupes_batches_sees_each_message_once_through_eigh
 
 
 @pytest.mark.timeout(300)
-async def test_and_so_it_does_on_rabbitmq_r13(tmp_path: Path, broker: Rabbit) -> None:
+async def test_a_target_that_dedupes_batches_sees_each_message_once_on_rabbitmq_r13(
+    tmp_path: Path, broker: Rabbit
+) -> None:
     seen_once(*await killed_again_and_again(tmp_path, broker.url))

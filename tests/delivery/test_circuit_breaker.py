@@ -36,7 +36,7 @@ async def halt(bus: Harness) -> Mapping[str, Any] | None:
     return found
 
 
-async def test_failures_within_a_time_open_it_whatever_succeeds_between_them() -> None:
+async def test_failures_within_a_time_open_the_circuit_despite_successes_between_them() -> None:
     async with open_harness(TABLE) as bus:
         bus.targets["erp"].answer("down", "down", "ok", "down", "ok", "down")
         for _ in range(3):
@@ -78,7 +78,7 @@ async def test_an_open_circuit_is_open_after_a_restart_and_a_real_message_probes
         assert (await bus.bus.store.check_accounting()).balanced
 
 
-async def test_a_probe_that_is_refused_for_itself_shows_that_the_target_is_well() -> None:
+async def test_a_probe_that_is_rejected_for_its_content_closes_the_circuit() -> None:
     async with open_harness(TABLE) as bus:
         bus.targets["erp"].answer(*["down"] * 4, "422")
         for body in ("1", "2", "3"):
@@ -91,7 +91,7 @@ async def test_a_probe_that_is_refused_for_itself_shows_that_the_target_is_well(
         assert (await bus.bus.store.check_accounting()).balanced
 
 
-async def test_a_message_that_probes_is_not_dead_of_it_and_has_no_clock_of_its_own() -> None:
+async def test_a_message_used_as_a_probe_loses_no_attempt_and_has_no_retry_time() -> None:
     policy = 'attempts = 5, first = "10s", factor = 10, cap = "1d"'
     text = TABLE.replace('first = "1s", factor = 1', policy).replace("4 failures in 1m", "2 failures in 1m")
     async with open_harness(text) as bus:

@@ -45,7 +45,7 @@ async def mended(bus: Harness, uid: str, **body: Any) -> None:
     await bus.settled()
 
 
-async def test_one_target_whose_steps_fail_holds_up_no_other_and_gets_the_message_when_it_is_mended() -> None:
+async def test_a_target_whose_steps_fail_holds_up_no_other_and_gets_the_message_after_a_fix() -> None:
     async with open_harness(
         table(f'"erp", {PAY}, "route:log"', more='[route.log]\nfrom = { route = true }\nto = ["log"]\n')
     ) as bus:
@@ -64,7 +64,7 @@ async def test_one_target_whose_steps_fail_holds_up_no_other_and_gets_the_messag
         assert (await bus.bus.store.check_accounting()).balanced
 
 
-async def test_each_that_fails_has_its_reason_and_where_nobody_gets_it_the_message_ends_as_a_whole() -> None:
+async def test_each_failed_target_has_its_reason_and_the_message_ends_when_all_fail() -> None:
     keep = '{ target = "log", do = [{ keep = "body.big", reason = "small" }] }'
     async with open_harness(table(f'"erp", {PAY}, {keep}')) as bus:
         _, reason = await fate(bus, await sent(bus, id=1))
@@ -75,7 +75,7 @@ async def test_each_that_fails_has_its_reason_and_where_nobody_gets_it_the_messa
         assert got(bus) == {}
 
 
-async def test_what_one_target_drops_goes_to_the_others_and_the_message_is_done() -> None:
+async def test_a_message_that_one_target_drops_goes_to_the_others_and_is_done() -> None:
     keep = '{ target = "log", do = [{ keep = "body.big", reason = "small" }] }'
     for to, others in ((f'{keep}, "erp"', {"erp": [{"big": False}]}), (f'{keep}, "topic:all"', {}), (keep, None)):
         async with open_harness(table(to)) as bus:
@@ -96,7 +96,7 @@ async def test_a_target_that_is_named_twice_gets_each_in_its_own_place_and_none_
         assert got(bus) == {"erp": [{"id": 1}], "bank": [{**body, "a": 2}, {**body, "b": 1}]}
 
 
-async def test_a_slip_goes_to_all_its_stops_or_to_none() -> None:
+async def test_a_routing_slip_goes_to_all_its_stops_or_to_none() -> None:
     slip = '"log", { slip = "{body.slip}", allow = ["erp", { target = "bank", do = [{ map = "pay" }, { write = "json" }] }] }'
     async with open_harness(table(slip)) as bus:
         uid = await sent(bus, slip="erp,bank")
@@ -109,7 +109,7 @@ async def test_a_slip_goes_to_all_its_stops_or_to_none() -> None:
         }
 
 
-async def test_where_the_table_tells_the_sender_no_nobody_gets_anything() -> None:
+async def test_no_target_gets_a_message_that_is_refused_to_its_sender() -> None:
     async with open_harness(table(f'"erp", {PAY}', more='bad = "reply 422"\n')) as bus:
         with pytest.raises(Invalid):
             await bus.send("r", '{"id": 1}')
@@ -120,7 +120,7 @@ async def test_where_the_table_tells_the_sender_no_nobody_gets_anything() -> Non
 @pytest.mark.parametrize(
     ("reply", "status"), [('{ from = "erp", timeout = "5s" }', 200), ('"200 after delivered"', 502)]
 )
-async def test_who_waits_for_one_target_hears_it_and_who_waits_for_all_hears_that_one_failed(
+async def test_a_sender_waiting_for_one_target_gets_its_answer_and_one_waiting_for_all_gets_the_failure(
     reply: str, status: int
 ) -> None:
     async with open_harness(table(f'"erp", {PAY}', reply=f", reply = {reply}")) as bus:
@@ -131,7 +131,7 @@ async def test_who_waits_for_one_target_hears_it_and_who_waits_for_all_hears_tha
 
 
 @pytest.mark.parametrize("do", ["", ', { split = "body" }'])
-async def test_who_sent_what_some_have_is_not_asked_to_send_it_again(do: str) -> None:
+async def test_a_sender_is_not_asked_to_resend_a_message_that_some_targets_have(do: str) -> None:
     """A source that puts aside what was refused, and rejected rows, would bring it to them twice."""
     async with open_harness(table(f'"erp", {PAY}', do)) as bus:
         body = b'[{"id": 1}, "no order"]' if do else b'{"id": 1}'
@@ -143,7 +143,7 @@ async def test_who_sent_what_some_have_is_not_asked_to_send_it_again(do: str) ->
         assert [raw for _, raw, _ in outcome.rejected] == []
 
 
-async def test_a_message_that_is_dead_for_one_target_is_told_beside_a_delivery_that_another_did_not_take() -> None:
+async def test_a_message_that_is_dead_for_one_target_is_reported_beside_a_delivery_that_another_did_not_take() -> None:
     async with open_harness(table(f'"erp", {PAY}', more='bad = "dead"\n')) as bus:
         bus.targets["erp"].answer("422")
         uid = await sent(bus, id=1)

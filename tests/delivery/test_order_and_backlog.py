@@ -48,7 +48,7 @@ LINES = (
 
 
 @pytest.mark.parametrize(("then", "after"), [("skip", ["dead", "delivered"]), ("park-key", ["dead", "parked"])])
-async def test_a_line_that_is_stuck_goes_by_the_table_of_the_next_start_r14(
+async def test_a_blocked_order_key_follows_the_configuration_of_the_next_start_r14(
     tmp_path: Path, then: str, after: list[str]
 ) -> None:
     file = write_config(tmp_path, LINES.replace("WHEN", "block"), {})

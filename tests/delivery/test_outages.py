@@ -42,7 +42,7 @@ async def send(bus: Harness, count: int, body: str = "order") -> None:
 
 
 @pytest.mark.parametrize("answer", ["down", "500", "503", "timeout"])
-async def test_a_target_that_is_down_is_spared_and_gets_all_when_it_is_back(answer: str) -> None:
+async def test_a_target_that_is_down_is_only_probed_and_gets_everything_when_it_is_back(answer: str) -> None:
     async with open_harness(table()) as bus:
         erp = bus.targets["erp"]
         erp.answer(f"{answer} for 144s")

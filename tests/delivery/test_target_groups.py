@@ -39,7 +39,7 @@ async def send(bus: Harness, *keys: object) -> None:
         await bus.settled()
 
 
-async def test_the_first_gets_all_and_the_next_one_what_it_cannot_take_under_the_same_id_r13() -> None:
+async def test_the_first_member_gets_all_and_the_next_one_takes_over_under_the_same_id_r13() -> None:
     async with open_harness(table()) as bus:
         await send(bus, 1)
         assert taken(bus) == {"a": 1}
@@ -58,7 +58,7 @@ async def test_the_first_gets_all_and_the_next_one_what_it_cannot_take_under_the
         assert (await bus.bus.store.check_accounting()).balanced
 
 
-async def test_when_none_can_the_delivery_waits_and_begins_with_the_first_again() -> None:
+async def test_when_no_member_is_available_the_delivery_waits_and_begins_with_the_first_again() -> None:
     async with open_harness(table()) as bus:
         for name in ("a", "b", "c"):
             bus.targets[name].answer("down")
@@ -68,7 +68,7 @@ async def test_when_none_can_the_delivery_waits_and_begins_with_the_first_again(
         assert taken(bus) == {"a": 1}
 
 
-async def test_after_a_lost_answer_only_the_same_one_is_asked_again_r16() -> None:
+async def test_after_a_lost_answer_only_the_same_member_is_tried_again_r16() -> None:
     async with open_harness(table()) as bus:
         bus.targets["a"].answer("timeout", "down", "down")
         await send(bus, 1)
@@ -82,7 +82,7 @@ async def test_after_a_lost_answer_only_the_same_one_is_asked_again_r16() -> Non
         assert taken(bus) == {"a": 1}
 
 
-async def test_what_one_may_have_that_has_left_the_group_goes_to_another_when_a_person_lets_it_r16() -> None:
+async def test_a_delivery_that_a_removed_member_may_have_goes_to_another_only_when_released_r16() -> None:
     async with open_harness(table()) as bus:
         bus.targets["a"].answer("timeout")
         await send(bus, 1)
@@ -96,7 +96,7 @@ async def test_what_one_may_have_that_has_left_the_group_goes_to_another_when_a_
         assert taken(bus) == {"b": 1}
 
 
-async def test_members_that_share_their_ids_may_get_what_another_may_have_r16() -> None:
+async def test_members_that_share_their_ids_may_get_a_delivery_that_another_may_have_r16() -> None:
     async with open_harness(table("share_ids = true")) as bus:
         bus.targets["a"].answer("timeout")
         await send(bus, 1)
@@ -104,7 +104,7 @@ async def test_members_that_share_their_ids_may_get_what_another_may_have_r16() 
         assert bus.targets["b"].taken[0].maybe_sent
 
 
-async def test_who_is_paused_or_has_an_open_circuit_is_passed_over_and_one_message_probes() -> None:
+async def test_a_paused_member_or_one_with_an_open_circuit_is_skipped_and_one_message_probes_it() -> None:
     async with open_harness(table(member="open_after = 2\n")) as bus:
         await bus.bus.pauses.pause("target", "b", "repairs", by="test")
         bus.targets["a"].answer(*["down"] * 3)
@@ -133,7 +133,7 @@ async def test_deliveries_are_shared_out_in_turn_by_weight_and_by_key() -> None:
         assert all(count == 3 for counted in bodies for count in counted.values())
 
 
-async def test_a_share_of_the_keys_goes_to_the_new_one_and_stays_there_when_it_grows() -> None:
+async def test_a_share_of_the_keys_goes_to_the_new_member_and_stays_there_when_the_share_grows() -> None:
     moved: list[set[bytes]] = []
     for share in ("20%", "50%"):
         async with open_harness(table(f'by = "share:{{body.k}}"\nshares = {{ c = "{share}" }}')) as bus:
@@ -143,7 +143,7 @@ async def test_a_share_of_the_keys_goes_to_the_new_one_and_stays_there_when_it_g
     assert moved[0] < moved[1]
 
 
-async def test_what_a_stop_cuts_off_at_one_is_asked_of_the_same_one_after_the_start_r16(tmp_path: Path) -> None:
+async def test_a_delivery_cut_off_by_a_stop_goes_to_the_same_member_after_the_start_r16(tmp_path: Path) -> None:
     text = table().replace("[defaults]", '[bus]\ndrain = "10ms"\n[defaults]')
     loaded = load(write_config(tmp_path, text, {}), REGISTRY)
     async with open_config_harness(loaded, REGISTRY, tmp_path) as bus:
@@ -188,7 +188,7 @@ def leave(folder: Path, left: Path) -> None:
     save_file_numbers(left / "var")
 
 
-async def test_who_has_answered_when_the_process_dies_is_asked_again_and_no_other_r16(tmp_path: Path) -> None:
+async def test_a_delivery_answered_at_a_crash_is_repeated_at_the_same_member_only_r16(tmp_path: Path) -> None:
     loaded = load(write_config(tmp_path, table(), {}), REGISTRY)
     async with open_config_harness(loaded, REGISTRY, await killed_unwritten(tmp_path, loaded, "a")) as bus:
         bus.targets["a"].answer("503", "down")
@@ -197,7 +197,7 @@ async def test_who_has_answered_when_the_process_dies_is_asked_again_and_no_othe
         assert bus.targets["b"].received == []
 
 
-async def test_what_may_not_be_sent_twice_is_parked_when_the_process_dies_before_the_outcome_is_written_r16(
+async def test_an_unrepeatable_delivery_is_parked_when_the_process_dies_before_its_outcome_is_written_r16(
     tmp_path: Path,
 ) -> None:
     single = table().replace('to = ["erp"]', 'to = ["a"]\n[retry.patient]\nunknown = { as = "park" }')
@@ -212,7 +212,7 @@ SINGLE = table().replace('to = ["erp"]', 'to = ["a"]\n[retry.patient]\nunknown =
 NO_ROOM = "CREATE TEMP TRIGGER full BEFORE UPDATE ON delivery BEGIN SELECT RAISE(ABORT, 'no room'); END"
 
 
-async def test_what_may_not_be_sent_twice_is_parked_when_the_store_did_not_take_its_outcome_before_the_death_r16(
+async def test_an_unrepeatable_delivery_is_parked_when_its_outcome_failed_to_commit_before_a_crash_r16(
     tmp_path: Path,
 ) -> None:
     loaded = load(write_config(tmp_path, SINGLE, {}), REGISTRY)
@@ -230,7 +230,7 @@ async def test_what_may_not_be_sent_twice_is_parked_when_the_store_did_not_take_
         assert [letter.state for letter in await held_items.found(bus.bus.store, "parked")] == ["parked"]
 
 
-async def test_what_may_not_be_sent_twice_is_parked_when_the_bus_stopped_before_the_store_took_its_outcome_r16(
+async def test_an_unrepeatable_delivery_is_parked_when_its_outcome_failed_to_commit_before_a_stop_r16(
     tmp_path: Path,
 ) -> None:
     """Whoever finds the disk full may well make room and start the bus anew."""
@@ -259,7 +259,7 @@ async def test_a_member_is_asked_again_when_its_window_opens_or_a_pause_is_over(
         assert taken(bus) == {"a": 2}
 
 
-async def test_what_waits_for_paused_members_does_not_die_of_it_r12() -> None:
+async def test_a_delivery_that_waits_for_paused_members_does_not_expire_r12() -> None:
     few = 'retry = "few"\n[retry.few]\ntransient = { attempts = 3 }\n'
     async with open_harness(table(few)) as bus:
         for name in ("a", "b", "c"):
@@ -288,7 +288,7 @@ async def test_a_delivery_of_a_group_does_not_age_while_all_of_its_members_are_p
         assert taken(bus) == {"a": 1}
 
 
-async def test_it_does_age_while_one_of_them_can_be_tried() -> None:
+async def test_a_delivery_of_a_group_ages_while_one_member_can_be_tried() -> None:
     brief = 'retry = "brief"\n[retry.brief]\ntransient = { max_age = "10m" }\n'
     async with open_harness(table(brief)) as bus:
         for name in ("a", "b"):

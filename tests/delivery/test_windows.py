@@ -53,7 +53,7 @@ async def started(folder: Path, moment: str, *, sources: bool = False) -> AsyncI
         yield bus
 
 
-async def test_what_comes_outside_the_window_waits_for_it_also_after_a_restart_and_whoever_resumes(
+async def test_a_delivery_outside_the_window_waits_also_after_a_restart_and_a_resume(
     tmp_path: Path,
 ) -> None:
     async with started(tmp_path, "2026-12-24 21:30") as bus:

@@ -78,7 +78,7 @@ def secs(text: str) -> float:
 # The image
 
 
-def test_the_image_runs_as_nobody_in_particular_and_keeps_no_tools() -> None:
+def test_the_image_runs_as_an_unprivileged_user_and_has_no_build_tools() -> None:
     """Two stages: of the first only /opt/esb is kept, without pip and setuptools."""
     assert [rest.split()[0] for word, rest in instructions() if word == "FROM"] == ["python:3.11-slim"] * 2
     assert re.search(r"useradd .*--uid 10001\b", (ROOT / "Dockerfile").read_text())
@@ -91,7 +91,7 @@ def test_the_image_runs_as_nobody_in_particular_and_keeps_no_tools() -> None:
     assert [step for step in steps if "http" in step or "index-url" in step] == []
 
 
-def test_what_the_image_copies_is_there_and_is_sent_to_the_engine() -> None:
+def test_the_files_that_the_image_copies_exist_and_are_in_the_build_context() -> None:
     kept = [line[1:] for line in (ROOT / ".dockerignore").read_text().splitlines() if line.startswith("!")]
     copied = [
         word for found, rest in instructions() if found == "COPY" and "--from" not in rest for word in rest.split()[:-1]
@@ -164,7 +164,7 @@ def _bare() -> dict[str, str]:
     return {name: value for name, value in os.environ.items() if not name.startswith("PYTHON")}
 
 
-def test_the_image_s_own_commands_are_commands() -> None:
+def test_the_commands_of_the_image_exist() -> None:
     assert parsed(json.loads(last("CMD"))).params["file"] == Path("/bus/routes.toml")
     check = parsed(json.loads(last("HEALTHCHECK").partition("CMD ")[2]))
     assert check.params["running"] is True
@@ -180,7 +180,7 @@ def test_no_service_builds_from_anything_but_the_dockerfile() -> None:
 
 
 @pytest.mark.parametrize("name", SERVICES)
-def test_a_service_s_image_is_pinned_its_ports_are_of_this_machine_and_its_folders_are_there(name: str) -> None:
+def test_a_services_image_is_pinned_its_ports_are_of_this_machine_and_its_folders_are_there(name: str) -> None:
     service = SERVICES[name]
     tag = service["image"].partition(":")[2]
     assert tag and tag != "latest"
@@ -205,7 +205,7 @@ def test_no_two_services_take_one_port_and_every_volume_has_one_user() -> None:
 
 
 @pytest.mark.parametrize("name", OURS)
-def test_what_runs_our_image_can_do_nothing_but_its_work(name: str) -> None:
+def test_services_of_the_image_have_no_unneeded_privileges(name: str) -> None:
     service = SERVICES[name]
     assert service["read_only"] is True
     assert service["cap_drop"] == ["ALL"]
@@ -214,7 +214,7 @@ def test_what_runs_our_image_can_do_nothing_but_its_work(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", BUSES)
-def test_a_bus_of_the_compose_file_fits_the_command_line_its_table_and_the_image(name: str) -> None:
+def test_a_bus_of_the_compose_file_fits_the_command_line_its_configuration_and_the_image(name: str) -> None:
     service = SERVICES[name]
     file = parsed(service["command"]).params["file"]
     check = parsed(service["healthcheck"]["test"][1:])
@@ -232,7 +232,7 @@ def test_a_bus_of_the_compose_file_fits_the_command_line_its_table_and_the_image
     assert secs(service["stop_grace_period"]) > float(table.bus.drain)
 
 
-def test_the_targets_of_the_table_are_services_of_the_file() -> None:
+def test_the_targets_of_the_configuration_are_services_of_the_file() -> None:
     table = COMPOSE_TABLE
     for spec in table.targets.values():
         host, port = re.search(r"http://([\w-]+):(\d+)/", str(spec.options)).groups()  # type: ignore[union-attr]
@@ -246,7 +246,7 @@ def broker_of(name: str) -> str:
     return str(parsed(SERVICES[name]["command"]).params["broker"] or COMPOSE_TABLE.bus.broker)
 
 
-def test_up_brings_a_bus_on_rabbitmq_and_the_demo_s_targets() -> None:
+def test_up_brings_a_bus_on_rabbitmq_and_the_demos_targets() -> None:
     assert [name for name, service in SERVICES.items() if "profiles" not in service] == [
         "esb", "shop", "ledger", "rabbitmq",
     ]  # fmt: skip
@@ -345,7 +345,7 @@ async def ordered(running_bus: BusProcess, port: int, peer: Peer) -> None:
         await until(lambda: peer.taken)
 
 
-async def test_the_table_of_the_compose_file_delivers_without_a_broker_and_its_password(tmp_path: Path) -> None:
+async def test_the_configuration_of_the_compose_file_delivers_without_a_broker_and_its_password(tmp_path: Path) -> None:
     port, peer = free_port(), Peer()
     moved(tmp_path, port, peer.address)
     (alone,) = [name for name in BUSES if broker_of(name) == "embedded"]
@@ -353,7 +353,7 @@ async def test_the_table_of_the_compose_file_delivers_without_a_broker_and_its_p
     await ordered(BusProcess(tmp_path, [*ESB, *words]), port, peer)
 
 
-async def test_the_table_of_the_compose_file_delivers_over_rabbitmq_with_the_password_of_the_file(
+async def test_the_configuration_of_the_compose_file_delivers_over_rabbitmq_with_the_password_of_the_file(
     tmp_path: Path,
 ) -> None:
     port, peer = free_port(), Peer()
@@ -370,7 +370,7 @@ async def test_the_table_of_the_compose_file_delivers_over_rabbitmq_with_the_pas
     assert "compose.target.shop" in queues
 
 
-def test_the_demo_s_targets_take_orders_at_the_host_that_is_named() -> None:
+def test_the_demos_targets_take_orders_at_the_host_that_is_named() -> None:
     port = free_port()
     script = ROOT / "examples" / "demo" / "targets.py"
     with subprocess.Popen([sys.executable, str(script), str(port), "0", "127.0.0.1"]) as process:
@@ -444,7 +444,7 @@ def test_alerts_use_figures_and_labels_that_exist() -> None:
             assert esb.get_command(click.Context(esb), command), rule["alert"]
 
 
-def test_a_problem_that_is_over_is_a_figure_no_more() -> None:
+def test_a_problem_that_is_over_leaves_the_metrics() -> None:
     metrics = Metrics()
     status = {**WELL, "problems": [{"component": "store"}]}
     assert b'esb_problem{component="store"} 1.0' in metrics.render(status)

@@ -58,7 +58,7 @@ def test_a_random_expression_gives_what_the_other_engine_gives(seed: int) -> Non
         pytest.param("dyn(1) == 1.0", True, True, id="numbers are compared across their types by both"),
     ],
 )
-def test_the_known_differences_are_these(text: str, mine: Any, other: Any) -> None:
+def test_the_known_differences_from_the_other_engine_still_hold(text: str, mine: Any, other: Any) -> None:
     assert ours(text) == mine
     assert theirs(text) == other
 

@@ -32,13 +32,13 @@ def test_all_true_cases_come_in_order() -> None:
     assert cases.matching({"body": {"n": 3}}).cases == (0, 3)
 
 
-def test_a_missing_field_makes_its_case_false_and_is_told() -> None:
+def test_a_missing_field_makes_its_case_false_and_is_reported() -> None:
     choice = choose(["body.zip == '1'", "body.n > 10", "body.town.name == 'x'", None], {"n": 1})
     assert choice.index == 3
     assert [(index, error.place) for index, error in choice.missing] == [(0, "body.zip"), (2, "body.town")]
 
 
-def test_a_missing_field_that_is_absorbed_is_none() -> None:
+def test_a_missing_field_that_is_absorbed_is_not_reported() -> None:
     choice = choose(["body.zip == '1' || body.n == 1", None], {"n": 1})
     assert (choice.index, choice.missing) == (0, ())
 
@@ -51,7 +51,7 @@ def test_any_other_error_stops_and_names_its_case() -> None:
         assert caught.value.text == texts[index]
 
 
-def test_what_is_neither_true_nor_false_is_an_error_of_its_case() -> None:
+def test_a_case_that_gives_no_boolean_is_an_error() -> None:
     with pytest.raises(ExpressionError, match="body.n is a whole number, where true or false is wanted") as caught:
         choose(["body.n"], {"n": 1})
     assert caught.value.code == "M253"
@@ -152,7 +152,7 @@ def test_a_thousand_comparisons_cost_as_many_calls_as_ten() -> None:
     assert 0 < calls[1000] == calls[10]
 
 
-def test_what_is_kept_of_a_choice_tells_why_each_case_was_true_or_not() -> None:
+def test_the_record_of_a_choice_shows_why_each_case_was_true_or_false() -> None:
     texts = ["body.n > 5 && body.paid", 'body.land == "DE"', "!body.paid || body.n == 2", None]
     cases = ENVIRONMENT.compile_cases(texts)
     choice = cases.choose({"body": {"n": 7, "paid": False, "land": "AT"}})

@@ -61,7 +61,7 @@ from esb.expressions import Environment
         ("translate(7, {7: 'seven'})", "seven"),
     ],
 )
-def test_what_is_certain_is_put_in_order(text: str, result: Any) -> None:
+def test_an_unambiguous_value_is_cleansed(text: str, result: Any) -> None:
     assert value(text) == result
 
 
@@ -86,7 +86,7 @@ def test_what_is_certain_is_put_in_order(text: str, result: Any) -> None:
         ("dyn(1).lower()", "M254", ""),
     ],
 )
-def test_what_is_not_certain_is_an_error_and_no_guess(text: str, code: str, output: str) -> None:
+def test_an_ambiguous_value_is_an_error_and_no_guess(text: str, code: str, output: str) -> None:
     found = error(text)
     assert found.code == code
     assert output in str(found)
@@ -116,7 +116,7 @@ def test_a_number_with_thousands_apart_is_read_back(number: Decimal, marks: tupl
 
 
 @given(st.text("0123456789+-() /", max_size=20), st.sampled_from(["DE", "US", "IT", "RU", "CN"]))
-def test_a_number_that_was_put_in_order_stays_as_it_is(text: str, country: str) -> None:
+def test_a_cleansed_number_stays_as_it_is(text: str, country: str) -> None:
     program = Environment().compile("phone(body, var)")
     try:
         made = program.evaluate({"body": text, "var": country})

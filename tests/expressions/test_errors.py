@@ -90,7 +90,7 @@ def test_an_error_of_the_first_item_that_failed_is_the_one_of_a_loop() -> None:
     assert str(failed) == "m.a is missing"
 
 
-def test_a_variable_that_this_moment_does_not_have_is_named() -> None:
+def test_a_variable_that_is_not_available_at_this_stage_is_named() -> None:
     with pytest.raises(ExpressionError, match="there is no status here"):
         ENVIRONMENT.compile("status == 200").evaluate(SCOPE)
 

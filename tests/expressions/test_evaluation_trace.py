@@ -80,7 +80,7 @@ def test_a_trace_gives_the_value_that_evaluating_gives_and_some_leaf_decided(see
 
 @given(st.integers(0, 2**32))
 @settings(max_examples=150, deadline=None)
-def test_the_bits_of_a_decision_tell_the_leaves_that_decided(seed: int) -> None:
+def test_the_bits_of_a_decision_name_the_leaves_that_decided(seed: int) -> None:
     program = Environment(checked=False).compile(expression(seed, 4))
     scope = {"body": BODY}
     found = program.trace(scope)

@@ -86,7 +86,7 @@ def test_a_field_that_is_not_there_is_named_with_its_path(text: str, place: str)
     assert missing.errors[0].place == place
 
 
-def test_a_missing_field_says_what_was_near() -> None:
+def test_a_missing_field_suggests_similar_ones() -> None:
     assert str(error("body.Order.Totl")) == 'body.Order.Totl is missing; did you mean "Total"?'
     assert str(error("body.Order.lines.Line")) == 'body.Order.lines is missing; did you mean "Lines"?'
     assert "counted from 0" in str(error("body.Order.Lines.Line[2]"))
@@ -133,7 +133,7 @@ def test_of_two_errors_the_first_in_the_text_is_raised() -> None:
         ("[optional(body.Order.zip), 1]", [1]),
     ],
 )
-def test_what_may_be_absent_is_asked_for_without_an_error(text: str, given: Any) -> None:
+def test_an_optional_field_is_read_without_an_error(text: str, given: Any) -> None:
     assert value(text) == given
 
 

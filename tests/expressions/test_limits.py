@@ -27,7 +27,7 @@ LONG = {"items": list(range(1000)), "text": "x" * 10_000}
         "body.items.map(a, body.text.split(''))",
     ],
 )
-def test_the_budget_stops_what_runs_away_and_nothing_absorbs_that(text: str) -> None:
+def test_the_budget_stops_a_runaway_expression_and_nothing_absorbs_that(text: str) -> None:
     failed = error(text, body=LONG)
     assert isinstance(failed, BudgetExceeded)
     assert failed.code == "M252"
@@ -41,7 +41,7 @@ def test_a_text_cannot_grow_beyond_what_memory_holds() -> None:
     assert isinstance(error(text), BudgetExceeded)
 
 
-def test_the_budget_is_the_environments_and_starts_anew_with_each_evaluation() -> None:
+def test_the_environment_sets_the_budget_and_each_evaluation_gets_all_of_it() -> None:
     small = Environment(budget=100).compile("body.items.map(a, a).size() > 0")
     with pytest.raises(BudgetExceeded, match="over 100 steps"):
         small.evaluate({"body": LONG})
@@ -70,11 +70,11 @@ def test_no_pattern_can_hang() -> None:
         "1+" * 15_000 + "1",
     ],
 )
-def test_what_is_too_deep_or_too_long_is_a_finding(text: str) -> None:
+def test_an_expression_that_is_too_deep_or_too_long_is_a_finding(text: str) -> None:
     assert finding(text).code == "E225"
 
 
-def test_what_is_within_the_limits_compiles_and_runs() -> None:
+def test_an_expression_within_the_limits_compiles_and_runs() -> None:
     assert value("(" * 49 + "7" + ")" * 49) == 7
     assert value("!" * 100 + "true") is True
     assert value("+".join(["body"] * 100), body=1) == 100

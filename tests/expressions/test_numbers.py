@@ -130,7 +130,7 @@ def test_a_double_literal_is_a_plain_double_wherever_no_decimal_is_beside_it() -
     assert [type(item) for item in given] == [float] * 6
 
 
-def test_a_number_is_never_a_truth() -> None:
+def test_a_number_is_never_a_boolean() -> None:
     assert value("body.yes == 1", body={"yes": True}) is False
     assert value("body.one == true", body={"one": 1}) is False
     assert value("body.yes in [1]", body={"yes": True}) is False

@@ -107,7 +107,7 @@ def test_a_file_name_refuses_what_would_lead_elsewhere(text: str) -> None:
 
 
 @pytest.mark.parametrize("quote", [None, "url", "header", "file"])
-def test_null_and_what_is_no_text_are_errors(quote: str | None) -> None:
+def test_null_and_values_without_a_text_form_are_errors(quote: str | None) -> None:
     for text in ("x{body.Order.note}", "x{body.?Order.?zip}", "x{body.Order}", "x{[1]}"):
         with pytest.raises(ExpressionError) as caught:
             fill(text, quote)
@@ -141,7 +141,7 @@ def test_the_offsets_of_findings_count_in_the_whole_text(text: str, code: str, o
     assert (found.code, found.offset, found.hint) == (code, offset, hint)
 
 
-def test_a_map_in_a_text_without_braces_of_its_own_is_told() -> None:
+def test_a_map_in_a_text_without_braces_of_its_own_is_reported() -> None:
     with pytest.raises(ExpressionProblems) as error:
         COMPILE('{"name": body.name}')
     assert error.value.findings[0].hint == 'a map in a text has braces of its own: { {"a": 1} }'

@@ -63,7 +63,7 @@ def test_a_text_function_gives_its_text(text: str, result: Any) -> None:
         ("body.trim()", "M254"),
     ],
 )
-def test_what_does_not_fit_is_an_error(text: str, code: str) -> None:
+def test_an_unfit_argument_is_an_error(text: str, code: str) -> None:
     assert error(text, body=5).code == code
 
 

@@ -78,7 +78,7 @@ def test_a_constant_that_is_no_time_is_found_before_any_message(text: str) -> No
         ("now.getHours(body.one)", "M254"),
     ],
 )
-def test_what_is_no_time_or_out_of_range_is_an_error(text: str, code: str) -> None:
+def test_an_invalid_time_or_one_out_of_range_is_an_error(text: str, code: str) -> None:
     assert error(text, body={"text": "soon", "many": 2**60, "one": 1}).code == code
 
 

@@ -107,7 +107,7 @@ def test_the_length_of_a_finding_covers_the_part_it_is_about() -> None:
     assert text[found.offset : found.offset + found.length] == "EU"
 
 
-def test_what_is_right_has_no_findings() -> None:
+def test_a_valid_expression_has_no_findings() -> None:
     assert findings("body.anything.goes == 1 && header['x'] == body.y") == ()
 
 
@@ -132,7 +132,7 @@ def test_comments_and_line_ends_count_in_offsets() -> None:
     assert finding("body.a == 1 // the first\n  && Body.b == 2").offset == 30
 
 
-def test_what_was_written_beforehand_is_not_compiled_when_it_is_first_evaluated() -> None:
+def test_a_precompiled_expression_is_not_compiled_at_its_first_evaluation() -> None:
     environment = Environment()
     texts = ["body.first == 1 && body.then > 2", "body.first in [3, 4]"]
     environment.precompile([*texts, "body.wrong +"])
@@ -145,7 +145,7 @@ def test_what_was_written_beforehand_is_not_compiled_when_it_is_first_evaluated(
     assert compile_source.cache_info() == before
 
 
-def test_a_program_goes_without_the_garbage_collector_also_when_it_was_run_and_failed() -> None:
+def test_a_program_is_freed_without_the_garbage_collector_also_after_a_failure() -> None:
     program = Environment().compile("body.first + 1")
     with pytest.raises(ExpressionError, match="first is a text"):
         program.evaluate({"body": {"first": "x"}})

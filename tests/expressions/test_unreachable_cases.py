@@ -73,7 +73,7 @@ def taken(*texts: str) -> tuple[int, ...]:
         (("body.x > 3", "body.y > 5"), ()),
     ],
 )
-def test_a_condition_that_earlier_ones_take_whole_is_found(texts: tuple[str, ...], earlier: tuple[int, ...]) -> None:
+def test_a_condition_that_earlier_ones_cover_is_found(texts: tuple[str, ...], earlier: tuple[int, ...]) -> None:
     assert taken(*texts) == earlier
 
 
@@ -102,7 +102,7 @@ def test_a_condition_whose_parts_exclude_each_other_is_found(text: str, never: b
 
 @settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])  # the machine may be busy
 @given(CONDITIONS)
-def test_no_message_ever_makes_a_condition_true_that_is_said_to_be_never_true(text: str) -> None:
+def test_no_message_makes_a_condition_true_that_is_reported_as_never_true(text: str) -> None:
     program = ENVIRONMENT.compile(text)
     if not is_never_true(program.tree):
         return
@@ -115,7 +115,7 @@ def test_no_message_ever_makes_a_condition_true_that_is_said_to_be_never_true(te
 
 @settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])  # the machine may be busy
 @given(st.lists(CONDITIONS, min_size=2, max_size=4))
-def test_no_message_ever_takes_a_case_that_is_said_to_be_taken(texts: list[str]) -> None:
+def test_no_message_reaches_a_case_that_is_reported_as_shadowed(texts: list[str]) -> None:
     if not taken(*texts):
         return
     cases = Cases([ENVIRONMENT.compile(text) for text in texts])

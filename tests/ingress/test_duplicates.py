@@ -46,7 +46,7 @@ async def fates(bus: Harness) -> list[tuple[str, str]]:
 
 
 @pytest.mark.parametrize(("says", "state"), [("drop", "dropped"), ("park", "unmatched")])
-async def test_a_repeat_is_a_message_of_its_own_that_says_whose_repeat_it_is_r3(says: str, state: str) -> None:
+async def test_a_repeat_is_a_message_of_its_own_that_names_its_original_r3(says: str, state: str) -> None:
     async with open_harness(table(says)) as bus:
         first = await bus.send("r", '{"id": 1}')
         again, third = await bus.send("r", '{"id": 1}'), await bus.send("r", '{"id": 1}')
@@ -59,14 +59,14 @@ async def test_a_repeat_is_a_message_of_its_own_that_says_whose_repeat_it_is_r3(
         assert await balanced(bus)
 
 
-async def test_a_repeat_is_answered_as_the_first_time_where_the_table_says_nothing_else() -> None:
+async def test_a_repeat_gets_the_first_answer_by_default() -> None:
     async with open_harness(table("answer")) as bus:
         first, again = await bus.send("r", '{"id": 1}'), await bus.send("r", '{"id": 1}')
         assert (again.id, again.duplicate) == (first.id, True)
         assert len(await fates(bus)) == 1
 
 
-async def test_a_parked_repeat_that_a_person_releases_is_sent_and_a_large_one_has_its_body() -> None:
+async def test_a_parked_repeat_that_an_operator_releases_is_sent_and_a_large_one_has_its_body() -> None:
     async with open_harness(table("park")) as bus:
         body = json.dumps({"id": 1, "text": LARGE})
         await bus.send("r", body)
@@ -91,7 +91,7 @@ async def test_a_known_key_with_another_body_is_refused_whatever_becomes_of_repe
 
 
 @pytest.mark.parametrize(("says", "status", "state"), [("drop", 200, "dropped"), ("park", 202, "unmatched")])
-async def test_a_sender_that_waits_hears_what_became_of_its_repeat_r6(says: str, status: int, state: str) -> None:
+async def test_a_sender_that_waits_gets_the_outcome_of_its_repeat_r6(says: str, status: int, state: str) -> None:
     async with open_harness(table(says, ', reply = "200 after delivered"')) as bus:
         await bus.send("r", '{"id": 1}')
         again = await bus.send("r", '{"id": 1}')
@@ -99,7 +99,7 @@ async def test_a_sender_that_waits_hears_what_became_of_its_repeat_r6(says: str,
         assert (again.reply.status, json.loads(again.reply.body)) == (status, {"id": again.id, "state": state})
 
 
-async def test_what_a_source_had_not_acknowledged_when_the_bus_died_is_no_repeat_r2(tmp_path: Path) -> None:
+async def test_a_message_that_a_source_had_not_acknowledged_at_a_crash_is_no_repeat_r2(tmp_path: Path) -> None:
     registry, clock = load_plugins(), VirtualClock()
     loaded = load(write_config(tmp_path, table("park"), {}), registry)
     once, other = (Incoming(body=b'{"id": 1}', claim=claim) for claim in ("a", "b"))
@@ -112,7 +112,7 @@ async def test_what_a_source_had_not_acknowledged_when_the_bus_died_is_no_repeat
 
 
 @pytest.mark.parametrize(("says", "left"), [("answer", []), ("drop", ["dropped"]), ("park", ["unmatched"])])
-async def test_what_another_route_hands_over_again_is_kept_too_and_another_body_waits_for_a_person(
+async def test_a_repeat_from_another_route_is_kept_too_and_one_with_another_body_is_parked(
     says: str, left: list[Any]
 ) -> None:
     hands = '[route.a]\nfrom = { memory = "a" }\nto = ["route:r"]\n'

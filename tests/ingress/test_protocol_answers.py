@@ -113,7 +113,7 @@ async def test_a_timeout_is_maybe_sent_only_after_the_target_has_connected(tmp_p
     assert ("is parked" in caplog.text) == is_connected
 
 
-async def test_a_source_is_told_the_reply_of_its_configuration():
+async def test_a_source_can_read_the_reply_of_its_configuration():
     text = 'esb = 1\n[target.t]\nmemory = "t"\n[route.r]\nowner = "a"\nto = ["t"]\nfrom = {{ http = "POST /r", reply = "{}" }}'
     for reply in ("201 after stored", "200 after delivered:t", "from:t"):
         async with open_harness(text.format(reply)) as harness:

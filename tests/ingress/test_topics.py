@@ -85,7 +85,7 @@ async def test_a_subscriber_that_is_off_falls_behind_and_goes_on_where_it_stood(
         assert bus.targets["bank"].bodies == [b"one", b"two"]
 
 
-async def test_what_a_subscriber_refuses_is_quarantined_since_nobody_hears_it() -> None:
+async def test_an_event_that_a_subscriber_refuses_is_quarantined() -> None:
     strict = BILLING + 'do = [{ read = "json", bad = "reply 422" }]\n'
     async with open_harness(BEGIN + ORDERS + strict) as bus:
         await bus.send("orders", "no json")
@@ -143,7 +143,7 @@ async def test_status_and_metrics_say_what_a_subscriber_has_yet_to_get() -> None
         assert [(item["name"], item["events"]) for item in told["topics"]] == [("order.created", 3)]
 
 
-async def test_a_subscriber_that_heard_nothing_of_an_event_looks_by_itself() -> None:
+async def test_a_subscriber_that_missed_a_notification_finds_the_event_by_polling() -> None:
     """So it is where the store had to be opened anew in the middle of a commit."""
     async with open_harness(BEGIN + ORDERS + BILLING) as bus:
         await bus.settled()
@@ -160,7 +160,7 @@ async def test_a_subscriber_that_heard_nothing_of_an_event_looks_by_itself() -> 
         assert bus.targets["bank"].bodies == [b"one"]
 
 
-async def test_a_new_subscriber_has_what_is_published_while_sources_of_the_table_before_still_close(
+async def test_a_new_subscriber_gets_events_published_while_the_old_sources_still_close(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """That may take as long as `[bus] drain`, and who publishes goes on meanwhile (R11)."""
@@ -213,7 +213,7 @@ async def test_a_subscriber_that_is_set_back_gets_the_events_since_then_as_new_m
             await replay_subscription(create_control_bus(bus.bus), {**asked, "name": "biling"})
 
 
-async def test_what_breaks_the_contract_of_a_topic_is_bad_data_of_the_route_that_would_publish_it() -> None:
+async def test_an_event_that_breaks_the_contract_of_its_topic_is_bad_data_of_the_publishing_route() -> None:
     contract = '{"type": "object", "required": ["id"]}'
     kept = '[topic."order.created"]\ncontract = "order@1"\n'
     read = ORDERS + 'do = [{ read = "json" }]\n'
@@ -225,7 +225,7 @@ async def test_what_breaks_the_contract_of_a_topic_is_bad_data_of_the_route_that
         assert bus.targets["bank"].bodies == [b'{"id": 1}']
 
 
-async def test_the_contract_of_a_topic_is_for_what_is_published_not_for_what_came() -> None:
+async def test_the_contract_of_a_topic_applies_to_the_published_body() -> None:
     contract = '{"type": "object", "required": ["id"]}'
     kept = '[topic."order.created"]\ncontract = "order@1"\n[map.m]\nid = "body.number"\n'
     mapped = ORDERS + 'do = [{ read = "json" }, { map = "m" }, { write = "json" }]\n'
@@ -268,7 +268,7 @@ async def test_the_journey_of_a_message_goes_on_with_those_who_subscribed() -> N
         assert (told[1]["state"], told[1]["reason"]) == ("done", "for billing, shipping")
 
 
-async def test_an_event_that_comes_with_a_key_of_another_one_waits_for_a_person_r3() -> None:
+async def test_an_event_with_the_key_of_another_one_is_parked_r3() -> None:
     once = BILLING + 'once = "{header.order}"\n'
     async with open_harness(BEGIN + ORDERS + once) as bus:
         for body in ("first", "first", "other"):
@@ -293,7 +293,7 @@ async def test_a_route_that_gets_what_it_publishes_itself_comes_to_an_end() -> N
         assert len(ends) == 17
 
 
-async def test_a_subscriber_of_many_topics_misses_none_that_comes_while_it_looks() -> None:
+async def test_a_subscriber_of_many_topics_misses_no_event_that_arrives_while_it_reads() -> None:
     many = ", ".join(f'"topic:order.m{number}"' for number in range(300))
     before = f'[route.before]\nfrom = {{ memory = "before" }}\nto = [{many}]\n'
     orders = ORDERS.replace('"topic:order.created"', '"topic:order.a", "topic:order.z"')

@@ -70,7 +70,7 @@ async def test_a_message_is_read_in_its_charset(case: str, is_split: bool) -> No
 @pytest.mark.parametrize(
     ("more", "encoding"), [("", "iso8859-15"), ('{ write = "csv" }', ""), ('{ split = "rows" }', "")]
 )
-async def test_a_target_is_told_the_charset_that_it_gets(more: str, encoding: str) -> None:
+async def test_a_target_gets_the_charset_of_its_body_in_the_header(more: str, encoding: str) -> None:
     out = await sent(f'{{ read = "csv" }}, {more}', *BODIES["csv"][1:])
     assert (ContentType.parse(out.media).encoding, out.body) == (encoding, CSV.encode(encoding or "utf-8"))
 

@@ -51,7 +51,7 @@ def test_comments_and_skipped_lines_are_counted() -> None:
 
 
 @pytest.mark.parametrize(("text", "code"), [("a,\0\n", "M213"), ('a,"1\n2\n3\n4\n', "M215"), (b"a,\xff\n", "M213")])
-def test_what_cannot_be_a_record_ends_the_stream(text: str | bytes, code: str) -> None:
+def test_input_that_cannot_be_a_record_ends_the_stream(text: str | bytes, code: str) -> None:
     with pytest.raises(DecodeError) as caught:
         records(text, max_length=8)
     assert caught.value.code == code

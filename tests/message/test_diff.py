@@ -30,6 +30,6 @@ SIDES = {
 
 
 @pytest.mark.parametrize(("sides", "output"), SIDES.items())
-def test_what_differs_is_told_a_line_each(sides: tuple[str, str], output: tuple[str, ...]) -> None:
+def test_each_difference_has_one_line(sides: tuple[str, str], output: tuple[str, ...]) -> None:
     before, after = sides
     assert describe_changes(before.encode(), after.encode(), ("", ""), tree, Mask()) == output

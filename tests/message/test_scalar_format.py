@@ -32,7 +32,7 @@ def test_numbers_keep_every_digit(value: Any, text: str) -> None:
 @pytest.mark.parametrize(
     "value", [Decimal("NaN"), Decimal("Infinity"), float("nan"), float("-inf"), Decimal("1E+99999")]
 )
-def test_what_is_no_number_or_a_giant_is_refused(value: Any) -> None:
+def test_an_invalid_or_huge_number_is_refused(value: Any) -> None:
     with pytest.raises(ValueError, match=r"no number|written out"):
         spell_number(value)
 

@@ -47,7 +47,7 @@ def test_a_text_as_declared_is_taken_without_its_mark(saved: str, declared: str,
         ("utf-16", "cp1252", 1, "utf-16"),
     ],
 )
-def test_a_text_in_another_encoding_is_refused_and_told_the_right_one(
+def test_a_text_in_another_encoding_is_refused_and_the_right_one_is_named(
     saved: str, declared: str, line: int, right: str, size: int
 ) -> None:
     with pytest.raises(DecodeError) as caught:

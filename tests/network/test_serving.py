@@ -109,7 +109,7 @@ async def test_an_idle_connection_is_closed():
             await peer.receive()
 
 
-async def test_a_message_of_unknown_fate_gets_no_answer():
+async def test_a_message_with_an_unknown_outcome_gets_no_answer():
     async with serving(FakeAccept([StoreError("disk")])) as (address, _), client(address) as peer:
         with pytest.raises(ConnectionError):
             await peer.request(b"a")
@@ -143,7 +143,7 @@ async def test_a_source_that_ends_answers_what_has_arrived(monkeypatch):
             await dial(address, STX)
 
 
-async def test_a_message_without_marks_ends_with_the_sender_s_side_or_after_a_pause():
+async def test_a_message_without_marks_ends_with_the_senders_side_or_after_a_pause():
     async with serving(FakeAccept(), frames=Frames()) as (address, _), client(address, Frames()) as peer:
         await peer.send(b"page")
         peer.end_sending()

@@ -31,7 +31,7 @@ def test_a_duration_is_seconds(text: str, seconds: float) -> None:
     ("given", "hint"),
     [(30, 'write "30s"'), ("30", 'write "30s"'), ("30 sec", "is not a duration"), ("1s2", "is not"), (True, "not a")],
 )
-def test_a_duration_without_its_unit_is_told_the_right_spelling(given: object, hint: str) -> None:
+def test_a_duration_without_a_unit_is_refused_with_the_right_spelling(given: object, hint: str) -> None:
     with pytest.raises(ValueError, match=hint):
         Duration.parse(given)
 

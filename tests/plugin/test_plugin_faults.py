@@ -49,7 +49,7 @@ def make_faulty(folder: Path, text: str, bus: str = "") -> int:
     return make(folder, OUT + text, bus=f'plugins = "adapters"\nstep_timeout = "300ms"\n{bus}')
 
 
-async def test_whatever_a_step_a_target_or_a_source_raises_the_bus_lives_faults_48(tmp_path: Path) -> None:
+async def test_the_bus_survives_any_exception_of_a_step_a_target_or_a_source(tmp_path: Path) -> None:
     port = make_faulty(tmp_path, ORDERS + STEP + TARGET + SOURCE)
     running_bus = BusProcess(tmp_path)
     async with running(running_bus, port):
@@ -69,7 +69,7 @@ async def test_whatever_a_step_a_target_or_a_source_raises_the_bus_lives_faults_
         assert running_bus.stop() == 0
 
 
-async def test_a_step_that_spins_or_sleeps_is_stopped_and_the_others_go_on_faults_49(tmp_path: Path) -> None:
+async def test_a_step_that_spins_or_sleeps_is_stopped_and_the_others_go_on(tmp_path: Path) -> None:
     port = make_faulty(tmp_path, ORDERS + STEP + TARGET)
     running_bus = BusProcess(tmp_path)
     async with running(running_bus, port):
@@ -89,7 +89,7 @@ async def test_a_step_that_spins_or_sleeps_is_stopped_and_the_others_go_on_fault
         assert running_bus.stop() == 0
 
 
-async def test_a_target_that_holds_the_loop_is_named_and_ends_the_process_faults_49(tmp_path: Path) -> None:
+async def test_a_target_that_holds_the_loop_is_named_and_ends_the_process(tmp_path: Path) -> None:
     """What no signal stops, as code in C that does not come back: the next start counts it (R15, FAULTS 25)."""
     port = make_faulty(tmp_path, ORDERS + TARGET)
     soon = "import sys, esb.plugin.watchdog as w; w.KILL_AFTER_S = 2.0; from esb.cli import main; sys.argv[0] = 'esb'; main()"
@@ -111,7 +111,7 @@ async def test_a_target_that_holds_the_loop_is_named_and_ends_the_process_faults
         assert running_bus.stop() == 0
 
 
-async def test_a_plugin_that_litters_the_process_does_not_stop_the_bus_faults_50(tmp_path: Path) -> None:
+async def test_a_plugin_that_changes_the_state_of_the_process_does_not_stop_the_bus(tmp_path: Path) -> None:
     port = make_faulty(tmp_path, FILES + ORDERS + STEP)
     (tmp_path / "drop").mkdir()
     running_bus = BusProcess(tmp_path, [*ESB, "run", "-f", "routes.toml"])
@@ -128,9 +128,7 @@ async def test_a_plugin_that_litters_the_process_does_not_stop_the_bus_faults_50
 
 
 @pytest.mark.parametrize("where", ["step-http", "split-file", "target"])
-async def test_poison_that_kills_the_process_is_set_aside_after_three_deaths_faults_14_25(
-    tmp_path: Path, where: str
-) -> None:
+async def test_a_message_that_kills_the_process_is_set_aside_after_three_crashes(tmp_path: Path, where: str) -> None:
     """R15. A kernel that kills for memory (FAULTS 14) looks the same."""
     step = 'do = [{ faulty = "" }]\nto = ["out"]'
     rows = 'do = [{ read = "csv" }, { split = "rows" }, { faulty = "" }, { write = "json" }]\nto = ["out"]'
@@ -165,7 +163,7 @@ async def test_poison_that_kills_the_process_is_set_aside_after_three_deaths_fau
         assert running_bus.stop() == 0
 
 
-async def test_a_target_or_a_route_that_is_removed_loses_nothing_that_waits_for_it_faults_55(tmp_path: Path) -> None:
+async def test_removing_a_target_or_a_route_loses_no_waiting_message(tmp_path: Path) -> None:
     away = '[target.away]\nhttp = "POST http://127.0.0.1:9/"\n'
     route = '[route.old]\nfrom = { http = "POST /old" }\nto = ["away"]\n'
     port = make(tmp_path, OUT + ORDERS + away + route)

@@ -88,7 +88,7 @@ class Plugin:
 
 
 @pytest.mark.parametrize("given", sorted(GIVEN.keys() - {"mutated", "changed"}))
-async def test_a_step_that_gives_no_sequence_of_messages_is_at_fault_for_one_message_faults_51(given: str) -> None:
+async def test_a_step_that_gives_no_sequence_of_messages_is_at_fault_for_one_message(given: str) -> None:
     async with open_harness(TABLE, plugins=[Plugin()]) as bus:
         bad = await bus.send("odd", f'{{"give": "{given}"}}')
         await bus.send("odd", '{"n": 1}')
@@ -101,7 +101,7 @@ async def test_a_step_that_gives_no_sequence_of_messages_is_at_fault_for_one_mes
         assert (await bus.bus.store.check_accounting()).balanced
 
 
-async def test_a_step_that_changes_its_input_is_at_fault_and_changes_no_other_branch_faults_51() -> None:
+async def test_a_step_that_changes_its_input_is_at_fault_and_changes_no_other_branch() -> None:
     async with open_harness(TABLE, plugins=[Plugin()]) as bus:
         bad = await bus.send("odd", '{"give": "mutated", "items": []}')
         await bus.settled()
@@ -117,7 +117,7 @@ async def test_a_step_that_changes_its_input_is_at_fault_and_changes_no_other_br
         assert bus.targets["two"].bodies == [b'{"n": 1, "items": ["a"]}']
 
 
-async def test_each_kind_of_answer_has_its_own_end_and_the_order_of_a_key_stays_faults_66() -> None:
+async def test_each_kind_of_answer_has_its_own_end_and_the_order_of_a_key_stays() -> None:
     """500 and no answer are tried again with the same id, 422 is dead at once, a key's later ones wait for it."""
     table = TABLE.replace("[target.one]\n", '[target.one]\norder_by = "{body.key}"\nwhen_stuck = "block"\n')
     async with open_harness(table, plugins=[Plugin()]) as bus:
@@ -134,7 +134,7 @@ async def test_each_kind_of_answer_has_its_own_end_and_the_order_of_a_key_stays_
         assert (await bus.bus.store.check_accounting()).balanced
 
 
-async def test_a_heap_of_waiting_messages_does_not_starve_live_ones_of_another_target_faults_79() -> None:
+async def test_a_large_backlog_does_not_starve_live_messages_of_another_target() -> None:
     table = TABLE.replace("[target.one]\n", "[target.one]\nconcurrency = 2\n").replace('"mutated"', '"changed"')
     async with open_harness(table, plugins=[Plugin()]) as bus:
         one, heap = bus.targets["one"], 40

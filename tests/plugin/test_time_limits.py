@@ -201,7 +201,7 @@ async def test_a_target_that_spins_is_stopped_tried_three_times_and_parked_r18()
         assert "StepTimeout" in group.reason
 
 
-async def test_messages_behind_a_question_do_not_wait_for_one_that_takes_long_r18(
+async def test_other_messages_do_not_wait_for_a_slow_request_r18(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("esb.routing.stateful.request_reply.MAX_SHARED_S", -1.0)

@@ -134,7 +134,7 @@ def office(tmp_path: Path) -> Office:
     return Office(tmp_path)
 
 
-def test_a_refused_plugin_stops_the_routes_that_use_it_and_the_others_run_faults_47(office: Office) -> None:
+def test_a_refused_plugin_stops_the_routes_that_use_it_and_the_others_run(office: Office) -> None:
     office.write("fax", OTHER_API)
     office.write("marks", NO_PACKAGE)
     with office.running() as running_bus:
@@ -171,7 +171,7 @@ def test_the_check_names_the_refused_plugin_where_its_name_is_unknown(office: Of
     assert f'E203 route "stamped": no step named "stamp"; {WHY_STAMP}' in output.output
 
 
-def test_what_is_wrong_in_the_table_itself_still_starts_nothing(office: Office) -> None:
+def test_an_error_in_the_configuration_itself_still_prevents_the_start(office: Office) -> None:
     office.write("fax", OTHER_API)
     table = office.folder / "routes.toml"
     table.write_text(TABLE.replace('read = "json"', 'raed = "json"'))
@@ -180,7 +180,7 @@ def test_what_is_wrong_in_the_table_itself_still_starts_nothing(office: Office) 
     assert 'no step named "raed"; did you mean "read"?' in output.output
 
 
-def test_what_waits_for_a_refused_plugin_s_target_waits_on_and_goes_out_with_its_id_r11(office: Office) -> None:
+def test_deliveries_for_the_target_of_a_refused_plugin_wait_and_go_out_with_their_ids_r11(office: Office) -> None:
     with office.running():
         name = office.send("letters").stdout.strip()
         block_until(lambda: office.json("waiting")["deliveries"][0]["attempts"] > 0)
@@ -226,7 +226,7 @@ def test_two_plugins_that_bring_one_name_are_both_left_out(office: Office) -> No
         assert "E131 two plugins bring a target named" in office.target("office")["stopped"]
 
 
-def test_the_list_of_plugins_tells_api_state_origin_and_who_uses_each(office: Office) -> None:
+def test_the_list_of_plugins_shows_api_state_origin_and_users(office: Office) -> None:
     office.write("marks", NO_PACKAGE)
     office.write("fax", '__version__ = "1.4"\n' + FAX)
     rows = {item["name"]: item for item in office.json("plugin", "list")["plugins"]}

@@ -13,7 +13,7 @@ from esb.plugin.registry import load_plugins
 from esb.plugin.validation import HOOK_KINDS
 
 
-def test_the_face_is_sorted_and_complete() -> None:
+def test_the_public_names_are_sorted_and_complete() -> None:
     assert list(esb.__all__) == sorted(esb.__all__)
     assert all(hasattr(esb, name) for name in esb.__all__)
 

@@ -36,7 +36,7 @@ def dangers(path: Path) -> set[str]:
 
 
 @pytest.mark.parametrize("folder", ["esb", "plugins"])
-def test_no_module_makes_code_or_objects_of_data_faults_83(folder: str) -> None:
+def test_no_module_makes_code_or_objects_of_data(folder: str) -> None:
     found = {
         (str(path.relative_to(ROOT)), word) for path in (ROOT / folder).rglob("*.py") for word in sorted(dangers(path))
     }

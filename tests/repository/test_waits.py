@@ -63,5 +63,5 @@ def test_no_test_sleeps_for_a_fixed_time() -> None:
         ("while not is_ready():\n    time.sleep(0.1)", False),
     ],
 )
-def test_a_fixed_wait_is_told_apart_from_a_poll(code: str, is_refused: bool) -> None:
+def test_a_fixed_wait_is_distinguished_from_a_poll(code: str, is_refused: bool) -> None:
     assert bool([*fixed_waits(ast.parse(code))]) == is_refused

@@ -78,7 +78,7 @@ to = ["erp"]
 SENT = {"erp-order@3.json": '{"required": ["id"], "properties": {"total": {"type": "number", "maximum": 9}}}'}
 
 
-async def test_what_a_target_does_not_accept_is_bad_data_and_goes_to_the_others_alone() -> None:
+async def test_a_message_that_a_target_does_not_accept_is_bad_data_and_goes_only_to_the_others() -> None:
     files = {f"contracts/{name}": text for name, text in SENT.items()}
     async with open_harness(ACCEPTS.replace("FORMAT", "json"), files=files) as bus:
         assert await fate(bus, {"id": "1", "total": 9}) == ("done", "")
@@ -88,7 +88,7 @@ async def test_what_a_target_does_not_accept_is_bad_data_and_goes_to_the_others_
         assert [len(bus.targets[name].taken) for name in ("log", "erp")] == [2, 1]
 
 
-async def test_a_target_s_contract_looks_at_the_very_bytes_also_of_what_no_step_has_read() -> None:
+async def test_a_targets_contract_looks_at_the_very_bytes_also_of_what_no_step_has_read() -> None:
     files = {f"contracts/{name}": text for name, text in SENT.items()}
     async with open_harness(ACCEPTS.replace("FORMAT", "json"), files=files) as bus:
         for body, state in (('{"id":  1}', "done"), ("{}", "quarantined"), ("no json", "quarantined")):

@@ -65,7 +65,7 @@ def lines(answer: Any, kind: str) -> Iterator[tuple[str, str]]:
     return ((item["name"], item["text"]) for item in answer["lines"] if item["kind"] == kind)
 
 
-async def test_a_stored_message_is_told_from_its_first_step_to_its_targets_r20(bus: Harness) -> None:
+async def test_a_stored_message_is_explained_from_its_first_step_to_its_targets_r20(bus: Harness) -> None:
     sent = await bus.send("orders", ORDER)
     await bus.settled()
     output = await explain_message(asked(bus), {"id": sent.id})
@@ -94,7 +94,7 @@ async def test_a_message_that_was_handed_over_and_a_part_are_explained_by_themse
     assert [dict(lines(part, "case"))["two"] for part in parts] == ["false", "true"]
 
 
-async def test_the_table_that_accepted_a_message_explains_it_after_a_change_and_the_one_on_disk_when_asked(
+async def test_the_configuration_that_accepted_a_message_explains_it_after_a_change_and_the_one_on_disk_when_asked(
     bus: Harness,
 ) -> None:
     sent = await bus.send("orders", ORDER)
@@ -108,7 +108,7 @@ async def test_the_table_that_accepted_a_message_explains_it_after_a_change_and_
         await explain_message(control, {"id": sent.id, "disk": "1"})
 
 
-async def test_when_the_body_is_gone_the_decision_still_has_its_words_r10(bus: Harness) -> None:
+async def test_the_decision_is_still_explained_when_the_body_is_gone_r10(bus: Harness) -> None:
     sent = await bus.send("orders", json.dumps({"n": 700, "customer": "ACME"}), headers={"x-channel": "test"})
     await bus.settled()
     await bus.apply_config(TABLE.replace("body.n > 100", "body.n > 1"))
@@ -122,7 +122,7 @@ async def test_when_the_body_is_gone_the_decision_still_has_its_words_r10(bus: H
     assert [(case["case"], case["true"]) for case in told] == [("big", False), ("rest", True)]
 
 
-async def test_what_is_hidden_is_hidden_in_every_line(bus: Harness) -> None:
+async def test_hidden_values_are_hidden_in_every_line(bus: Harness) -> None:
     await bus.apply_config(
         TABLE.replace("body.n > 100", 'body.colour == "red"').replace("{body.customer}", "{body.colour}")
     )

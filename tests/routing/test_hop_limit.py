@@ -26,9 +26,7 @@ to = ["itself"]
 
 
 @pytest.mark.parametrize("sent", ["0", "7", "nonsense"])
-async def test_a_route_whose_target_posts_to_itself_ends_dead_after_sixteen_hops_faults_56(
-    tmp_path: Path, sent: str
-) -> None:
+async def test_a_route_whose_target_posts_to_itself_ends_dead_after_sixteen_hops(tmp_path: Path, sent: str) -> None:
     port = free_port()
     running_bus = BusProcess(tmp_path)
     running_bus.table.write_text(TABLE.format(port=port))

@@ -53,7 +53,7 @@ async def sent(text: str, **body: Any) -> tuple[str, str, list[Any]]:
         return state.state, state.reason, [json.loads(body) for body in bus.targets["erp"].bodies]
 
 
-async def test_a_message_gets_the_row_of_its_key_and_what_the_table_decides() -> None:
+async def test_a_message_gets_the_row_of_its_key_and_the_result_of_the_decision_table() -> None:
     state, _, (body,) = await sent(table(), sku="A-1", country="DE")
     assert state == "done"
     assert body["product"] == {"sku": "A-1", "name": "Bolt", "price": 1.10}
@@ -72,14 +72,14 @@ async def test_every_row_that_fits_is_given_where_all_count() -> None:
 @pytest.mark.parametrize(
     ("miss", "state"), [("", "quarantined"), (', miss = "park"', "unmatched"), (', miss = "null"', "done")]
 )
-async def test_a_message_without_a_row_has_a_place_to_go(miss: str, state: str) -> None:
+async def test_a_message_without_a_row_has_a_configured_outcome(miss: str, state: str) -> None:
     text = table(enrich=miss).replace("'body.product.price'", "'1'")
     found, reason, _ = await sent(text, sku="C-3", country="DE")
     assert found == state
     assert ('lookup products has no row "C-3"' in reason) == (state != "done")
 
 
-async def test_a_value_of_the_table_stands_in_for_a_row_that_no_message_fits() -> None:
+async def test_a_default_value_stands_in_when_no_row_fits() -> None:
     text = table(decide=", miss = { discount = 5 }")
     _, _, (body,) = await sent(text, sku="A-1", country="AT")
     assert body["terms"] == {"discount": 5}

@@ -129,7 +129,7 @@ def test_maps_in_each_other_go_as_deep_as_the_message() -> None:
         assert mapping.prepare()({"item": nested(20, "parts")}) == nested(20, "in")
 
 
-def test_what_is_written_beforehand_is_not_compiled_at_the_first_message() -> None:
+def test_a_precompiled_map_is_not_compiled_at_the_first_message() -> None:
     environment = Environment()
     mapping = compiled(environment, order={"a": {"each": "body.Lines", "map": "line"}}, line={"sku": "item.Sku"})
     environment.prepare()

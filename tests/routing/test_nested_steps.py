@@ -85,7 +85,7 @@ async def test_each_shape_takes_its_own_steps_and_all_go_on_as_one(
         assert await came(bus, **body) == (state, reason, got)
 
 
-async def test_explain_tells_the_case_and_each_of_its_steps_r20() -> None:
+async def test_explain_reports_the_case_and_each_of_its_steps_r20() -> None:
     async with (
         open_harness(TABLE.replace("STEP", CASES)) as bus,
         open_replanner(bus.bus.config, bus.bus.registry, bus.clock, bus.bus.watchdog) as rerun,
@@ -140,7 +140,7 @@ async def test_a_system_is_asked_again_until_it_is_ready_also_when_the_bus_ends_
         assert (await bus.bus.store.check_accounting()).balanced
 
 
-async def test_a_system_that_is_never_ready_is_asked_so_often_and_anew_after_a_release() -> None:
+async def test_a_system_that_is_never_ready_is_asked_up_to_the_bound_and_again_after_a_release() -> None:
     async with open_harness(TABLE.replace("STEP", ASK.replace("MORE", ""))) as bus:
         bus.targets["jobs"].answer(*[job("new")] * 3, job("ready"))
         uid = (await bus.send("r", '{"id": 7}')).id
@@ -175,7 +175,7 @@ async def test_a_system_that_is_never_ready_is_asked_so_often_and_anew_after_a_r
         ),
     ],
 )
-async def test_what_the_contract_finds_is_mended_where_the_table_knows_how_and_noted_and_counted_r19(
+async def test_findings_of_a_contract_are_repaired_noted_and_counted_r19(
     do: str, body: Any, state: str, got: Any, mended: list[str]
 ) -> None:
     files = {"contracts/order@1.json": json.dumps(CONTRACT)}
@@ -202,7 +202,7 @@ async def test_what_the_contract_finds_is_mended_where_the_table_knows_how_and_n
         ("{ loop = [{ keep = 'body.', reason = \"x\" }], while = 'true', most = 3 }", "E220"),
     ],
 )
-async def test_what_is_wrong_within_a_step_is_told_where_it_stands(step: str, code: str) -> None:
+async def test_an_error_in_a_nested_step_is_reported_at_its_place(step: str, code: str) -> None:
     files = {"contracts/order@1.json": json.dumps(CONTRACT)}
     with pytest.raises(ConfigError) as caught:
         async with open_harness(TABLE.replace("STEP", step), files=files):

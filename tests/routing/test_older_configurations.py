@@ -64,7 +64,9 @@ def planned(planner: object, body: bytes) -> tuple[str, str]:
     return new.state, given
 
 
-async def test_an_older_table_is_built_with_its_own_stylesheets_contracts_and_lookups_r11_r20(tmp_path: Path) -> None:
+async def test_an_older_configuration_is_built_with_its_own_stylesheets_contracts_and_lookups_r11_r20(
+    tmp_path: Path,
+) -> None:
     registry = load_plugins()
     table = load(write(tmp_path, "old", "id"), registry)
     async with open_bus(table, registry, clock=SystemClock(), durable=False):
@@ -81,7 +83,7 @@ async def test_an_older_table_is_built_with_its_own_stylesheets_contracts_and_lo
         assert '<new to="new">new</new>' in given
 
 
-async def test_an_older_table_is_built_with_the_environment_it_ran_in_r11(
+async def test_an_older_configuration_is_built_with_the_environment_it_ran_in_r11(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     registry = load_plugins()
@@ -100,7 +102,7 @@ async def test_an_older_table_is_built_with_the_environment_it_ran_in_r11(
         assert planned(await bus.planners.planner("r", table.hash), b'{"id": 1}') == ("open", '{"id":1,"to":"there"}')
 
 
-async def test_a_machine_that_is_short_of_files_sets_no_message_of_an_older_table_aside_r11(
+async def test_a_lack_of_file_descriptors_sets_no_message_of_an_older_configuration_aside_r11(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     text = 'esb = 1\n[defaults]\nowner = "t"\n[target.out]\nmemory = "out"\n[route.r]\nfrom = { memory = "old" }\n'

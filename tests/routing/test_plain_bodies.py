@@ -55,7 +55,7 @@ STEPS = {
         ("1.0 / 0.0", None),
     ],
 )
-async def test_whatever_a_step_adds_is_written_in_json_s_own_forms(
+async def test_values_that_a_step_adds_are_written_in_their_json_forms(
     step: str, expression: str, output: str | None
 ) -> None:
     line, whole = STEPS[step]

@@ -109,14 +109,14 @@ async def test_the_answer_comes_back_through_parts_that_come_together() -> None:
 
 @pytest.mark.parametrize("steps", ["", ASKS])
 @pytest.mark.parametrize("wanted", ["erp", "route:erp"])
-async def test_a_sender_hears_at_once_that_its_message_was_set_aside_on_its_way(wanted: str, steps: str) -> None:
+async def test_a_sender_learns_at_once_that_its_message_was_set_aside_on_its_way(wanted: str, steps: str) -> None:
     async with open_harness(table(HOPS, FROM=wanted, STEPS=steps)) as bus:
         bus.targets["crm"].answer(Reply(status=200, body=b"{}"))
         uid, status, body = await asked(bus, 1, n="x")
         assert (status, body["id"], body["state"]) == (502, uid, "quarantined")
 
 
-async def test_a_dead_delivery_behind_other_routes_is_told_with_the_id_that_the_sender_knows() -> None:
+async def test_a_dead_delivery_behind_other_routes_is_reported_with_the_id_that_the_sender_knows() -> None:
     async with open_harness(table(HOPS, FROM="erp", STEPS="")) as bus:
         bus.targets["erp"].answer(Rejected("status 400"))
         uid, status, body = await asked(bus, n=1)
@@ -167,7 +167,7 @@ async def test_an_answer_that_is_late_or_for_nobody_is_parked_with_the_reason_r6
         assert (await bus.bus.store.check_accounting()).balanced
 
 
-async def test_after_a_restart_a_repeat_of_the_request_hears_the_answer_that_came_meanwhile_r3(tmp_path: Path) -> None:
+async def test_after_a_restart_a_repeat_of_the_request_gets_the_answer_that_came_meanwhile_r3(tmp_path: Path) -> None:
     registry, clock = load_plugins(), VirtualClock()
     text = table(LATER, KEY="{body.about}").replace("[route.confirmed]", 'once = "{body.order}"\n[route.confirmed]')
     loaded = load(write_config(tmp_path, text, {}), registry)
@@ -184,7 +184,7 @@ async def test_after_a_restart_a_repeat_of_the_request_hears_the_answer_that_cam
 
 @pytest.mark.parametrize(("late", "taken"), [("expire", 0), ("deliver", 1)])
 @pytest.mark.parametrize("steps", ["", ASKS])
-async def test_what_a_sender_no_longer_waits_for_is_not_sent_over_other_routes_either_r6(
+async def test_a_message_whose_sender_no_longer_waits_is_not_sent_over_other_routes_either_r6(
     steps: str, late: str, taken: int
 ) -> None:
     text = table(HOPS, FROM="erp", STEPS=steps).replace('"20s" }', f'"20s", late = "{late}" }}')
@@ -226,7 +226,7 @@ to = "erp"
         assert found.answer.body == b'{"order": 7}'
 
 
-async def test_an_answer_for_nobody_is_set_aside_though_steps_that_ask_stand_behind() -> None:
+async def test_an_answer_for_nobody_is_set_aside_also_before_steps_that_make_requests() -> None:
     text = table(LATER, KEY="{body.about}").replace(
         'with = "{body.result}" }]',
         'with = "{body.result}" }, { enrich = "crm", with = "{body.about}", into = "body.told" }]',
@@ -282,7 +282,7 @@ ITEMS = [{"v": "a"}, {"v": "b"}]
         ("route:parts", TOGETHER + AFTER + '{ reply = "{body}" },'),
     ],
 )
-async def test_a_sender_and_a_repeat_hear_at_once_that_all_parts_of_the_message_were_set_aside_r6(
+async def test_a_sender_and_a_repeat_learn_at_once_that_all_parts_of_the_message_were_set_aside_r6(
     wanted: str, steps: str
 ) -> None:
     async with open_harness(table(SPLITS, FROM=wanted, STEPS=steps)) as bus:
@@ -301,7 +301,7 @@ async def test_a_sender_waits_while_one_part_may_still_be_answered_r6() -> None:
             assert (await asked(bus, 15, n=1, items=ITEMS))[1:] == (200, {"order": 7})
 
 
-async def test_a_sender_and_a_repeat_hear_that_the_last_part_is_dead_r6() -> None:
+async def test_a_sender_and_a_repeat_learn_that_the_last_part_is_dead_r6() -> None:
     async with open_harness(table(SPLITS, FROM="erp", STEPS=RIGHT)) as bus:
         bus.targets["erp"].answer(Rejected("status 400"), Rejected("status 422"))
         for _ in range(2):
@@ -309,21 +309,21 @@ async def test_a_sender_and_a_repeat_hear_that_the_last_part_is_dead_r6() -> Non
             assert (status, body["id"], body["state"]) == (502, uid, "dead")
 
 
-async def test_a_broken_list_of_parts_is_told_to_the_sender_r6() -> None:
+async def test_a_broken_list_of_parts_is_reported_to_the_sender_r6() -> None:
     async with open_harness(table(SPLITS, FROM="erp", STEPS="")) as bus:
         for _ in range(2):
             uid, status, body = await asked(bus, 0, n=1, items=7)
             assert (status, body["id"], body["state"]) == (502, uid, "quarantined")
 
 
-async def test_parts_come_together_as_soon_as_the_last_was_set_aside_behind_a_question() -> None:
+async def test_parts_are_gathered_as_soon_as_the_last_was_set_aside_after_a_request() -> None:
     async with open_harness(table(SPLITS, FROM="erp", STEPS=TOLD + RIGHT + TOGETHER)) as bus:
         bus.targets["crm"].answer(*[Reply(status=200, body=b"{}")] * 2)
         assert (await asked(bus, 0, n=1, items=ITEMS))[1] == 200
         assert bus.targets["erp"].bodies == [b"[]"]
 
 
-async def test_a_repeat_waits_for_the_answer_to_what_parts_came_together_in_r3() -> None:
+async def test_a_repeat_waits_for_the_answer_to_the_gathered_message_r3() -> None:
     text = table(SPLITS, FROM="erp", STEPS=TOGETHER).replace(
         'do = [{ read = "json" }]\nonce = "{body.n}"\nto = ["route:parts"]\n[route.parts]\nfrom = { route = true }',
         'once = "{body.n}"',
@@ -336,7 +336,7 @@ async def test_a_repeat_waits_for_the_answer_to_what_parts_came_together_in_r3()
         assert output((await first).reply) == (200, {"order": 7})
 
 
-async def test_a_repeat_hears_that_what_the_first_waited_for_has_expired_r3() -> None:
+async def test_a_repeat_learns_that_the_awaited_message_has_expired_r3() -> None:
     async with open_harness(table(SPLITS, FROM="erp", STEPS=TOGETHER)) as bus:
         bus.targets["erp"].answer("down for 1h")
         assert (await asked(bus, 60, n=1, items=ITEMS))[1] == 202

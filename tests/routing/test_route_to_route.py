@@ -63,7 +63,7 @@ async def test_one_message_that_is_handed_over_twice_is_one() -> None:
         assert (await bus.bus.store.check_accounting()).balanced
 
 
-async def test_a_known_key_leaves_no_one_waiting_behind_it_r14() -> None:
+async def test_a_known_key_leaves_no_message_waiting_behind_it_r14() -> None:
     ordered = ERP.replace('memory = "erp"', 'memory = "erp"\norder_by = "{body.c}"')
     text = BEGIN + ordered + '[route.a]\nfrom = { memory = "a" }\ndo = [{ read = "json" }]\nto = ["route:orders"]\n'
     async with open_harness(text + ORDERS) as bus:
@@ -75,7 +75,7 @@ async def test_a_known_key_leaves_no_one_waiting_behind_it_r14() -> None:
         assert [item["id"] for item in bodies(bus)] == [1, 2, 3]
 
 
-async def test_a_key_that_was_handed_over_is_known_to_the_route_s_own_source_and_outlives_the_journey_r3() -> None:
+async def test_a_key_that_was_handed_over_is_known_to_the_routes_own_source_and_outlives_the_journey_r3() -> None:
     both = ORDERS.replace("{ route = true }", '[{ route = true }, { memory = "b" }]').replace(
         "once =", 'once_for = "30d"\nretain = { body = "1h", journey = "1d" }\nonce ='
     )
@@ -90,7 +90,7 @@ async def test_a_key_that_was_handed_over_is_known_to_the_route_s_own_source_and
         assert len(bodies(bus)) == 1
 
 
-async def test_a_key_used_anew_after_its_time_is_answered_for_its_own_message_r6() -> None:
+async def test_a_key_used_again_after_its_time_is_answered_for_its_own_message_r6() -> None:
     route = '[route.r]\nfrom = { http = "POST /r", reply = "200 after delivered" }\nonce = "{body.id}"\n'
     text = BEGIN + ERP + route + 'once_for = "1h"\ndo = [{ read = "json" }]\nto = ["erp"]\n'
     async with open_harness(text) as bus:
@@ -102,7 +102,7 @@ async def test_a_key_used_anew_after_its_time_is_answered_for_its_own_message_r6
         assert first.id != second.id
 
 
-async def test_what_is_set_aside_shows_beside_a_dead_delivery() -> None:
+async def test_a_quarantined_message_is_shown_beside_a_dead_delivery() -> None:
     text = BEGIN + ERP + '[target.audit]\nmemory = "audit"\n[route.r]\nfrom = { memory = "r" }\n'
     text += (
         'do = [{ read = "json" }]\nto = ["audit"]\ncases = [{ name = "de", when = "body.c == \'DE\'", to = ["erp"] }]\n'
@@ -135,7 +135,7 @@ class Boom:
 
 
 @pytest.mark.parametrize("error", [ValueError("v"), SystemExit(3), KeyboardInterrupt(), RecursionError()])
-async def test_a_function_that_raises_anything_ends_its_message_and_not_the_bus_faults_48(
+async def test_a_function_that_raises_anything_ends_its_message_and_not_the_bus(
     error: BaseException,
 ) -> None:
     target = '[target.erp]\nhttp = "POST http://127.0.0.1:1/{boom(body.id)}"\nid_header = "I"\n'
@@ -148,7 +148,7 @@ async def test_a_function_that_raises_anything_ends_its_message_and_not_the_bus_
         assert (await bus.bus.store.check_accounting()).balanced
 
 
-async def test_our_own_disk_is_no_fault_of_a_target_faults_74() -> None:
+async def test_a_fault_of_the_local_disk_is_no_fault_of_a_target() -> None:
     route = '[route.r]\nfrom = { memory = "r" }\nto = ["erp"]\n'
     async with open_harness(BEGIN + ERP + route) as bus:
         await bus.bus.pauses.pause("target", "erp", "x")

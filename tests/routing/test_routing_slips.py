@@ -64,7 +64,7 @@ async def test_each_stop_waits_for_the_one_before_and_one_may_come_twice() -> No
         assert (await bus.bus.store.check_accounting()).balanced
 
 
-async def test_a_dead_stop_holds_the_slip_and_its_release_goes_on() -> None:
+async def test_a_dead_stop_holds_the_routing_slip_until_it_is_released() -> None:
     async with open_harness(TABLE) as bus:
         bus.targets["b"].answer("down")
         uid = await send(bus, "a,b,c")
@@ -83,7 +83,7 @@ async def test_a_dead_stop_holds_the_slip_and_its_release_goes_on() -> None:
         assert (await bus.bus.store.check_accounting()).balanced
 
 
-async def test_a_stop_that_a_person_gives_up_is_passed() -> None:
+async def test_a_stop_that_an_operator_discards_is_skipped() -> None:
     async with open_harness(TABLE) as bus:
         bus.targets["b"].answer("down")
         uid = await send(bus, "b,c")
@@ -98,7 +98,7 @@ async def test_a_stop_that_a_person_gives_up_is_passed() -> None:
         assert await states(bus, uid) == ["b dropped", "c delivered"]
 
 
-async def test_a_slip_goes_on_where_it_was_after_a_restart(tmp_path: Path) -> None:
+async def test_a_routing_slip_goes_on_where_it_was_after_a_restart(tmp_path: Path) -> None:
     table = load(write_config(tmp_path, TABLE, {}), REGISTRY)
     async with open_config_harness(table, REGISTRY, tmp_path) as bus:
         bus.targets["a"].answer("503 Retry-After=600")

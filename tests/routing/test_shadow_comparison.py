@@ -68,7 +68,7 @@ async def found(bus: Harness) -> Sequence[Difference]:
     return await bus.bus.store.query(shadow_answers.read_differences)
 
 
-async def test_both_are_asked_and_differences_are_grouped_by_what_differs() -> None:
+async def test_both_targets_are_asked_and_differences_are_grouped_by_field() -> None:
     async with open_harness(table()) as bus:
         bus.targets["old"].answer(*[answer(total=number, at=[{"n": number}]) for number in range(4)], answer(total=9))
         bus.targets["new"].answer(
@@ -86,7 +86,7 @@ async def test_both_are_asked_and_differences_are_grouped_by_what_differs() -> N
         assert (await bus.bus.store.check_accounting()).balanced
 
 
-async def test_a_failing_new_one_is_nothing_to_the_message_and_its_retries_are_its_own() -> None:
+async def test_a_failing_new_target_does_not_affect_the_message_and_has_its_own_retries() -> None:
     async with open_harness(table()) as bus:
         bus.targets["new"].answer("down", "down", "422", "timeout")
         sent = await bus.send("r", '{"id": 1}')
@@ -100,7 +100,7 @@ async def test_a_failing_new_one_is_nothing_to_the_message_and_its_retries_are_i
         assert (await bus.bus.store.check_accounting()).balanced
 
 
-async def test_what_the_old_one_refuses_goes_to_no_other_and_is_compared_too() -> None:
+async def test_a_message_that_the_old_target_refuses_goes_to_no_other_and_is_compared_too() -> None:
     async with open_harness(table()) as bus:
         bus.targets["old"].answer("422", "422")
         bus.targets["new"].answer("422")
@@ -108,9 +108,7 @@ async def test_what_the_old_one_refuses_goes_to_no_other_and_is_compared_too() -
         assert await told(bus) == {"alike": 1, "delivered, was dead": 1}
 
 
-async def test_the_retries_of_the_old_one_are_those_of_its_policy_and_what_is_compared_no_more_waits_for_nothing() -> (
-    None
-):
+async def test_the_old_target_retries_by_its_policy_and_an_ended_comparison_waits_for_nothing() -> None:
     text = table().replace(
         "compare = true", 'compare = true\nretry = "short"\n[retry.short]\ntransient = { attempts = 3 }'
     )
@@ -128,7 +126,7 @@ async def test_the_retries_of_the_old_one_are_those_of_its_policy_and_what_is_co
         assert await bus.bus.store.query(shadow_answers.count_waiting) == {}
 
 
-async def test_only_a_share_of_the_keys_is_compared_and_the_old_one_gets_all() -> None:
+async def test_only_a_share_of_the_keys_is_compared_and_the_old_target_gets_all() -> None:
     async with open_harness(table("30%")) as bus:
         await send(bus, *range(30))
         assert len(bus.targets["old"].taken) == 30
@@ -137,7 +135,7 @@ async def test_only_a_share_of_the_keys_is_compared_and_the_old_one_gets_all() -
         assert await told(bus) == {"alike": asked}
 
 
-async def test_what_was_counted_and_what_only_one_has_answered_is_kept_over_a_restart(tmp_path: Path) -> None:
+async def test_counts_and_unpaired_answers_survive_a_restart(tmp_path: Path) -> None:
     loaded = load(write_config(tmp_path, table(), {}), REGISTRY)
     async with open_config_harness(loaded, REGISTRY, tmp_path) as bus:
         bus.targets["new"].answer("ok", "down")
@@ -152,7 +150,7 @@ async def test_what_was_counted_and_what_only_one_has_answered_is_kept_over_a_re
         assert await told(bus) == {"alike": 1, "total": 1}
 
 
-async def test_status_figures_and_command_tell_it_and_it_begins_anew() -> None:
+async def test_status_metrics_and_command_show_the_comparison_and_it_can_be_reset() -> None:
     async with open_harness(table()) as bus:
         control = ControlBus(bus.bus.config, writable_access(bus.bus.store), bus.bus)
         bus.targets["new"].answer("ok", answer(total=1))
@@ -181,7 +179,7 @@ async def test_secrets_of_answers_are_in_no_example() -> None:
         assert not {"alpha", "beta", "DE1", "DE2"} & set(only.example.replace(":", " ").split())
 
 
-async def test_a_message_that_is_set_aside_after_all_is_not_sent_to_the_new_one() -> None:
+async def test_a_message_that_is_set_aside_later_is_not_sent_to_the_new_target() -> None:
     text = table().replace('to = ["erp"]', 'to = ["erp", { from = "{body.nothing}", allow = ["old"] }]')
     async with open_harness(text) as bus:
         await send(bus, 1)
@@ -211,7 +209,7 @@ def test_comparing_needs_a_share(tmp_path: Path) -> None:
     assert [item.code for item in problems if item.severity == "error"] == ["E363"]
 
 
-async def test_what_a_step_asks_is_compared_too_and_the_old_one_answers_it() -> None:
+async def test_the_request_of_a_step_is_compared_too_and_the_old_target_answers_it() -> None:
     steps = """, { saga = [{ ask = "erp" }] },
 { enrich = "erp", with = '{ {"id": body.id} }', into = "body.price", cache = "1h" }]"""
     asks = table().replace('{ read = "json" }]', f'{{ read = "json" }}{steps}').replace('to = ["erp"]', 'to = ["out"]')

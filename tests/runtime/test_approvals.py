@@ -63,7 +63,7 @@ class Signed(CommandBus):
         return self.call("approve", plan)
 
 
-def test_a_plan_is_taken_when_two_keys_have_signed_it_or_the_glass_is_broken(
+def test_a_plan_is_applied_when_two_keys_have_signed_it_or_in_an_emergency(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     bus = Signed(tmp_path, monkeypatch)

@@ -70,7 +70,7 @@ async def orders(bus: Harness, count: int, customers: int = 10) -> None:
     await bus.settled()
 
 
-async def test_messages_of_one_customer_go_one_way_and_keep_their_table_r11(tmp_path: Path) -> None:
+async def test_messages_of_one_customer_go_one_way_and_keep_their_configuration_r11(tmp_path: Path) -> None:
     once = ("[route.r]\n", '[route.r]\nonce = "{body.n}"\n')
     text = table("share = \"50%\", sticky_by = '{body.customer}', undo_if = []").replace(*once)
     async with trying(text, tmp_path, NEXT.replace(*once)) as bus:
@@ -90,7 +90,7 @@ async def test_messages_of_one_customer_go_one_way_and_keep_their_table_r11(tmp_
             assert await bus.bus.store.journey(uid) is not None
 
 
-async def test_the_parts_of_a_message_stay_with_the_table_that_planned_it_r11(tmp_path: Path) -> None:
+async def test_the_parts_of_a_message_stay_with_the_configuration_that_planned_it_r11(tmp_path: Path) -> None:
     cut = ('{ read = "json" },', '{ read = "json" }, { split = "body" },')
     text = table('share = "100%", undo_if = ["errors > 1%"]').replace(*cut)
     async with trying(text, tmp_path, NEXT.replace(*cut)) as bus:
@@ -101,7 +101,7 @@ async def test_the_parts_of_a_message_stay_with_the_table_that_planned_it_r11(tm
         assert [TWO in body for body in bus.targets["erp"].bodies] == [True, True]
 
 
-async def test_a_wrong_output_undoes_it_and_every_later_message_is_planned_as_before(tmp_path: Path) -> None:
+async def test_a_wrong_output_undoes_the_canary_and_later_messages_are_planned_as_before(tmp_path: Path) -> None:
     text = table('share = "100%", undo_if = ["output differs > 0.1%"]')
     async with trying(text, tmp_path) as bus:
         await orders(bus, 1)
@@ -119,7 +119,7 @@ async def test_a_wrong_output_undoes_it_and_every_later_message_is_planned_as_be
             await promote(bus.bus, OperatorAction(what="promote"))
 
 
-async def test_what_was_undone_is_not_tried_again_before_somebody_asks_for_it(tmp_path: Path) -> None:
+async def test_an_undone_canary_is_not_tried_again_without_a_request(tmp_path: Path) -> None:
     text = table('share = "100%", undo_if = ["output differs > 0.1%"]')
     async with trying(text, tmp_path) as bus:
         await orders(bus, 1)
@@ -143,7 +143,7 @@ async def test_a_shadow_is_compared_and_never_sent(tmp_path: Path) -> None:
         assert bus.bus.canary.trial.evidence.impact.counts == {"body": 30}
 
 
-async def test_deliveries_that_die_only_when_it_planned_them_undo_it(tmp_path: Path) -> None:
+async def test_deliveries_that_fail_only_under_the_canary_undo_it(tmp_path: Path) -> None:
     text = table('share = "100%", undo_if = ["errors > 1%"]')
     async with trying(text, tmp_path) as bus:
         bus.targets["erp"].answer("422", "422")
@@ -156,7 +156,7 @@ async def test_deliveries_that_die_only_when_it_planned_them_undo_it(tmp_path: P
         assert trial.why == "errors > 1%: 2 of the 10 messages it sent failed"
 
 
-async def test_the_bus_promotes_it_after_its_time_and_never_without_evidence(tmp_path: Path) -> None:
+async def test_the_bus_promotes_a_canary_after_its_time_and_never_without_evidence(tmp_path: Path) -> None:
     text = table('share = "50%", sticky_by = "{body.n}", undo_if = ["errors > 1%"], for = "10s", promote = "auto"')
     async with trying(text, tmp_path) as bus:
         before, trial = bus.bus.config.hash, bus.bus.canary.trial
@@ -200,7 +200,7 @@ async def test_a_message_that_is_only_compared_logs_nothing(tmp_path: Path) -> N
     assert lines == ["order 0", "order 1"]
 
 
-async def test_only_planning_may_differ_and_a_wrong_table_is_refused_in_words(tmp_path: Path) -> None:
+async def test_a_canary_may_differ_only_in_planning_and_an_invalid_one_is_refused(tmp_path: Path) -> None:
     other = NEXT.replace('memory = "erp"', 'memory = "erp"\ntimeout = "9s"').replace('memory = "o"', 'memory = "p"')
     async with trying(HEAD.replace("{canary}", "") + ROUTE, tmp_path, other) as bus:
         with pytest.raises(ConfigError) as raised:
@@ -213,7 +213,7 @@ async def test_only_planning_may_differ_and_a_wrong_table_is_refused_in_words(tm
         assert bus.bus.canary.trial is None
 
 
-async def test_a_start_with_a_table_that_cannot_be_tried_serves_and_says_so(tmp_path: Path) -> None:
+async def test_a_start_with_a_configuration_that_cannot_be_tried_serves_and_says_so(tmp_path: Path) -> None:
     async with trying(table('share = "5%"'), tmp_path, None) as bus:
         await orders(bus, 1)
         assert len(bus.targets["erp"].taken) == 1
@@ -231,7 +231,9 @@ async def started(folder: Path, clock: VirtualClock) -> AsyncIterator[Harness]:
         yield bus
 
 
-async def test_a_start_goes_on_with_the_same_table_its_evidence_and_the_rest_of_its_time(tmp_path: Path) -> None:
+async def test_a_start_goes_on_with_the_same_configuration_its_evidence_and_the_rest_of_its_time(
+    tmp_path: Path,
+) -> None:
     text = table('share = "100%", undo_if = ["output differs > 3%"], for = "1h"')
     write_config(tmp_path, text, {"next.toml": NEXT})
     clock = VirtualClock()
@@ -274,7 +276,7 @@ async def test_a_version_that_ran_before_is_tried_by_its_hash_and_promoted(tmp_p
         assert bus.bus.files_notice.text.endswith(f"version {first[:12]} was promoted; change the file, then esb plan")
 
 
-async def test_a_table_that_nobody_signed_is_compared_and_sends_nothing(tmp_path: Path) -> None:
+async def test_a_configuration_that_nobody_signed_is_compared_and_sends_nothing(tmp_path: Path) -> None:
     key, line = new_key("ann")
     (tmp_path / "keys").write_text(line)
     (tmp_path / "keys").chmod(0o600)

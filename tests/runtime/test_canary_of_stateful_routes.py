@@ -66,7 +66,7 @@ async def lines(bus: Harness, orders: int, *numbers: int) -> None:
 
 
 @pytest.mark.parametrize("share", ["0%", "100%"])
-async def test_what_comes_behind_a_question_is_compared_by_the_answer_that_there_was_r20(share: str) -> None:
+async def test_steps_after_a_request_are_compared_by_the_stored_answer_r20(share: str) -> None:
     async with trying(ENRICH, f'share = "{share}", undo_if = ["output differs > 0.1%"]') as bus:
         bus.targets["catalogue"].answer(output(name="Bolt"))
         await bus.send("r", '{"sku": "A-1"}')
@@ -79,7 +79,7 @@ async def test_what_comes_behind_a_question_is_compared_by_the_answer_that_there
         assert len(bus.targets["catalogue"].received) == 1, "what is only compared asks nobody"
 
 
-async def test_a_question_that_only_one_of_the_tables_asks_is_evidence_for_neither(
+async def test_a_request_that_only_one_configuration_makes_is_evidence_for_neither(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     other = ENRICH.replace("{body.sku}", "{body.name}")
@@ -93,7 +93,7 @@ async def test_a_question_that_only_one_of_the_tables_asks_is_evidence_for_neith
         assert "could not be compared" not in caplog.text
 
 
-async def test_what_asks_while_the_bus_ends_stays_with_its_table_and_is_compared_later_r11(tmp_path: Path) -> None:
+async def test_a_request_under_way_at_a_stop_keeps_its_configuration_and_is_compared_later_r11(tmp_path: Path) -> None:
     clock, registry = VirtualClock(), load_plugins()
     text = TABLE.replace("CANARY", 'canary = { table = "next.toml", share = "100%", undo_if = [] }')
     following = TABLE.replace("CANARY", "").replace("ONE", "TWO").replace("STEPS", ENRICH)
@@ -114,7 +114,7 @@ async def test_what_asks_while_the_bus_ends_stays_with_its_table_and_is_compared
 
 
 @pytest.mark.parametrize("answer", [Reply(status=404), "422"])
-async def test_an_answer_that_never_came_is_one_too(answer: Reply | str) -> None:
+async def test_a_missing_answer_is_compared_too(answer: Reply | str) -> None:
     async with trying(ENRICH, 'share = "100%", undo_if = ["errors > 0.1%"]') as bus:
         bus.targets["catalogue"].answer(answer)
         await bus.send("r", '{"sku": "A-1"}')
@@ -134,7 +134,7 @@ async def test_parts_that_ask_are_compared_each_by_its_answer() -> None:
         assert bus.bus.canary.trial.evidence.impact.counts == {"body": 2}
 
 
-async def test_the_messages_of_one_group_are_planned_by_one_table_r11() -> None:
+async def test_the_messages_of_one_group_are_planned_by_one_configuration_r11() -> None:
     steps = f"""{{ set = {{ "body.by" = "'ONE'" }} }}, {GATHER}"""
     async with trying(steps, 'share = "50%", undo_if = []') as bus:
         await lines(bus, 20, 1, 2, 3)
@@ -144,7 +144,7 @@ async def test_the_messages_of_one_group_are_planned_by_one_table_r11() -> None:
         assert (await bus.bus.store.check_accounting()).balanced
 
 
-async def test_what_was_gathered_is_compared_as_it_went_out() -> None:
+async def test_a_gathered_message_is_compared_as_it_went_out() -> None:
     of_three = """{ set = { "body.full" = 'true' }, if = 'size(body.lines) == 3' }"""
     async with trying(GATHER, 'share = "0%", undo_if = []', f"{GATHER}, {of_three}", "ONE") as bus:
         await lines(bus, 1, 1, 2, 3)
@@ -153,7 +153,7 @@ async def test_what_was_gathered_is_compared_as_it_went_out() -> None:
         assert (group.count, group.details) == (1, ("full: true",))
 
 
-async def test_a_step_that_only_the_tried_table_has_keeps_its_state_until_it_is_undone_r21() -> None:
+async def test_a_step_that_only_the_tried_configuration_has_keeps_its_state_until_it_is_undone_r21() -> None:
     async with trying('{ remove = ["body.x"] }', 'share = "100%", undo_if = []', GATHER) as bus:
         await lines(bus, 2, 1, 2, 3)
         assert [len(body["lines"]) for body in bodies(bus)] == [3, 3]

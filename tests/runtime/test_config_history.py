@@ -50,7 +50,7 @@ async def test_a_plan_is_refused_when_another_change_came_between_and_the_histor
         assert steps[-1][2] == bus.bus.config.hash
 
 
-async def test_a_table_that_cannot_be_written_down_does_not_run(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_configuration_that_cannot_be_recorded_does_not_run(monkeypatch: pytest.MonkeyPatch) -> None:
     async with open_harness(HEAD + ERP + ROUTE.format("erp")) as bus:
         await history.begin(bus.bus)
         before, plan = bus.bus.config, write(bus, HEAD + ERP + ROUTE.format("erp") + "# two\n")
@@ -66,7 +66,7 @@ async def test_a_table_that_cannot_be_written_down_does_not_run(monkeypatch: pyt
         await history.apply(bus.bus, plan, {}, APPLY)
 
 
-async def test_a_bus_that_dies_while_it_goes_back_comes_back_with_the_table_it_went_to(tmp_path: Path) -> None:
+async def test_a_bus_that_dies_during_a_rollback_starts_with_the_restored_configuration(tmp_path: Path) -> None:
     async with open_harness(HEAD + ERP + ROUTE.format("erp")) as bus:
         await history.begin(bus.bus)
         first = dict(bus.bus.config.file_texts)
@@ -84,7 +84,7 @@ async def test_a_bus_that_dies_while_it_goes_back_comes_back_with_the_table_it_w
         assert seen == [(True, first["routes.toml"])]
 
 
-async def test_going_back_to_the_table_on_disk_leaves_nothing_to_say() -> None:
+async def test_a_rollback_to_the_configuration_on_disk_leaves_no_warning() -> None:
     async with open_harness(HEAD + ERP + ROUTE.format("erp")) as bus:
         await history.begin(bus.bus)
         await history.apply(bus.bus, write(bus, HEAD + ERP + ROUTE.format("erp") + "# two\n"), {}, APPLY)

@@ -42,7 +42,7 @@ def judge(verdict: Verdict) -> None:
     assert tally.open == {}, "these routes and targets have something without an end"
 
 
-async def test_what_was_acknowledged_reaches_every_target_through_three_kills(tmp_path: Path) -> None:
+async def test_acknowledged_messages_reach_every_target_through_three_kills(tmp_path: Path) -> None:
     """Each start is a new Python, with another hash seed and its own imports."""
     verdict = await CrashRun(tmp_path, kills=3, seed=3, fork=False).run()
     judge(verdict)
@@ -52,7 +52,7 @@ async def test_what_was_acknowledged_reaches_every_target_through_three_kills(tm
 
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-async def test_what_was_acknowledged_reaches_every_target_through_thirty_kills(tmp_path: Path) -> None:
+async def test_acknowledged_messages_reach_every_target_through_thirty_kills(tmp_path: Path) -> None:
     run = CrashRun(tmp_path, kills=30)
     verdict = await run.run()
     tally = verdict.tally

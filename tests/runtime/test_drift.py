@@ -54,21 +54,21 @@ def learnt() -> Baseline:
         ({"id": "another"}, []),
     ],
 )
-def test_what_is_new_in_a_message_is_told_once(other: dict[str, Any], output: list[str]) -> None:
+def test_a_new_field_or_value_is_reported_once(other: dict[str, Any], output: list[str]) -> None:
     baseline = learnt()
     for _ in range(2):
         baseline.learn({**order(1, note="x"), **other}, b"key", 2.0)
     assert list(baseline.news) == output
 
 
-def test_a_field_that_goes_missing_is_told_with_its_share() -> None:
+def test_a_field_that_goes_missing_is_reported_with_its_share() -> None:
     baseline = learnt()
     for number in range(BLOCK_MESSAGES):
         baseline.learn(order(number, note=None if number % 2 else "x"), b"key", 2.0)
     assert list(baseline.news) == ["body.note is missing in 50% of messages, was 0%"]
 
 
-def test_an_hour_with_many_more_or_fewer_messages_is_told() -> None:
+def test_an_hour_with_many_more_or_fewer_messages_is_reported() -> None:
     for last, output in ((100, []), (501, ["501 messages arrived in an hour; usual: 100"]), (0, ["0 messages"])):
         baseline = Baseline(hour=99)
         baseline.compare_volume({**dict.fromkeys(range(76, 100), 100), 100: last}, 100, 1.0)
@@ -86,7 +86,7 @@ async def send(bus: Harness, *bodies: Any) -> None:
     await bus.bus.drift_detector.check()
 
 
-async def test_drift_is_in_status_until_a_person_agrees_also_after_a_restart_and_no_payload_is_kept(
+async def test_drift_is_in_status_until_an_operator_agrees_also_after_a_restart_and_no_payload_is_kept(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(field_profile, "LEARNING_MESSAGES", 20)

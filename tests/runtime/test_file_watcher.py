@@ -23,7 +23,7 @@ to = ["out"]
 """
 
 
-async def test_a_machine_without_watches_left_has_its_table_looked_at_all_the_same(
+async def test_without_inotify_watches_the_configuration_is_polled(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     file = tmp_path / "routes.toml"

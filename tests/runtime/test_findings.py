@@ -59,7 +59,7 @@ async def test_a_message_that_no_case_wants_stays_parked_when_its_always_targets
         assert (await bus.bus.store.check_accounting()).balanced
 
 
-async def test_releasing_it_plans_what_is_missing_and_repeats_nothing_r13(tmp_path: Path) -> None:
+async def test_releasing_an_unmatched_message_plans_the_missing_deliveries_and_repeats_none_r13(tmp_path: Path) -> None:
     def written(case: str) -> str:
         return table(
             "[route.b]\nfrom = { route = true }\nto = ['y']\n"
@@ -85,7 +85,7 @@ async def test_releasing_it_plans_what_is_missing_and_repeats_nothing_r13(tmp_pa
 
 
 @pytest.mark.parametrize(("outcome", "state"), [("dead", "dead"), ("park", "unmatched")])
-async def test_what_a_case_sets_aside_stays_so_beside_other_deliveries_r19(outcome: str, state: str) -> None:
+async def test_a_message_that_a_case_sets_aside_stays_so_beside_other_deliveries_r19(outcome: str, state: str) -> None:
     text = table(
         "[route.r]\nfrom = { memory = 'r' }\ndo = [{ read = 'json' }]\nto = ['arch']\nmatch = 'all'\n"
         "[[route.r.cases]]\nname = 'a'\nwhen = 'body.z == 2'\nto = ['x']\n"
@@ -99,7 +99,7 @@ async def test_what_a_case_sets_aside_stays_so_beside_other_deliveries_r19(outco
         assert (await bus.bus.store.check_accounting()).balanced
 
 
-async def test_a_handed_message_whose_key_is_known_is_no_second_one_and_refuses_nobody_r3() -> None:
+async def test_a_handed_over_message_with_a_known_key_is_a_repeat_and_refuses_no_sender_r3() -> None:
     text = table(
         "[route.b]\nfrom = { route = true }\ndo = [{ read = 'json' }]\nonce = '{body.id}'\nto = ['x']\n"
         "[route.a]\nfrom = { memory = 'a' }\ndo = [{ read = 'json' }]\nto = ['arch', 'route:b']\n"
@@ -132,7 +132,7 @@ async def test_after_delivered_means_all_targets_for_a_resend_too_r6() -> None:
             assert sent.reply.status == 502
 
 
-async def test_a_parked_message_is_not_told_as_delivered_r6() -> None:
+async def test_a_parked_message_is_not_reported_as_delivered_r6() -> None:
     text = table(
         "[route.r]\nfrom = { http = 'POST /r', reply = '200 after delivered' }\ndo = [{ read = 'json' }]\nto = ['x']\n"
         "[[route.r.cases]]\nname = 'b'\nwhen = 'true'\npark = 'look at it'\n"
@@ -158,7 +158,7 @@ async def test_an_order_that_waited_out_a_pause_is_not_too_old_r12() -> None:
         assert (await state_of(bus, sent.id))[0] == "done"
 
 
-async def test_a_target_that_says_at_once_is_left_alone_for_a_second() -> None:
+async def test_a_retry_after_of_zero_still_waits_for_a_second() -> None:
     text = table("[route.r]\nfrom = { memory = 'r' }\nto = ['x']\n")
     async with open_harness(text) as bus:
         bus.targets["x"].answer(*["429 retry-after=0"] * 50)
@@ -181,7 +181,7 @@ async def test_a_case_false_for_a_missing_field_is_named_with_match_all_too() ->
         assert "two" in str(journey)
 
 
-async def test_a_full_target_behind_another_route_is_refused_at_the_first_door_r9() -> None:
+async def test_a_full_target_behind_another_route_refuses_the_sender_of_the_first_route_r9() -> None:
     text = table(
         "[route.b]\nfrom = { route = true }\nto = ['x']\n[route.a]\nfrom = { memory = 'a' }\nto = ['route:b']\n"
         "[route.free]\nfrom = { memory = 'f' }\nto = ['y']\n"
@@ -249,7 +249,7 @@ class Plugin:
         ]  # fmt: skip
 
 
-async def test_a_target_that_gives_nonsense_is_a_fault_tried_three_times_and_parked_faults_51() -> None:
+async def test_a_target_that_returns_an_invalid_value_is_tried_three_times_then_parked() -> None:
     Wrong.calls = 0
     text = table("[target.w]\nwrong = 'w'\n[route.r]\nfrom = { memory = 'r' }\nto = ['w']\n")
     async with open_harness(text, plugins=[Plugin()], real=["w"]) as bus:
@@ -260,7 +260,7 @@ async def test_a_target_that_gives_nonsense_is_a_fault_tried_three_times_and_par
         assert "not a Receipt" in group.reason
 
 
-async def test_a_source_that_its_library_cancels_is_opened_again_after_a_wait_faults_5(tmp_path: Path) -> None:
+async def test_a_source_that_its_library_cancels_is_opened_again_after_a_wait(tmp_path: Path) -> None:
     Cancels.runs = 0
     (tmp_path / "routes.toml").write_text(table("[route.r]\nfrom = { cancels = 'x' }\nto = ['x']\n"))
     registry = load_plugins(extra=[Plugin()])
@@ -276,7 +276,7 @@ async def test_a_source_that_its_library_cancels_is_opened_again_after_a_wait_fa
         await until(lambda: Cancels.runs == 2)
 
 
-async def test_a_route_that_hands_over_or_splits_has_no_one_outcome_to_answer_with(tmp_path: Path) -> None:
+async def test_a_route_that_hands_over_or_splits_has_no_single_outcome_to_answer_with(tmp_path: Path) -> None:
     for do, to in (("[]", '["route:b"]'), ("[{ read = 'csv' }, { split = 'rows' }]", '["x"]')):
         (tmp_path / "routes.toml").write_text(
             table(
@@ -339,7 +339,7 @@ class WaitingPlugin:
         ]  # fmt: skip
 
 
-async def test_a_step_that_waits_is_refused_before_anything_runs() -> None:
+async def test_an_async_step_is_refused_before_anything_runs() -> None:
     text = table("[route.r]\nfrom = { memory = 'r' }\ndo = [{ waits = 'x' }]\nto = ['x']\n")
     with pytest.raises(ConfigError, match="E150 step waits waits"):
         async with open_harness(text, plugins=[WaitingPlugin()]):

@@ -24,7 +24,7 @@ def looked_at(thing: object) -> bool:
 
 
 @pytest.mark.usefixtures("settled")
-def test_what_is_made_to_last_is_looked_at_no_more_and_what_was_given_up_is() -> None:
+def test_lasting_objects_are_frozen_and_garbage_is_collected_first() -> None:
     with building_config():
         table = [[]]
         assert not gc.isenabled()

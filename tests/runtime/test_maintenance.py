@@ -81,7 +81,7 @@ async def rounds(bus: Harness) -> None:
         await until(has_run_twice)
 
 
-async def test_a_message_that_a_codec_chokes_on_ends_nothing_but_itself() -> None:
+async def test_a_message_that_crashes_a_codec_affects_no_other() -> None:
     async with open_harness(TABLE, plugins=[Plugin()]) as bus:
         await bus.send("odd", "?")
         await bus.send("orders", json.dumps({"id": 1}))
@@ -90,7 +90,7 @@ async def test_a_message_that_a_codec_chokes_on_ends_nothing_but_itself() -> Non
         assert [item.n for item in await bus.bus.store.query(shadow_answers.read_differences)] == [1]
 
 
-async def test_status_says_what_of_it_fails_for_as_long_as_it_does(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_status_shows_a_failing_maintenance_job_for_as_long_as_it_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     async def fails() -> None:
         raise StoreError("no room")
 

@@ -34,7 +34,7 @@ cases = [
 )
 
 
-async def test_a_message_goes_where_the_first_true_case_says_with_its_original_bytes() -> None:
+async def test_a_message_goes_with_its_original_bytes_where_the_first_true_case_says() -> None:
     async with open_harness(ORDERS) as bus:
         await bus.send("orders", '{"id": "1",  "total": 5, "country": "DE"}')
         await bus.settled()
@@ -56,7 +56,7 @@ async def test_two_targets_are_two_deliveries_and_one_that_is_down_holds_nobody_
         assert [item.attempt for item in bank.received] == [1, 2, 3, 4]
 
 
-async def test_what_a_target_s_template_asks_for_is_filled_in_and_escaped() -> None:
+async def test_values_in_the_template_of_a_target_are_filled_in_and_escaped() -> None:
     async with open_harness(ORDERS) as bus:
         await bus.send("orders", '{"id": "a/b c", "total": 5000, "country": "FR"}')
         await bus.settled()
@@ -81,7 +81,7 @@ async def test_a_drop_has_its_reason() -> None:
         assert (state.state, state.reason) == ("dropped", "closed country")
 
 
-async def test_bad_data_is_refused_in_the_sender_s_language_and_nothing_is_stored_r6() -> None:
+async def test_bad_data_is_refused_in_the_senders_language_and_nothing_is_stored_r6() -> None:
     async with open_harness(ORDERS) as bus:
         with pytest.raises(Invalid) as refused:
             await bus.send("orders", '{"id": ')
@@ -134,7 +134,7 @@ async def test_three_refused_logins_pause_the_target_and_a_probe_resumes_it_r17(
         assert len(bus.targets["erp"].taken) == 3
 
 
-async def test_a_target_that_a_person_resumes_after_refused_logins_is_up_again_r17() -> None:
+async def test_a_target_that_an_operator_resumes_after_refused_logins_is_up_again_r17() -> None:
     async with open_harness(ORDERS) as bus:
         bus.targets["erp"].answer("401", "401", "401", "ok")
         for number in range(3):
@@ -145,7 +145,7 @@ async def test_a_target_that_a_person_resumes_after_refused_logins_is_up_again_r
         assert bus.bus.services.healths["target.erp"].state == "up"
 
 
-async def test_a_target_that_fails_again_and_again_is_told_until_it_answers() -> None:
+async def test_a_target_that_fails_again_and_again_is_reported_until_it_answers() -> None:
     async with open_harness(ORDERS) as bus:
         bus.targets["erp"].answer(*["down"] * 6, "ok")
         await bus.send("orders", '{"id": "1", "total": 1, "country": "AT"}')
@@ -318,7 +318,7 @@ to = ["erp"]
         assert taken.index(3) < taken.index(2)
 
 
-async def test_what_expires_is_not_delivered_and_says_so() -> None:
+async def test_an_expired_message_is_not_delivered_and_says_so() -> None:
     table = (
         HEAD.replace("[target.bank]", 'expires = "1m"\n[target.bank]')
         + """
@@ -337,7 +337,7 @@ to = ["erp"]
         assert (await bus.bus.store.check_accounting()).balanced
 
 
-async def test_headers_that_steer_the_bus_are_stripped_at_the_door() -> None:
+async def test_headers_that_steer_the_bus_are_stripped_on_acceptance() -> None:
     async with open_harness(ORDERS) as bus:
         headers = {"esb-target": "bank", "X-Mine": "yes"}
         await bus.send("orders", '{"id": "1", "total": 5, "country": "DE"}', headers=headers)
@@ -347,7 +347,7 @@ async def test_headers_that_steer_the_bus_are_stripped_at_the_door() -> None:
         assert got["x-mine"] == "yes"
 
 
-async def test_a_route_s_own_retry_policy_counts_for_its_deliveries_alone() -> None:
+async def test_a_routes_own_retry_policy_counts_for_its_deliveries_alone() -> None:
     table = (
         HEAD
         + """

@@ -62,7 +62,7 @@ def is_refused_within(shop: Shop, seconds: float) -> bool:
     return block_until(lambda: "refused" if shop.sent()[0] == 503 else time.monotonic() > end) == "refused"
 
 
-def test_a_route_that_is_paused_stays_so_over_a_restart_and_says_come_again(tmp_path: Path) -> None:
+def test_a_paused_route_stays_paused_over_a_restart_and_answers_503(tmp_path: Path) -> None:
     shop = Shop(tmp_path)
     with shop.running():
         assert shop.sent()[0] == 202
@@ -110,7 +110,7 @@ def test_a_target_paused_until_a_time_is_shown_as_paused_no_longer(tmp_path: Pat
     assert shop.state("target", "out") == ""
 
 
-def test_a_route_that_the_table_pauses_answers_503_and_a_person_lets_it_go_on(tmp_path: Path) -> None:
+def test_a_route_paused_in_the_configuration_answers_503_until_an_operator_resumes_it(tmp_path: Path) -> None:
     shop = Shop(tmp_path, 'paused = "not yet"')
     with shop.running():
         block_until(lambda: shop.sent()[0] == 503)
@@ -120,7 +120,7 @@ def test_a_route_that_the_table_pauses_answers_503_and_a_person_lets_it_go_on(tm
         assert shop.state("route", "orders") == ""
 
 
-def test_what_is_off_in_the_table_is_not_resumed_and_a_route_without_a_source_is_not_paused(tmp_path: Path) -> None:
+def test_a_part_that_is_off_is_not_resumed_and_a_route_without_a_source_is_not_paused(tmp_path: Path) -> None:
     shop = Shop(tmp_path, 'off = "closed for good"')
     with shop.running():
         block_until(lambda: shop.sent()[0] == 503)

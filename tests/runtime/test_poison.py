@@ -64,7 +64,7 @@ def prepared(folder: Path) -> BusProcess:
     return running_bus
 
 
-async def test_a_file_that_kills_the_process_comes_back_after_three_deaths_r15(tmp_path: Path) -> None:
+async def test_a_file_that_kills_the_process_comes_back_after_three_crashes_r15(tmp_path: Path) -> None:
     running_bus = prepared(tmp_path)
     (tmp_path / "drop" / "a.txt").write_text("fatal")
     for _ in range(3):
@@ -113,7 +113,7 @@ def esb_targets():
 '''
 
 
-async def test_a_delivery_from_the_broker_that_kills_the_process_is_parked_after_three_deaths_r15(
+async def test_a_delivery_from_the_broker_that_kills_the_process_is_parked_after_three_crashes_r15(
     broker: Rabbit, tmp_path: Path
 ) -> None:
     running_bus = prepared(tmp_path)
@@ -142,7 +142,7 @@ async def test_a_delivery_from_the_broker_that_kills_the_process_is_parked_after
         assert await running_bus.balanced()
 
 
-async def test_what_is_near_a_deadly_delivery_three_times_is_not_set_aside_with_it_r15(tmp_path: Path) -> None:
+async def test_neighbours_of_a_delivery_that_kills_the_process_are_not_set_aside_with_it_r15(tmp_path: Path) -> None:
     running_bus = prepared(tmp_path)
     (tmp_path / "plugins" / "fatal.py").write_text(DEADLY)
     rows = 'do = [{ read = "csv" }, { split = "rows" }, { write = "json" }]'

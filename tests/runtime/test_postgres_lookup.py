@@ -69,11 +69,11 @@ def test_rows_come_from_postgresql_with_the_password_by_reference(port: int, tmp
         ("SELECT * FROM nowhere", PASSWORD, "does not exist"),
     ],
 )
-def test_what_postgresql_refuses_is_told(port: int, tmp_path: Path, sql: str, password: str, output: str) -> None:
+def test_an_error_of_postgresql_is_reported(port: int, tmp_path: Path, sql: str, password: str, output: str) -> None:
     with pytest.raises(LookupUnavailable, match=output):
         read_rows(f"postgresql://esb@127.0.0.1:{port}/postgres", sql, password, tmp_path)
 
 
-def test_a_server_that_is_away_is_told(tmp_path: Path) -> None:
+def test_a_server_that_is_away_is_reported(tmp_path: Path) -> None:
     with pytest.raises(LookupUnavailable, match="returned no rows"):
         read_rows(f"postgresql://esb@127.0.0.1:{free_port()}/postgres", "SELECT 1", "", tmp_path)

@@ -68,7 +68,7 @@ async def never_answering() -> AsyncIterator[tuple[str, asyncio.Event]]:
         await runner.cleanup()
 
 
-async def test_sigterm_under_load_drains_and_exits_0_faults_11(tmp_path: Path) -> None:
+async def test_sigterm_under_load_drains_and_exits_0(tmp_path: Path) -> None:
     peer = Peer()
     acknowledged: set[bytes] = set()
     async with peer.serving():
@@ -89,7 +89,7 @@ async def test_sigterm_under_load_drains_and_exits_0_faults_11(tmp_path: Path) -
     assert all(count == 1 for count in peer.taken.values()), "a clean stop repeats nothing"
 
 
-async def test_a_second_sigterm_stops_at_once_and_what_was_under_way_is_kept_faults_11(tmp_path: Path) -> None:
+async def test_a_second_sigterm_stops_at_once_and_what_was_under_way_is_kept(tmp_path: Path) -> None:
     async with never_answering() as (address, asked):
         port = make(tmp_path, PEER.format(address=address).replace('"20s"', '"1h"'), bus=ENDLESS_DRAIN)
         running_bus = BusProcess(tmp_path)
@@ -122,7 +122,7 @@ MOVES = [("rename", 3), ("unlink", 2)]
 
 
 @pytest.mark.strace
-async def test_a_file_is_in_one_place_whenever_its_move_is_cut_off_faults_8(tmp_path: Path) -> None:
+async def test_a_file_is_in_one_place_whenever_its_move_is_cut_off(tmp_path: Path) -> None:
     make(tmp_path, MEMORY + FILES)
     (tmp_path / "drop").mkdir()
     names: list[str] = []
@@ -204,7 +204,7 @@ async def send_until_known(port: int, keys: list[str], running_bus: BusProcess) 
 
 
 @pytest.mark.parametrize(("place", "when", "count"), DEATHS)
-async def test_a_death_at_any_point_loses_nothing_and_makes_no_second_message_faults_1_2_5_6_7_9(
+async def test_a_crash_at_any_point_loses_nothing_and_makes_no_second_message(
     tmp_path: Path, place: str, when: str, count: int
 ) -> None:
     keys = [f"order-{number}" for number in range(6)]
@@ -238,7 +238,7 @@ async def test_a_death_at_any_point_loses_nothing_and_makes_no_second_message_fa
 
 @pytest.mark.parametrize("when", [22])
 @pytest.mark.strace
-async def test_a_death_at_an_fdatasync_loses_nothing_that_was_acknowledged_faults_1(tmp_path: Path, when: int) -> None:
+async def test_a_crash_at_an_fdatasync_loses_nothing_that_was_acknowledged(tmp_path: Path, when: int) -> None:
     keys = [f"order-{number}" for number in range(30)]
     port = make(tmp_path, OUT + ORDERS)
     running_bus = BusProcess(tmp_path, injected(tmp_path, f"fdatasync:signal=SIGKILL:when={when}"))
@@ -261,7 +261,7 @@ def asked(folder: Path, *words: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run([*ESB, *words], cwd=folder, capture_output=True, text=True, timeout=60, check=False)
 
 
-async def test_a_table_that_is_broken_keeps_nobody_from_the_bus_that_runs_with_the_one_before(tmp_path: Path) -> None:
+async def test_a_broken_file_on_disk_does_not_keep_commands_from_the_running_bus(tmp_path: Path) -> None:
     port = make(tmp_path)
     async with running(BusProcess(tmp_path), port):
         table = tmp_path / "routes.toml"
@@ -286,7 +286,7 @@ def test_a_bus_whose_admin_key_is_missing_says_so_in_one_line(tmp_path: Path) ->
     assert "Traceback" not in output.stderr
 
 
-async def test_a_plugin_that_ends_the_process_at_start_lets_no_message_be_taken_faults_12(tmp_path: Path) -> None:
+async def test_a_plugin_that_ends_the_process_at_start_lets_no_message_be_taken(tmp_path: Path) -> None:
     make(tmp_path, OUT + FILES, bus='plugins = "mine"')
     (tmp_path / "drop").mkdir()
     (tmp_path / "drop" / "order.txt").write_text("kept")

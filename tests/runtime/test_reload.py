@@ -46,7 +46,7 @@ class Slow:
         return "ok"
 
 
-async def test_the_next_message_is_planned_by_the_new_table_and_stored_with_its_hash_r11() -> None:
+async def test_the_next_message_is_planned_by_the_new_configuration_and_stored_with_its_hash_r11() -> None:
     async with open_harness(table(ERP, ROUTE)) as bus:
         first, lane = await bus.send("r", "{}"), bus.bus.outbound.lanes["erp"]
         old = bus.bus.config.hash
@@ -59,7 +59,7 @@ async def test_the_next_message_is_planned_by_the_new_table_and_stored_with_its_
         assert bus.bus.outbound.lanes["erp"] is lane, "a lane is not begun anew for a step of a route"
 
 
-async def test_a_table_that_is_wrong_changes_nothing_and_says_all_of_it_at_once() -> None:
+async def test_a_configuration_that_is_wrong_changes_nothing_and_says_all_of_it_at_once() -> None:
     async with open_harness(table(ERP, ROUTE)) as bus:
         before = bus.bus.config
         with pytest.raises(ConfigError) as raised:
@@ -96,7 +96,7 @@ async def test_a_changed_target_finishes_what_it_has_and_its_new_lane_takes_the_
         assert await balanced(bus)
 
 
-async def test_what_waits_for_a_removed_target_parks_and_so_does_what_still_comes_r11() -> None:
+async def test_waiting_and_new_deliveries_of_a_removed_target_are_parked_r11() -> None:
     async with open_harness(table(ERP, WMS, ROUTE)) as bus:
         bus.targets["erp"].answer("down")
         waits = await bus.send("r", "{}")
@@ -128,7 +128,7 @@ async def fates(bus: Harness, uid: str) -> list[tuple[str, str, str]]:
 
 
 @pytest.mark.parametrize("key", ["", 'order_by = "{body.k}"\n'])
-async def test_what_waits_for_a_removed_target_goes_where_the_change_says_in_its_order_r14(key: str) -> None:
+async def test_deliveries_of_a_removed_target_move_in_order_where_the_change_says_r14(key: str) -> None:
     async with open_harness(table(ERP + key, ROUTE)) as bus:
         bus.targets["erp"].answer(*["down"] * (1 if key else 5))
         sent = [await bus.send("r", f'{{"k": 1, "n": {n}}}') for n in range(5)]
@@ -141,7 +141,7 @@ async def test_what_waits_for_a_removed_target_goes_where_the_change_says_in_its
         assert await balanced(bus)
 
 
-async def test_parts_of_a_split_go_on_under_the_table_that_accepted_it_when_its_route_is_gone_r11() -> None:
+async def test_parts_of_a_split_go_on_under_the_configuration_that_accepted_it_when_its_route_is_gone_r11() -> None:
     split = ROUTE.replace('"json" }, { set = { "body.by" = "\'ONE\'" }', '"csv" }, { split = "rows"').replace(
         "route.r", "route.s"
     )
@@ -161,7 +161,7 @@ async def test_parts_of_a_split_go_on_under_the_table_that_accepted_it_when_its_
             await bus.send("s", "a\n1\n")
 
 
-async def test_a_persons_pause_holds_under_another_table_and_the_tables_own_changes_with_it() -> None:
+async def test_a_pause_by_an_operator_survives_a_reload_and_a_configured_pause_follows_it() -> None:
     async with open_harness(table(ERP, ROUTE)) as bus:
         await bus.bus.pauses.pause("target", "erp", "moves house", by="ann")
         await bus.apply_config(table(ERP + "concurrency = 2\n", ROUTE))
@@ -181,7 +181,7 @@ async def test_a_persons_pause_holds_under_another_table_and_the_tables_own_chan
         assert len(bus.targets["erp"].received) == 2
 
 
-async def test_many_messages_of_an_older_table_that_is_at_hand_no_more_find_their_planner_at_once_r11() -> None:
+async def test_many_messages_of_an_unloaded_older_configuration_get_their_planner_at_once_r11() -> None:
     async with open_harness(table(ERP, ROUTE)) as bus:
         old = bus.bus.config.hash
         await bus.bus.planners.store_config(bus.bus.config)
@@ -193,7 +193,7 @@ async def test_many_messages_of_an_older_table_that_is_at_hand_no_more_find_thei
             assert len(set(map(id, found))) == 1
 
 
-async def test_a_table_of_long_ago_is_gone_without_the_garbage_collector_which_would_hold_all_up() -> None:
+async def test_an_old_configuration_is_freed_without_the_garbage_collector() -> None:
     second = '[route.s]\nfrom = { memory = "s" }\nto = ["route:r"]\n'
     first = ROUTE.replace('{ memory = "r" }', "{ route = true }")
     async with open_harness(table(ERP, first, second)) as bus:

@@ -98,7 +98,9 @@ def orders(by: str, to: str = "a") -> str:
     return ROUTE.format(by=f"'{by}'", to=to)
 
 
-async def test_a_connection_outlives_a_change_of_its_routes_steps_and_a_path_follows_its_table(tmp_path: Path) -> None:
+async def test_a_connection_outlives_a_change_of_its_routes_steps_and_a_path_follows_its_configuration(
+    tmp_path: Path,
+) -> None:
     one = HEAD + TARGET.format("a")
     async with live(tmp_path, one + orders("one")) as running_bus:
         post = running_bus.sender.post
@@ -120,7 +122,7 @@ async def test_a_connection_outlives_a_change_of_its_routes_steps_and_a_path_fol
         assert bodies == ["one", "two", "two", "three", "three", "three"]
 
 
-async def test_a_folder_is_taken_from_the_moment_its_table_runs_and_another_no_more(tmp_path: Path) -> None:
+async def test_a_reload_starts_the_new_folder_and_stops_the_old_one(tmp_path: Path) -> None:
     text = (
         HEAD
         + TARGET.format("f")
@@ -202,7 +204,7 @@ async def reloads(folder: Path, count: int, lines: int = 8) -> None:
         assert len(set(came.values())) > count // 3
 
 
-async def test_two_hundred_reloads_under_load_lose_nothing_and_mix_no_two_tables_r11(tmp_path: Path) -> None:
+async def test_two_hundred_reloads_under_load_lose_nothing_and_mix_no_two_configurations_r11(tmp_path: Path) -> None:
     await reloads(tmp_path, 200)
 
 

@@ -56,9 +56,7 @@ async def status_becomes(port: int, wanted: int, body: bytes, seconds: float = 6
 
 
 @pytest.mark.parametrize("carried", ["embedded", "over RabbitMQ"])
-async def test_a_full_disk_refuses_and_resumes_by_itself_faults_36(
-    carried: str, broker: Rabbit, tmp_path: Path
-) -> None:
+async def test_a_full_disk_refuses_and_resumes_by_itself(carried: str, broker: Rabbit, tmp_path: Path) -> None:
     url = "embedded" if carried == "embedded" else f"amqp://127.0.0.1:{broker.port}/"
     with small_disk(tmp_path / "disk", "110m"):
         port = make(tmp_path, bus=f'data = "disk/var"\nbroker = "{url}"')
@@ -127,7 +125,7 @@ class Small(BusProcess):
 
 
 @pytest.mark.strace
-async def test_a_failed_fdatasync_is_never_an_acknowledgement_faults_40(tmp_path: Path) -> None:
+async def test_a_failed_fdatasync_is_never_an_acknowledgement(tmp_path: Path) -> None:
     port = make(tmp_path)
     running_bus = BusProcess(tmp_path, injected(tmp_path, "fdatasync:error=EIO:when=22..24"))
     bodies = [f"order-{number}".encode() for number in range(25)]
@@ -143,7 +141,7 @@ async def test_a_failed_fdatasync_is_never_an_acknowledgement_faults_40(tmp_path
     assert {body for body, status in answers.items() if status == 202} <= set(taken(tmp_path))
 
 
-async def test_a_store_locked_by_another_program_is_waited_for_then_refused_faults_37_43(tmp_path: Path) -> None:
+async def test_a_store_locked_by_another_program_is_waited_for_then_refused(tmp_path: Path) -> None:
     port = make(tmp_path)
     impatient = "import sys, esb.store.writer as w; w.LOCK_TIMEOUT_S = 8.0; from esb.cli import main; sys.argv[0] = 'esb'; main()"
     running_bus = BusProcess(tmp_path, [sys.executable, "-c", impatient, "run", "-f", "routes.toml"])
@@ -171,7 +169,7 @@ async def test_a_store_locked_by_another_program_is_waited_for_then_refused_faul
         assert await running_bus.balanced()
 
 
-async def test_without_file_descriptors_it_does_not_spin_and_goes_on_when_there_are_some_faults_74(
+async def test_without_file_descriptors_the_bus_does_not_spin_and_recovers(
     tmp_path: Path,
 ) -> None:
     port = make(tmp_path)
@@ -198,7 +196,7 @@ async def test_without_file_descriptors_it_does_not_spin_and_goes_on_when_there_
         assert running_bus.stop() == 0
 
 
-async def test_a_process_that_was_stopped_goes_on_and_repeats_only_with_the_same_id_faults_76(tmp_path: Path) -> None:
+async def test_a_process_that_was_stopped_goes_on_and_repeats_only_with_the_same_id(tmp_path: Path) -> None:
     peer = Peer()
     sent: set[bytes] = set()
     async with peer.serving():
@@ -237,7 +235,7 @@ class Unheard(BusProcess):
         os.close(reading)
 
 
-async def test_a_bus_whose_output_is_closed_keeps_routing_faults_78(tmp_path: Path) -> None:
+async def test_a_bus_whose_output_is_closed_keeps_routing(tmp_path: Path) -> None:
     files = '[route.files]\nfrom = { file = "away", settled = "50ms", every = "50ms" }\nto = ["lost"]\n'
     lost = '[target.lost]\nfile = "routes.toml/no"\nname = "x"\n'
     port = make(tmp_path, OUT + ORDERS + lost + files.replace('to = ["lost"]', 'to = ["out", "lost"]'))
@@ -277,7 +275,7 @@ main()
 """
 
 
-async def test_a_year_s_jump_of_the_wall_clock_expires_and_repeats_nothing_faults_73(tmp_path: Path) -> None:
+async def test_a_jump_of_the_wall_clock_by_a_year_expires_and_repeats_nothing(tmp_path: Path) -> None:
     peer = Peer(failing=1.0)
     table = PEER.format(address=peer.address).replace("timeout =", 'expires = "1h"\ntimeout =')
     port = make(tmp_path, table)
@@ -333,7 +331,7 @@ def burner() -> subprocess.Popen[bytes]:
     return subprocess.Popen(["taskset", "-c", "0", sys.executable, "-c", "while True: pass"])
 
 
-async def test_on_one_processor_with_four_burners_everybody_is_answered_faults_77(tmp_path: Path) -> None:
+async def test_every_sender_is_answered_on_one_processor_shared_with_four_busy_processes(tmp_path: Path) -> None:
     port = make(tmp_path)
     running_bus = BusProcess(tmp_path, ["taskset", "-c", "0", *ESB, "run", "-f", "routes.toml"])
     async with running(running_bus, port):
@@ -350,7 +348,7 @@ async def test_on_one_processor_with_four_burners_everybody_is_answered_faults_7
                 process.wait()
 
 
-async def test_a_backlog_costs_disk_and_not_memory_faults_75(tmp_path: Path) -> None:
+async def test_a_backlog_costs_disk_and_not_memory(tmp_path: Path) -> None:
     """Many messages for a target that is away, at once: what is over the window waits in the store."""
     port = make(tmp_path, PEER.format(address=f"http://127.0.0.1:{free_port()}"))
     body = bytes(60_000)

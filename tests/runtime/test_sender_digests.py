@@ -56,7 +56,7 @@ async def told(bus: Harness) -> list[Any]:
     return [json.loads(item.body) for item in bus.targets["desk"].received]
 
 
-async def test_a_sender_hears_of_each_quarantined_message_once_and_of_nothing_else_r2(tmp_path: Path) -> None:
+async def test_a_digest_names_each_quarantined_message_of_its_sender_once_and_nothing_else_r2(tmp_path: Path) -> None:
     (tmp_path / "contracts").mkdir()
     (tmp_path / "contracts" / "order@1.toml").write_text(CONTRACT)
     (tmp_path / "routes.toml").write_text(TABLE)
@@ -88,7 +88,7 @@ async def test_a_sender_hears_of_each_quarantined_message_once_and_of_nothing_el
         assert (await bus.bus.store.check_accounting()).balanced
 
 
-async def test_a_digest_that_cannot_be_accepted_is_told_later() -> None:
+async def test_a_digest_that_cannot_be_accepted_is_sent_later() -> None:
     async with open_harness(TABLE, files={"contracts/order@1.toml": CONTRACT}) as bus:
         await bus.send("orders", "{}")
         bus.clock.advance(2 * HOUR)
@@ -105,7 +105,7 @@ async def test_a_digest_that_cannot_be_accepted_is_told_later() -> None:
         ('digests = "digests"', 'digests = "digest"', 'no route named "digest"; did you mean "digests"?'),
     ],
 )
-async def test_a_sender_that_nobody_would_tell_is_an_error(before: str, after: str, output: str) -> None:
+async def test_a_sender_without_a_route_for_its_digest_is_an_error(before: str, after: str, output: str) -> None:
     table = TABLE.replace(before, after)
     with pytest.raises(ConfigError, match="E711") as raised:
         async with open_harness(table, files={"contracts/order@1.toml": CONTRACT}):
@@ -146,7 +146,7 @@ async def test_each_source_of_a_route_has_its_sender_its_digest_and_its_figures(
         ]
 
 
-async def test_what_another_route_hands_over_came_by_none_of_this_ones_further_sources(tmp_path: Path) -> None:
+async def test_a_message_from_another_route_is_attributed_to_no_source_of_this_route(tmp_path: Path) -> None:
     """Whichever source of its first route it came by."""
     handing = (
         TABLE.replace(

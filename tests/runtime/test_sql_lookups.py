@@ -96,13 +96,13 @@ async def made_of(folder: Path, sku: str, number: int) -> Any:
     return json.loads(new()[0].read_text())["product"]
 
 
-def test_without_any_rows_only_the_routes_stop_that_use_them(folder: Path) -> None:
+def test_a_lookup_without_rows_stops_only_the_routes_that_use_it(folder: Path) -> None:
     table = load(folder / "routes.toml", REGISTRY)
     assert sorted(table.stopped_routes) == ["orders", "told"]
     assert "has not been read" in table.stopped_routes["told"]
 
 
-async def test_rows_are_read_taken_and_kept_with_the_table_that_knew_them_r11(folder: Path) -> None:
+async def test_rows_are_read_applied_and_stored_with_their_configuration_r11(folder: Path) -> None:
     async with running(folder) as bus:
         await until(lambda: not bus.config.stopped_routes)
         assert (await made_of(folder, "A-1", 1))["price"] == 1.5
@@ -115,7 +115,7 @@ async def test_rows_are_read_taken_and_kept_with_the_table_that_knew_them_r11(fo
         assert b'"Bolt","1.5"' in decode_companion_files(kept)["lookups/products.sql.csv"]
 
 
-async def test_a_rollback_takes_the_table_before_and_not_the_rows_before(folder: Path) -> None:
+async def test_a_rollback_takes_the_configuration_before_and_not_the_rows_before(folder: Path) -> None:
     async with running(folder) as bus:
         await until(lambda: not bus.config.stopped_routes)
         (folder / "routes.toml").write_text(TABLE.replace('drop = "unknown"', 'drop = "a slip"'))
@@ -193,13 +193,13 @@ def test_a_query_only_reads_and_says_what_is_wrong(folder: Path, sql: str, outpu
         ('sql = "SELECT sku, name, price FROM product"\nurl = "sqlite:shop.db"\n', 'csv = "products.csv"\n', "E691"),
     ],
 )
-def test_what_a_lookup_cannot_say_is_told(folder: Path, line: str, instead: str, found: str) -> None:
+def test_an_invalid_lookup_option_is_reported(folder: Path, line: str, instead: str, found: str) -> None:
     (folder / "routes.toml").write_text(TABLE.replace(line, instead))
     _, problems = load_with_problems(folder / "routes.toml", REGISTRY, {})
     assert found in [problem.code for problem in problems]
 
 
-async def test_another_query_is_asked_at_once_and_old_rows_are_no_fault_of_the_table(folder: Path) -> None:
+async def test_another_query_is_asked_at_once_and_old_rows_are_no_fault_of_the_configuration(folder: Path) -> None:
     async with running(folder) as bus:
         await until(lambda: not bus.config.stopped_routes)
     other = TABLE.replace("SELECT sku, name, price FROM", "SELECT name AS sku, price, 'x' AS colour FROM")

@@ -56,7 +56,7 @@ async def state(bus: Harness, uid: str) -> str:
 
 
 @pytest.mark.parametrize("back", [1800.0, DAY])
-async def test_what_waits_for_a_time_follows_a_clock_that_is_set_back_r12(tmp_path: Path, back: float) -> None:
+async def test_due_times_follow_a_clock_that_is_set_back_r12(tmp_path: Path, back: float) -> None:
     clock = VirtualClock()
     async with start(tmp_path, PLAIN, clock) as bus:
         bus.targets["erp"].answer("down")
@@ -104,7 +104,7 @@ async def test_a_timer_ticks_on_after_the_clock_was_set_back_r12(tmp_path: Path)
         assert len(bus.targets["erp"].taken) == 3
 
 
-async def test_a_jump_is_held_over_further_starts_and_nothing_is_let_go_until_somebody_agrees_r12(
+async def test_a_clock_jump_is_held_over_restarts_and_nothing_expires_until_an_operator_agrees_r12(
     tmp_path: Path,
 ) -> None:
     clock = VirtualClock()
@@ -130,7 +130,7 @@ async def test_a_jump_is_held_over_further_starts_and_nothing_is_let_go_until_so
         assert not bus.bus.outbound.lanes["erp"].settings.expiry_suspended, "an agreement holds"
 
 
-async def test_nobody_is_too_late_with_an_answer_while_a_jump_of_the_clock_is_held_r12(tmp_path: Path) -> None:
+async def test_no_answer_times_out_while_a_clock_jump_is_held_r12(tmp_path: Path) -> None:
     ask = '{ ask = ["erp"], with = "{body.id}", timeout = "1h", missing = "null", into = "body.told" }'
     text = PLAIN.replace(
         '[target.erp]\nmemory = "erp"', '[target.erp]\nhttp = "GET http://127.0.0.1:9/"\n[target.wms]\nmemory = "wms"'
@@ -149,7 +149,7 @@ async def test_nobody_is_too_late_with_an_answer_while_a_jump_of_the_clock_is_he
         assert await state(bus, sent.id) == "done"
 
 
-async def test_a_pause_of_before_a_restart_counts_in_no_age_r12(tmp_path: Path) -> None:
+async def test_a_pause_before_a_restart_does_not_age_a_delivery_r12(tmp_path: Path) -> None:
     clock = VirtualClock()
     async with start(tmp_path, PLAIN, clock) as bus:
         await bus.bus.pauses.pause("target", "erp", "vacation")
@@ -165,7 +165,7 @@ async def test_a_pause_of_before_a_restart_counts_in_no_age_r12(tmp_path: Path) 
         assert await state(bus, sent.id) == "open"
 
 
-async def test_what_a_stop_cuts_off_is_parked_where_an_unknown_outcome_is_r16(tmp_path: Path) -> None:
+async def test_a_delivery_cut_off_by_a_stop_is_parked_when_unknown_outcomes_are_r16(tmp_path: Path) -> None:
     clock, text = VirtualClock(), PARK + PLAIN.replace('memory = "erp"', 'memory = "erp"\nretry = "careful"')
     text = "esb = 1\n" + text.replace("esb = 1\n", "")
     calls: list[str] = []
@@ -204,7 +204,9 @@ async def test_a_stop_waits_once_for_what_is_under_way(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("why", ["poison", "no-value"])
-async def test_a_head_that_is_set_aside_without_an_attempt_is_passed_by_too_r14(tmp_path: Path, why: str) -> None:
+async def test_the_first_delivery_of_a_key_is_skipped_also_when_set_aside_without_an_attempt_r14(
+    tmp_path: Path, why: str
+) -> None:
     clock = VirtualClock()
     async with start(tmp_path, ORDERED, clock) as bus:
         await bus.bus.pauses.pause("target", "erp", "x")
@@ -264,7 +266,7 @@ async def test_a_live_tick_is_made_however_late_the_loop_is(tmp_path: Path) -> N
         assert len(bus.targets["erp"].taken) == 1
 
 
-async def test_retries_are_paced_while_nobody_knows_the_time_r12(tmp_path: Path) -> None:
+async def test_retries_are_paced_while_a_clock_jump_is_unconfirmed_r12(tmp_path: Path) -> None:
     clock = VirtualClock()
     async with start(tmp_path, PLAIN, clock) as bus:
         bus.targets["erp"].answer(*["down"] * 40)

@@ -15,7 +15,7 @@ from esb.errors import Conflict, MessageError, StoreError
 from esb.store.records import Acceptance, Stored
 
 
-async def test_what_is_accepted_is_on_disk_with_its_deliveries(tmp_path: Path) -> None:
+async def test_an_accepted_message_is_on_disk_with_its_deliveries(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         stored = await accept(store, delivery("erp", body=b"{}", values={"url": "/a"}), delivery("wms"), data=b"<o/>")
         assert [row.target for row in stored.deliveries] == ["erp", "wms"]
@@ -45,7 +45,7 @@ async def test_a_delivery_read_back_is_the_one_that_was_handed_out(tmp_path: Pat
             assert row in found
 
 
-async def test_many_wait_for_one_commit_and_each_has_its_own_outcome(tmp_path: Path) -> None:
+async def test_many_messages_share_one_commit_and_each_has_its_own_outcome(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         items = [Acceptance(message=message("erp")) for _ in range(300)]
         outcomes = await asyncio.gather(*(store.accept(item) for item in items))
@@ -73,7 +73,7 @@ async def test_the_same_key_with_another_payload_is_a_conflict_r3(tmp_path: Path
         await check_books(store)
 
 
-async def test_the_ledger_sees_the_batch_itself_r3(tmp_path: Path) -> None:
+async def test_a_repeat_within_one_batch_is_recognised_r3(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         tasks = [accept(store, "erp", key="k", payload=payload * 32) for payload in (b"p", b"p", b"q")]
         first, second, third = await asyncio.gather(*tasks, return_exceptions=True)
@@ -139,7 +139,7 @@ async def test_a_uid_that_is_on_disk_already_is_a_repeat_r13(tmp_path: Path) -> 
         await check_books(store)
 
 
-async def test_when_a_batch_fails_only_the_guilty_is_refused_r4(tmp_path: Path) -> None:
+async def test_when_a_batch_fails_only_the_faulty_message_is_refused_r4(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         given = [{}, {"headers": {"x": "\ud800"}}, {}, {"part": 2**70}, {}]
         outcomes = await asyncio.gather(*(accept(store, "erp", **more) for more in given), return_exceptions=True)
@@ -149,7 +149,7 @@ async def test_when_a_batch_fails_only_the_guilty_is_refused_r4(tmp_path: Path) 
         await check_books(store)
 
 
-async def test_what_a_cancelled_caller_has_handed_in_is_stored_and_goes_on(tmp_path: Path) -> None:
+async def test_the_message_of_a_cancelled_caller_is_stored_and_goes_on(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         uid = message("erp").uid
         heard: list[str] = []
@@ -202,7 +202,7 @@ async def test_a_tap_over_its_backlog_is_dropped_in_the_same_commit(tmp_path: Pa
         await check_books(store)
 
 
-async def test_a_hand_over_to_another_route_is_one_commit_and_has_books_of_its_own(tmp_path: Path) -> None:
+async def test_a_hand_over_to_another_route_is_one_commit_and_has_accounts_of_its_own(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         inner = message("erp", route="inner", made="route")
         stored = await accept(store, "bank", made_messages=[inner], route="outer")
@@ -216,7 +216,7 @@ async def test_a_hand_over_to_another_route_is_one_commit_and_has_books_of_its_o
         await check_books(store)
 
 
-async def test_what_is_due_later_is_not_handed_out_now(tmp_path: Path) -> None:
+async def test_a_delivery_that_is_due_later_is_not_handed_out_now(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         stored = await accept(store, delivery("erp", due=NOW + 60))
         assert stored.deliveries == []
@@ -224,7 +224,7 @@ async def test_what_is_due_later_is_not_handed_out_now(tmp_path: Path) -> None:
         assert await store.next_due("erp", NOW) == NOW + 60
 
 
-async def test_where_a_source_stands_is_committed_with_its_message(tmp_path: Path) -> None:
+async def test_the_position_of_a_source_is_committed_with_its_message(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         await accept(store, "erp", key="k", source="route.poll", checkpoint=("route.poll", b"page 2"))
         assert await store.checkpoint("route.poll") == b"page 2"

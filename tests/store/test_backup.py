@@ -109,7 +109,7 @@ async def test_a_restore_that_was_broken_off_is_done_again(tmp_path: Path) -> No
     assert sorted(path.name for path in (tmp_path / "new").iterdir()) == ["bodies", "esb.db", "lock"]
 
 
-async def test_what_an_older_store_had_under_way_is_not_held_against_the_restored_one(tmp_path: Path) -> None:
+async def test_work_that_an_older_store_had_under_way_is_not_blamed_on_the_restored_one(tmp_path: Path) -> None:
     """The ring of what was committed is newer than any backup: S531 would refuse it."""
     await backed_up(tmp_path / "var", tmp_path / "copy")
     async with opened(tmp_path / "var") as store:
@@ -122,7 +122,7 @@ async def test_what_an_older_store_had_under_way_is_not_held_against_the_restore
         await check_books(store)
 
 
-async def test_a_damaged_backup_and_what_is_none_are_refused(tmp_path: Path) -> None:
+async def test_a_damaged_backup_and_a_folder_that_is_no_backup_are_refused(tmp_path: Path) -> None:
     await backed_up(tmp_path / "var", tmp_path / "copy")
     (tmp_path / "none").mkdir()
     with pytest.raises(StoreError, match="no backup") as refused:
@@ -152,7 +152,7 @@ async def test_a_backup_that_fails_leaves_nothing_and_one_that_is_there_is_kept(
         assert sorted(path.name for path in (tmp_path / "copy").iterdir()) == ["bodies", "esb.db"]
 
 
-async def test_parts_that_are_not_made_yet_are_told_beside_the_deliveries(tmp_path: Path) -> None:
+async def test_parts_that_are_not_made_yet_are_reported_beside_the_deliveries(tmp_path: Path) -> None:
     async with opened(tmp_path / "var") as store:
         await accept(store, "erp", body=body_of(b"{}"))
         await accept(store, stage="split")

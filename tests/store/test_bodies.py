@@ -99,7 +99,7 @@ async def test_a_large_message_is_delivered_from_its_file(tmp_path: Path) -> Non
         assert str(number) == file
 
 
-async def test_a_hand_over_s_large_body_becomes_a_file_too(tmp_path: Path) -> None:
+async def test_the_large_body_of_a_hand_over_becomes_a_file_too(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         inner = message("erp", data=LARGE, route="inner", made="route")
         stored = await accept(store, made_messages=[inner])
@@ -130,7 +130,7 @@ async def test_a_body_that_was_kept_and_never_named_is_unlinked_in_the_end(
         assert files(tmp_path) == [named.file]
 
 
-async def test_orphans_are_swept_at_the_start_and_what_rows_name_is_not(tmp_path: Path) -> None:
+async def test_orphan_files_are_deleted_at_the_start_and_referenced_ones_are_not(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         kept = await store.write_body(LARGE)
         await accept(store, "erp", body=kept)

@@ -84,7 +84,7 @@ async def test_a_locked_file_is_waited_for_without_holding_the_loop(
         assert not (await task).duplicate
 
 
-async def test_after_a_time_senders_are_refused_and_outcomes_wait_on(
+async def test_after_the_lock_timeout_senders_are_refused_and_outcomes_keep_waiting(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(writer, "LOCK_TIMEOUT_S", 0.02)
@@ -99,7 +99,7 @@ async def test_after_a_time_senders_are_refused_and_outcomes_wait_on(
         await check_books(store)
 
 
-async def test_a_commit_that_raised_and_is_on_disk_is_acknowledged_after_looking_r4(
+async def test_a_commit_that_raised_but_is_on_disk_is_acknowledged_after_a_check_r4(
     tmp_path: Path, faulty: type[Faulty]
 ) -> None:
     async with opened(tmp_path) as store:
@@ -279,7 +279,7 @@ async def test_bytes_count_against_a_limit_too_r9(tmp_path: Path) -> None:
         assert store.admission_error(["wms"]) is None
 
 
-async def test_a_job_that_fails_is_its_caller_s_affair(tmp_path: Path) -> None:
+async def test_a_failing_job_fails_only_its_caller(tmp_path: Path) -> None:
     def wrong(transaction: Any) -> None:
         transaction.db.execute("INSERT INTO paint VALUES (1)")
 
@@ -297,7 +297,7 @@ async def test_a_job_that_fails_is_its_caller_s_affair(tmp_path: Path) -> None:
         assert await state_of(store, stored.uid) == "open"
 
 
-async def test_a_question_that_takes_too_long_is_broken_off(tmp_path: Path) -> None:
+async def test_a_query_that_takes_too_long_is_interrupted(tmp_path: Path) -> None:
     endless = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) SELECT count(*) FROM c"
     async with opened(tmp_path) as store:
         with pytest.raises(Busy, match="too long"):
@@ -307,7 +307,7 @@ async def test_a_question_that_takes_too_long_is_broken_off(tmp_path: Path) -> N
         assert (await store.check_accounting()).balanced
 
 
-async def test_unbalanced_books_are_named(tmp_path: Path) -> None:
+async def test_unbalanced_accounts_are_named(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         await accept(store, "erp")
         stored = await accept(store, "erp")

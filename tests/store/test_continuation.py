@@ -44,7 +44,7 @@ async def test_a_message_with_planning_left_is_open_and_found_again(tmp_path: Pa
         await check_books(store)
 
 
-async def test_a_chunk_and_the_parent_s_place_are_one_commit_r5(tmp_path: Path) -> None:
+async def test_a_chunk_and_the_parents_place_are_one_commit_r5(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         row = await staged(store)
         made = [part(row, 1, "erp"), part(row, 2, state="quarantined", reason="bad row")]
@@ -66,7 +66,7 @@ async def test_a_chunk_and_the_parent_s_place_are_one_commit_r5(tmp_path: Path) 
         await check_books(store)
 
 
-async def test_after_a_crash_it_goes_on_where_it_was_and_no_row_gets_a_second_message_r5(tmp_path: Path) -> None:
+async def test_after_a_crash_a_split_goes_on_where_it_was_and_no_row_gets_a_second_message_r5(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         row = await staged(store)
         chunk = Progress(message=row, made=[part(row, 1, "erp")], stage="split:1", next_index=1)

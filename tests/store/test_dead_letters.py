@@ -36,7 +36,7 @@ async def dead(
     return stored.uid
 
 
-async def test_dead_letters_are_grouped_by_what_is_alike_with_counts_first(tmp_path: Path) -> None:
+async def test_dead_letters_are_grouped_by_cause_with_counts_first(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         for number in range(3):
             await dead(store, reason=f"status 422: no customer {number}")
@@ -68,7 +68,7 @@ async def test_a_dead_letter_shows_all_that_is_known_of_it(tmp_path: Path) -> No
         assert await held_items.show(store, "nonsense") is None
 
 
-async def test_a_dead_one_keeps_its_id_when_it_is_released_r13(tmp_path: Path) -> None:
+async def test_a_dead_letter_keeps_its_id_when_it_is_released_r13(tmp_path: Path) -> None:
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:
         uid = await dead(store)
@@ -98,7 +98,7 @@ async def test_a_release_never_touches_what_a_target_has_already(tmp_path: Path)
         await check_books(store)
 
 
-async def test_to_one_target_only(tmp_path: Path) -> None:
+async def test_a_release_can_select_one_target(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         for target in ("erp", "wms", "erp"):
             await dead(store, target)
@@ -106,7 +106,7 @@ async def test_to_one_target_only(tmp_path: Path) -> None:
         assert {item.target for item in await held_items.found(store, "dead")} == {"erp"}
 
 
-async def test_one_group_one_time_range_or_one_of_them(tmp_path: Path) -> None:
+async def test_a_release_can_select_a_group_a_time_range_or_one_delivery(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         early = await dead(store, accepted_at=NOW - 7200)
         late = await dead(store)
@@ -120,7 +120,7 @@ async def test_one_group_one_time_range_or_one_of_them(tmp_path: Path) -> None:
         await check_books(store)
 
 
-async def test_what_was_delivered_is_sent_once_more_as_a_new_round_r13(tmp_path: Path) -> None:
+async def test_a_delivered_message_is_sent_once_more_as_a_new_round_r13(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         stored = await accept(store, delivery("erp", body=b"{}"), "wms")
         name = stored.deliveries[0].id
@@ -188,7 +188,7 @@ TRACE = msgspec.msgpack.encode(
 )
 
 
-async def test_bad_data_is_held_apart_and_shows_its_step_and_errors(tmp_path: Path) -> None:
+async def test_bad_data_is_quarantined_and_shows_its_step_and_errors(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         stored = await accept(store, state="quarantined", reason='field "Total" is missing in line 3', trace=TRACE)
         assert await held_items.groups(store, "dead") == []
@@ -228,7 +228,7 @@ async def nothing_shown(ask: object, thing: str) -> Redactor:
     raise AssertionError(thing)
 
 
-async def test_a_thousand_are_released_in_small_transactions_and_the_later_ones_paced_faults_87(tmp_path: Path) -> None:
+async def test_a_thousand_are_released_in_small_transactions_and_the_later_ones_paced(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         stored = await accept(store, *[delivery("erp", nr=number) for number in range(1, 1001)])
         await asyncio.gather(*(settle(store, row, "dead", reason="no") for row in stored.deliveries))
@@ -282,7 +282,7 @@ async def test_definitions_are_kept_by_their_hash_r11(tmp_path: Path) -> None:
         assert await store.definition("h2") is None
 
 
-async def test_the_figures_of_targets_and_routes(tmp_path: Path) -> None:
+async def test_targets_and_routes_have_their_counts(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         await dead(store)
         (row, _) = (await accept(store, "erp", "wms")).deliveries

@@ -45,7 +45,7 @@ async def kept(folder: Path) -> tuple[set[str], bool]:
 
 
 @pytest.mark.parametrize("at", [6, 7, 20, 30])
-async def test_after_a_failed_fsync_nobody_is_told_yes_for_what_is_not_there(tmp_path: Path, at: int) -> None:
+async def test_after_a_failed_fsync_no_lost_message_is_acknowledged(tmp_path: Path, at: int) -> None:
     await made(tmp_path)
     outcomes = await asyncio.to_thread(run, tmp_path, f"fdatasync:error=EIO:when={at}")
     there, balanced = await kept(tmp_path)

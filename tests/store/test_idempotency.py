@@ -10,7 +10,7 @@ from esb.clock import VirtualClock
 from esb.store.cluster import cluster_keys
 
 
-async def test_a_message_whose_key_has_outlived_its_time_before_anybody_answered_goes_on(tmp_path: Path) -> None:
+async def test_a_message_whose_key_expired_before_any_node_answered_goes_on(tmp_path: Path) -> None:
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:
         first = await accept(store, key="4711", payload=b"p" * 32, once_for=60.0, stage=cluster_keys.KEY_PENDING)
@@ -28,7 +28,7 @@ async def test_a_message_whose_key_has_outlived_its_time_before_anybody_answered
         assert stages == {first.uid: cluster_keys.KEY_OWNED, again.uid: cluster_keys.KEY_PENDING}
 
 
-async def test_to_ask_for_keys_walks_only_through_what_waits_not_through_all_keys(tmp_path: Path) -> None:
+async def test_the_query_for_keys_reads_only_the_waiting_ones(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         for query in (cluster_keys._PENDING, f"SELECT 1 FROM message WHERE {cluster_keys._EXPIRED} LIMIT ?"):
             steps = await store.query(

@@ -49,7 +49,7 @@ async def test_a_new_store_has_the_settings_that_the_order_of_creation_gives_r8(
     assert found == [2, "wal", open_checks.PAGE_BYTES]
 
 
-async def test_settings_of_another_maker_are_refused_r8(tmp_path: Path) -> None:
+async def test_a_file_with_foreign_settings_is_refused_r8(tmp_path: Path) -> None:
     async with opened(tmp_path):
         pass
     db = sqlite3.connect(tmp_path / "esb.db", isolation_level=None)
@@ -87,7 +87,7 @@ async def test_durable_means_that_every_commit_is_fsynced_r8(tmp_path: Path) -> 
             )
 
 
-async def test_a_second_opener_is_refused_with_the_holder_s_number(tmp_path: Path) -> None:
+async def test_a_second_opener_is_refused_with_the_holders_number(tmp_path: Path) -> None:
     async with opened(tmp_path):
         with pytest.raises(StoreLocked, match=str(os.getpid())):
             async with opened(tmp_path):
@@ -263,7 +263,7 @@ INSERT INTO paint VALUES (1);
 """
 
 
-async def test_a_store_is_brought_forward_step_by_step(
+async def test_a_store_is_migrated_step_by_step(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with opened(tmp_path) as store:
@@ -297,7 +297,9 @@ async def test_source_ids_of_an_older_store_stay_bound_to_their_messages(
     assert entries == [(stored.message, thanks), (None, thanks)]
 
 
-async def test_an_interrupted_step_leaves_the_store_as_it_was(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_interrupted_migration_leaves_the_store_as_it_was(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with opened(tmp_path) as store:
         await accept(store, "erp")
     monkeypatch.setattr(
@@ -318,7 +320,7 @@ async def test_an_interrupted_step_leaves_the_store_as_it_was(tmp_path: Path, mo
         await check_books(store)
 
 
-async def test_an_interrupted_creation_is_begun_anew(tmp_path: Path) -> None:
+async def test_an_interrupted_creation_is_begun_again(tmp_path: Path) -> None:
     (tmp_path / "esb.db.new").write_bytes(b"half")
     async with opened(tmp_path) as store:
         await accept(store, "erp")
@@ -369,7 +371,9 @@ async def test_what_is_submitted_before_the_end_is_written(tmp_path: Path) -> No
 @pytest.mark.parametrize(
     ("gone", "jump"), [(0.0, 0.0), (7200.0, 0.0), (-7200.0, -7200.0), (400 * 86400.0, 400 * 86400.0)]
 )
-async def test_a_jump_of_the_wall_clock_is_told_from_time_away_r12(tmp_path: Path, gone: float, jump: float) -> None:
+async def test_a_jump_of_the_wall_clock_is_distinguished_from_downtime_r12(
+    tmp_path: Path, gone: float, jump: float
+) -> None:
     async with opened(tmp_path, VirtualClock(NOW)):
         pass
     async with opened(tmp_path, VirtualClock(NOW + gone)) as store:
@@ -377,7 +381,7 @@ async def test_a_jump_of_the_wall_clock_is_told_from_time_away_r12(tmp_path: Pat
 
 
 @pytest.mark.parametrize("ahead", [0.0, 7200.0, -7200.0, 366 * 86400.0])
-async def test_the_machine_s_own_count_tells_a_jump_exactly_r12(
+async def test_the_boot_clock_measures_a_jump_exactly_r12(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ahead: float
 ) -> None:
     clock = SystemClock()
@@ -390,7 +394,7 @@ async def test_the_machine_s_own_count_tells_a_jump_exactly_r12(
         assert store.clock_jump == pytest.approx(ahead, abs=5.0)
 
 
-async def test_what_was_under_way_at_three_deaths_is_parked_r15(tmp_path: Path) -> None:
+async def test_a_delivery_under_way_at_three_crashes_is_parked_r15(tmp_path: Path) -> None:
     folder = tmp_path / "0"
     async with opened(folder) as store:
         row = (await accept(store, "erp")).deliveries[0]
@@ -412,7 +416,7 @@ async def test_what_was_under_way_at_three_deaths_is_parked_r15(tmp_path: Path) 
                 await check_books(store)
 
 
-async def test_an_attempt_that_ended_forgives_the_deaths_before_it_r15(tmp_path: Path) -> None:
+async def test_a_finished_attempt_resets_the_count_of_crashes_r15(tmp_path: Path) -> None:
     async with opened(tmp_path / "0") as store:
         row = (await accept(store, "erp")).deliveries[0]
         store.inflight.enter("delivery", row.row)
@@ -425,7 +429,7 @@ async def test_an_attempt_that_ended_forgives_the_deaths_before_it_r15(tmp_path:
         assert row.crashes == 0
 
 
-async def test_claims_and_bodies_under_way_at_a_death_are_counted_r15(tmp_path: Path) -> None:
+async def test_claims_and_bodies_under_way_at_a_crash_are_counted_r15(tmp_path: Path) -> None:
     async with opened(tmp_path / "0") as store:
         store.inflight.enter("claim", "f1")
         store.inflight.enter("body", b"\x01" * 32)
@@ -444,7 +448,7 @@ async def test_claims_and_bodies_under_way_at_a_death_are_counted_r15(tmp_path: 
         assert store.count_crashes("body", b"\x01" * 32) == 0
 
 
-def test_the_ring_survives_the_process_and_takes_no_more_than_it_has(tmp_path: Path) -> None:
+def test_the_crash_journal_survives_the_process_and_keeps_to_its_size(tmp_path: Path) -> None:
     ring = InflightJournal(tmp_path / "ring")
     ring.reset()
     slots = [ring.enter("delivery", number) for number in range(1, 10_000)]
@@ -499,7 +503,7 @@ async def test_a_large_file_is_checked_beside_the_work_and_stops_accepting_at_a_
         assert (await settle(store, row)).state == "done"
 
 
-def test_what_is_under_way_has_its_room_on_the_disk_before_it_is_written_faults_36(tmp_path: Path) -> None:
+def test_the_crash_journal_reserves_its_disk_space_before_it_is_written(tmp_path: Path) -> None:
     """Else a disk that is full at the start ends the process with SIGBUS."""
     InflightJournal(tmp_path / "ring")
     kept = (tmp_path / "ring").stat()

@@ -130,7 +130,7 @@ async def traced(folder: Path) -> tuple[Disk, Path]:
 
 
 @pytest.mark.strace
-async def test_a_power_cut_at_any_moment_loses_nothing_that_was_acknowledged_faults_13(tmp_path: Path) -> None:
+async def test_a_power_cut_at_any_moment_loses_nothing_that_was_acknowledged(tmp_path: Path) -> None:
     disk, log = await traced(tmp_path)
     chance = random.Random(13)
     acknowledged: list[str] = []

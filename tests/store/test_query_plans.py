@@ -85,7 +85,7 @@ async def plan(store: Store, query: str) -> list[str]:
 
 
 @pytest.mark.parametrize("name", QUERIES)
-async def test_no_question_of_the_hot_path_walks_through_a_table(tmp_path: Path, name: str) -> None:
+async def test_no_query_of_the_hot_path_scans_a_table(tmp_path: Path, name: str) -> None:
     async with opened(tmp_path) as store:
         steps = await plan(store, QUERIES[name])
         tables = ("message", "delivery", "body", "ledger", "attempt")
@@ -94,6 +94,6 @@ async def test_no_question_of_the_hot_path_walks_through_a_table(tmp_path: Path,
         assert steps
 
 
-async def test_such_a_walk_would_be_seen(tmp_path: Path) -> None:
+async def test_the_check_notices_a_table_scan(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         assert "SCAN delivery" in await plan(store, "SELECT * FROM delivery WHERE size > ?")

@@ -46,7 +46,7 @@ async def done(store: Store, **more: object) -> str:
     return stored.uid
 
 
-async def test_the_body_goes_before_the_journey_and_the_books_keep_their_sums(tmp_path: Path) -> None:
+async def test_the_body_goes_before_the_journey_and_the_accounts_keep_their_sums(tmp_path: Path) -> None:
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:
         uid = await done(store, keys={"order": "4711"})
@@ -85,7 +85,7 @@ async def test_time_counts_from_the_last_outcome(tmp_path: Path) -> None:
         assert (await store.run_maintenance({"orders": Retain()})).bodies == 1
 
 
-async def test_what_waits_for_a_person_never_goes_by_age_unless_the_route_says_so(tmp_path: Path) -> None:
+async def test_held_items_never_expire_unless_the_route_says_so(tmp_path: Path) -> None:
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:
         stored = await accept(store, "erp")
@@ -102,7 +102,7 @@ async def test_what_waits_for_a_person_never_goes_by_age_unless_the_route_says_s
         await check_books(store)
 
 
-async def test_a_dead_head_that_is_let_go_no_longer_blocks_its_key(tmp_path: Path) -> None:
+async def test_an_expired_dead_letter_no_longer_blocks_its_key(tmp_path: Path) -> None:
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:
         head = await accept(store, delivery("erp", order_key="k"))
@@ -145,7 +145,7 @@ def _split(staged: OpenMessage, target: str) -> Progress:
     return Progress(message=staged, made=[part], next_index=1, state="split")
 
 
-async def test_a_route_that_is_no_longer_in_the_table_is_pruned_by_the_usual_times(tmp_path: Path) -> None:
+async def test_a_route_that_is_no_longer_in_the_configuration_is_pruned_by_the_usual_times(tmp_path: Path) -> None:
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:
         await done(store, route="gone")
@@ -153,7 +153,7 @@ async def test_a_route_that_is_no_longer_in_the_table_is_pruned_by_the_usual_tim
         assert (await store.run_maintenance({})).bodies == 1
 
 
-async def test_messages_of_a_route_that_a_table_takes_away_stay_as_long_as_it_said(tmp_path: Path) -> None:
+async def test_messages_of_a_removed_route_are_kept_as_long_as_it_said(tmp_path: Path) -> None:
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:
         await done(store, route="gone")
@@ -264,7 +264,7 @@ async def test_a_wal_that_has_grown_is_emptied(tmp_path: Path, monkeypatch: pyte
         assert (tmp_path / "esb.db-wal").exists()
 
 
-async def test_old_entries_of_the_books_are_kept_by_the_day(tmp_path: Path) -> None:
+async def test_old_entries_of_the_accounts_are_kept_by_the_day(tmp_path: Path) -> None:
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:
         for hour in range(30):
@@ -278,7 +278,7 @@ async def test_old_entries_of_the_books_are_kept_by_the_day(tmp_path: Path) -> N
         assert (await store.check_accounting(since=NOW)).balanced
 
 
-async def test_the_books_of_a_time_balance_too(tmp_path: Path) -> None:
+async def test_the_accounts_of_a_period_balance_too(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         for day in range(4):
             await done(store, accepted_at=NOW + DAY * day)
@@ -291,7 +291,9 @@ def test_the_usual_policy_is_a_week_and_ninety_days() -> None:
     assert RetentionTimes() == RetentionTimes(7 * DAY, 90 * DAY, None)
 
 
-async def test_tables_that_only_had_other_rows_go_when_no_message_can_be_planned_by_them_r11(tmp_path: Path) -> None:
+async def test_configurations_that_differ_only_in_rows_are_deleted_when_no_message_needs_them_r11(
+    tmp_path: Path,
+) -> None:
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:
         before = "first"

@@ -114,7 +114,7 @@ async def test_settling_twice_changes_nothing(tmp_path: Path, state: str) -> Non
         await check_books(store)
 
 
-async def test_a_retry_told_twice_counts_once(tmp_path: Path) -> None:
+async def test_a_retry_that_is_settled_twice_counts_once(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         (row,) = (await accept(store, "erp")).deliveries
         item = Settlement(delivery=row, state="due", due=NOW + 1, attempt=attempt())
@@ -131,7 +131,7 @@ async def test_a_row_that_ended_otherwise_does_not_spoil_the_others_of_its_batch
         await check_books(store)
 
 
-async def test_a_parked_delivery_waits_in_the_books_and_keeps_its_message_open(tmp_path: Path) -> None:
+async def test_a_parked_delivery_waits_in_the_accounts_and_keeps_its_message_open(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         stored = await accept(store, "erp", delivery("wms", state="parked", reason="a person must look"))
         assert [row.target for row in stored.deliveries] == ["erp"]
@@ -140,7 +140,7 @@ async def test_a_parked_delivery_waits_in_the_books_and_keeps_its_message_open(t
         await check_books(store)
 
 
-async def test_what_was_delivered_while_it_was_being_parked_is_delivered(tmp_path: Path) -> None:
+async def test_a_delivery_that_succeeded_while_it_was_being_parked_is_delivered(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         (row,) = (await accept(store, "erp")).deliveries
         await settle(store, row, "parked", counts=False, reason="by a person")
@@ -205,7 +205,7 @@ async def test_a_retry_keeps_its_place_r14(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("end", ["dead", "parked"])
-async def test_block_a_stuck_head_holds_its_key_until_a_person_acts_r14(tmp_path: Path, end: str) -> None:
+async def test_with_block_a_stuck_delivery_holds_its_key_until_an_operator_acts_r14(tmp_path: Path, end: str) -> None:
     box = "dead" if end == "dead" else "parked"
     async with opened(tmp_path) as store:
         first = await accept(store, ordered())
@@ -220,7 +220,7 @@ async def test_block_a_stuck_head_holds_its_key_until_a_person_acts_r14(tmp_path
         await check_books(store)
 
 
-async def test_block_a_released_head_comes_before_those_that_waited_for_it_r14(tmp_path: Path) -> None:
+async def test_with_block_a_released_delivery_comes_before_those_that_waited_for_it_r14(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         first = await accept(store, ordered())
         await accept(store, ordered())
@@ -232,7 +232,7 @@ async def test_block_a_released_head_comes_before_those_that_waited_for_it_r14(t
         await check_books(store)
 
 
-async def test_skip_a_stuck_head_lets_the_next_go_and_goes_last_when_released_r14(tmp_path: Path) -> None:
+async def test_with_skip_a_stuck_delivery_lets_the_next_go_and_goes_last_when_released_r14(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         first, second, third = [await accept(store, ordered()) for _ in range(3)]
         settled = await settle(store, first.deliveries[0], "dead", reason="no", when_stuck="skip")
@@ -245,7 +245,7 @@ async def test_skip_a_stuck_head_lets_the_next_go_and_goes_last_when_released_r1
         await check_books(store)
 
 
-async def test_park_key_parks_all_of_the_key_and_what_comes_later_r14(tmp_path: Path) -> None:
+async def test_park_key_parks_all_present_and_later_deliveries_of_the_key_r14(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         first, second = await accept(store, ordered()), await accept(store, ordered())
         await settle(store, first.deliveries[0], "dead", reason="no", when_stuck="park-key")
@@ -264,7 +264,7 @@ async def test_park_key_parks_all_of_the_key_and_what_comes_later_r14(tmp_path: 
         await check_books(store)
 
 
-async def test_an_expired_head_lets_the_next_step_up_r14(tmp_path: Path) -> None:
+async def test_an_expired_delivery_lets_the_next_of_its_key_go_r14(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         first, second = await accept(store, ordered()), await accept(store, ordered())
         settled = await settle(store, first.deliveries[0], "expired", counts=False)
@@ -272,7 +272,7 @@ async def test_an_expired_head_lets_the_next_step_up_r14(tmp_path: Path) -> None
         assert settled.state == "expired"
 
 
-async def test_rows_come_in_due_order_and_those_in_hand_are_left_out(tmp_path: Path) -> None:
+async def test_rows_come_in_due_order_and_those_under_way_are_left_out(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         rows = [(await accept(store, delivery("erp", due=NOW - number))).deliveries[0] for number in range(10)]
         page, more = await store.read_due("erp", NOW, 4)
@@ -292,7 +292,7 @@ async def test_the_backlog_says_rows_bytes_and_the_oldest_also_of_what_is_tried_
         assert await store.read_backlog() == {"erp": (2, 8, NOW)}
 
 
-async def test_retry_clocks_are_cleared_when_a_person_says_so(tmp_path: Path) -> None:
+async def test_retry_clocks_are_cleared_when_an_operator_says_so(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         for _ in range(3):
             (row,) = (await accept(store, "erp")).deliveries
@@ -325,7 +325,7 @@ async def test_a_message_with_planning_left_is_not_closed_by_its_deliveries(tmp_
         await check_books(store)
 
 
-async def test_a_batch_of_everything_keeps_the_books(tmp_path: Path) -> None:
+async def test_a_batch_of_all_kinds_of_outcomes_keeps_the_accounts_balanced(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         several = await asyncio.gather(*(accept(store, "a", "b") for _ in range(8)))
         ends = ["delivered", "dead", "expired", "dropped", "parked", "delivered", "delivered", "superseded"]

@@ -43,7 +43,7 @@ class Keep(Struct):
     space: int | None = 10**12
 
 
-async def test_retention_leaves_a_delivery_beside_what_was_set_aside_r10(tmp_path: Path) -> None:
+async def test_retention_keeps_a_delivery_beside_a_held_one_r10(tmp_path: Path) -> None:
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:
         stored = await accept(store, "audit", state="unmatched", reason="no case is true")
@@ -61,7 +61,7 @@ async def test_retention_leaves_a_delivery_beside_what_was_set_aside_r10(tmp_pat
         await check_books(store)
 
 
-async def test_what_a_person_lets_go_keeps_the_body_of_what_waits_r10(tmp_path: Path) -> None:
+async def test_a_discard_keeps_the_body_of_a_waiting_delivery_r10(tmp_path: Path) -> None:
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:
         await accept(store, "audit", state="unmatched", reason="no case is true")
@@ -160,7 +160,7 @@ async def test_a_row_that_is_committed_late_does_not_stand_before_an_earlier_one
         assert again.row == head.row
 
 
-async def test_who_was_in_a_batch_with_a_guilty_one_is_looked_at_anew_r4(tmp_path: Path) -> None:
+async def test_messages_in_a_batch_with_a_faulty_one_are_checked_again_r4(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         guilty = accept(store, delivery("t", order_key="K"), key="k", payload=b"1", reason="\ud800")
         good = accept(store, delivery("t", order_key="K"), key="k", payload=b"2")

@@ -78,7 +78,7 @@ async def test_the_stores_of_workers_are_put_back_together_and_each_is_another_g
     assert refused.value.code == "S561"
 
 
-async def test_a_body_that_is_let_go_while_it_is_copied_stays_until_the_copy_is_whole_r7(tmp_path: Path) -> None:
+async def test_a_body_that_is_deleted_during_a_backup_stays_until_the_copy_is_whole_r7(tmp_path: Path) -> None:
     async with AsyncExitStack() as stack:
         (one,) = await crew(stack, tmp_path / "var", 1)
         kept = await one.write_body(LARGE)

@@ -73,7 +73,7 @@ expect = { reply = { status = 200, body = { left = 7 } }, delivered = { bank = 1
 }
 
 
-async def test_what_is_expected_and_comes_is_a_passed_test_r20(tmp_path: Path) -> None:
+async def test_a_test_passes_when_the_expected_outcome_comes_r20(tmp_path: Path) -> None:
     found = await results(tmp_path, *PASS.values())
     assert {name: found[str(number)].failures for number, name in enumerate(PASS)} == dict.fromkeys(PASS, ())
 
@@ -132,13 +132,13 @@ async def test_a_refused_message_takes_no_case_and_no_silence_is_a_pass(tmp_path
     assert [result.failures[0].startswith("refused with 422: ") for result in found.values()] == [True, True]
 
 
-async def test_what_is_not_over_in_time_is_told_with_who_waits(tmp_path: Path) -> None:
+async def test_a_test_that_times_out_names_what_still_waits(tmp_path: Path) -> None:
     lines = 'answers = { bank = ["down for 1h"] }\nexpect = { delivered = { wms = 1 }, within = "10m" }'
     (result,) = (await results(tmp_path, BIG + lines)).values()
     assert result.failures[0].startswith("within: not finished after 10m: bank (tried ")
 
 
-async def test_a_test_finds_the_bus_as_if_it_were_the_first(tmp_path: Path) -> None:
+async def test_each_test_gets_a_fresh_bus(tmp_path: Path) -> None:
     """The same once-key, the same hour: no test sees what another did."""
     at = 'expect = { delivered = { wms = 1 }, bodies = { wms = { at = "2025-06-15T15:06:40Z" } } }'
     same = f'route = "once"\ngiven = {{ text = \'{{"id": 7}}\' }}\n{at}'
@@ -203,6 +203,6 @@ WRONG = {
 
 
 @pytest.mark.parametrize(("lines", "output"), WRONG.items())
-def test_a_test_that_cannot_be_meant_is_told_before_it_runs(lines: str, output: str) -> None:
+def test_an_invalid_test_is_reported_before_it_runs(lines: str, output: str) -> None:
     (line,) = errors(f"{TABLE}[[test]]\nname = 'x'\nroute = 'orders'\ngiven = {{ text = '' }}\n{lines}\n")
     assert output in line

@@ -48,7 +48,7 @@ def table(tmp_path: Path) -> Path:
     return written(tmp_path, TABLE)
 
 
-async def test_what_no_test_exercises_is_named(table: Path) -> None:
+async def test_parts_that_no_test_exercises_are_named(table: Path) -> None:
     loaded = load(table, registry())
     coverage = Coverage(loaded)
     assert coverage.percent == 0
@@ -65,7 +65,7 @@ async def test_what_no_test_exercises_is_named(table: Path) -> None:
     assert coverage.percent == pytest.approx(100 * (len(coverage.items) - 7) / len(coverage.items))
 
 
-async def test_the_tests_that_are_written_hold_what_can_go_wrong_and_pass(table: Path) -> None:
+async def test_generated_tests_cover_the_failures_and_pass(table: Path) -> None:
     text, count = await generate_fault_tests(load(table, registry()), registry(), "orders", None)
     found = {test["name"].removeprefix("orders: "): test["expect"] for test in tomllib.loads(text)["test"]}
     assert count == len(found)
@@ -83,7 +83,7 @@ async def test_the_tests_that_are_written_hold_what_can_go_wrong_and_pass(table:
     assert [result.failures for result in results] == [()] * (count + 1)
 
 
-async def test_a_message_that_no_target_gets_is_no_beginning(table: Path) -> None:
+async def test_a_message_that_no_target_gets_is_no_basis_for_generated_tests(table: Path) -> None:
     small = b'<Order id="7"><Total>5</Total></Order>'
     with pytest.raises(ConfigError, match="E192"):
         await generate_fault_tests(load(table, registry()), registry(), "orders", small)

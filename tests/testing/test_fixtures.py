@@ -63,7 +63,7 @@ def test_what_the_bus_refuses_is_raised(send: Any, targets: Any) -> None:
     assert targets["out"].received == []
 
 
-def test_a_peer_answers_as_it_is_told(peer: Any, request: pytest.FixtureRequest) -> None:
+def test_a_peer_answers_as_scripted(peer: Any, request: pytest.FixtureRequest) -> None:
     table = TABLE + SHOP.replace("{peer}", peer.url)
     request.node.add_marker(pytest.mark.esb(table, real=["shop"]))
     bus = request.getfixturevalue("bus")
@@ -75,6 +75,6 @@ def test_a_peer_answers_as_it_is_told(peer: Any, request: pytest.FixtureRequest)
     assert bus.balanced
 
 
-def test_a_test_without_a_table_is_told_so(request: pytest.FixtureRequest) -> None:
+def test_a_test_without_a_configuration_gets_an_error_that_says_so(request: pytest.FixtureRequest) -> None:
     with pytest.raises(pytest.UsageError, match="the configuration is missing"):
         request.getfixturevalue("bus")

@@ -78,7 +78,7 @@ async def test_a_probe_goes_the_real_way_again_and_again_to_stand_ins_and_no_fur
         assert {item.headers["esb-probe"] for item in harness.targets["sandbox"].taken} == {"alive"}
 
 
-async def test_a_failed_probe_is_told_once_and_leaves_nothing_for_people(caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_failed_probe_is_reported_once_and_leaves_no_held_item(caplog: pytest.LogCaptureFixture) -> None:
     wrong = 'to = { erp = "erp" }\nexpect = { delivered = { erp = 3, archive = 1 }, within = "10s" }\n'
     async with probed(wrong) as harness:
         harness.targets["erp"].answer("422", "ok", "ok", "down for 5m")
@@ -97,7 +97,7 @@ async def test_a_failed_probe_is_told_once_and_leaves_nothing_for_people(caplog:
         }  # fmt: skip
 
 
-async def test_the_books_have_a_probe_in_and_no_figure_has() -> None:
+async def test_probes_count_in_the_accounts_and_in_no_metric() -> None:
     """R19. Also when its rows have been let go."""
     async with probed(WELL) as harness:
         control = ControlBus(harness.bus.config, writable_access(harness.bus.store), harness.bus)
@@ -126,7 +126,7 @@ async def test_only_the_control_bus_marks_a_message() -> None:
         assert (len(harness.targets["erp"].taken), len(harness.targets["sandbox"].taken)) == (1, 0)
 
 
-async def test_what_a_probe_finds_is_shown_and_measured() -> None:
+async def test_the_result_of_a_probe_is_shown_and_measured() -> None:
     async with probed('expect = { case = "all", delivered = { erp = 4 } }\n') as harness:
         control = ControlBus(harness.bus.config, writable_access(harness.bus.store), harness.bus)
         await run_of(harness)

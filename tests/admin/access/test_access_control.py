@@ -89,7 +89,7 @@ async def command(folder: Path, *arguments: str) -> subprocess.CompletedProcess[
     )
 
 
-async def test_a_redirect_is_never_given_the_login_and_no_secret_is_told_faults_66_85_87(tmp_path: Path) -> None:
+async def test_a_redirect_gets_no_login_no_output_has_a_secret_and_a_double_release_sends_once(tmp_path: Path) -> None:
     seen = Seen()
     async with target(seen) as address:
         port = make(tmp_path, OUT + ORDERS + TABLE.format(erp=address))
@@ -126,7 +126,7 @@ async def test_a_redirect_is_never_given_the_login_and_no_secret_is_told_faults_
             assert running_bus.stop() == 0
 
 
-async def test_a_header_of_a_message_stays_one_header_of_the_call_faults_71(tmp_path: Path) -> None:
+async def test_a_header_of_a_message_stays_one_header_of_the_call(tmp_path: Path) -> None:
     seen = Seen()
     async with target(seen) as address:
         port = make(tmp_path, OUT + ORDERS + TABLE.format(erp=address))
@@ -142,7 +142,7 @@ async def test_a_header_of_a_message_stays_one_header_of_the_call_faults_71(tmp_
             assert not any("x-evil" in headers for _, headers, _ in seen.asked)
 
 
-async def test_a_plugin_that_others_may_write_or_that_fails_is_left_out_by_name_faults_47_84(tmp_path: Path) -> None:
+async def test_a_plugin_that_others_may_write_or_that_fails_is_left_out_and_named(tmp_path: Path) -> None:
     adapters = tmp_path / "adapters"
     adapters.mkdir()
     shutil.copy(PLUGIN, adapters / "faulty.py")
@@ -175,7 +175,7 @@ async def test_a_plugin_that_others_may_write_or_that_fails_is_left_out_by_name_
     assert refused.returncode == 2
 
 
-async def test_what_a_sender_wrote_cannot_forge_a_line_of_the_log_faults_86(tmp_path: Path) -> None:
+async def test_what_a_sender_wrote_cannot_forge_a_line_of_the_log(tmp_path: Path) -> None:
     evil = "x\n2026-01-01T00:00:00.000+00:00 CRITICAL esb forged \x1b[31mred\u202e"
     log = (
         '[route.log]\nfrom = { http = "POST /log" }\ndo = [{ log = "said {header[\'x-said\']} {raw}" }]\nto = ["out"]\n'

@@ -173,7 +173,7 @@ def test_no_command_shows_a_hidden_value(stopped: dict[str, str], tmp_path: Path
     assert "FAILED wrong" in output["test"]
 
 
-def test_who_unmasks_gives_a_reason_which_is_written_down(stopped: dict[str, str], tmp_path: Path) -> None:
+def test_unmasking_needs_a_reason_which_is_recorded(stopped: dict[str, str], tmp_path: Path) -> None:
     show = ["messages", "show", stopped["done"], "--body"]
     assert esb_says(tmp_path, [*show, "--unmask"]).exit_code == 2
     assert esb_says(tmp_path, [*show, "--why", "a complaint"]).exit_code == 2
@@ -205,7 +205,7 @@ def test_bodies_with_hidden_values_are_exported_whole_or_not_at_all_and_no_pseud
     )  # fmt: skip
 
 
-def test_where_the_table_names_keys_only_they_unmask(stopped: dict[str, str], tmp_path: Path) -> None:
+def test_only_the_keys_that_the_configuration_names_may_unmask(stopped: dict[str, str], tmp_path: Path) -> None:
     key, line = new_key("ann")
     (tmp_path / "privacy").write_text(line)
     named = TABLE.replace('hide = ["salary"]', 'hide = ["salary"]\nunmask = "privacy"')

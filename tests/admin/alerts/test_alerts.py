@@ -405,7 +405,7 @@ async def test_the_volume_of_a_new_route_or_a_closed_day_is_not_judged(weeks: An
         assert await bus.events() == []
 
 
-async def test_a_review_that_is_over_is_told_to_the_owner() -> None:
+async def test_an_overdue_review_is_reported_to_the_owner() -> None:
     async with watched("review = true" + AT_ONCE) as bus:
         assert await bus.check(4 * DAY) == []
         (opened,) = await bus.check(DAY)
@@ -413,7 +413,7 @@ async def test_a_review_that_is_over_is_told_to_the_owner() -> None:
         assert opened["owners"] == ["shop@example.org"]
 
 
-async def test_a_disk_that_fills_is_told_with_the_days_left() -> None:
+async def test_a_disk_that_fills_is_reported_with_the_days_left() -> None:
     async with watched('disk = "7d"' + AT_ONCE) as bus:
         assert await bus.check() == []
         now, disk = bus.bus.clock.now(), shutil.disk_usage(bus.bus.config.data_folder)
@@ -423,7 +423,7 @@ async def test_a_disk_that_fills_is_told_with_the_days_left() -> None:
         assert opened["title"].startswith("The disk of the store will be full in ")
 
 
-async def test_a_certificate_is_told_before_it_ends_and_when_it_has_ended(tmp_path: Path) -> None:
+async def test_a_certificate_is_reported_before_it_ends_and_when_it_has_ended(tmp_path: Path) -> None:
     pair = Authority(tmp_path).issue("esb", end=20 * DAY)
     ends = datetime.fromtimestamp(not_after(pair.cert.read_text()), UTC)
     start = (ends - timedelta(days=20)).isoformat()

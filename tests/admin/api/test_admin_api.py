@@ -105,7 +105,7 @@ async def poll(served: Served, path: str, holds: Any) -> Any:
     return await until(matching, path)
 
 
-async def test_a_message_can_be_found_by_its_key_and_its_journey_told(served: Served) -> None:
+async def test_a_message_is_found_by_its_key_and_shown_with_its_journey(served: Served) -> None:
     name = await served.send('{"id": "4711", "kind": "known"}')
     await poll(served, "/status", lambda output: output["targets"][0]["delivered"] == 1)
     _, found, _ = await served.get("/messages?key=order=4711")
@@ -120,7 +120,7 @@ async def test_a_message_can_be_found_by_its_key_and_its_journey_told(served: Se
     assert journey["deliveries"][0]["state"] == "delivered"
 
 
-async def test_a_dead_letter_is_listed_edited_released_and_the_books_balance_r19(served: Served) -> None:
+async def test_a_dead_letter_is_listed_edited_released_and_the_accounts_balance_r19(served: Served) -> None:
     (served.bus.config.folder / "strict").mkdir()
     (served.bus.config.folder / "strict" / "taken").write_text("here already")
     name = await served.send('{"id": "1", "kind": "strict"}', {"name": "taken"})
@@ -191,7 +191,7 @@ async def test_a_pause_holds_deliveries_until_it_is_ended(served: Served) -> Non
     await poll(served, "/status", lambda output: output["targets"][0]["delivered"] == 1)
 
 
-async def test_without_the_key_from_another_host_or_as_a_form_nothing_is_answered(served: Served) -> None:
+async def test_a_request_without_the_key_from_another_host_or_as_a_form_is_refused(served: Served) -> None:
     status, output, _ = await served.get("/status", Authorization="Bearer wrong")
     assert (status, output["code"]) == (401, "C401")
     status, _, _ = await served.get("/status", Host="evil.example")
@@ -203,7 +203,7 @@ async def test_without_the_key_from_another_host_or_as_a_form_nothing_is_answere
         assert answer.status == 415
 
 
-async def test_the_document_tells_who_hears_no(served: Served) -> None:
+async def test_the_openapi_document_lists_the_refusals(served: Served) -> None:
     _, found, _ = await served.get("/openapi.json")
     answers = {path: operation["responses"] for path, ways in found["paths"].items() for operation in ways.values()}
     for path, headers, status, code in (
@@ -228,7 +228,7 @@ async def test_metrics_count_by_route_and_target(served: Served) -> None:
     assert "esb_outbox_depth" in text
 
 
-async def test_every_door_is_in_the_document_and_answers_nonsense_with_a_problem(served: Served) -> None:
+async def test_every_endpoint_is_in_the_document_and_answers_invalid_input_with_a_problem(served: Served) -> None:
     _, found, _ = await served.get("/openapi.json")
     assert found["paths"].keys() == {door.path for door in ENDPOINTS}
     for door in ENDPOINTS:
@@ -273,7 +273,7 @@ async def test_the_page_is_readable_without_javascript_and_escapes_what_senders_
     assert foreign == 0
 
 
-def test_the_socket_of_a_running_bus_is_its_own_user_s_alone(tmp_path: Path) -> None:
+def test_only_its_own_user_can_use_the_socket_of_a_running_bus(tmp_path: Path) -> None:
     from support.bus_process import BusProcess
 
     (tmp_path / "routes.toml").write_text(TABLE)

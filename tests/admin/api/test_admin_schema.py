@@ -69,7 +69,7 @@ def run_schemathesis(folder: Path, port: int, examples: int, *options: str) -> N
     assert done.returncode == 0, done.stdout[-4000:] + done.stderr
 
 
-def test_no_question_the_document_allows_is_answered_with_a_fault_with_or_without_rights(tmp_path: Path) -> None:
+def test_no_request_that_the_document_allows_causes_a_server_error_with_or_without_rights(tmp_path: Path) -> None:
     port = free_port()
     (tmp_path / "routes.toml").write_text(TABLE.format(port=port) + USERS)
     running_bus = BusProcess(tmp_path, env={"ADMIN_KEY": KEY})
@@ -100,7 +100,7 @@ def test_the_api_on_tcp_without_a_key_is_refused_at_start(tmp_path: Path) -> Non
     assert "key" in running_bus.tail()
 
 
-def test_a_question_without_the_key_is_401(tmp_path: Path) -> None:
+def test_a_request_without_the_key_is_401(tmp_path: Path) -> None:
     port = free_port()
     (tmp_path / "routes.toml").write_text(TABLE.format(port=port))
 

@@ -27,7 +27,7 @@ SILENT = MemberResponse("worker 2", 0)
     ],
     ids=["one knows", "one cannot tell", "one is silent", "a refusal says more", "nobody has it", "nobody"],
 )
-def test_who_knows_a_thing_answers_and_who_could_not_tell_is_named(
+def test_the_node_that_knows_an_item_answers_and_silent_nodes_are_named(
     found: list[MemberResponse], status: int, absent: list[AbsentMember] | None
 ) -> None:
     output, answer = merge_responses(found)
@@ -52,7 +52,7 @@ def test_groups_of_one_target_with_different_reasons_stay_apart() -> None:
     assert found == [{**group("g1", 5, "2026-01-01"), "last": "2026-01-02"}, group("g2", 1, "2026-01-03")]
 
 
-def test_a_limit_holds_for_all_together() -> None:
+def test_a_limit_applies_to_the_merged_result() -> None:
     rows = [[{"id": f"{name}{n}", "accepted": f"{n}"} for n in range(3)] for name in "ab"]
     found = [MemberResponse(name, 200, {"messages": rows[at]}) for at, name in enumerate("ab")]
     assert [row["id"] for row in merge_responses(found, limit="2")[1]["messages"]] == ["b2", "a2"]

@@ -76,7 +76,7 @@ def words(page: Path) -> str:
     return " ".join(html.unescape(re.sub(r"<[^>]+>", " ", page.read_text())).split())
 
 
-def test_a_route_is_told_with_the_policy_of_each_target_and_without_secrets(tmp_path: Path):
+def test_a_route_is_described_with_the_policy_of_each_target_and_without_secrets(tmp_path: Path):
     assert write_catalog(tmp_path).output == f"{tmp_path}/site/index.html\n"
     route, bank = words(tmp_path / "site/route-orders.html").split("At bank")
     assert "Orders of the <b>web shop</b>" in route

@@ -62,6 +62,6 @@ def test_a_letter_that_the_encoding_lacks_is_named() -> None:
 
 
 @pytest.mark.parametrize("body", [b"PK\x03\x04", b"a\0b\0", b"x" * (MAX_EDITED_BYTES + 1)], ids=["zip", "nul", "large"])
-def test_what_a_form_cannot_carry_is_edited_as_a_file(body: bytes) -> None:
+def test_a_body_that_a_form_cannot_carry_is_edited_as_a_file(body: bytes) -> None:
     with pytest.raises(BadRequest, match="edited as a file"):
         decode_body(body)

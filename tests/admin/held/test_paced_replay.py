@@ -87,7 +87,7 @@ async def replay_times(operator: Operator, count: int, **more: Any) -> list[floa
     return sorted(row.at for row in actions if row.what == "replay")
 
 
-async def test_it_sends_one_then_two_then_as_many_as_the_rate_allows(tmp_path: Path) -> None:
+async def test_a_replay_sends_one_then_two_then_as_many_as_the_rate_allows(tmp_path: Path) -> None:
     async with operate(tmp_path) as operator:
         steps = Counter(await replay_times(operator, 9, rate="3/s"))
         assert list(steps.values()) == [1, 2, 3, 3]
@@ -95,7 +95,7 @@ async def test_it_sends_one_then_two_then_as_many_as_the_rate_allows(tmp_path: P
 
 
 @pytest.mark.parametrize("pace", [{"rate": "20/m"}, {"rate": "1/s", "total": "9"}], ids=["rate", "share of a worker"])
-async def test_less_than_one_a_second_is_kept(tmp_path: Path, pace: dict[str, str]) -> None:
+async def test_a_rate_under_one_a_second_is_kept(tmp_path: Path, pace: dict[str, str]) -> None:
     async with operate(tmp_path) as operator:
         began = operator.harness.clock.now()
         assert max(await replay_times(operator, 3, **pace)) - began >= 5.99
@@ -170,7 +170,7 @@ async def test_after_a_stop_of_the_bus_the_rest_is_still_held_and_goes_out_once(
         assert (first.arrived, second.arrived) == ([0], [1, 2])
 
 
-async def test_a_failure_and_a_pause_each_end_it_with_the_reason(tmp_path: Path) -> None:
+async def test_a_failure_and_a_pause_each_end_a_replay_with_the_reason(tmp_path: Path) -> None:
     async with operate(tmp_path) as operator:
         await operator.refuse(3)
         operator.erp.answer("503")
@@ -196,7 +196,9 @@ async def test_quarantined_messages_that_still_fail_stay_and_the_others_go_out(t
 
 
 @pytest.mark.parametrize("kind", ["dead", "quarantine"])
-async def test_what_is_discarded_or_released_during_a_replay_is_not_sent_by_it(tmp_path: Path, kind: str) -> None:
+async def test_an_item_discarded_or_released_during_a_replay_is_not_sent_by_the_replay(
+    tmp_path: Path, kind: str
+) -> None:
     async with operate(tmp_path) as operator:
         if kind == "dead":
             await operator.refuse(4)

@@ -88,7 +88,7 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CommandBus]:
         (("send", "ordrs", "routes.toml"), 'did you mean "orders"?'),
     ],
 )
-def test_a_name_that_is_none_ends_with_2_and_the_one_that_is_meant(
+def test_an_unknown_name_exits_with_2_and_suggests_the_similar_one(
     shop: CommandBus, words: tuple[str, ...], hint: str
 ) -> None:
     output = shop.call(*[str(shop.folder / word) if word == "routes.toml" else word for word in words])

@@ -59,7 +59,7 @@ async def test_a_refused_attempt_is_kept_until_the_next_one_replaces_it(tmp_path
         assert (sent["status"], sent["answer"]) == (200, {"text": "x" * 16_000, "size": 20_000, "cut": True})
 
 
-async def test_a_batch_tells_its_request_but_nothing_of_other_messages(tmp_path: Path) -> None:
+async def test_the_record_of_a_batch_shows_its_request_but_no_other_message(tmp_path: Path) -> None:
     async with peer(answer(207, "both taken")) as erp:
         target = f'http = "POST {erp.url()}"\nbatch = {{ count = 2, wait = "1m" }}'
         async with open_bus(tmp_path, target) as bus:
@@ -82,14 +82,14 @@ async def test_the_note_of_a_batch_shows_no_hidden_value_of_another_message(tmp_
             assert "Samsa" in (await delivery_of(bus, uid, unmask="a complaint"))["note"]
 
 
-async def test_a_file_is_told_by_the_name_that_it_got(tmp_path: Path) -> None:
+async def test_the_record_of_a_file_has_its_final_name(tmp_path: Path) -> None:
     async with open_bus(tmp_path, 'file = "out"\nname = "o.json"\nexists = "number"') as bus:
         addresses = {(await delivery_of(bus, await send(bus)))["sent"]["address"] for _ in range(2)}
     assert len(addresses) == 2
     assert addresses == {str(file) for file in (tmp_path / "out").glob("o*")}
 
 
-async def test_a_program_is_told_with_its_exit_code_and_output(tmp_path: Path) -> None:
+async def test_the_record_of_a_program_has_its_exit_code_and_output(tmp_path: Path) -> None:
     async with open_bus(tmp_path, 'run = ["/bin/cat", "-"]') as bus:
         sent = (await delivery_of(bus, await send(bus)))["sent"]
     assert (sent["address"], sent["status"], sent["answer"]["text"]) == ("/bin/cat -", 0, SENT)
@@ -136,7 +136,7 @@ async def test_the_record_stays_as_long_as_retain_says(tmp_path: Path, retain: s
         assert (await count_rows(bus, "sent"), await count_rows(bus, "body")) == (0, bodies)
 
 
-async def test_records_give_way_when_the_store_is_full(tmp_path: Path) -> None:
+async def test_records_are_deleted_when_the_store_is_full(tmp_path: Path) -> None:
     async with open_bus(tmp_path, retain='body = "1h", sent = "9h"') as bus:
         await send(bus)
         await prune_after(bus, 2, space=1)

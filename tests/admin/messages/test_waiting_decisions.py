@@ -63,7 +63,9 @@ WORDS = {
 
 
 @pytest.mark.parametrize(("given", "halt", "why", "until"), WORDS.values(), ids=WORDS)
-def test_the_words_of_a_wait(given: DeliveryRow, halt: Halt | None, why: str, until: float | None) -> None:
+def test_each_kind_of_wait_has_its_explanation(
+    given: DeliveryRow, halt: Halt | None, why: str, until: float | None
+) -> None:
     waits = explain_delivery(given, halt, None, None, NOW)
     assert waits is not None
     assert (waits.why, waits.until) == (why, until)
@@ -87,7 +89,7 @@ DOES = {
 
 
 @pytest.mark.parametrize(("given", "halt", "do", "first"), DOES.values(), ids=DOES)
-def test_what_is_said_to_be_done_helps(given: DeliveryRow, halt: Halt | None, do: str, first: str) -> None:
+def test_the_advice_for_a_wait_helps(given: DeliveryRow, halt: Halt | None, do: str, first: str) -> None:
     waits = explain_delivery(given, halt, None, None, NOW)
     assert waits is not None
     assert do in waits.do
@@ -101,7 +103,7 @@ def test_a_retry_whose_time_was_written_by_a_clock_that_was_ahead_says_so() -> N
     assert waits.command == "esb waiting now erp"
 
 
-def test_what_a_target_has_just_now_is_not_behind_others() -> None:
+def test_a_delivery_under_way_is_not_shown_as_queued() -> None:
     waits = explain_delivery(row(), None, None, None, NOW, in_progress=True)
     assert waits is not None
     assert waits.why == "sent, waiting for the response"
@@ -123,12 +125,12 @@ def test_a_message_without_deliveries_says_what_it_waits_for_r27() -> None:
     assert explain_unplanned("remote:2", NOW, "", None).why == "requests sent to other systems, waiting for the replies"
 
 
-def test_a_line_that_is_stuck_leads_to_the_one_that_holds_it_r14() -> None:
+def test_a_blocked_order_key_names_the_delivery_that_blocks_it_r14() -> None:
     waits = explain_delivery(row(due=None, order_key="M1"), None, None, ("V.erp", "dead"), NOW)
     assert waits is not None
     assert waits.why == "waiting for V.erp (dead), with the same order key M1"
     assert waits.do == "esb dead show V.erp"
 
 
-def test_what_has_ended_waits_for_nothing() -> None:
+def test_an_ended_delivery_waits_for_nothing() -> None:
     assert explain_delivery(row(state="delivered"), Halt("stopped", ""), None, None, NOW) is None

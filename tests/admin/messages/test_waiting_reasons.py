@@ -97,7 +97,7 @@ def test_a_retry_says_what_failed_until_when_it_waits_and_how_to_try_now(hall: H
         assert group["why"].partition(" (")[0] == waits["why"].partition(" (")[0]
 
 
-def test_one_behind_another_of_its_key_names_it_r14(hall: Hall) -> None:
+def test_a_delivery_behind_another_of_its_key_names_that_one_r14(hall: Hall) -> None:
     with hall.running():
         first = hall.send("away")
         block_until(lambda: hall.tried("away"))
@@ -108,7 +108,7 @@ def test_one_behind_another_of_its_key_names_it_r14(hall: Hall) -> None:
         assert hall.call("messages", "show", f"{first}.away").exit_code == 0
 
 
-def test_a_pause_and_an_off_target_are_told_with_their_reason_and_since_when(hall: Hall) -> None:
+def test_a_pause_and_an_off_target_are_reported_with_their_reason_and_since_when(hall: Hall) -> None:
     with hall.running():
         before = datetime.now(UTC)
         end = "2100-01-01T00:00:00+00:00"
@@ -131,7 +131,7 @@ def test_a_pause_and_an_off_target_are_told_with_their_reason_and_since_when(hal
         block_until(lambda: not hall.waits("shut"))
 
 
-def test_a_stopped_bus_tells_that_it_is_stopped_and_what_failed_before(hall: Hall) -> None:
+def test_a_stopped_bus_reports_that_it_is_stopped_and_what_failed_before(hall: Hall) -> None:
     with hall.running():
         hall.send("away")
         block_until(lambda: hall.tried("away"))
@@ -143,7 +143,7 @@ def test_a_stopped_bus_tells_that_it_is_stopped_and_what_failed_before(hall: Hal
     assert "! target.away fails: D411 " in hall.call("status").stdout
 
 
-def test_a_dead_one_says_in_its_line_what_to_do(hall: Hall) -> None:
+def test_the_line_of_a_dead_letter_says_what_to_do(hall: Hall) -> None:
     with hall.running():
         name = hall.send("strict")
         block_until(lambda: bool(hall.json("dead", "list")["groups"]))
@@ -152,7 +152,7 @@ def test_a_dead_one_says_in_its_line_what_to_do(hall: Hall) -> None:
         assert f"esb dead edit {name}.strict FILE" in row["waits"]["do"]
 
 
-def test_messages_that_wait_for_others_are_told_with_since_when(hall: Hall) -> None:
+def test_messages_that_wait_for_others_are_listed_with_the_start_of_the_wait(hall: Hall) -> None:
     with hall.running():
         hall.accepted("both", '{"k": 1}')
         block_until(lambda: hall.json("status")["rounds"])

@@ -54,7 +54,7 @@ async def send(bus: Harness, *bodies: Mapping[str, Any]) -> list[str]:
     return sent
 
 
-async def test_each_day_has_what_came_was_refused_quarantined_repaired_and_repeated(tmp_path: Path) -> None:
+async def test_each_day_counts_accepted_refused_quarantined_repaired_and_repeated_messages(tmp_path: Path) -> None:
     (tmp_path / "contracts").mkdir()
     (tmp_path / "contracts" / "order@1.toml").write_text(CONTRACT)
     (tmp_path / "routes.toml").write_text(TABLE)

@@ -70,7 +70,7 @@ async def fill(bus: Harness) -> None:
     await bus.advance(60)
 
 
-async def test_it_has_volume_causes_by_cost_slow_targets_and_unused_cases(printed: Printer):
+async def test_the_report_has_volume_causes_by_cost_slow_targets_and_unused_cases(printed: Printer):
     async with open_harness(TABLE) as bus:
         await fill(bus)
         lines = printed(await report(bus))

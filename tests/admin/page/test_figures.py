@@ -148,7 +148,7 @@ async def test_the_oldest_message_behind_a_long_queue_is_known_by_its_hour(tmp_p
     }  # fmt: skip
 
 
-async def test_problems_say_what_since_when_whom_and_what_to_do_the_worst_first(tmp_path: Path) -> None:
+async def test_problems_show_cause_start_owner_and_advice_with_the_worst_first(tmp_path: Path) -> None:
     async with open_bus(tmp_path) as bus:
         assert text_of((await read_document(bus)).get_element_by_id("problems")) == "Nothing needs attention."
         await pause(bus, "archive")
@@ -183,7 +183,7 @@ async def test_the_page_that_a_problem_leads_to_shows_it(tmp_path: Path, compone
         assert "it has gone wrong" in await bus.text(path)
 
 
-async def test_no_page_with_states_is_calm_while_the_whole_bus_fails(tmp_path: Path) -> None:
+async def test_no_status_page_looks_healthy_while_the_whole_bus_fails(tmp_path: Path) -> None:
     async with open_bus(tmp_path) as bus:
         await bus.client.post("/drain", json={}, raise_for_status=True)
         for path in ("/ui/map", "/ui/routes/orders", "/ui/targets/erp"):

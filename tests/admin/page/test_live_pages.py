@@ -61,7 +61,7 @@ def short_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(live, "MAX_ROUND_S", 0.02)
 
 
-async def test_a_stream_tells_of_changes_of_missing_figures_and_of_the_end_of_the_session() -> None:
+async def test_a_stream_reports_changes_missing_figures_and_the_end_of_the_session() -> None:
     room = Room()
     async with TestClient(TestServer(room.app)) as client, client.get("/?as=a") as stream:
         assert await next_event(stream) == ("page", "a sees\n1")
@@ -87,6 +87,6 @@ async def test_five_browsers_ask_the_bus_once_and_each_gets_its_own_page(monkeyp
     assert room.calls == ["/status"]
 
 
-def test_a_costly_round_lasts_longer(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_page_that_is_costly_to_render_is_updated_less_often(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.undo()
     assert [live.Round(0.0, cost).ends - cost for cost in (0.0, 0.125, 1.0)] == [2.0, 6.25, 10.0]

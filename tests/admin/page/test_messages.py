@@ -122,7 +122,7 @@ async def test_the_filters_find_a_dead_letter_without_javascript(browser: Browse
         await take_screenshots(tab, "message-dead")
 
 
-async def test_the_playground_tells_the_case_and_why_not_the_others(browser: Browser, tmp_path: Path) -> None:
+async def test_the_playground_shows_the_chosen_case_and_why_the_others_failed(browser: Browser, tmp_path: Path) -> None:
     async with open_shop(tmp_path, USERS) as (bus, _), open_tab(browser, bus.url) as tab:
         await tab.goto("/ui/playground")
         await tab.get_by_label("User").fill("otto")
@@ -159,7 +159,7 @@ async def test_payloads_are_neither_shown_nor_found_without_the_right(tmp_path: 
         assert found == [True, False]
 
 
-async def test_each_message_has_one_address_and_each_limit_is_told(
+async def test_each_message_has_one_address_and_each_limit_is_shown(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with open_shop(tmp_path) as (bus, ids):

@@ -50,7 +50,7 @@ async def break_target(bus: PageBus, route: str, target: str) -> None:
     await bus.harness.settled()
 
 
-async def test_an_open_page_follows_the_bus_and_keeps_what_the_person_does(browser: Browser, tmp_path: Path) -> None:
+async def test_an_open_page_follows_the_bus_and_keeps_the_input_of_the_user(browser: Browser, tmp_path: Path) -> None:
     phone = {"width": 390, "height": 700}
     async with open_page_bus(tmp_path, CONFIG, sources=True) as bus, open_tab(browser, bus.url, viewport=phone) as tab:
         await tab.goto("/")

@@ -90,7 +90,7 @@ async def test_a_browser_signs_in_and_sees_the_worst_problem_first(plant: Harnes
         await browser.close()
 
 
-async def test_page_and_metrics_tell_of_workers_that_are_not_up(plant: Harness, tmp_path: Path) -> None:
+async def test_page_and_metrics_report_workers_that_are_not_up(plant: Harness, tmp_path: Path) -> None:
     api = WorkersApi(plant.bus.config, WorkersClient({"1": tmp_path / "1.sock"}))
     async with TestClient(TestServer(api.build_application())) as client:
         response = await client.get("/")

@@ -50,7 +50,7 @@ async def test_the_rate_of_a_backlog_begins_when_it_shrinks(tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize(("rate", "output"), [(2.0, "in 5 min"), (0.0, "Unknown")])
-def test_a_backlog_is_gone_when_its_rate_has_used_it_up(rate: float, output: str) -> None:
+def test_the_forecast_of_a_backlog_follows_from_its_rate(rate: float, output: str) -> None:
     assert estimate_end({"waiting": 600, "halt": None, "failing": ""}, rate)[0] == output
 
 
@@ -70,7 +70,9 @@ async def test_a_wrong_pause_is_refused_and_the_form_keeps_what_was_typed(
     assert f'value="{reason}"' in page
 
 
-async def test_a_probe_tells_its_result_and_an_unknown_name_the_similar_one(tmp_path: Path, peer: Peer) -> None:
+async def test_a_probe_shows_its_result_and_an_unknown_name_suggests_the_similar_one(
+    tmp_path: Path, peer: Peer
+) -> None:
     text = PLANT.replace('file = "review"', f'http = "POST {peer.url}/review"')
     async with open_page_bus(tmp_path, text, FILES, real=["review"]) as bus:
         peer.answer(200, 503)

@@ -34,7 +34,7 @@ to = ["out"]
 """
 
 
-def test_the_pages_of_two_workers(tmp_path: Path) -> None:
+def test_the_pages_cover_both_workers(tmp_path: Path) -> None:
     async def read(path: str, **form: Any) -> str:
         connector = aiohttp.UnixConnector(path=str(tmp_path / "var" / "admin.sock"))
         async with aiohttp.ClientSession(connector=connector, raise_for_status=True) as session:

@@ -55,7 +55,7 @@ async def test_any_node_delivers_a_batch_and_a_lost_answer_repeats_the_same_one_
         assert await one.balanced()
 
 
-async def test_the_bad_one_of_a_batch_is_found_by_the_node_that_delivers(broker: Rabbit, tmp_path: Path) -> None:
+async def test_the_delivering_node_finds_the_bad_message_of_a_batch(broker: Rabbit, tmp_path: Path) -> None:
     def judge(delivery: Delivery) -> str:
         if b'"n":5}' in (delivery.content or b""):
             raise Rejected("status 422")

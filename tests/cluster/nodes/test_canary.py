@@ -79,7 +79,7 @@ async def pair(folder: Path, url: str, erp: Double) -> AsyncIterator[tuple[Node,
         yield one, two, one.bus.canary.trial, two.bus.canary.trial
 
 
-async def test_a_table_that_one_node_promotes_runs_at_all_r27(broker: Rabbit, tmp_path: Path) -> None:
+async def test_a_configuration_that_one_node_promotes_runs_at_all_nodes_r27(broker: Rabbit, tmp_path: Path) -> None:
     async with pair(tmp_path, broker.url, Double("erp")) as (one, two, here, there):
         await one.send('{"n": 1}')
         await until(lambda: here.evidence.compared)
@@ -90,7 +90,9 @@ async def test_a_table_that_one_node_promotes_runs_at_all_r27(broker: Rabbit, tm
         assert [item["actor"] for item in (await two.ask("/history"))["changes"][:1]] == ["ann"]
 
 
-async def test_nodes_share_out_by_one_hash_and_end_a_trial_together_r27(broker: Rabbit, tmp_path: Path) -> None:
+async def test_nodes_split_the_traffic_by_one_hash_and_end_a_canary_together_r27(
+    broker: Rabbit, tmp_path: Path
+) -> None:
     erp = Double("erp")
     async with pair(tmp_path, broker.url, erp) as (one, two, here, there):
         for node in (one, two):

@@ -44,7 +44,7 @@ async def test_one_node_delivers_over_the_broker_and_settles_r23(broker: Rabbit,
         assert await one.balanced()
 
 
-async def test_any_node_delivers_and_the_outcome_comes_home_r23(broker: Rabbit, tmp_path: Path) -> None:
+async def test_any_node_delivers_and_the_outcome_returns_to_the_origin_r23(broker: Rabbit, tmp_path: Path) -> None:
     name = group()
     async with AsyncExitStack() as stack:
         two = await stack.enter_async_context(node(tmp_path, broker.url, PLAIN, name, "b"))
@@ -61,7 +61,7 @@ async def test_any_node_delivers_and_the_outcome_comes_home_r23(broker: Rabbit, 
         assert await two.balanced()
 
 
-async def test_failed_attempts_and_dead_letters_are_kept_at_home_r23(broker: Rabbit, tmp_path: Path) -> None:
+async def test_failed_attempts_and_dead_letters_are_stored_at_the_origin_r23(broker: Rabbit, tmp_path: Path) -> None:
     name = group()
     async with AsyncExitStack() as stack:
         one = await stack.enter_async_context(node(tmp_path, broker.url, PLAIN + FAST, name, "a"))
@@ -78,7 +78,7 @@ async def test_failed_attempts_and_dead_letters_are_kept_at_home_r23(broker: Rab
         assert await one.balanced()
 
 
-async def test_a_sender_hears_the_answer_that_another_node_got_r6(broker: Rabbit, tmp_path: Path) -> None:
+async def test_a_sender_gets_the_answer_that_another_node_received_r6(broker: Rabbit, tmp_path: Path) -> None:
     text = (
         BEGIN + '[target.erp]\nmemory = "erp"\n[route.orders]\n'
         'from = {{ memory = "nodes", reply = "200 after delivered" }}\ndo = [{{ read = "json" }}]\nto = ["erp"]\n'
@@ -173,7 +173,7 @@ async def test_a_second_node_with_a_copy_of_the_store_does_not_start_r29(
 
 
 @pytest.mark.parametrize("limit", ['limit = "500/s"', "concurrency = 4"])
-async def test_a_limited_or_spared_target_is_delivered_by_one_node_at_a_time_r27(
+async def test_a_target_with_a_limit_or_a_breaker_is_delivered_by_one_node_at_a_time_r27(
     limit: str, broker: Rabbit, tmp_path: Path
 ) -> None:
     name = group()
@@ -186,7 +186,7 @@ async def test_a_limited_or_spared_target_is_delivered_by_one_node_at_a_time_r27
         assert sorted(len(item.targets["erp"].taken) for item in nodes) == [0, 200]
 
 
-async def test_a_once_key_is_the_groups_and_its_repeat_at_another_node_is_dropped_r27(
+async def test_a_once_key_holds_for_the_group_and_its_repeat_at_another_node_is_dropped_r27(
     broker: Rabbit, tmp_path: Path
 ) -> None:
     name = group()
@@ -215,7 +215,7 @@ async def test_a_once_key_is_the_groups_and_its_repeat_at_another_node_is_droppe
         assert await two.balanced()
 
 
-async def test_a_source_runs_at_the_node_that_the_table_names_r28(
+async def test_a_source_runs_at_the_node_that_the_configuration_names_r28(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     text = PLAIN.replace('memory = "nodes"', 'timer = "tick", every = "20ms", node = "mq-1"')
@@ -243,7 +243,7 @@ async def test_a_route_with_a_once_key_keeps_the_order_of_its_target_r14(broker:
         assert [item.id for item in one.targets["erp"].taken] == [f"{uid}.erp" for uid in sent]
 
 
-async def test_what_a_node_was_cut_off_in_leaving_another_one_may_have_r28(broker: Rabbit, tmp_path: Path) -> None:
+async def test_a_lease_whose_release_was_cut_off_is_free_for_another_node_r28(broker: Rabbit, tmp_path: Path) -> None:
     name = group()
     async with AsyncExitStack() as stack:
         nodes = [await stack.enter_async_context(node(tmp_path, broker.url, PLAIN, name, place)) for place in "ab"]
@@ -283,7 +283,7 @@ async def test_a_large_delivery_goes_to_no_broker_r24(broker: Rabbit, tmp_path: 
 
 
 @pytest.mark.rabbitmq
-async def test_sources_are_accepted_while_the_broker_is_away_faults_15(tmp_path: Path) -> None:
+async def test_sources_are_accepted_while_the_broker_is_away(tmp_path: Path) -> None:
     with rabbit(tmp_path) as own:
         own.stop()
         async with node(tmp_path, own.url, PLAIN, group()) as one:
@@ -297,9 +297,7 @@ async def test_sources_are_accepted_while_the_broker_is_away_faults_15(tmp_path:
             assert await one.balanced()
 
 
-async def test_a_queue_that_is_deleted_is_made_anew_and_its_rows_go_out_again_faults_23(
-    broker: Rabbit, tmp_path: Path
-) -> None:
+async def test_a_deleted_queue_is_declared_again_and_its_deliveries_are_resent(broker: Rabbit, tmp_path: Path) -> None:
     name = group()
     async with node(tmp_path, broker.url, PLAIN, name) as one:
         first = await one.send("{}")
@@ -319,7 +317,7 @@ async def test_a_queue_that_is_deleted_is_made_anew_and_its_rows_go_out_again_fa
         assert await one.balanced()
 
 
-async def test_rows_of_a_paused_target_wait_at_home(broker: Rabbit, tmp_path: Path) -> None:
+async def test_deliveries_of_a_paused_target_wait_at_their_origin(broker: Rabbit, tmp_path: Path) -> None:
     other = '[target.other]\nmemory = "other"\n[route.other]\nfrom = {{ memory = "other" }}\nto = ["other"]\n'
     async with node(tmp_path, broker.url, PLAIN + other, group()) as one:
         await one.bus.pauses.pause("target", "erp", "maintenance")
@@ -332,7 +330,7 @@ async def test_rows_of_a_paused_target_wait_at_home(broker: Rabbit, tmp_path: Pa
         await settled(one, sent.id)
 
 
-async def test_what_was_forwarded_before_a_restart_is_settled_after_it_r23(broker: Rabbit, tmp_path: Path) -> None:
+async def test_a_delivery_forwarded_before_a_restart_is_settled_after_it_r23(broker: Rabbit, tmp_path: Path) -> None:
     name = group()
     off = PLAIN.replace("[defaults]", 'drain = "1s"\n[defaults]', 1)
     async with node(tmp_path, broker.url, off, name) as one:
@@ -355,7 +353,7 @@ async def test_what_was_forwarded_before_a_restart_is_settled_after_it_r23(broke
         assert await again.balanced()
 
 
-async def test_what_a_broker_had_goes_out_again_without_one_and_parks_without_a_target_r23(
+async def test_forwarded_deliveries_are_resent_without_a_broker_and_parked_without_a_target_r23(
     broker: Rabbit, tmp_path: Path
 ) -> None:
     name = group()
@@ -392,7 +390,7 @@ async def test_what_a_broker_had_goes_out_again_without_one_and_parks_without_a_
         assert await again.balanced()
 
 
-async def test_what_was_settled_before_a_restart_is_not_sent_again_r24(broker: Rabbit, tmp_path: Path) -> None:
+async def test_a_delivery_settled_before_a_restart_is_not_sent_again_r24(broker: Rabbit, tmp_path: Path) -> None:
     """A frame whose acknowledgement was lost comes again: its deliveries have had their outcome."""
     name = group()
     async with node(tmp_path, broker.url, PLAIN, name) as one:
@@ -418,7 +416,7 @@ async def test_what_was_settled_before_a_restart_is_not_sent_again_r24(broker: R
         assert [item.id for item in again.targets["erp"].taken] == [f"{last.id}.erp"]
 
 
-async def test_the_arguments_are_exactly_these_and_a_frame_outlives_thirty_consumers_r22(
+async def test_queues_have_exact_arguments_and_a_frame_outlives_thirty_consumers_r22(
     broker: Rabbit, tmp_path: Path
 ) -> None:
     name = group()
@@ -454,7 +452,7 @@ async def _there_again(channel: AbstractChannel, queue: str) -> AbstractIncoming
     return await until(lambda: known.get(fail=False))
 
 
-async def test_a_frame_that_is_none_is_kept_and_said_and_stops_nothing(broker: Rabbit, tmp_path: Path) -> None:
+async def test_an_invalid_frame_is_kept_and_reported_and_stops_nothing(broker: Rabbit, tmp_path: Path) -> None:
     name = group()
     async with node(tmp_path, broker.url, PLAIN, name) as one:
         first = await one.send("{}")
@@ -481,7 +479,7 @@ async def test_a_start_that_finds_its_broker_warns_of_nothing(
 
 
 @pytest.mark.parametrize("url", ["amqp://guest:wrong@127.0.0.1:{port}/", "amqp://guest:guest@127.0.0.1:{port}/none"])
-async def test_a_broker_that_refuses_us_is_said_without_the_password_faults_30(
+async def test_a_refused_broker_login_is_reported_without_the_password(
     url: str, broker: Rabbit, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with node(tmp_path, url.format(port=broker.port), PLAIN, group()) as one:
@@ -492,7 +490,9 @@ async def test_a_broker_that_refuses_us_is_said_without_the_password_faults_30(
         assert await one.state(sent.id) == "open"
 
 
-async def test_what_a_message_asks_is_asked_by_the_node_that_has_it_r20(broker: Rabbit, tmp_path: Path) -> None:
+async def test_the_requests_of_a_message_are_made_by_the_node_that_stores_it_r20(
+    broker: Rabbit, tmp_path: Path
+) -> None:
     name = group()
     step = '{{ enrich = "crm", with = "{{body.n}}", into = "body.who" }}'
     asks = PLAIN.replace('"json" }}]', f'"json" }}}}, {step}]') + '[target.crm]\nmemory = "crm"\n'

@@ -46,7 +46,7 @@ main()
     ("times", "count"),
     [pytest.param(1, 4_000, marks=pytest.mark.timeout(1500)), pytest.param(2, 10_000, marks=pytest.mark.soak)],
 )
-async def test_kills_of_nodes_and_deaths_of_the_broker_lose_nothing_and_keep_the_order_r25_faults_16(
+async def test_kills_of_nodes_and_crashes_of_the_broker_lose_nothing_and_keep_the_order_r25(
     tmp_path: Path, times: int, count: int
 ) -> None:
     """Messages of 100 keys for a target that fails a tenth of the time, delivered by whichever node has the partition.

@@ -48,7 +48,7 @@ def deaf(node: Node) -> Callable[[], Awaitable[None]]:
     return wake
 
 
-async def test_one_node_answers_for_the_group_and_the_books_are_one_r19(broker: Rabbit, tmp_path: Path) -> None:
+async def test_one_node_answers_for_the_group_with_merged_accounts_r19(broker: Rabbit, tmp_path: Path) -> None:
     async with AsyncExitStack() as stack:
         one, two, three = await group(stack, tmp_path, broker.url, "a", "b", "c")
         sent = [await node.send("{}") for node in (one, two, three) for _ in range(20)]
@@ -128,7 +128,7 @@ async def _is_dead(node: Node, uid: str) -> bool:
     return await node.state(uid) == "dead"
 
 
-async def test_who_does_not_answer_is_named_until_struck_off(broker: Rabbit, tmp_path: Path) -> None:
+async def test_a_silent_node_is_named_until_it_is_removed(broker: Rabbit, tmp_path: Path) -> None:
     async with AsyncExitStack() as stack:
         one, two = await group(stack, tmp_path, broker.url, "a", "b")
         assert two.bus.cluster.membership is not None
@@ -151,7 +151,9 @@ async def test_who_does_not_answer_is_named_until_struck_off(broker: Rabbit, tmp
         assert "node c" not in (await one.type("account")).stderr
 
 
-async def test_a_node_remembers_whom_it_misses_and_hears_what_it_missed_r27(broker: Rabbit, tmp_path: Path) -> None:
+async def test_a_node_remembers_missing_members_and_catches_up_on_their_notices_r27(
+    broker: Rabbit, tmp_path: Path
+) -> None:
     name = f"g{uuid4().hex[:8]}"
     async with controlled(tmp_path, broker.url, PLAIN, name, "a") as one:
         async with controlled(tmp_path, broker.url, PLAIN, name, "b"):
@@ -186,7 +188,7 @@ async def test_a_login_refused_at_one_node_pauses_the_target_for_all_and_a_succe
         await until(lambda: reason(one) == reason(two) == "")
 
 
-async def test_what_is_held_is_found_at_the_node_that_has_it(broker: Rabbit, tmp_path: Path) -> None:
+async def test_a_held_item_is_found_at_the_node_that_stores_it(broker: Rabbit, tmp_path: Path) -> None:
     async with AsyncExitStack() as stack:
         one, two = await group(stack, tmp_path, broker.url, "a", "b")
         for node in (one, two):

@@ -52,9 +52,7 @@ async def says(at: BusProcess, true: Any, *words: str) -> Result:
     return await until(matching, " ".join(words), pause=0.1)
 
 
-async def test_workers_and_other_nodes_answer_once_each_whoever_is_asked_r19_r27(
-    broker: Rabbit, tmp_path: Path
-) -> None:
+async def test_workers_and_nodes_each_answer_once_whichever_is_asked_r19_r27(broker: Rabbit, tmp_path: Path) -> None:
     group = f"g{uuid4().hex[:8]}"
     left, right = (
         running_bus(tmp_path / "left", group, broker, "--workers", "2"),

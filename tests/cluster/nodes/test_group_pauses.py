@@ -30,7 +30,7 @@ def reason(harness: Harness) -> str:
     return "" if pause is None else pause.reason
 
 
-async def test_a_pause_of_another_node_holds_and_ends_here_and_is_kept() -> None:
+async def test_a_pause_by_another_node_is_applied_stored_and_ended_here() -> None:
     async with open_harness(TABLE.format(paused="")) as harness:
         harness.bus.pauses.apply_notice(notice(harness, True, "ann", "maintenance"))
         assert reason(harness) == "maintenance"
@@ -43,13 +43,13 @@ async def test_a_pause_of_another_node_holds_and_ends_here_and_is_kept() -> None
 
 
 @pytest.mark.parametrize(("after", "holds"), [(-10.0, "not yet"), (10.0, "")], ids=["before this start", "since"])
-async def test_what_the_table_pauses_is_let_go_by_who_does_it_since_the_start(after: float, holds: str) -> None:
+async def test_a_configured_pause_is_lifted_only_by_a_resume_since_the_start(after: float, holds: str) -> None:
     async with open_harness(TABLE.format(paused='paused = "not yet"')) as harness:
         harness.bus.pauses.apply_notice(notice(harness, False, "ann", after=after))
         assert reason(harness) == holds
 
 
-async def test_what_a_restore_holds_is_for_a_person_who_knows_of_it_r29() -> None:
+async def test_the_pause_of_a_restore_is_lifted_only_by_an_operator_who_knows_of_it_r29() -> None:
     async with open_harness(TABLE.format(paused="")) as harness:
         await harness.bus.store.set_pause("target", "erp", reason="restored", by="restore")
         await harness.bus.pauses.restore()

@@ -66,7 +66,7 @@ def words(rows: Any) -> list[str]:
     return [item["waits"]["why"] for item in rows]
 
 
-async def test_a_node_that_dies_is_told_once_and_seen_until_it_is_back(
+async def test_a_dead_node_is_reported_once_and_listed_until_it_is_back(
     broker: Rabbit, tmp_path: Path, quick: None, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with AsyncExitStack() as stack:
@@ -99,7 +99,7 @@ async def test_a_node_that_dies_is_told_once_and_seen_until_it_is_back(
         assert [item.levelno for item in found] == [logging.ERROR]
 
 
-async def test_while_the_broker_is_away_nobody_is_taken_for_dead_or_struck_off_unless_in_words(
+async def test_while_the_broker_is_away_no_node_counts_as_dead_or_is_removed_unless_forced(
     broker: Rabbit, tmp_path: Path, quick: None
 ) -> None:
     async with AsyncExitStack() as stack:
@@ -133,7 +133,9 @@ async def test_while_the_broker_is_away_nobody_is_taken_for_dead_or_struck_off_u
         await until(lambda: one.bus.cluster.membership is not None and one.bus.cluster.membership.member_list.members)
 
 
-async def test_what_is_in_the_broker_or_cannot_go_there_says_so(broker: Rabbit, tmp_path: Path, quick: None) -> None:
+async def test_deliveries_in_the_broker_or_waiting_for_it_show_that_as_their_reason(
+    broker: Rabbit, tmp_path: Path, quick: None
+) -> None:
     async with AsyncExitStack() as stack:
         way = await stack.enter_async_context(Proxy(broker.port).serving())
         (one,) = await group(stack, tmp_path, way.url, "a")
@@ -158,7 +160,7 @@ async def test_what_is_in_the_broker_or_cannot_go_there_says_so(broker: Rabbit, 
         assert held.startswith("the broker is not available: ")
 
 
-async def test_a_queue_that_went_is_a_figure(broker: Rabbit, tmp_path: Path, quick: None) -> None:
+async def test_a_lost_queue_is_counted_in_the_metrics(broker: Rabbit, tmp_path: Path, quick: None) -> None:
     async with AsyncExitStack() as stack:
         (one,) = await group(stack, tmp_path, broker.url, "a")
         await one.is_up()
@@ -171,7 +173,9 @@ async def test_a_queue_that_went_is_a_figure(broker: Rabbit, tmp_path: Path, qui
         await until(gone)
 
 
-async def test_status_tells_which_node_polls_and_which_runs_another_table(broker: Rabbit, tmp_path: Path) -> None:
+async def test_status_reports_which_node_polls_and_which_runs_another_configuration(
+    broker: Rabbit, tmp_path: Path
+) -> None:
     name = f"g{uuid4().hex[:8]}"
     async with AsyncExitStack() as stack:
         one = await stack.enter_async_context(controlled(tmp_path, broker.url, ONCE, name, "a"))

@@ -32,7 +32,7 @@ def numbers(found: Iterable[StoredDelivery | WireDelivery]) -> list[int]:
     return [item.row for item in found]
 
 
-def test_one_of_a_key_has_its_turn_at_a_time_and_keys_do_not_wait_for_each_other() -> None:
+def test_one_delivery_of_a_key_runs_at_a_time_and_keys_do_not_wait_for_each_other() -> None:
     turns: list[int] = []
     lines = KeyOrder(lambda row: turns.append(row.row))
     for key, row in zip("aab", rows(1, 2, 3), strict=True):
@@ -47,7 +47,7 @@ def test_one_of_a_key_has_its_turn_at_a_time_and_keys_do_not_wait_for_each_other
     assert turns == [1, 3, 2, 4], "an empty line begins anew"
 
 
-def test_what_is_let_go_has_no_turn_any_more() -> None:
+def test_a_delivery_that_was_given_up_loses_its_turn() -> None:
     turns: list[int] = []
     lines = KeyOrder(lambda row: turns.append(row.row))
     for row in rows(1, 2, 3, 4):
@@ -69,7 +69,7 @@ def test_what_is_let_go_has_no_turn_any_more() -> None:
         (["over", "over", "over"], [], []),
     ],
 )
-def test_what_stands_behind_a_delivery_that_went_home_goes_home_too(
+def test_deliveries_behind_a_returned_one_are_returned_too(
     standing: list[SendingState], fresh: list[int], behind: list[int]
 ) -> None:
     parcels = [parcel(1, "a"), parcel(2, "a"), parcel(3, "b")]
@@ -77,7 +77,7 @@ def test_what_stands_behind_a_delivery_that_went_home_goes_home_too(
     assert (numbers(found[0]), numbers(found[1])) == (fresh, behind)
 
 
-async def test_a_frame_is_acknowledged_when_its_last_outcome_is_at_home_r24() -> None:
+async def test_a_frame_is_acknowledged_when_its_last_outcome_has_reached_the_origin_r24() -> None:
     acknowledged: list[int] = []
 
     async def acknowledge(frame: ReceivedFrame) -> None:

@@ -97,7 +97,7 @@ async def test_messages_of_one_key_meet_whichever_node_accepted_them_r27(
         assert await two.balanced()
 
 
-async def test_the_keys_of_a_node_wait_for_it_until_it_is_struck_off_r27(
+async def test_the_keys_of_a_node_wait_for_it_until_it_is_removed_r27(
     broker: Rabbit, tmp_path: Path, together: Together
 ) -> None:
     """Its groups are in its store: nobody begins them anew while it may come back."""
@@ -133,9 +133,7 @@ async def test_the_keys_of_a_node_wait_for_it_until_it_is_struck_off_r27(
         assert await one.balanced()
 
 
-async def test_without_the_broker_what_was_on_its_way_comes_to_its_group_all_the_same_r27(
-    broker: Rabbit, tmp_path: Path
-) -> None:
+async def test_without_the_broker_forwarded_messages_still_join_their_group_r27(broker: Rabbit, tmp_path: Path) -> None:
     name = "alone"
     async with node(tmp_path, broker.url, GATHER, name) as one:  # nobody takes the keys here
         await one.send('{"order": 1, "line": 0}', "lines")
@@ -169,7 +167,7 @@ async def test_a_node_that_joins_later_gets_its_part_of_the_keys_but_no_open_gro
         await until(lambda: kept(two))
 
 
-async def test_what_was_on_its_way_to_a_step_goes_on_when_a_table_has_that_no_more_r21(
+async def test_a_message_forwarded_to_a_step_goes_on_when_the_step_is_removed_r21(
     broker: Rabbit, tmp_path: Path
 ) -> None:
     name = "leaves"

@@ -66,7 +66,7 @@ def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("esb.cluster.nodes.key_partitions.REBALANCE_INTERVAL_S", -1.0)
 
 
-async def test_each_node_has_its_part_and_all_agree_about_it() -> None:
+async def test_each_node_owns_its_partitions_and_all_nodes_agree() -> None:
     one, two = nodes({}).values()
     await look(one, two)
     assert one.owners == two.owners
@@ -74,7 +74,7 @@ async def test_each_node_has_its_part_and_all_agree_about_it() -> None:
     assert set(one.owners.values()) == {"a", "b"}
 
 
-async def test_what_a_node_had_is_the_others_when_it_is_struck_off_and_not_before() -> None:
+async def test_the_partitions_of_a_node_pass_to_others_only_when_it_is_removed() -> None:
     one, two = nodes({}).values()
     await look(one, two)
     peers: Any = one._membership
@@ -89,7 +89,7 @@ async def test_what_a_node_had_is_the_others_when_it_is_struck_off_and_not_befor
     assert two.owners == one.owners, "it hears so when it comes back"
 
 
-async def test_all_agree_again_after_the_broker_lost_what_it_knew() -> None:
+async def test_all_nodes_agree_again_after_the_broker_lost_its_state() -> None:
     kept: dict[str, str] = {}
     one, two = nodes(kept).values()
     peers: Any = one._membership

@@ -45,7 +45,7 @@ async def test_steps_and_new_and_changed_targets_are_taken_by_a_running_node_r11
         assert await one.balanced()
 
 
-async def test_what_waits_for_a_paused_target_goes_to_the_changed_one_once_r11(broker: Rabbit, tmp_path: Path) -> None:
+async def test_deliveries_of_a_paused_target_go_to_the_changed_target_once_r11(broker: Rabbit, tmp_path: Path) -> None:
     group = f"g{uuid4().hex[:8]}"
     text = PLAIN.format(group=group)
     large = '{"n": "' + "x" * 1_200_000 + '"}'
@@ -67,7 +67,7 @@ async def test_what_waits_for_a_paused_target_goes_to_the_changed_one_once_r11(b
         assert await one.balanced()
 
 
-async def test_what_goes_to_a_new_target_at_once_goes_once_r23(
+async def test_a_delivery_to_a_target_that_was_just_added_goes_out_once_r23(
     broker: Rabbit, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Its queue may be there: another node has taken the table before."""
@@ -137,7 +137,7 @@ async def group(folder: Path, broker: Rabbit, text: str, *targets: str) -> Async
 
 
 @pytest.mark.parametrize("order", ["", ORDER], ids=["any order", "order"])
-async def test_what_waits_for_a_removed_target_goes_where_each_nodes_change_says_r11_r14(
+async def test_deliveries_of_a_removed_target_move_as_the_change_of_each_node_says_r11_r14(
     order: str, broker: Rabbit, tmp_path: Path
 ) -> None:
     """The second node goes on with the table before, and delivers by it meanwhile."""
@@ -171,7 +171,7 @@ async def test_a_key_keeps_its_order_when_its_target_gets_other_partitions_r25(b
         assert both.in_order()
 
 
-async def test_what_a_start_finds_in_queues_that_its_table_has_no_more_comes_home_r11(
+async def test_deliveries_in_queues_that_the_configuration_no_longer_has_return_to_their_origin_r11(
     broker: Rabbit, tmp_path: Path
 ) -> None:
     name, let = f"g{uuid4().hex[:8]}", asyncio.Event()

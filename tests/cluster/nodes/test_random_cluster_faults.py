@@ -39,7 +39,7 @@ def no_connections(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("order", ["", 'order_by = "{{body.k}}"\npartitions = 2'], ids=["any order", "order"])
-async def test_two_nodes_on_a_broker_at_its_worst(
+async def test_two_nodes_lose_nothing_and_keep_the_order_on_a_faulty_broker(
     order: str, seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = Cluster(seed)
@@ -190,7 +190,7 @@ def _refused(*_: Any) -> asyncio.Future[Any]:
 
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("stuck", ["", "block", "skip", "park-key"])
-async def test_nodes_that_die_and_a_target_that_refuses(
+async def test_nothing_is_lost_when_nodes_die_and_a_target_refuses(
     stuck: str, seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster, chance = Cluster(seed), random.Random(seed)
@@ -240,7 +240,7 @@ KINDS = (
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-async def test_a_group_whose_target_and_broker_change_with_each_start(
+async def test_nothing_is_lost_when_target_and_broker_change_with_each_start(
     seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster, chance = Cluster(seed), random.Random(seed)
@@ -281,7 +281,7 @@ async def test_a_group_whose_target_and_broker_change_with_each_start(
 
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("order", ["any order", "order"])
-async def test_a_group_that_takes_other_queues_while_it_runs(
+async def test_nothing_is_lost_when_a_running_group_changes_its_queues(
     order: str, seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """R25: a line keeps its order over other partitions, whichever nodes have the table already."""
@@ -334,7 +334,7 @@ def led_to(target: str, kind: str) -> str:
 
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("kind", ["", 'order_by = "{{body.k}}"\npartitions = 2'], ids=["any order", "order"])
-async def test_a_group_whose_targets_come_and_go_while_it_runs_r11(
+async def test_nothing_is_lost_when_a_running_group_adds_and_removes_targets_r11(
     kind: str, seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What waits for one goes to the other: each message arrives, and once where the broker does what it should (for
@@ -379,7 +379,7 @@ async def test_a_group_whose_targets_come_and_go_while_it_runs_r11(
 
 
 @pytest.mark.parametrize(("deaths", "policy"), [(1, "park"), (3, "transient")])
-async def test_what_a_death_cut_off_is_parked_where_the_policy_says_so_and_at_the_third_anyway_r15_r16(
+async def test_a_delivery_cut_off_by_a_crash_is_parked_by_policy_and_at_the_third_crash_r15_r16(
     deaths: int, policy: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = Cluster(0)
@@ -425,7 +425,7 @@ MEMBERS = (
 @pytest.mark.parametrize(
     ("text", "kind"), [(PARKS, ""), (MEMBERS, 'order_by = "{{body.k}}"\npartitions = 2')], ids=["parks", "any of"]
 )
-async def test_what_a_target_may_have_it_gets_no_second_time_unless_a_person_says_so_r16(
+async def test_a_delivery_that_may_have_arrived_is_repeated_only_by_an_operator_r16(
     text: str, kind: str, seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Whatever dies: a delivery is tried again only where the one who tried it has heard that it was not taken."""
@@ -486,7 +486,7 @@ async def test_what_a_target_may_have_it_gets_no_second_time_unless_a_person_say
 
 
 @pytest.mark.parametrize("text", [PARKS, MEMBERS], ids=["parks", "any of"])
-async def test_nodes_that_are_stopped_and_started_leave_nothing_to_a_person_r16(
+async def test_nodes_that_are_stopped_and_started_park_nothing_r16(
     text: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster, chance = Cluster(3), random.Random(3)

@@ -52,7 +52,7 @@ async def sent(folder: Path, answers: list[bytes]) -> tuple[list[bytes], dict[in
     return broker.frames, {item.row: item.reply for frame in broker.frames for item in decode_receipts(frame).receipts}
 
 
-async def test_what_targets_answered_never_makes_a_frame_that_the_broker_refuses(tmp_path: Path) -> None:
+async def test_answers_of_targets_never_make_a_frame_that_the_broker_refuses(tmp_path: Path) -> None:
     frames, arrived = await sent(tmp_path, [b"x" * 1_000_000] * 40)
     assert max(len(frame) for frame in frames) < LARGEST
     assert arrived == dict.fromkeys(range(40), b"x" * 1_000_000)
@@ -64,7 +64,7 @@ async def test_small_receipts_share_a_frame(tmp_path: Path) -> None:
     assert list(arrived) == list(range(600))
 
 
-async def test_an_answer_that_no_broker_takes_stays_and_its_outcome_goes_home(tmp_path: Path) -> None:
+async def test_an_answer_too_large_for_the_broker_is_left_out_and_its_outcome_is_returned(tmp_path: Path) -> None:
     frames, arrived = await sent(tmp_path, [b"x" * LARGEST, b"y"])
     assert max(len(frame) for frame in frames) < LARGEST
     assert arrived == {0: None, 1: b"y"}

@@ -88,7 +88,7 @@ async def _figure(running_bus: BusProcess, name: str) -> int:
 
 @pytest.mark.parametrize("text", [PARKS, MEMBERS])
 @pytest.mark.parametrize("dies", ["a", "b"])
-async def test_what_a_dead_node_had_under_way_waits_for_a_person_and_all_else_is_delivered_once_r16(
+async def test_the_deliveries_that_a_dead_node_had_under_way_are_parked_and_all_others_arrive_once_r16(
     broker: Rabbit, tmp_path: Path, dies: str, text: str
 ) -> None:
     """Node a has accepted all of it; both deliver."""
@@ -127,7 +127,7 @@ async def test_what_a_dead_node_had_under_way_waits_for_a_person_and_all_else_is
         assert await houses["a"].balanced()
 
 
-async def test_a_node_that_only_lost_its_connection_has_the_last_word_r16(broker: Rabbit, tmp_path: Path) -> None:
+async def test_the_outcome_of_a_node_that_only_lost_its_connection_prevails_r16(broker: Rabbit, tmp_path: Path) -> None:
     """The other one gets what is under way here, and does not send it."""
     text = PLAIN + '[retry.patient]\nunknown = {{ as = "park" }}\n'
     begun, answers = Counter[str](), asyncio.Event()

@@ -13,7 +13,7 @@ from support.waiting import prolong_fault
 
 @pytest.mark.timeout(600)
 @pytest.mark.rabbitmq
-async def test_a_leader_stands_still_and_one_and_two_of_three_brokers_die_faults_31(tmp_path: Path) -> None:
+async def test_nothing_is_lost_when_a_leader_freezes_and_one_and_two_of_three_brokers_die(tmp_path: Path) -> None:
     with cluster(tmp_path / "brokers") as brokers:
         hosts = ",".join(f"127.0.0.1:{node.port}" for node in brokers)
         run = ClusterRun(tmp_path / "nodes", f"amqp://guest:guest@{hosts}/?heartbeat=2", pause=0.1, enough=2_000)

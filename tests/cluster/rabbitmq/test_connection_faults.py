@@ -54,7 +54,7 @@ async def test_a_connection_cut_at_every_frame_loses_nothing(broker: Rabbit, tmp
         assert await one.balanced()
 
 
-async def test_a_network_that_swallows_everything_is_noticed_by_the_heartbeat_faults_17(
+async def test_a_network_that_swallows_everything_is_noticed_by_the_heartbeat(
     broker: Rabbit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Only the heartbeat of the address can notice it: the other limits do not end within a test."""
@@ -76,7 +76,7 @@ async def test_a_network_that_swallows_everything_is_noticed_by_the_heartbeat_fa
         assert await one.balanced()
 
 
-async def test_a_connection_that_is_half_open_is_noticed_too_faults_18(broker: Rabbit, tmp_path: Path) -> None:
+async def test_a_connection_that_is_half_open_is_noticed_too(broker: Rabbit, tmp_path: Path) -> None:
     proxy = Proxy(broker.port)
     async with proxy.serving(), node(tmp_path, f"{proxy.url}?heartbeat=1", PLAIN, group()) as one:
         await connected(one)
@@ -91,7 +91,7 @@ async def test_a_connection_that_is_half_open_is_noticed_too_faults_18(broker: R
         assert arrived(one) == {f"{uid}.erp" for uid in sent}
 
 
-async def test_while_a_broker_takes_nothing_that_is_said_and_what_it_has_is_delivered_once_faults_19(
+async def test_a_blocked_broker_is_reported_and_its_queued_deliveries_arrive_once(
     broker: Rabbit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """No sender waits, no connection is given up, no second copy of a frame lies ready for when it recovers. A node that
@@ -143,7 +143,7 @@ async def test_while_a_broker_takes_nothing_that_is_said_and_what_it_has_is_deli
         assert await one.balanced()
 
 
-async def test_without_a_broker_messages_are_taken_up_to_the_outbox_s_limit_and_drain_in_order_r9_r25(
+async def test_without_a_broker_messages_are_taken_up_to_the_limit_of_the_outbox_and_drain_in_order_r9_r25(
     broker: Rabbit, tmp_path: Path
 ) -> None:
     proxy = Proxy(broker.port)

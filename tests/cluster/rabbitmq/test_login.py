@@ -38,7 +38,7 @@ async def test_deliveries_go_over_tls_with_a_certificate_of_ours_and_a_virtual_h
 
 
 @pytest.mark.parametrize(("ca", "cert"), [("stranger", "client"), ("ca", "unknown")])
-async def test_without_trust_deliveries_wait_in_the_outbox_faults_65(
+async def test_without_a_trusted_certificate_deliveries_wait_in_the_outbox(
     ca: str, cert: str, guarded: Guarded, tmp_path: Path
 ) -> None:
     url = f"amqps://127.0.0.1:{guarded.port}/{QUOTED}"

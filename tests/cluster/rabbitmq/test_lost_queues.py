@@ -44,7 +44,7 @@ async def forwarded(broker: Rabbit, folder: Path, name: str) -> str:
     return sent.id
 
 
-async def test_what_was_in_a_queue_that_another_node_made_anew_goes_out_again_r23(
+async def test_deliveries_in_a_queue_that_another_node_declared_again_are_resent_r23(
     broker: Rabbit, tmp_path: Path
 ) -> None:
     name = f"g{uuid4().hex[:8]}"
@@ -55,7 +55,7 @@ async def test_what_was_in_a_queue_that_another_node_made_anew_goes_out_again_r2
             await until(lambda: _done(one, sent))
 
 
-async def test_what_the_broker_lost_goes_out_again_also_when_the_store_was_full_just_then_r23(
+async def test_deliveries_that_the_broker_lost_are_resent_also_when_the_store_was_full_r23(
     broker: Rabbit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     name = f"g{uuid4().hex[:8]}"

@@ -47,7 +47,7 @@ async def all_are(one: Node, sent: list[str], state: str = "done") -> None:
     await until(ended)
 
 
-async def test_what_a_full_queue_does_not_take_waits_in_the_outbox_faults_22(
+async def test_deliveries_that_a_full_queue_refuses_wait_in_the_outbox(
     broker: Rabbit, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     name = group()
@@ -69,7 +69,7 @@ async def test_what_a_full_queue_does_not_take_waits_in_the_outbox_faults_22(
     await asyncio.to_thread(broker.ctl, "clear_policy", name)
 
 
-async def test_what_is_ready_goes_out_together_up_to_256_or_a_mebibyte_r24(broker: Rabbit, tmp_path: Path) -> None:
+async def test_ready_deliveries_share_a_frame_up_to_256_or_a_mebibyte_r24(broker: Rabbit, tmp_path: Path) -> None:
     proxy = Proxy(broker.port)
     proxy.refuse(True)
     async with proxy.serving(), node(tmp_path, proxy.url, PLAIN, group()) as one:
@@ -92,9 +92,7 @@ async def test_what_is_ready_goes_out_together_up_to_256_or_a_mebibyte_r24(broke
         assert sum(len(frame) for frame in frames) == 606
 
 
-async def test_a_queue_that_stands_there_with_other_arguments_stops_its_own_target_only_faults_20(
-    broker: Rabbit, tmp_path: Path
-) -> None:
+async def test_an_existing_queue_with_other_arguments_stops_only_its_own_target(broker: Rabbit, tmp_path: Path) -> None:
     """Deleted by hand, it is made as it should be, and what waited for it goes out."""
     name = group()
     queue = f"{name}.target.erp"
@@ -135,7 +133,7 @@ async def test_a_frame_that_the_broker_gives_up_becomes_dead_letters_at_its_node
         assert await nodes[0].balanced()
 
 
-async def test_a_consumer_that_the_broker_has_forgotten_is_missed_and_made_anew_r26(
+async def test_a_consumer_that_the_broker_has_forgotten_is_noticed_and_started_again_r26(
     broker: Rabbit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("esb.cluster.rabbitmq.broker.CHECK_INTERVAL_S", 0.2)
@@ -152,7 +150,7 @@ async def test_a_consumer_that_the_broker_has_forgotten_is_missed_and_made_anew_
         await until(lambda: consumer.generation > generation)
 
 
-async def test_a_queue_that_is_let_go_while_its_consumer_begins_is_let_go(
+async def test_a_consumer_that_is_cancelled_while_it_starts_ends(
     broker: Rabbit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     name = group()
@@ -181,7 +179,7 @@ async def test_a_queue_that_is_let_go_while_its_consumer_begins_is_let_go(
         await until(has_no_consumer)
 
 
-async def test_what_waits_for_long_behind_a_slow_delivery_goes_home_and_to_another_node_r24_faults_26(
+async def test_deliveries_that_wait_long_behind_a_slow_one_return_and_go_to_another_node_r24(
     broker: Rabbit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name, seconds in (("MAX_HOLD_S", 0.5), ("CHECK_INTERVAL_S", 0.1), ("RESEND_DELAY_S", 0.1)):

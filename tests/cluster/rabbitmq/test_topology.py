@@ -33,7 +33,7 @@ QUEUES = {
 
 
 @pytest.mark.parametrize("queue", QUEUES)
-def test_a_queue_is_declared_with_exactly_what_both_rabbitmqs_know_r22(queue: str) -> None:
+def test_a_queue_is_declared_only_with_arguments_that_rabbitmq_3_and_4_know_r22(queue: str) -> None:
     arguments = Topology("plant").queue_arguments(queue)
     assert arguments == QUEUES[queue]
     assert arguments.keys() <= BOTH

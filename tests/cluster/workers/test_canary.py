@@ -66,7 +66,9 @@ async def send(bus: Bus, *numbers: int) -> None:
         await bus.inbound.inject("r", Incoming(body=b'{"n":%d}' % number))
 
 
-async def test_workers_share_out_by_one_hash_judge_by_all_they_saw_and_end_it_together_r27(tmp_path: Path) -> None:
+async def test_workers_split_the_traffic_by_one_hash_judge_by_all_evidence_and_end_a_canary_together_r27(
+    tmp_path: Path,
+) -> None:
     write_config(tmp_path, HEAD % (CANARY, "ONE"), {"next.toml": HEAD % ("", "TWO")})
     erp = Double("erp")
     async with AsyncExitStack() as stack:
@@ -96,7 +98,7 @@ async def test_a_message_that_goes_to_another_worker_by_its_once_key_is_compared
         assert trial(one).evidence.compared + trial(two).evidence.compared == 5
 
 
-async def test_a_worker_that_was_away_learns_what_is_tried_and_that_it_no_longer_is_r27(tmp_path: Path) -> None:
+async def test_a_worker_that_was_away_learns_of_the_start_and_the_end_of_a_canary_r27(tmp_path: Path) -> None:
     write_config(tmp_path, HEAD % (CANARY, "ONE"), {"next.toml": HEAD % ("", "TWO")})
     async with worker(tmp_path, 1, Double("erp")) as one:
         async with worker(tmp_path, 2, Double("erp")):
@@ -112,7 +114,7 @@ async def test_a_worker_that_was_away_learns_what_is_tried_and_that_it_no_longer
             await until(lambda: trial(two).why == "wrong prices")
 
 
-async def test_a_promotion_that_a_worker_missed_is_made_up_for_r27(tmp_path: Path) -> None:
+async def test_a_worker_that_missed_a_promotion_catches_up_r27(tmp_path: Path) -> None:
     write_config(tmp_path, HEAD % (CANARY, "ONE"), {"next.toml": HEAD % ("", "TWO")})
     async with worker(tmp_path, 1, Double("erp")) as one:
         async with worker(tmp_path, 2, Double("erp")):
@@ -127,7 +129,7 @@ async def test_a_promotion_that_a_worker_missed_is_made_up_for_r27(tmp_path: Pat
         assert two.config.hash == one.config.hash
 
 
-async def test_what_has_proven_itself_runs_in_all_workers_and_not_before_r27(tmp_path: Path) -> None:
+async def test_a_canary_is_promoted_in_all_workers_only_when_it_has_enough_evidence_r27(tmp_path: Path) -> None:
     auto = CANARY.replace("undo_if", 'for = "1ms", promote = "auto", undo_if').replace("5%", "100%")
     write_config(tmp_path, HEAD % (auto, "ONE"), {"next.toml": HEAD % ("", "TWO")})
     group = WorkersClient({str(number): worker_folder(tmp_path / "var", number) / "admin.sock" for number in (1, 2)})

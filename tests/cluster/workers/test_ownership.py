@@ -61,7 +61,7 @@ def test_routes_that_share_an_ordered_target_are_one_group_and_so_are_the_target
     assert len(set(found.values())) == 1
 
 
-def test_a_line_is_kept_by_way_of_another_route_too_r27(tmp_path: Path) -> None:
+def test_ownership_of_an_ordered_target_includes_routes_that_lead_to_it_through_others_r27(tmp_path: Path) -> None:
     found = group_routes(
         table(
             tmp_path,
@@ -118,7 +118,7 @@ def test_a_store_without_a_worker_still_gives_its_events_to_their_subscribers_r2
     assert [source.node for source in gone] == [NO_NODE, None]
 
 
-def test_routes_meet_where_they_hand_messages_to_one_that_knows_repeats_r27(tmp_path: Path) -> None:
+def test_routes_that_hand_messages_to_a_route_with_once_share_an_owner_r27(tmp_path: Path) -> None:
     found = group_routes(
         table(
             tmp_path,
@@ -171,7 +171,7 @@ def test_a_message_has_one_owner_by_its_group_its_key_or_its_claim_r2_r27(tmp_pa
     assert owners.owner_before_planning("free", Incoming(body=b"")) is None
 
 
-def test_each_name_is_for_one_worker_and_each_claim_is_finished_by_the_one_that_made_it_r2(tmp_path: Path) -> None:
+def test_each_file_name_has_one_worker_and_each_claim_is_finished_by_its_maker_r2(tmp_path: Path) -> None:
     parts = {number: SourceShare(WorkerGroup(number, 3, tmp_path), "route.files") for number in (1, 2, 3)}
     for number, part in parts.items():
         claims = [part.claim() for _ in range(20)]
@@ -179,7 +179,7 @@ def test_each_name_is_for_one_worker_and_each_claim_is_finished_by_the_one_that_
         assert not any(other.owns(claim) for at, other in parts.items() if at != number for claim in claims)
 
 
-async def test_what_is_for_a_worker_that_is_away_is_taken_by_the_others_r28(tmp_path: Path) -> None:
+async def test_the_work_of_an_absent_worker_is_taken_by_the_others_r28(tmp_path: Path) -> None:
     crews = [WorkerGroup(number, 2, tmp_path) for number in (1, 2)]
     names = [f"{n}.xml" for n in range(200)]
     async with crews[0].share("files") as one:
@@ -233,7 +233,7 @@ def test_messages_that_a_step_gathers_have_one_worker_and_the_parts_of_a_split_n
     assert len(set(found.values())) == 1
 
 
-def test_answers_that_come_by_themselves_meet_the_requests_that_wait_for_them_r27(tmp_path: Path) -> None:
+def test_answers_that_arrive_as_messages_reach_the_worker_of_the_waiting_request_r27(tmp_path: Path) -> None:
     found = group_routes(
         table(
             tmp_path,
@@ -254,7 +254,7 @@ def test_answers_that_come_by_themselves_meet_the_requests_that_wait_for_them_r2
     assert len(set(found.values())) == 1
 
 
-def test_a_route_that_is_asked_and_keeps_a_state_is_one_group_with_who_asks_it_r27(tmp_path: Path) -> None:
+def test_a_called_route_with_state_is_one_group_with_its_callers_r27(tmp_path: Path) -> None:
     found = group_routes(
         table(
             tmp_path,

@@ -13,7 +13,7 @@ from esb.cluster.workers.rpc import WorkerClient, serve
 from esb.errors import Busy, StoreError
 
 
-async def test_many_questions_share_one_connection_and_none_waits_for_another_s_answer(tmp_path: Path) -> None:
+async def test_many_requests_share_one_connection_and_none_waits_for_another(tmp_path: Path) -> None:
     first = asyncio.Event()
     begun: list[int] = []
 
@@ -34,7 +34,7 @@ async def test_many_questions_share_one_connection_and_none_waits_for_another_s_
         assert begun == [*range(200)], "they were begun in their order"
 
 
-async def test_one_that_is_away_has_heard_nothing_and_is_asked_anew_when_it_is_back(tmp_path: Path) -> None:
+async def test_an_absent_worker_gets_no_request_and_is_asked_again_when_it_is_back(tmp_path: Path) -> None:
     async def answer(asked: Raw) -> str:
         return "here"
 
@@ -48,7 +48,7 @@ async def test_one_that_is_away_has_heard_nothing_and_is_asked_anew_when_it_is_b
             await asyncio.sleep(0)
 
 
-async def test_of_one_that_ends_before_it_answers_nothing_is_known(tmp_path: Path) -> None:
+async def test_a_request_to_a_worker_that_ends_before_it_answers_has_an_unknown_outcome(tmp_path: Path) -> None:
     asked_it = asyncio.Event()
 
     async def answer(asked: Raw) -> None:
@@ -63,7 +63,7 @@ async def test_of_one_that_ends_before_it_answers_nothing_is_known(tmp_path: Pat
         await asked
 
 
-async def test_a_question_that_fails_is_told_to_who_asked_and_the_next_is_answered(tmp_path: Path) -> None:
+async def test_a_failed_request_is_reported_to_the_caller_and_the_next_is_answered(tmp_path: Path) -> None:
     async def answer(asked: Raw) -> int:
         return 1 // msgspec.msgpack.decode(asked, type=int)
 

@@ -53,11 +53,11 @@ async def test_deliveries_of_all_workers_together_are_never_more_than_the_concur
     assert await most_at_once(tmp_path, 2, 5) == 5
 
 
-async def test_one_at_a_time_is_one_over_all_and_every_worker_has_its_turn_r27(tmp_path: Path) -> None:
+async def test_a_concurrency_of_one_holds_over_all_workers_and_each_gets_its_turn_r27(tmp_path: Path) -> None:
     assert await most_at_once(tmp_path, 3, 1) == 1
 
 
-async def test_a_turn_that_a_cancelled_delivery_waited_for_is_another_s_r27(tmp_path: Path) -> None:
+async def test_the_turn_of_a_cancelled_delivery_passes_to_another_r27(tmp_path: Path) -> None:
     turns = paces(tmp_path, 1)[0].slots(target("concurrency = 1"))
     first = await turns.acquire()
     waiting = [asyncio.ensure_future(turns.acquire()) for _ in range(2)]
@@ -67,7 +67,7 @@ async def test_a_turn_that_a_cancelled_delivery_waited_for_is_another_s_r27(tmp_
     assert await waiting[1] == first
 
 
-def test_places_end_with_whoever_holds_them(tmp_path: Path) -> None:
+def test_slots_are_freed_when_their_holder_ends(tmp_path: Path) -> None:
     one, two = ByteLocks(tmp_path / "places"), ByteLocks(tmp_path / "places")
     assert one.acquire(7)
     assert one.acquire(7)

@@ -52,7 +52,7 @@ async def test_a_login_refused_at_one_worker_pauses_the_target_for_all_r27(tmp_p
         await until(lambda: reason(two) == "by hand")
 
 
-async def test_a_worker_that_was_away_hears_what_was_done_r27(tmp_path: Path) -> None:
+async def test_a_worker_that_was_away_catches_up_on_pauses_r27(tmp_path: Path) -> None:
     async with worker(tmp_path, 1, Double("erp")) as one:
         async with worker(tmp_path, 2, Double("erp")):
             await until(

@@ -48,13 +48,13 @@ def test_answers_are_summed_joined_and_held_together() -> None:
     }  # fmt: skip
 
 
-def test_messages_of_all_workers_stand_by_time_and_none_is_made_one() -> None:
+def test_messages_of_all_workers_are_sorted_by_time_and_not_merged() -> None:
     rows = [{"id": "a", "accepted": "1", "route": "x"}, {"id": "b", "accepted": "3", "route": "x"}]
     other = [{"id": "c", "accepted": "2", "route": "x"}]
     assert [row["id"] for row in merge_values([{"messages": rows}, {"messages": other}])["messages"]] == ["b", "c", "a"]
 
 
-def test_figures_of_all_workers_carry_their_label_and_a_family_is_told_once() -> None:
+def test_metrics_of_all_workers_carry_their_label_and_a_family_is_listed_once() -> None:
     text = '# HELP esb_accepted_total Messages\n# TYPE esb_accepted_total counter\nesb_accepted_total{route="a"} 3.0\n'
     assert merge_metrics({"1": text, "2": text.replace("3.0", "4.0") + "# TYPE up gauge\nup 1\n"}).splitlines() == [
         "# HELP esb_accepted_total Messages",

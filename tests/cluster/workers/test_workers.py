@@ -186,7 +186,7 @@ def accepted(place: Path, route: str) -> int:
         return found
 
 
-async def test_two_workers_share_a_port_and_their_books_are_one_r19(tmp_path: Path) -> None:
+async def test_two_workers_share_a_port_and_their_accounts_are_merged_r19(tmp_path: Path) -> None:
     crew = Crew(tmp_path, 2)
     async with crew.running() as session:
         answers = await asyncio.gather(*(crew.post(session, "orders", id=n) for n in range(200)))
@@ -214,7 +214,7 @@ async def test_two_workers_share_a_port_and_their_books_are_one_r19(tmp_path: Pa
     assert json.loads(done.stdout)["balanced"] is True, "also of stopped workers"
 
 
-async def test_a_key_has_one_owner_and_its_lines_keep_their_order_r27(tmp_path: Path) -> None:
+async def test_a_key_has_one_owner_and_its_messages_keep_their_order_r27(tmp_path: Path) -> None:
     crew = Crew(tmp_path, 2)
     async with crew.running() as session:
         answers = await asyncio.gather(*(crew.post(session, "keyed", id=n % 20, same=True) for n in range(200)))
@@ -232,7 +232,7 @@ async def test_a_key_has_one_owner_and_its_lines_keep_their_order_r27(tmp_path: 
             assert len(numbers) == 50
 
 
-async def test_lines_keep_their_order_when_two_routes_feed_their_target_r27(tmp_path: Path) -> None:
+async def test_keys_keep_their_order_when_two_routes_feed_their_target_r27(tmp_path: Path) -> None:
     crew = Crew(tmp_path, 2)
     async with crew.running() as session:
         for n in range(100):
@@ -242,7 +242,7 @@ async def test_lines_keep_their_order_when_two_routes_feed_their_target_r27(tmp_
         assert [body["n"] for body in arrived(crew.line)] == list(range(100))
 
 
-async def test_a_target_s_concurrency_counts_for_all_workers_together_r27(tmp_path: Path) -> None:
+async def test_a_targets_concurrency_counts_for_all_workers_together_r27(tmp_path: Path) -> None:
     crew = Crew(tmp_path, 2)
     async with crew.running() as session:
         answers = await asyncio.gather(*(crew.post(session, "narrow", n=n) for n in range(200)))
@@ -273,7 +273,7 @@ async def test_a_target_that_one_worker_pauses_is_paused_for_all_and_a_probe_res
         assert len(crew.locked.bodies) == 4
 
 
-async def test_a_worker_that_was_away_hears_what_was_paused_meanwhile_r27(tmp_path: Path) -> None:
+async def test_a_worker_that_was_away_learns_what_was_paused_meanwhile_r27(tmp_path: Path) -> None:
     crew = Crew(tmp_path, 2)
     async with crew.running():
         os.kill(crew.pids()["2"], signal.SIGKILL)
@@ -291,7 +291,7 @@ async def _all_are(wanted: bool, states: Any) -> bool:
     return set(await states()) == {wanted}
 
 
-async def test_any_worker_tells_a_sender_how_its_message_stands_r6(tmp_path: Path) -> None:
+async def test_any_worker_tells_a_sender_the_state_of_its_message_r6(tmp_path: Path) -> None:
     crew = Crew(tmp_path, 2)
     async with crew.running() as session:
         _, message = await crew.post(session, "orders", n=1)
@@ -314,7 +314,9 @@ async def test_a_large_body_goes_to_its_owner_as_a_file_that_is_gone_afterwards_
         assert len(list((tmp_path / "var" / "workers").glob("*/bodies/*"))) == 12, "one copy of each, at its owner"
 
 
-async def test_a_dead_worker_is_started_again_and_nothing_is_lost_whatever_the_table_on_disk_is(tmp_path: Path) -> None:
+async def test_a_dead_worker_is_started_again_and_nothing_is_lost_whatever_the_configuration_on_disk_is(
+    tmp_path: Path,
+) -> None:
     crew = Crew(tmp_path, 2)
     acknowledged: set[int] = set()
     async with crew.running() as session:
@@ -370,7 +372,7 @@ async def test_one_worker_polls_a_folder_and_another_takes_over_r28(tmp_path: Pa
         assert len({body["id"] for body in arrived(crew.one)}) == 150
 
 
-async def test_workers_share_one_folder_and_each_file_is_one_message_whoever_is_killed_when_r2(tmp_path: Path) -> None:
+async def test_workers_share_one_folder_and_each_file_is_one_message_through_kills_r2(tmp_path: Path) -> None:
     crew = Crew(tmp_path, 2)
     papers = tmp_path / "papers"
 
@@ -400,7 +402,7 @@ async def test_workers_share_one_folder_and_each_file_is_one_message_whoever_is_
     assert min(shares) > 0, "both had their part"
 
 
-async def test_the_store_of_a_worker_that_is_no_more_is_drained(tmp_path: Path) -> None:
+async def test_the_store_of_a_removed_worker_is_drained(tmp_path: Path) -> None:
     crew = Crew(tmp_path, 2)
     async with crew.running() as session:
         crew.one.failing = 1.0
@@ -413,7 +415,7 @@ async def test_the_store_of_a_worker_that_is_no_more_is_drained(tmp_path: Path) 
         assert await crew.running_bus.balanced()
 
 
-async def test_what_belongs_together_meets_in_one_worker_and_is_let_out_where_that_is_no_more_r21_r27(
+async def test_a_group_is_gathered_in_one_worker_and_sent_when_that_worker_is_removed_r21_r27(
     tmp_path: Path,
 ) -> None:
     crew = Crew(tmp_path, 2)
@@ -438,7 +440,7 @@ async def test_what_belongs_together_meets_in_one_worker_and_is_let_out_where_th
         assert await crew.running_bus.balanced()
 
 
-async def test_a_worker_that_does_not_answer_is_said(tmp_path: Path) -> None:
+async def test_a_worker_that_does_not_answer_is_reported(tmp_path: Path) -> None:
     crew = Crew(tmp_path, 2)
     async with crew.running():
         pid = crew.pids()["2"]
@@ -490,7 +492,7 @@ async def test_workers_beside_a_running_bus_are_refused_and_not_started_for_ever
         plain.kill()
 
 
-async def test_the_stores_of_all_workers_are_copied_under_load_and_restored_paused_with_what_may_repeat_r29(
+async def test_the_stores_of_all_workers_are_backed_up_under_load_and_restored_paused_with_a_list_of_possible_repeats_r29(
     tmp_path: Path,
 ) -> None:
     crew, acknowledged = Crew(tmp_path, 2), set[int]()

@@ -85,7 +85,7 @@ RULES: dict[str, tuple[Any, Any, list[str], list[str]]] = {
 
 
 @pytest.mark.parametrize("name", RULES)
-def test_versions_are_compared_by_the_rules_of_avro_s_resolution(name: str, tmp_path: Path) -> None:
+def test_versions_are_compared_by_the_resolution_rules_of_avro(name: str, tmp_path: Path) -> None:
     old, new, backward, forward = RULES[name]
     (tmp_path / "a@1.avsc").write_text(json.dumps(old))
     (tmp_path / "a@2.avsc").write_text(json.dumps(new))

@@ -85,5 +85,5 @@ def test_a_plain_pattern_matches_what_it_matches_in_re2(parts: list[str], text: 
 
 
 @pytest.mark.parametrize("text", ["(a+)+", "a*a*", "a|b", "[^a]", r"\s", ".", "[a--]", ""])
-def test_what_may_take_long_or_mean_something_else_stays_with_re2(text: str) -> None:
+def test_slow_or_ambiguous_patterns_stay_with_re2(text: str) -> None:
     assert compile_simple_pattern(text) is None

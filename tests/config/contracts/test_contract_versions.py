@@ -69,7 +69,7 @@ JSON: dict[str, tuple[Any, Any, list[str], list[str]]] = {
 
 
 @pytest.mark.parametrize("name", JSON)
-def test_what_a_json_schema_breaks_is_told_by_the_field(name: str, tmp_path: Path) -> None:
+def test_breaking_changes_of_a_json_schema_are_reported_by_field(name: str, tmp_path: Path) -> None:
     old, new, backward, forward = JSON[name]
     assert broken(tmp_path, old, new) == {"backward": backward, "forward": forward}
 
@@ -81,7 +81,7 @@ def test_a_reference_to_another_file_is_followed(tmp_path: Path) -> None:
     ]
 
 
-def test_what_a_field_table_breaks_is_told_and_what_only_warns_breaks_nothing(tmp_path: Path) -> None:
+def test_breaking_changes_of_a_field_table_are_reported_and_warnings_break_nothing(tmp_path: Path) -> None:
     old = '[field]\nid = { type = "text" }\nlines.qty = { type = "int" }\n'
     new = """[field]
 id = { type = "text", required = true, length = "..5" }
@@ -114,7 +114,7 @@ XSD = """<xs:schema xmlns:xs="http://www.w3.org/2001/XMLSchema"><xs:element name
         ('name="Id" type="xs:string"', 'name="Id" type="xs:NCName"', "body.Order.Id form has changed, which cannot be compared?"),
     ],
 )  # fmt: skip
-def test_what_an_xml_schema_breaks_is_told_in_the_common_subset(
+def test_breaking_changes_of_an_xml_schema_are_reported_in_the_common_subset(
     tmp_path: Path, before: str, after: str, backward: str
 ) -> None:
     assert before in XSD
@@ -128,7 +128,7 @@ def test_the_order_of_elements_is_part_of_an_xml_schema(tmp_path: Path) -> None:
     ]
 
 
-def test_versions_are_counted_not_spelled() -> None:
+def test_versions_are_sorted_by_number_not_as_text() -> None:
     assert sort_versions(["a@10", "a@2", "a@1.10", "a@1.9"]) == ["a@1.9", "a@1.10", "a@2", "a@10"]
 
 
@@ -171,7 +171,7 @@ def test_a_good_sample_keeps_its_contract_and_a_bad_one_does_not(tmp_path: Path)
     assert len(told) == 5
 
 
-def test_a_sample_is_no_part_of_what_runs(tmp_path: Path) -> None:
+def test_a_sample_is_no_part_of_the_running_configuration(tmp_path: Path) -> None:
     files = {"order@1.json": {}, "order@1.samples/good-1.json": {}}
     contracts(tmp_path, files)
     before = load(tmp_path / "routes.toml", registry()).hash
@@ -181,7 +181,7 @@ def test_a_sample_is_no_part_of_what_runs(tmp_path: Path) -> None:
     assert load(tmp_path / "routes.toml", registry()).hash != before
 
 
-def test_a_version_that_breaks_what_was_promised_is_told_with_the_field(tmp_path: Path) -> None:
+def test_a_version_that_breaks_what_was_promised_is_reported_with_the_field(tmp_path: Path) -> None:
     files = {"order@1.json": of(a={}), "order@2.json": {**of(a={}), "required": ["a"]}}
     assert contracts(tmp_path, {**files, "order.toml": 'compat = "forward"'}) == []
     for promised in ("backward", "full"):
@@ -191,7 +191,7 @@ def test_a_version_that_breaks_what_was_promised_is_told_with_the_field(tmp_path
         ]
 
 
-def test_versions_that_cannot_be_read_are_told_and_stop_no_check(tmp_path: Path) -> None:
+def test_versions_that_cannot_be_read_are_reported_and_stop_no_check(tmp_path: Path) -> None:
     for broken_file, name in (("no json", "order@2.json"), ("<xs", "order@2.xsd"), ("[field", "order@2.toml")):
         folder = tmp_path / name
         folder.mkdir()
@@ -199,7 +199,7 @@ def test_versions_that_cannot_be_read_are_told_and_stop_no_check(tmp_path: Path)
         assert told[0].startswith("order.toml:1:10 E376 order@2 cannot be compared with order@1: ")
 
 
-def test_a_version_that_ends_soon_is_told_before_its_day_and_after_it(tmp_path: Path) -> None:
+def test_a_version_that_ends_soon_is_reported_before_its_day_and_after_it(tmp_path: Path) -> None:
     files = {"order@1.json": {}, "order@2.json": {}}
     for day, code in (("2027-03-31", ""), ("2027-01-31", "W356"), ("2026-12-17", "W356"), ("2026-12-16", "W357")):
         told = contracts(tmp_path, {**files, "order.toml": f"[version.1]\nsunset = {day}\n"})

@@ -72,7 +72,7 @@ def test_a_message_that_keeps_its_field_table_has_no_findings(folder: Path) -> N
     assert output(folder, GOOD) == {}
 
 
-def test_every_finding_of_a_message_is_told_at_once_with_its_field_path(folder: Path) -> None:
+def test_every_finding_of_a_message_is_reported_at_once_with_its_field_path(folder: Path) -> None:
     body = {
         "id": "a1", "state": "odd", "total": 1001, "placed": "2019-12-31", "tags": ["a", "b", "c"], "more": 1,
         "customer": {"name": "Ludwig"}, "lines": [{"sku": "x", "qty": 1}, {"qty": 0}, {"sku": "y", "qty": "2"}],
@@ -92,12 +92,12 @@ def test_every_finding_of_a_message_is_told_at_once_with_its_field_path(folder: 
     }
 
 
-def test_the_gravest_finding_is_told_first(folder: Path) -> None:
+def test_the_gravest_finding_is_reported_first(folder: Path) -> None:
     body = {**GOOD, "state": "odd", "id": "1", "lines": [{"sku": "x", "qty": 0}]}
     assert [found.severity for found in findings(folder, body)] == ["reject", "error", "warn"]
 
 
-def test_a_rule_over_several_fields_names_the_field_that_it_is_told_at(folder: Path) -> None:
+def test_a_rule_over_several_fields_names_the_field_that_it_is_reported_at(folder: Path) -> None:
     (found,) = findings(folder, {**GOOD, "lines": []})
     assert (found.place, found.message) == ("body.total", "breaks the rule: a total needs lines")
     assert (found.code, found.severity) == ("M371", "quarantine")
@@ -109,14 +109,14 @@ def test_a_rule_asks_the_code_tables_of_its_file_and_holds_where_a_field_is_miss
     assert output(folder, {**GOOD, "plant": "W2"}) == {"body": "breaks the rule: plants belong to their country"}
 
 
-def test_what_a_rule_cannot_judge_is_a_finding_that_shows_no_value_of_a_class(folder: Path) -> None:
+def test_a_rule_that_cannot_be_evaluated_is_a_finding_without_hidden_values(folder: Path) -> None:
     rule = "\n[[rule]]\nname = \"long\"\nholds = 'int(body.customer.name) > 1'\n[codes]"
     (folder / "order@1.toml").write_text(ORDER.replace("\n[codes]", rule))
     found = output(folder, {**GOOD, "customer": {"name": "Anna"}})
     assert found == {"body": "long: cannot be checked, a value has the wrong type"}
 
 
-def test_a_text_of_csv_or_xml_stands_for_what_its_field_is_and_an_empty_one_is_missing(folder: Path) -> None:
+def test_a_text_of_csv_or_xml_is_read_as_the_type_of_its_field_and_an_empty_one_is_missing(folder: Path) -> None:
     row = {
         "id": "A123",
         "country": "DE",
@@ -152,12 +152,12 @@ def test_a_text_of_csv_or_xml_stands_for_what_its_field_is_and_an_empty_one_is_m
         ('range = "1.."', "text", False),
     ],
 )  # fmt: skip
-def test_a_value_is_what_its_line_says_or_is_not(tmp_path: Path, line: str, value: Any, right: bool) -> None:
+def test_a_value_is_checked_against_the_type_of_its_field(tmp_path: Path, line: str, value: Any, right: bool) -> None:
     (tmp_path / "order@1.toml").write_text(f"[field]\na = {{ {line} }}\n[codes]\ncodes = ['7']\n")
     assert (findings(tmp_path, {"a": value}) == []) is right
 
 
-def test_a_name_is_a_name_whatever_is_in_it(tmp_path: Path) -> None:
+def test_a_field_name_may_contain_any_character(tmp_path: Path) -> None:
     (tmp_path / "order@1.toml").write_text("field.'a{b})#\\' = { type = 'int', required = true }")
     assert output(tmp_path, {"a{b})#\\": 1}) == {}
     assert list(output(tmp_path, {"a": 1}).values()) == ["is missing"]
@@ -168,7 +168,7 @@ def test_a_field_table_on_bytes_asks_for_a_read(folder: Path) -> None:
         findings(folder, b"{}")
 
 
-def test_the_fields_of_a_class_are_kept_from_being_shown(folder: Path) -> None:
+def test_classified_fields_are_hidden(folder: Path) -> None:
     assert ContractFolder(folder).get("order@1").secret == {"name"}
 
 
@@ -186,7 +186,7 @@ def test_the_fields_of_a_class_are_kept_from_being_shown(folder: Path) -> None:
         ("[[rule]]\nname = 'x'", '2:1 E111 "holds" is missing; add holds = ...'),
     ],
 )  # fmt: skip
-def test_what_is_wrong_in_a_field_table_is_told_at_its_line(tmp_path: Path, line: str, told: str) -> None:
+def test_an_error_in_a_field_table_is_reported_at_its_line(tmp_path: Path, line: str, told: str) -> None:
     (tmp_path / "order@1.toml").write_text(f"[field]\n{line}\n")
     with pytest.raises(ConfigError) as refused:
         ContractFolder(tmp_path).get("order@1")

@@ -131,7 +131,9 @@ def test_nothing_outside_of_the_folder_is_read(tmp_path: Path, elsewhere: str) -
         ("openapi: [", "x.openapi.yaml#/a", "not YAML"),
     ],
 )  # fmt: skip
-def test_what_cannot_be_used_is_told_with_its_reason(tmp_path: Path, text: str, name: str, output: str) -> None:
+def test_an_unusable_openapi_schema_is_reported_with_its_reason(
+    tmp_path: Path, text: str, name: str, output: str
+) -> None:
     folder_with(tmp_path, x__openapi__yaml=text)
     with pytest.raises(OptionError) as caught:
         ContractFolder(tmp_path).get(name)

@@ -51,7 +51,7 @@ UNREAD = {
 
 
 @pytest.mark.parametrize(("do", "expected"), UNREAD.items())
-def test_what_asks_for_a_field_before_any_read_is_told(do: str, expected: str) -> None:
+def test_a_field_used_before_any_read_is_reported(do: str, expected: str) -> None:
     found = flow(do)
     assert any(line.startswith(expected) for line in found), found
 
@@ -66,7 +66,7 @@ WRITTEN = {
 
 
 @pytest.mark.parametrize(("do", "why"), WRITTEN.items())
-def test_a_step_that_wants_a_tree_is_told_of_the_write_before_it(do: str, why: str) -> None:
+def test_a_step_that_needs_a_tree_after_a_write_is_reported(do: str, why: str) -> None:
     """Each of them would set aside every message."""
     output = f'E178 route "a": {why}, but a write before this step has already encoded it; move it before that write'
     assert [line.partition(" ")[2] for line in flow(f'{{ read = "json" }}, {{ write = "json" }}, {do}')] == [output]
@@ -98,7 +98,7 @@ AFTER = {
 
 
 @pytest.mark.parametrize(("rest", "expected"), AFTER.items())
-def test_cases_keys_and_targets_that_ask_an_unread_body_are_told(rest: str, expected: str) -> None:
+def test_cases_keys_and_targets_that_ask_an_unread_body_are_reported(rest: str, expected: str) -> None:
     found = flow("", rest)
     assert any(line.startswith(expected) for line in found), found
     assert flow('{ read = "json" }', rest.replace('write = "json"', 'log = "x"')) == []
@@ -110,7 +110,7 @@ def test_once_is_asked_after_the_leading_read_and_check_and_before_any_other_ste
     ]
 
 
-def test_a_body_that_is_read_twice_is_told() -> None:
+def test_a_body_that_is_read_twice_is_reported() -> None:
     assert flow('{ read = "json" }, { read = "json" }') == [
         '11:35 E179 route "a": the body has already been read; remove this read, or add a write before it'
     ]
@@ -123,7 +123,7 @@ def test_a_mapped_body_without_a_write_is_an_error_for_each_target() -> None:
     ]
 
 
-def test_a_changed_body_without_a_write_is_said_to_be_written_as_it_was_read() -> None:
+def test_a_changed_body_without_a_write_gets_a_note_that_it_is_written_as_it_was_read() -> None:
     for change in ("{ set = { \"body.x\" = '1' } }", '{ remove = ["body.x"] }', '{ map = "erp", into = "body.erp" }'):
         assert flow(f'{{ read = "xml" }}, {change}', warnings=True) == [
             'warning 12:6 W301 route "a": the changed body for erp is written as xml, as it was read; '
@@ -143,7 +143,7 @@ LATE = {
 
 
 @pytest.mark.parametrize(("do", "expected"), LATE.items())
-def test_after_a_split_nobody_can_be_refused_any_more_r1(do: str, expected: tuple[str, str]) -> None:
+def test_a_refusal_after_a_split_is_reported_r1(do: str, expected: tuple[str, str]) -> None:
     found = flow(do, expected[1] or 'to = "erp"')
     assert [line[: len(expected[0])] for line in found] == ([expected[0]] if expected[0] else [])
 
@@ -161,7 +161,7 @@ def test_a_route_that_is_handed_messages_says_so() -> None:
     assert flow("", 'to = "route:b"\n' + inner.replace('http = "POST /b"', "route = true")) == []
 
 
-def test_a_target_that_cannot_tell_a_repeat_is_said_r16() -> None:
+def test_a_target_that_cannot_recognise_a_repeat_is_reported_r16() -> None:
     def warned(target: str) -> list[str]:
         return lint_messages(BEGIN + OPEN + f'do = [{{ read = "json" }}]\nto = "t"\n[target.t]\n{target}\n')
 
@@ -189,7 +189,7 @@ TEXTS = {
 
 
 @pytest.mark.parametrize(("do", "format"), TEXTS.items())
-def test_a_number_held_against_a_format_that_knows_texts_only_is_told(do: str, format: str) -> None:
+def test_a_number_held_against_a_format_that_knows_texts_only_is_reported(do: str, format: str) -> None:
     cases = 'cases = [{ when = "body.total > 100", to = "erp" }, { otherwise = true, to = "erp" }]'
     hint = "never true; write decimal(body.total)"
     output = [
@@ -200,7 +200,7 @@ def test_a_number_held_against_a_format_that_knows_texts_only_is_told(do: str, f
         assert flow(do, cases.replace("body.total > 100", right), warnings=True) == []
 
 
-def test_steps_that_several_routes_share_are_told_once() -> None:
+def test_steps_that_several_routes_share_are_reported_once() -> None:
     text = (
         BEGIN + '[steps.s]\ndo = [{ read = "json" }, { keep = \'bdy\', reason = "x" }]\n'
         '[route.a]\nfrom = { http = "POST /a" }\ndo = [{ use = "s" }]\nto = "erp"\n'
@@ -209,18 +209,18 @@ def test_steps_that_several_routes_share_are_told_once() -> None:
     assert [line[:9] for line in lint_messages(text)] == ["8:36 E221"]
 
 
-def test_a_route_with_a_step_that_could_not_be_made_is_not_told_what_follows_from_it() -> None:
+def test_a_step_that_could_not_be_built_causes_no_follow_up_errors() -> None:
     assert [line.split()[1] for line in flow('{ raed = "json" }, { map = "erp" }')] == ["E203"]
 
 
-def test_two_routes_on_one_method_and_path_are_told() -> None:
+def test_two_routes_on_one_method_and_path_are_reported() -> None:
     text = BEGIN + OPEN + 'to = "erp"\n[route.b]\nfrom = { http = "POST /a" }\nto = "erp"\n'
     (line,) = errors(text)
     assert line.startswith('13:17 E182 route "b": ')
     assert "route a" in line
 
 
-def test_two_routes_on_the_same_files_are_told() -> None:
+def test_two_routes_on_the_same_files_are_reported() -> None:
     taken = BEGIN + '[route.a]\nfrom = { file = "drop", match = "*.xml" }\ndo = [{ read = "xml" }]\nto = "erp"\n'
     second = '[route.b]\nfrom = { file = "%s", match = "%s" }\ndo = [{ read = "xml" }]\nto = "erp"\n'
     (line,) = errors(taken + second % ("./drop/", "*.xml"))
@@ -228,7 +228,7 @@ def test_two_routes_on_the_same_files_are_told() -> None:
     assert errors(taken + second % ("drop", "*.csv")) == []
 
 
-def test_a_case_that_takes_what_another_took_is_told() -> None:
+def test_a_case_that_an_earlier_one_shadows_is_reported() -> None:
     cases = "cases = [{ name = 'a', when = '%s', to = \"erp\" }, { name = 'b', when = '%s', to = \"erp\" }]"
     same = 'header.x  == "1"', 'header.x == "1"'
     (line,) = flow("", cases % same)
@@ -241,7 +241,7 @@ def test_a_case_that_takes_what_another_took_is_told() -> None:
     assert flow("", cases % same + '\nmatch = "all"') == []
 
 
-def test_routes_that_hand_everything_to_each_other_are_told_once() -> None:
+def test_routes_that_hand_everything_to_each_other_are_reported_once() -> None:
     b = '[route.b]\nfrom = { route = true }\nto = "route:a"\n'
     text = BEGIN + '[route.a]\nfrom = [{ memory = "x" }, { route = true }]\nto = ["erp", "route:b"]\n'
     assert lint_messages(text + b) == [
@@ -252,7 +252,7 @@ def test_routes_that_hand_everything_to_each_other_are_told_once() -> None:
     assert [line[:15] for line in lint_messages(text.replace("route:b", "route:a"))] == ["warning 9:14 W3"]
 
 
-def test_a_login_in_a_url_is_a_secret_in_the_table() -> None:
+def test_a_login_in_a_url_is_reported_as_a_literal_secret() -> None:
     for url in ("https://user:pass@shop.example.org/", "https://shop.example.org/?a=1&api_key=abc"):
         found = errors(BEGIN + f'[target.x]\nhttp = "POST {url}"\nid_header = "I"\n')
         assert any(line.startswith('8:8 E172 target "x": the configuration contains a secret') for line in found)
@@ -267,7 +267,7 @@ def test_keep_in_the_wrong_place_names_the_right_ones() -> None:
         assert any('unknown key "keep"; it belongs to a source amqp, or to a split' in line for line in found), found
 
 
-def test_an_option_for_the_other_direction_is_told() -> None:
+def test_an_option_for_the_other_direction_is_reported() -> None:
     found = flow('{ read = "json", indent = 2 }, { write = "xml", root = "a", types = {} }', warnings=True)
     assert [line[:21] for line in found if "W309" in line] == ["warning 11:24 W309 ro", "warning 11:67 W309 ro"], found
 
@@ -282,7 +282,7 @@ TESTS = {
 
 
 @pytest.mark.parametrize(("test", "expected"), TESTS.items())
-def test_a_test_that_cannot_be_run_or_cannot_fail_is_told(test: str, expected: list[str]) -> None:
+def test_a_test_that_cannot_be_run_or_cannot_fail_is_reported(test: str, expected: list[str]) -> None:
     rest = f'to = "erp"\n[[test]]\nname = "t"\nroute = "a"\n{test}'
     found = [line for line in flow("", rest) if "E189" in line]
     assert len(found) == len(expected), found

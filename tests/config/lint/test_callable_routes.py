@@ -30,7 +30,7 @@ def test_a_route_is_asked_only_where_it_can_answer(called: str, output: str) -> 
     assert any(output in line for line in found) if output else found == []
 
 
-def test_a_route_that_nobody_knows_cannot_be_asked() -> None:
+def test_an_unknown_route_cannot_be_called() -> None:
     found = errors(
         BEGIN
         + ASKING.format(called='from = { route = true }\ndo = [{ reply = "{raw}" }]').replace("route:b", "route:x")

@@ -50,7 +50,7 @@ to = ["erp"]
 MAP = '{ map = "m" }, { write = "json" }'
 
 
-def test_a_map_that_gives_what_is_accepted_is_right(tmp_path: Path) -> None:
+def test_a_map_that_gives_the_accepted_fields_is_valid(tmp_path: Path) -> None:
     assert told(tmp_path, MAP, more="[map.m]\nid = 'body.id'\ntotal = 'body.total'\n") == []
 
 
@@ -62,7 +62,7 @@ def test_a_map_that_gives_what_is_accepted_is_right(tmp_path: Path) -> None:
         ("id = 'body.id'\ntotal = 'body.total'\nsum = '1'", "E375", "body.sum is not allowed"),
     ],
 )
-def test_a_map_whose_field_the_target_does_not_accept_is_told_with_both_owners(
+def test_a_map_whose_field_the_target_does_not_accept_is_reported_with_both_owners(
     tmp_path: Path, fields: str, code: str, output: str
 ) -> None:
     (line,) = told(tmp_path, MAP, more=f"[map.m]\n{fields}\n")
@@ -72,7 +72,7 @@ def test_a_map_whose_field_the_target_does_not_accept_is_told_with_both_owners(
     )
 
 
-def test_a_contract_that_lets_more_through_than_the_target_is_told_with_the_fields(tmp_path: Path) -> None:
+def test_a_contract_that_lets_more_through_than_the_target_is_reported_with_the_fields(tmp_path: Path) -> None:
     (line,) = told(tmp_path, '{ check = "order@1" }')
     assert line.startswith(
         '11:7 W359 route "a" (tests@example.org): a message that is valid for contract order@1 may break erp-order@3, which target erp '
@@ -102,7 +102,7 @@ def test_a_topic_that_asks_for_a_field_is_for_routes_that_have_read_it(tmp_path:
     assert 'E178 route "a": topic x uses body.id, but the body has not been read' in found
 
 
-def test_nothing_is_told_where_bad_data_goes_on_or_another_step_changed_the_body(tmp_path: Path) -> None:
+def test_nothing_is_reported_where_bad_data_goes_on_or_another_step_changed_the_body(tmp_path: Path) -> None:
     assert told(tmp_path, MAP, more="[map.m]\nid = 'body.id'\n", bad="note") == []
     changed = '{ check = "order@1" }, { set = { "body.total" = \'1\' } }, { write = "json" }'
     assert told(tmp_path, changed) == []

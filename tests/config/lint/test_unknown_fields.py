@@ -81,7 +81,7 @@ def when(expression: str) -> str:
         ("body.total != 5", '10:25 W305 route "a": according to contract order@1 body.total may be missing; then this is false; '),
     ],
 )  # fmt: skip
-def test_a_field_that_the_contract_does_not_know_is_told_at_its_name(
+def test_a_field_that_the_contract_does_not_know_is_reported_at_its_name(
     tmp_path: Path, expression: str, expected: str
 ) -> None:
     (line,) = told(tmp_path, JSON, when(expression))
@@ -100,7 +100,7 @@ def test_a_field_that_the_contract_does_not_know_is_told_at_its_name(
         'size(body) > 1 && header.x != "1"',
     ],
 )  # fmt: skip
-def test_what_the_contract_knows_or_leaves_open_is_right(tmp_path: Path, expression: str) -> None:
+def test_fields_that_the_contract_knows_or_leaves_open_are_valid(tmp_path: Path, expression: str) -> None:
     assert told(tmp_path, JSON, when(expression)) == []
 
 
@@ -207,7 +207,9 @@ def test_choices_and_references_of_a_json_schema(tmp_path: Path) -> None:
         ('body.maybe == "x" || body.either == "x"', ""),
     ],
 )
-def test_a_comparison_that_is_never_true_after_a_map_is_told(tmp_path: Path, expression: str, expected: str) -> None:
+def test_a_comparison_that_is_never_true_after_a_map_is_reported(
+    tmp_path: Path, expression: str, expected: str
+) -> None:
     maps = """[map.m]
 total = 'decimal(body.total)'
 note = 'string(body.note)'

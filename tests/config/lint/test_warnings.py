@@ -28,11 +28,11 @@ def output(text: str, **files: str) -> list[str]:
 
 
 @pytest.mark.parametrize("name", SHIPPED)
-def test_a_shipped_table_has_no_warning(name: str) -> None:
+def test_a_shipped_configuration_has_no_warning(name: str) -> None:
     assert [str(problem) for problem in load_with_problems(ROOT / name, registry(), {})[1]] == []
 
 
-def test_a_case_whose_messages_all_go_to_earlier_ones_is_told() -> None:
+def test_a_case_whose_messages_all_go_to_earlier_ones_is_reported() -> None:
     cases = """cases = [
       { name = "big", when = 'body.x >= 10', to = "erp" },
       { name = "huge", when = 'body.x >= 100', to = "erp" },
@@ -45,7 +45,7 @@ def test_a_case_whose_messages_all_go_to_earlier_ones_is_told() -> None:
     assert lint_messages(f'{BEGIN}[route.a]\nmatch = "all"\n{READ}{cases}') == []
 
 
-def test_a_case_that_can_never_be_true_is_told_whichever_cases_are_taken() -> None:
+def test_a_case_that_can_never_be_true_is_reported_whichever_cases_are_taken() -> None:
     cases = """cases = [
       { name = "odd", when = 'body.x >= 1000 && body.x < 500', to = "erp" },
       { name = "rest", otherwise = true, drop = "small" },
@@ -78,13 +78,13 @@ def test_a_case_list_without_an_end_says_what_becomes_of_the_rest() -> None:
         ('{ write = "json" }', "[topic.made]\npartition_by = \"body['a']\"\n", "partition_by", "body['a']"),
     ],
 )
-def test_an_expression_without_its_braces_is_told(step: str, more: str, key: str, right: str) -> None:
+def test_an_expression_without_its_braces_is_reported(step: str, more: str, key: str, right: str) -> None:
     route = f'[route.a]\nfrom = {{ memory = "in" }}\ndo = [{{ read = "json" }}, {step}]\nto = "erp"\n'
     (line,) = [line for line in lint_messages(BEGIN + route + more) if "E187" in line]
     assert line.endswith(f'{key} is "{right}" for every message; write an expression in braces: {key} = "{{{right}}}"')
 
 
-def test_what_nothing_uses_is_told_once_all_else_is_right() -> None:
+def test_unused_sections_are_reported_once_there_is_no_error() -> None:
     unused = (
         "[target.old]\nmemory = 'old'\n[map.old]\nid = 'body.id'\n[retry.old]\n[route.a]\nfrom = { memory = 'in' }\n"
     )
@@ -102,7 +102,7 @@ def test_a_map_that_another_one_uses_is_used() -> None:
     assert output(f"{BEGIN}{maps}[route.a]\nfrom = {{ memory = 'in' }}\n{do}to = 'erp'\n") == []
 
 
-def test_a_contract_that_no_check_and_no_other_contract_names_is_told(tmp_path: Path) -> None:
+def test_a_contract_that_no_check_and_no_other_contract_names_is_reported(tmp_path: Path) -> None:
     (tmp_path / "contracts").mkdir()
     for name, content in {"order@1": '{"$ref": "line@1.json"}', "line@1": "{}", "old@1": "{}"}.items():
         (tmp_path / "contracts" / f"{name}.json").write_text(content)
@@ -122,14 +122,14 @@ def around(first: str, second: str, do: str = "") -> list[str]:
     return lint_messages(BEGIN + "".join(routes))
 
 
-def test_a_route_that_subscribes_to_what_it_publishes_itself_is_told() -> None:
+def test_a_route_that_subscribes_to_what_it_publishes_itself_is_reported() -> None:
     text = "[route.a]\nfrom = { topic = 'order.%s' }\nto = ['topic:order.checked', 'erp']\n"
     loop = 'W307 route "a": every message runs in an endless loop (a -> a) and becomes a dead letter after 16 hops'
     assert loop in output(BEGIN + text % "*")
     assert loop not in output(BEGIN + text % "created")
 
 
-def test_a_circle_that_a_message_in_a_case_does_not_leave_is_told() -> None:
+def test_a_cycle_that_a_message_cannot_leave_is_reported() -> None:
     def to(route: str, when: str) -> str:
         return f"cases = [{{ when = '{when}', to = 'route:{route}' }}, {{ otherwise = true, to = 'erp' }}]"
 
@@ -142,7 +142,7 @@ def test_a_circle_that_a_message_in_a_case_does_not_leave_is_told() -> None:
     assert around(to("b", "body.x > 1"), 'to = "route:a"', ", { set = { 'body.x' = '0' } }, { write = 'json' }") == []
 
 
-def test_a_target_that_waits_for_another_route_of_this_bus_is_told() -> None:
+def test_a_target_that_waits_for_another_route_of_this_bus_is_reported() -> None:
     def calling(url: str, reply: str) -> list[str]:
         target = f'[target.own]\nhttp = "POST {url}"\nid_header = "Idempotency-Key"\n'
         inner = f'[route.b]\nfrom = {{ http = "POST /in/{{id}}", reply = "{reply}" }}\nto = "erp"\n'
@@ -155,7 +155,7 @@ def test_a_target_that_waits_for_another_route_of_this_bus_is_told() -> None:
     assert calling("http://localhost:8081/in/{body.id}", "200 after delivered") == []
 
 
-def test_names_that_only_differ_in_capitals_are_told() -> None:
+def test_names_that_only_differ_in_capitals_are_reported() -> None:
     cases = (
         'cases = [{ name = "Big", when = "body.x > 1", to = "erp" }, { name = "big", otherwise = true, to = "erp" }]\n'
     )
@@ -165,7 +165,7 @@ def test_names_that_only_differ_in_capitals_are_told() -> None:
     ]
 
 
-def test_two_sources_that_would_take_the_same_files_are_told() -> None:
+def test_two_sources_that_would_take_the_same_files_are_reported() -> None:
     def both(one: str, other: str) -> list[str]:
         return output(BEGIN + "".join(f"[route.{name}]\nfrom = {{ {source} }}\nto = 'erp'\n" for name, source in
                     (("a", one), ("b", other))))  # fmt: skip
@@ -194,7 +194,7 @@ def test_two_listeners_in_use_have_two_ports() -> None:
     assert both("127.0.0.1:9000", ":9000", "a") == [], "what nobody uses is not opened"
 
 
-def test_a_secret_among_constants_is_told() -> None:
+def test_a_secret_among_constants_is_reported() -> None:
     maps = "[map.m]\npassword = { text = 'abc' }\nuser = { text = 'esb' }\n"
     do = """do = [{ read = "json" }, { map = "m" }, { set = { "header.authorization" = '"Bearer abc"' } }, { write = "json" }]"""
     table = (
@@ -215,7 +215,7 @@ def test_a_field_of_a_map_may_be_called_text_or_map() -> None:
     assert "the map uses body.a" in str(lint_messages(f'{begin}do = [{{ map = "m" }}, {{ write = "json" }}]'))
 
 
-def test_equal_folders_of_tables_in_two_folders_are_two_folders() -> None:
+def test_equal_folders_of_configurations_in_two_folders_are_two_folders() -> None:
     files = {
         f"{team}__routes": f"[route.{team}]\nfrom = {{ file = 'in' }}\nto = 'erp'\n" for team in ("north", "south")
     }
@@ -251,7 +251,7 @@ def test_a_warning_is_waived_until_its_day_and_no_longer(tmp_path: Path) -> None
     assert waived(tmp_path, text.replace("2027-03-31", "'2027-03-31'"), date(2027, 3, 31)) == ([], ["W302"])
 
 
-def test_a_waiver_of_nothing_is_told_where_the_rest_is_right(tmp_path: Path) -> None:
+def test_an_unused_waiver_is_reported_once_there_is_no_error(tmp_path: Path) -> None:
     text = SHOP + WAIVER.format(at="target.sho")
     assert waived(tmp_path, text, date(2027, 1, 1)) == (["W302", "W330"], [])
     assert waived(tmp_path, text + "[retry.x]\nwrong = 1\n", date(2027, 1, 1)) == (["W302", "E110"], [])

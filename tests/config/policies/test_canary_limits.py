@@ -34,7 +34,7 @@ def test_a_limit_is_broken_by_its_share_of_a_hundred_messages_or_more(text: str,
 
 
 @pytest.mark.parametrize("text", ["errors", "errors > 1", "errors < 1%", "p95 > 2%", "parked > 2x", "latency > 2x"])
-def test_what_is_no_limit_is_refused(text: str) -> None:
+def test_an_invalid_limit_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match="is not a limit"):
         parse_limit(text)
 

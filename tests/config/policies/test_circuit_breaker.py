@@ -23,12 +23,12 @@ def test_a_rule_is_a_number_or_a_number_in_a_time(written: object, rule: OpenAft
 @pytest.mark.parametrize(
     "written", ["10 in 1m", "10 failures in 60", "0 failures in 1m", 0, MAX_FAILURES + 1, True, 1.5, None]
 )
-def test_what_is_no_rule_is_refused_with_the_right_spelling(written: object) -> None:
+def test_an_invalid_rule_is_refused_with_the_right_spelling(written: object) -> None:
     with pytest.raises(ValueError, match="write"):
         OpenAfter.parse(written)
 
 
-def test_in_a_row_ends_with_a_success_and_in_a_time_does_not() -> None:
+def test_a_success_resets_a_count_in_a_row_but_not_a_count_in_a_time() -> None:
     row, within = CircuitBreaker(OpenAfter(3)), CircuitBreaker(OpenAfter(3, Duration(60)))
     for circuit in (row, within):
         assert not circuit.record_failure(0)
@@ -50,7 +50,7 @@ def test_failures_that_are_long_ago_do_not_count() -> None:
     ]
 
 
-def test_a_closed_circuit_begins_anew_and_one_without_a_rule_never_opens() -> None:
+def test_a_closed_circuit_begins_again_and_one_without_a_rule_never_opens() -> None:
     circuit, never = CircuitBreaker(OpenAfter(2, Duration(60))), CircuitBreaker(None)
     assert not circuit.record_failure(0)
     circuit.reset()

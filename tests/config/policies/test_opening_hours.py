@@ -34,7 +34,7 @@ def at(text: str) -> float:
         ("Fri-Mon", "2026-12-22 00:00", False),
     ],
 )
-def test_when_it_is_open(text: str, moment: str, is_open: bool) -> None:
+def test_a_window_is_open_on_its_days_and_times(text: str, moment: str, is_open: bool) -> None:
     assert parse_hours(text).is_open(at(moment), BERLIN) is is_open
 
 
@@ -48,7 +48,7 @@ def test_when_it_is_open(text: str, moment: str, is_open: bool) -> None:
         ("", "not a time window"),
     ],
 )
-def test_what_is_no_window_says_what_would_be(text: str, output: str) -> None:
+def test_an_invalid_window_is_refused_with_the_right_form(text: str, output: str) -> None:
     with pytest.raises(ValueError, match=output):
         parse_hours(text)
 
@@ -67,7 +67,9 @@ SPANS = st.tuples(st.sampled_from(WEEKDAYS), st.sampled_from(WEEKDAYS), TIMES, T
 
 @settings(max_examples=60)
 @given(st.lists(SPANS, min_size=1, max_size=3), st.sampled_from(["2026-03-28 12:07", "2026-10-24 12:07"]))
-def test_a_change_is_told_to_the_minute_also_when_the_clocks_change(spans: list[tuple[str, ...]], begin: str) -> None:
+def test_the_next_change_is_exact_to_the_minute_also_when_the_clocks_change(
+    spans: list[tuple[str, ...]], begin: str
+) -> None:
     """Every half hour of three days around it is looked at."""
     hours = parse_hours(", ".join(f"{first}-{last} {start}-{end}" for first, last, start, end in spans))
     now = at(begin)

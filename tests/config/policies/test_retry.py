@@ -65,7 +65,7 @@ def test_jitter_stays_within_its_share_and_is_the_same_every_time(attempts: int,
     assert 1.6 - 1e-6 <= first.at - NOW <= 360 + 1e-6
 
 
-def test_the_first_limit_reached_ends_it() -> None:
+def test_the_first_limit_reached_ends_the_retries() -> None:
     policy = RetryPolicy(transient=TransientPolicy(attempts=3, max_age=Duration(60)))
     failure = Failure("transient", "D410", "down")
     assert isinstance(decide(policy, failure, history(2), NOW), RetryAt)
@@ -73,7 +73,7 @@ def test_the_first_limit_reached_ends_it() -> None:
     assert isinstance(decide(policy, failure, history(1, age=61), NOW), Dead)
 
 
-def test_throttled_obeys_what_the_target_said_up_to_the_cap() -> None:
+def test_a_throttled_delivery_waits_as_the_target_asked_up_to_the_cap() -> None:
     policy = RetryPolicy(throttled=ThrottledPolicy(cap=Duration(100), max_age=Duration(1000)))
     assert decide(policy, Failure("throttled", "D420", "slow", 30), history(), NOW) == RetryAt(NOW + 30)
     assert decide(policy, Failure("throttled", "D420", "slow", 9999), history(), NOW) == RetryAt(NOW + 100)
@@ -81,7 +81,7 @@ def test_throttled_obeys_what_the_target_said_up_to_the_cap() -> None:
     assert isinstance(decide(policy, Failure("throttled", "D420", "slow"), history(), NOW), RetryAt)
 
 
-def test_a_refused_login_pauses_the_target_and_burns_no_attempts_r17() -> None:
+def test_a_refused_login_pauses_the_target_and_costs_no_attempts_r17() -> None:
     output = decide(RetryPolicy(), Failure("auth", "D430", "who"), history(), NOW)
     assert isinstance(output, PauseTarget)
     assert (output.probe, output.reason) == (300, "who")
@@ -90,7 +90,7 @@ def test_a_refused_login_pauses_the_target_and_burns_no_attempts_r17() -> None:
     assert isinstance(decide(never, Failure("auth", "D430", "who"), history(), NOW), RetryAt)
 
 
-def test_a_permanent_failure_dies_alone() -> None:
+def test_a_permanent_failure_makes_only_its_own_delivery_dead() -> None:
     assert isinstance(decide(RetryPolicy(), Failure("permanent", "D440", "no"), history(), NOW), Dead)
     twice = RetryPolicy(permanent=PermanentPolicy(attempts=2))
     assert isinstance(decide(twice, Failure("permanent", "D440", "no"), history(1), NOW), RetryAt)
@@ -98,7 +98,7 @@ def test_a_permanent_failure_dies_alone() -> None:
     assert PermanentPolicy(pause_after="never").in_a_row is None
 
 
-def test_an_unknown_outcome_parks_where_a_second_one_must_not_be_seen_r16() -> None:
+def test_an_unknown_outcome_parks_when_a_repeat_would_do_harm_r16() -> None:
     failure = Failure("unknown", "D450", "no answer")
     assert isinstance(decide(RetryPolicy(), failure, history(), NOW), RetryAt)
     assert isinstance(decide(RetryPolicy(unknown=UnknownPolicy("park")), failure, history(), NOW), Park)

@@ -78,12 +78,12 @@ def test_a_number_is_compared_with_numbers_only(value: Any) -> None:
 @pytest.mark.parametrize(
     "cell", ["DE |", "> ", ">= 100 >= 200", "> 5 < 3", ">= 5 < x", ">= 5 or 3", "=> 5", "= 5", "!= 5"]
 )
-def test_a_cell_that_is_no_condition_is_told_at_its_place(cell: str, tmp_path: Path) -> None:
+def test_a_cell_that_is_no_condition_is_reported_at_its_place(cell: str, tmp_path: Path) -> None:
     (problem,) = find_problems(written(tmp_path, f"DE,,5\n,{cell},3\n"), REGISTRY)
     assert (problem.code, problem.line, problem.column) == ("E354", 3, 2)
 
 
-def test_a_file_with_another_delimiter_is_told_which(tmp_path: Path) -> None:
+def test_a_file_with_another_delimiter_gets_a_hint_which_one(tmp_path: Path) -> None:
     file = written(tmp_path, "DE,,5\n")
     sheet = tmp_path / "lookups" / "terms.csv"
     sheet.write_text(sheet.read_text().replace(",", ";"))
@@ -118,7 +118,7 @@ def test_rows_that_name_a_value_and_those_that_do_not_keep_their_order(tmp_path:
         ("DE,< 100,5\nAT,> 100,3\n", []),
     ],
 )
-def test_rows_that_nothing_comes_to_and_values_without_a_row_are_warnings(
+def test_unreachable_rows_and_values_without_a_row_are_warnings(
     rows: str, warned: list[tuple[str, int, int]], tmp_path: Path
 ) -> None:
     problems = find_problems(written(tmp_path, rows), REGISTRY)

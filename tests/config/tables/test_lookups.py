@@ -62,7 +62,7 @@ def test_a_row_is_found_by_its_key_with_the_types_of_its_columns(tmp_path: Path)
 
 
 @pytest.mark.parametrize("key", [None, {"sku": "A-1"}, ["A-1"]])
-def test_what_is_no_key_is_no_row_that_is_missing(key: Any, tmp_path: Path) -> None:
+def test_an_invalid_key_is_not_treated_as_a_missing_row(key: Any, tmp_path: Path) -> None:
     with pytest.raises(MessageError) as error:
         table_of(tmp_path).lookups["products"].find(key)
     assert error.value.code == "M351"
@@ -87,28 +87,28 @@ def test_a_key_may_have_several_columns_and_a_row_be_one_value(tmp_path: Path) -
         ("sku;name;price;stock;active\n", "routes.toml:9:7 E353"),
     ],
 )
-def test_what_is_wrong_in_the_file_is_told_at_its_place(products: str | bytes, place: str, tmp_path: Path) -> None:
+def test_an_error_in_the_file_is_reported_at_its_place(products: str | bytes, place: str, tmp_path: Path) -> None:
     assert output(found(tmp_path, products=products))[:1] == [place]
 
 
-def test_a_file_beside_the_folder_is_told_how_to_get_there(tmp_path: Path) -> None:
+def test_a_file_outside_the_folder_gets_a_hint_where_it_belongs(tmp_path: Path) -> None:
     file = written(tmp_path)
     (tmp_path / "lookups" / "products.csv").rename(tmp_path / "products.csv")
     (problem,) = find_problems(file, REGISTRY)
     assert (problem.code, problem.hint) == ("E350", "mv products.csv lookups/")
 
 
-def test_a_file_that_is_named_with_its_folder_is_told_that_its_name_is_enough(tmp_path: Path) -> None:
+def test_a_file_named_with_its_folder_gets_the_hint_that_its_name_is_enough(tmp_path: Path) -> None:
     (problem,) = found(tmp_path, table=TABLE.replace('"products.csv"', '"lookups/products.csv"'))
     assert (problem.code, problem.hint) == ("E350", 'write only its name: "products.csv"')
 
 
-def test_a_long_file_of_faults_is_told_by_its_first_ones(tmp_path: Path) -> None:
+def test_only_the_first_faults_of_a_long_file_are_reported(tmp_path: Path) -> None:
     rows = "".join(f"{number},a,x,7,true\n" for number in range(500))
     assert len(found(tmp_path, products=f"sku,name,price,stock,active\n{rows}")) == 10
 
 
-def test_an_expression_that_names_no_lookup_is_told_where(tmp_path: Path) -> None:
+def test_an_expression_with_an_unknown_lookup_is_reported_at_its_place(tmp_path: Path) -> None:
     (problem,) = found(tmp_path, table=TABLE.replace('lookup("products"', 'lookup("product"'))
     assert (problem.code, problem.line, problem.hint) == ("E355", 13, 'did you mean "products"?')
 
@@ -118,7 +118,7 @@ def test_a_lookup_that_nothing_uses_is_a_warning(tmp_path: Path) -> None:
     assert [item.message for item in found(tmp_path, table=table)] == ['nothing uses lookup "products"']
 
 
-def test_other_rows_are_another_table_whose_plan_names_them(tmp_path: Path) -> None:
+def test_changed_rows_change_the_configuration_and_the_plan_names_them(tmp_path: Path) -> None:
     before = table_of(tmp_path)
     assert table_of(tmp_path).hash == before.hash
     after = table_of(tmp_path, products=PRODUCTS.replace("1.10", "1.20").replace("7,Nut", "8,Nut"))

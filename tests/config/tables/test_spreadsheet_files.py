@@ -78,7 +78,7 @@ def resaved(text: str, form: str) -> str | bytes:
 
 
 @pytest.mark.parametrize("form", ["windows", "mac", "empty rows", "empty columns", "spaces", "capitals", "sep"])
-def test_a_file_that_was_saved_anew_means_the_same(form: str, tmp_path: Path) -> None:
+def test_a_file_that_a_spreadsheet_saved_again_means_the_same(form: str, tmp_path: Path) -> None:
     plain = meaning(written(tmp_path))
     assert meaning(written(tmp_path, **{name: resaved(text, form) for name, text in FILES.items()})) == plain
 
@@ -101,7 +101,7 @@ def test_a_line_separator_within_a_cell_ends_no_row(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("name", FILES)
 @pytest.mark.parametrize("mark", [";", "\t"])
-def test_another_delimiter_is_told_alone(name: str, mark: str, tmp_path: Path) -> None:
+def test_a_wrong_delimiter_is_the_only_error_reported(name: str, mark: str, tmp_path: Path) -> None:
     found = problems(written(tmp_path, **{name: FILES[name].replace(",", mark)}))
     shown = mark.replace("\t", "\\t")
     assert {problem.hint for problem in found} == {f'its cells are separated by "{shown}": write delimiter = "{shown}"'}
@@ -110,7 +110,7 @@ def test_another_delimiter_is_told_alone(name: str, mark: str, tmp_path: Path) -
 @pytest.mark.parametrize(
     ("encoding", "program"), [("utf-16", "utf-16"), ("utf-16-le", "utf-16"), ("cp1252", "windows-1252")]
 )
-def test_another_encoding_is_told_with_the_way_out(encoding: str, program: str, tmp_path: Path) -> None:
+def test_another_encoding_is_reported_with_the_way_out(encoding: str, program: str, tmp_path: Path) -> None:
     (problem,) = problems(written(tmp_path, products=FILES["products"].replace("Nut", "Nüt").encode(encoding)))
     assert problem.code == "E350"
     assert f"iconv -f {program} " in problem.hint
@@ -125,7 +125,7 @@ GERMAN = {
 }
 
 
-def test_numbers_with_a_decimal_comma_are_read_where_the_table_says_so(tmp_path: Path) -> None:
+def test_numbers_with_a_decimal_comma_are_read_where_the_configuration_says_so(tmp_path: Path) -> None:
     table = SEMICOLONS.replace('delimiter = ";"', 'delimiter = ";"\ndecimal = ","')
     made = load(written(tmp_path, table, **GERMAN), REGISTRY)
     assert made.lookups["products"].find("A-1") == {

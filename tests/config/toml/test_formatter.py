@@ -86,18 +86,18 @@ def test_line_ends_of_windows_become_plain_ones() -> None:
     assert format_toml("a = 1\r\n[b]\r\n", "x") == "a = 1\n\n[b]\n"
 
 
-def test_what_is_no_toml_is_not_touched() -> None:
+def test_invalid_toml_is_not_touched() -> None:
     with pytest.raises(ConfigError, match="E101"):
         format_toml("a = = 1", "x")
 
 
 @pytest.mark.parametrize("name", ["routes.toml", "esb/config/starter/routes.toml", "deploy/compose/routes.toml"])
-def test_a_shipped_table_is_in_its_layout(name: str) -> None:
+def test_a_shipped_configuration_is_in_its_layout(name: str) -> None:
     text = (ROOT / name).read_text()
     assert format_toml(text, name) == text
 
 
-def test_the_command_writes_the_table_and_what_it_includes_and_only_looks_with_check(tmp_path: Path) -> None:
+def test_fmt_writes_the_configuration_and_its_includes_and_with_check_writes_nothing(tmp_path: Path) -> None:
     file = written(tmp_path, 'esb=1\ninclude = "more.toml"\n', more="[var]\nx=1\n")
 
     def fmt(*options: str) -> tuple[int, list[str]]:
@@ -145,7 +145,7 @@ VALUES = st.recursive(
 
 @settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])  # the machine may be busy
 @given(st.lists(st.tuples(VALUES, BLANKS, st.sampled_from(["", "# why", "\n# above", "\n\n\n"])), max_size=6))
-def test_any_table_keeps_its_values_and_comments(lines: list[tuple[str, str, str]]) -> None:
+def test_any_configuration_keeps_its_values_and_comments(lines: list[tuple[str, str, str]]) -> None:
     text = "".join(
         f"{gap}[t{index}]{gap}{rest}\n{gap}key{gap}={gap}{value}{gap}{rest}\n"
         for index, (value, gap, rest) in enumerate(lines)

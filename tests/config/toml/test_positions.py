@@ -48,12 +48,12 @@ def test_every_key_and_value_has_its_line_and_column(
     assert spots.position(path, key=True) == key
 
 
-def test_what_is_not_there_stands_at_the_key_above_it() -> None:
+def test_a_missing_key_is_located_at_the_key_above_it() -> None:
     assert Positions(TEXT).position(("t", "u", "missing", 3)) == (3, 4)
     assert Positions(TEXT).position(("nowhere",)) is None
 
 
-def test_a_table_with_a_header_of_its_own_is_told_from_an_inline_one() -> None:
+def test_a_section_with_a_header_is_distinguished_from_an_inline_table() -> None:
     spots = Positions(TEXT)
     assert spots.has_header(("t", "u"))
     assert spots.has_header(("list", 1))

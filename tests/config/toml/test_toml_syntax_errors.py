@@ -66,7 +66,7 @@ SLIPS = {
 
 
 @pytest.mark.parametrize(("text", "expected"), SLIPS.items(), ids=[text[:30] for text in SLIPS])
-def test_a_slip_is_told_at_its_place_with_what_would_be_right(text: str, expected: tuple[str, str]) -> None:
+def test_a_mistake_is_reported_at_its_place_with_what_would_be_right(text: str, expected: tuple[str, str]) -> None:
     with pytest.raises(ConfigError) as raised:
         parse(text, "routes.toml")
     (problem,) = raised.value.problems
@@ -86,7 +86,7 @@ TWICE = {
 
 
 @pytest.mark.parametrize(("text", "expected"), TWICE.items())
-def test_what_is_defined_twice_is_told_with_both_places(text: str, expected: tuple[str, str, str]) -> None:
+def test_what_is_defined_twice_is_reported_with_both_places(text: str, expected: tuple[str, str, str]) -> None:
     with pytest.raises(ConfigError) as raised:
         parse(text, "routes.toml")
     (problem,) = raised.value.problems
@@ -94,14 +94,14 @@ def test_what_is_defined_twice_is_told_with_both_places(text: str, expected: tup
     assert f"the first one is at {expected[2]}:" in problem.hint
 
 
-def test_bytes_that_are_no_utf8_are_told_with_line_and_column() -> None:
+def test_bytes_that_are_no_utf8_are_reported_with_line_and_column() -> None:
     with pytest.raises(ConfigError) as raised:
         decode(b'a = 1\nb = "\xff"\n', "routes.toml")
     (problem,) = raised.value.problems
     assert (problem.code, problem.line, problem.column) == ("E102", 2, 6)
 
 
-def test_a_table_saved_as_utf16_is_told_what_it_is() -> None:
+def test_a_configuration_saved_as_utf16_is_reported_as_such() -> None:
     with pytest.raises(ConfigError, match="not UTF-8 but UTF-16"):
         decode("a = 1\n".encode("utf-16"), "routes.toml")
 
@@ -111,12 +111,12 @@ def test_a_byte_order_mark_is_tolerated() -> None:
     assert lint_messages("\ufeff" + text) == []
 
 
-def test_a_very_deep_table_is_refused_and_does_not_crash() -> None:
+def test_a_very_deep_configuration_is_refused_and_does_not_crash() -> None:
     with pytest.raises(ConfigError):
         parse("a = " + "[" * 5000 + "]" * 5000, "routes.toml")
 
 
-def test_a_windows_path_that_became_a_tab_is_told() -> None:
+def test_a_windows_path_that_became_a_tab_is_reported() -> None:
     text = BEGIN + '[route.orders]\nfrom = { http = "POST /orders" }\nabout = "C:\\temp"\nto = ["erp"]\n'
     assert [line[:17] for line in lint_messages(text)] == ["warning 9:9 W303 "]
 
@@ -146,7 +146,7 @@ LANDED = {
 
 
 @pytest.mark.parametrize(("text", "expected"), LANDED.items())
-def test_a_key_that_landed_in_another_table_is_told_where_it_belongs(text: str, expected: str) -> None:
+def test_a_key_in_the_wrong_section_gets_a_hint_where_it_belongs(text: str, expected: str) -> None:
     assert expected in lint_messages(BEGIN + text)
 
 
@@ -162,5 +162,5 @@ SAID = {
 
 
 @pytest.mark.parametrize(("text", "expected"), SAID.items())
-def test_what_was_meant_is_told(text: str, expected: str) -> None:
+def test_a_syntax_error_suggests_what_was_meant(text: str, expected: str) -> None:
     assert any(expected in line for line in lint_messages(BEGIN + text)), lint_messages(BEGIN + text)

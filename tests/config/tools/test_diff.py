@@ -110,19 +110,21 @@ def told(folder: Path, old: str, new: str) -> tuple[list[str], frozenset[str]]:
 @pytest.mark.parametrize(
     ("change", "output"), TOLD.items(), ids=[" ".join(output)[:60] or "nothing" for output in TOLD.values()]
 )
-def test_a_change_is_told_in_the_tables_words(change: tuple[str, str], output: list[str], tmp_path: Path) -> None:
+def test_a_change_is_reported_in_the_words_of_the_configuration(
+    change: tuple[str, str], output: list[str], tmp_path: Path
+) -> None:
     assert told(tmp_path, *change)[0] == output
 
 
 @pytest.mark.parametrize("change", TOLD)
-def test_what_a_running_bus_refuses_is_labelled_so(change: tuple[str, str], tmp_path: Path) -> None:
+def test_a_change_that_needs_a_restart_is_labelled_so(change: tuple[str, str], tmp_path: Path) -> None:
     before, after = loaded(tmp_path, TABLE), loaded(tmp_path, TABLE.replace(*change, 1))
     assert any(item.how == "refuse" for item in compare_configs(before, after)) == bool(
         find_restart_problems(before, after, {})
     )
 
 
-def test_only_routes_that_look_at_what_changed_may_plan_otherwise_r20(tmp_path: Path) -> None:
+def test_only_routes_that_use_a_changed_part_may_plan_differently_r20(tmp_path: Path) -> None:
     assert told(tmp_path, '"body.id"', '"body.nr"')[1] == {"orders"}
     assert told(tmp_path, 'memory = "bank"', 'memory = "bank"\nexpires = "1h"')[1] == {"orders", "others"}
     assert told(tmp_path, 'cap = "5m"', 'cap = "9m"')[1] == set()

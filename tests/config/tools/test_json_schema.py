@@ -25,11 +25,11 @@ from esb.cli import esb
         "examples/templates/csv-to-http.toml",
     ],
 )
-def test_a_shipped_table_fits(name: str) -> None:
+def test_a_shipped_configuration_fits(name: str) -> None:
     assert fits((ROOT / name).read_text())
 
 
-def test_a_plugin_of_the_table_is_known_to_its_editor(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_plugin_of_the_configuration_is_known_to_its_editor(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
     def targets() -> set[str]:

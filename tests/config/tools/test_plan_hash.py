@@ -5,7 +5,7 @@ from __future__ import annotations
 from esb.store.operator.config_history import plan_hash
 
 
-def test_a_plan_has_another_name_as_soon_as_either_table_or_a_destination_moves() -> None:
+def test_the_hash_of_a_plan_changes_with_either_configuration_or_a_destination() -> None:
     plans = [
         plan_hash("a", "b", {}),
         plan_hash("b", "a", {}),

@@ -23,6 +23,6 @@ ROUTE = '[route.r]\nfrom = { memory = "in" }\nto = ["g"]\n'
         ('any_of = ["a", "h"]\n[target.h]\nany_of = ["a", "b"]', "h has members itself"),
     ],
 )
-def test_a_group_that_could_not_work_is_refused(options: str, output: str) -> None:
+def test_an_invalid_group_of_targets_is_refused(options: str, output: str) -> None:
     found = lint_messages(f"{HEAD}{MEMBERS}[target.g]\n{options}\n{ROUTE}")
     assert any(output in line for line in found), found

@@ -62,7 +62,7 @@ async def test_every_ten_seconds_is_six_a_minute_each_with_a_claim_of_its_own_r2
     assert len({message.claim for message in kept.messages}) == 6
 
 
-async def test_what_was_missed_while_the_bus_was_down_runs_once() -> None:
+async def test_ticks_missed_while_the_bus_was_down_run_once() -> None:
     kept = await ticks(TimerOptions("t"), 5, start=1_750_000_000.0, kept=Kept(b"1749990000.0"), every=10)
     assert len(kept.messages) == 1
     skipped = TimerOptions("t", missed="skip")

@@ -140,7 +140,7 @@ def test_business_documents_are_canonically_equal_after_passing_through(corpus: 
 
 
 @pytest.mark.parametrize("corpus", ["ubl", "iso20022", "camt"])
-def test_business_documents_keep_every_value_when_written_anew(corpus: str) -> None:
+def test_business_documents_keep_every_value_when_written_again(corpus: str) -> None:
     for case in cases(corpus):
         codec = xml_codec()
         tree = codec.decode(body(case)).tree

@@ -52,6 +52,6 @@ def test_options_on_either_side_count() -> None:
 
 
 @pytest.mark.parametrize("body", [b'{"a":{"b":[1]},"c":2}', b'{"a":[{"b":[1]}]}', b"[1]", b'{"a":[[1]]}'])
-def test_what_has_no_form_in_the_target_is_refused(body: bytes) -> None:
+def test_a_value_without_a_form_in_the_target_format_is_refused(body: bytes) -> None:
     with pytest.raises(EncodeError):
         convert(body, CODECS["json"], CODECS["csv"])

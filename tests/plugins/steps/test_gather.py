@@ -37,7 +37,7 @@ def message(**body: Any) -> Message:
 COUNTED = Until(count=Template("{body.of}"))
 
 
-def test_a_group_is_asked_again_after_a_pause_or_at_its_age_whichever_is_first() -> None:
+def test_a_group_is_due_after_a_pause_or_at_its_age_whichever_is_first() -> None:
     step = gather()
     first = step.fold(None, message(k="a"), 1000.0)
     assert (first.fate, first.due, first.item) == ("taken", 1030.0, {"k": "a"})
@@ -55,7 +55,7 @@ def test_the_count_that_a_message_says_ends_its_group() -> None:
 
 
 @pytest.mark.parametrize(("late", "fate"), [("park", "parked"), ("drop", "dropped")])
-def test_an_ended_group_is_remembered_for_as_long_as_late_ones_are_held_back(late: str, fate: str) -> None:
+def test_an_ended_group_is_remembered_for_as_long_as_late_messages_are_held_back(late: str, fate: str) -> None:
     step = gather(COUNTED, late=late, late_for=Duration(60))
     ended = step.fold(None, message(k="a", of=1), 1000.0)
     assert (ended.ends, ended.due) == ("count", 1060.0)
@@ -72,7 +72,7 @@ def test_bodies_become_a_list_or_one_object_or_the_last_of_them() -> None:
     assert gather(into="last").body([]) is None
 
 
-def test_what_cannot_be_gathered_is_refused_in_words() -> None:
+def test_a_message_that_cannot_be_gathered_is_refused_with_the_reason() -> None:
     with pytest.raises(MessageError, match="the body has not been read; add a read before it"):
         gather().fold(None, message().with_(body=b"x"), 0.0)
     with pytest.raises(MessageError, match="only bodies with fields"):

@@ -56,7 +56,7 @@ class Stream:
 
 
 @given(st.permutations(range(1, 13)), st.lists(st.integers(1, 12), max_size=5))
-def test_any_order_comes_out_as_the_one_of_the_numbers_and_each_number_once(order: list[int], again: list[int]) -> None:
+def test_numbers_in_any_order_come_out_sorted_and_each_once(order: list[int], again: list[int]) -> None:
     stream = Stream()
     for number in (*order, *again):
         stream.send(number)
@@ -80,7 +80,7 @@ def test_a_number_that_never_comes_holds_up_the_others_for_its_gap_alone(order: 
     assert stream.ended == [(lost, "parked"), (lost, "dropped")], "late once, then a duplicate"
 
 
-def test_many_that_wait_go_on_some_at_a_time() -> None:
+def test_many_waiting_messages_go_on_in_chunks() -> None:
     stream = Stream()
     for number in range(3 * MAX_RELEASED, 0, -1):
         stream.send(number)

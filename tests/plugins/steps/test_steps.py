@@ -87,7 +87,7 @@ order = 'body.id'
     assert got == b'{"head":{"id":"7"},"total":10.50,"currency":"EUR",' + lines
 
 
-async def test_a_map_s_error_names_the_field_of_the_map() -> None:
+async def test_a_maps_error_names_the_field_of_the_map() -> None:
     more = "[map.m]\ntotal = 'int(body.total)'\n"
     state, reason = await fate(
         table('{ read = "json" }', '{ map = "m" }', '{ write = "json" }', more=more), '{"total": "x"}'

@@ -76,7 +76,7 @@ async def test_a_reference_that_comes_back_from_outside_is_good_after_a_restart(
 
 
 @pytest.mark.parametrize("guess", ["../esb.db", "{uid}", "{uid}.90022.{zeros}"])
-async def test_only_who_has_seen_a_reference_can_ask_for_the_body(guess: str) -> None:
+async def test_only_a_holder_of_the_reference_can_load_the_body(guess: str) -> None:
     async with open_harness(TABLE.replace("DO", "")) as bus:
         sent = await bus.send("r", LARGE)
         await bus.settled()
@@ -87,7 +87,7 @@ async def test_only_who_has_seen_a_reference_can_ask_for_the_body(guess: str) ->
         assert (state, reason.endswith("is not kept here, or no longer")) == ("quarantined", True)
 
 
-async def test_a_body_whose_time_is_over_is_said_to_be_gone_r10() -> None:
+async def test_an_expired_body_is_reported_as_gone_r10() -> None:
     text = TABLE.replace("DO", "").replace("[route.r]", '[route.r]\nretain = { body = "1h", journey = "1d" }')
     async with open_harness(text) as bus:
         await bus.send("r", LARGE)
@@ -104,7 +104,7 @@ async def test_a_body_whose_time_is_over_is_said_to_be_gone_r10() -> None:
         assert (await fate(bus, asked.id))[1].endswith("is not kept here, or no longer")
 
 
-async def test_a_target_that_is_asked_gets_a_reference_that_is_good() -> None:
+async def test_a_target_that_is_asked_gets_a_valid_reference() -> None:
     asks = '{ read = "json" }, { set = { "body.n" = "1" } }, { ask = ["scan"], into = "body.x" }, '
     scan = '[target.scan]\nmemory = "scan"\ndo = [{ store_body_over = "1kB" }]\n'
     async with open_harness(TABLE.replace("DO", asks) + scan) as bus:
@@ -117,7 +117,7 @@ async def test_a_target_that_is_asked_gets_a_reference_that_is_good() -> None:
         assert json.loads(bus.targets["archive"].bodies[-1]) == {**json.loads(LARGE), "n": 1}
 
 
-async def test_what_was_left_behind_stays_for_as_long_as_its_message_is_under_way_r10() -> None:
+async def test_a_stored_body_stays_while_its_message_is_under_way_r10() -> None:
     async with open_harness(TABLE.replace("DO", '{ read = "json" }, { set = { "body.n" = "1" } }, ')) as bus:
         await bus.bus.pauses.pause("target", "index", "repairs")
         await bus.send("r", LARGE)

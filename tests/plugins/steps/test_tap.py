@@ -129,7 +129,7 @@ async def test_a_sample_lets_a_share_go_on_r20() -> None:
         assert (await books(bus, "r"))["dropped"] == 20 - went
 
 
-async def test_a_copy_is_no_message_that_could_take_the_way_of_its_route_again() -> None:
+async def test_a_copy_is_not_routed_again() -> None:
     async with open_harness(table('{ tap = "lab" }')) as bus:
         bus.targets["lab"].answer("422")
         await bus.send("r", '{"id": 7}')

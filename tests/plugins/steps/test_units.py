@@ -17,6 +17,6 @@ from support.small_configs import BEGIN, lint_messages
         ('tap = "erp", mask = true', "the body has not been read"),
     ],
 )
-def test_what_is_wrong_with_a_step_is_told_with_what_would_be_right(step: str, right: str) -> None:
+def test_a_wrong_option_of_a_step_is_reported_with_the_right_form(step: str, right: str) -> None:
     text = f'{BEGIN}[route.r]\nfrom = {{ memory = "in" }}\ndo = [{{ {step} }}]\nto = ["erp"]\n'
     assert any(right in line for line in lint_messages(text)), lint_messages(text)

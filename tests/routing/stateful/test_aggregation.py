@@ -111,7 +111,7 @@ memory = "y"
         assert (await bus.bus.store.check_accounting()).balanced
 
 
-async def test_numbered_messages_go_on_in_their_order_and_none_is_waited_for_for_ever() -> None:
+async def test_numbered_messages_go_on_in_order_and_no_gap_is_waited_for_for_ever() -> None:
     step = '{ resequence = "{body.n}", key = "{body.k}", gap = "1m" }'
     async with open_harness(table(step)) as bus:
         sent = await send(bus, *({"k": "a", "n": n} for n in (2, 3, 1, 1, 5, 7)))
@@ -152,7 +152,7 @@ async def send_all(bus: Harness) -> None:
         await bus.send(route, json.dumps(body), claim=str(number))
 
 
-async def test_whenever_the_process_is_killed_the_same_messages_are_made_of_the_same_r21(tmp_path: Path) -> None:
+async def test_a_kill_after_any_commit_gives_the_same_groups_r21(tmp_path: Path) -> None:
     async with open_harness(table(ORDERS, more=ALL)) as bus:
         sending = asyncio.ensure_future(send_all(bus))
         left = await deaths(bus, tmp_path, sending, ["x"])
@@ -169,7 +169,7 @@ async def test_whenever_the_process_is_killed_the_same_messages_are_made_of_the_
                 assert (await again.bus.store.check_accounting()).balanced
 
 
-async def test_a_group_goes_on_under_another_table_and_is_let_out_where_that_has_no_such_step_r21() -> None:
+async def test_a_group_survives_a_reload_and_is_sent_when_its_step_is_removed_r21() -> None:
     async with open_harness(table(ORDERS, more='[target.y]\nmemory = "y"\n')) as bus:
         await send(bus, {"order": "a", "lines": 2}, {"order": "b", "lines": 2})
         await bus.apply_config(
@@ -185,7 +185,7 @@ async def test_a_group_goes_on_under_another_table_and_is_let_out_where_that_has
         assert (await bus.bus.store.check_accounting()).balanced
 
 
-async def test_messages_that_wait_for_a_number_go_on_when_the_step_leaves_the_table_r21() -> None:
+async def test_messages_that_wait_for_a_number_go_on_when_the_step_leaves_the_configuration_r21() -> None:
     async with open_harness(table('{ resequence = "{body.n}", gap = "1h" }')) as bus:
         await send(bus, *({"n": n} for n in range(300, 1, -1)))
         assert bodies(bus) == []
@@ -195,7 +195,7 @@ async def test_messages_that_wait_for_a_number_go_on_when_the_step_leaves_the_ta
         assert (await bus.bus.store.check_accounting()).balanced
 
 
-async def test_a_part_that_is_mended_after_its_whole_is_gathered_goes_on_by_itself() -> None:
+async def test_a_part_that_is_corrected_after_its_whole_is_gathered_goes_on_by_itself() -> None:
     do = '{ split = "body" }, { set = { "body.half" = "body.n / 2" } }, { gather = "split" }'
     async with open_harness(table(do)) as bus:
         await send(bus, [{"n": 2}, {"m": 4}])
@@ -210,7 +210,7 @@ async def test_a_part_that_is_mended_after_its_whole_is_gathered_goes_on_by_itse
         assert (await store.check_accounting()).balanced
 
 
-async def test_what_is_open_is_told_with_since_when() -> None:
+async def test_open_groups_are_listed_with_their_start() -> None:
     async with open_harness(table(ORDERS, more=ALL)) as bus:
         control = ControlBus(bus.bus.config, writable_access(bus.bus.store), bus.bus)
         assert (await control.status({}))["rounds"] == []
@@ -244,7 +244,7 @@ async def test_a_message_whose_body_is_gone_holds_up_no_other_r4(caplog: pytest.
         assert "waits for the store" in caplog.text
 
 
-async def test_what_another_route_hands_over_is_gathered_and_split_at_once() -> None:
+async def test_a_message_from_another_route_is_gathered_and_split_at_once() -> None:
     more = """[route.a]
 from = { memory = "a" }
 to = ["route:r"]
@@ -327,7 +327,7 @@ to = ["x"]
         assert (await bus.bus.store.check_accounting()).balanced
 
 
-async def test_a_message_that_the_process_died_of_goes_on_when_a_person_lets_it_r15(tmp_path: Path) -> None:
+async def test_a_message_that_crashed_the_process_goes_on_when_it_is_released_r15(tmp_path: Path) -> None:
     registry, body = load_plugins(), {"order": "a", "lines": 2, "n": 1}
     loaded = load(write_config(tmp_path, table(ORDERS, more='once = "{body.n}"\n'), {}), registry)
     async with open_config_harness(loaded, registry, tmp_path / "before") as bus:

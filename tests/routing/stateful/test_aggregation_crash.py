@@ -169,7 +169,9 @@ async def test_groups_are_made_once_and_whole_and_numbers_keep_their_order_throu
 
 
 @pytest.mark.timeout(300)
-async def test_so_they_are_on_two_nodes_that_both_get_lines_of_every_group_r27(broker: Rabbit, tmp_path: Path) -> None:
+async def test_groups_are_made_once_and_whole_on_two_nodes_that_both_get_lines_of_every_group_r27(
+    broker: Rabbit, tmp_path: Path
+) -> None:
     groups, moves, ports = Peer(0.1, 1), Peer(0.1, 2), {name: free_port() for name in "ab"}
     houses, chance = {}, random.Random(5)
     for name, port in ports.items():

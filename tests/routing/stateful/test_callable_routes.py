@@ -62,7 +62,7 @@ def got(bus: Harness) -> list[Any]:
     return [json.loads(body) for body in bus.targets["erp"].bodies]
 
 
-async def test_a_route_answers_another_one_and_is_in_the_books() -> None:
+async def test_a_route_answers_another_one_and_is_in_the_accounts() -> None:
     async with open_harness(table()) as bus:
         uid = await sent(bus, customer=7)
         assert got(bus) == [{"customer": {"id": 7, "name": "ACME"}}]
@@ -109,7 +109,7 @@ async def test_a_called_route_asks_others_itself() -> None:
         assert await balanced(bus)
 
 
-async def test_a_restart_in_the_middle_of_a_call_loses_neither_question_nor_answer_r1(tmp_path: Path) -> None:
+async def test_a_restart_in_the_middle_of_a_call_loses_neither_request_nor_answer_r1(tmp_path: Path) -> None:
     registry, clock = load_plugins(), VirtualClock()
     loaded = load(write_config(tmp_path, table(ASKING), {}), registry)
     async with open_config_harness(loaded, registry, tmp_path, clock=clock) as bus:
@@ -141,7 +141,7 @@ async def test_a_reply_that_comes_too_late_goes_to_nobody_and_its_message_says_s
         assert await balanced(bus)
 
 
-async def test_the_reply_of_a_route_stands_for_other_messages_as_long_as_the_table_says() -> None:
+async def test_the_reply_of_a_route_is_cached_as_long_as_configured() -> None:
     more = ', cache = "10m", negative = "1m", miss = "null"'
     called = """do = [{ read = "json" }, { reply = "{body}", status = 404, if = "body == 9" }, { reply = "{body}" }]
 to = ["log"]"""
@@ -169,7 +169,7 @@ do = [{ read = "json" }, { reply = "{body.map(item, item.n)}" }]"""
         assert await balanced(bus)
 
 
-async def test_a_message_that_is_released_calls_anew() -> None:
+async def test_a_message_that_is_released_calls_again() -> None:
     async with open_harness(table(ASKING)) as bus:
         bus.targets["crm"].answer(Reply(status=404), Reply(status=200, body=b'{"name": "ACME"}'))
         uid = await sent(bus, customer={"id": 7})
@@ -180,7 +180,7 @@ async def test_a_message_that_is_released_calls_anew() -> None:
         assert got(bus) == [{"customer": {"name": "ACME"}}]
 
 
-async def test_explain_knows_what_a_route_answers_that_asks_nobody_r20() -> None:
+async def test_explain_shows_the_answer_of_a_called_route_that_makes_no_request_r20() -> None:
     async with open_harness(table()) as bus:
         async with open_replanner(bus.bus.config, bus.bus.registry, bus.clock, bus.bus.watchdog) as rerun:
             told = await explain(rerun, example_message("orders", b'{"customer": 7}', {}, 0.0))
@@ -192,7 +192,7 @@ async def test_explain_knows_what_a_route_answers_that_asks_nobody_r20() -> None
         assert (told.state, told.reason) == ("unknown", "the reply of route:customer")
 
 
-async def test_a_route_that_others_ask_goes_with_them_into_a_test_of_the_table(tmp_path: Path) -> None:
+async def test_a_called_route_is_part_of_the_test_of_its_callers(tmp_path: Path) -> None:
     whole = load(write_config(tmp_path, table(ASKING), {}), load_plugins())
     part = restrict_to_routes(whole, ["orders"])
     assert (set(part.routes), set(part.targets)) == ({"orders", "customer"}, {"erp", "crm"})
@@ -248,7 +248,7 @@ do = [{ read = "json" }, { answers = "{body.about}", with = "{body.name}" }]"""
         assert (await bus.bus.store.check_accounting()).balanced
 
 
-async def test_a_table_that_takes_the_place_of_another_goes_on_with_its_calls_r11() -> None:
+async def test_calls_go_on_after_a_reload_r11() -> None:
     """The question waits by the configuration of its message; the answer of a target is heard by the new one."""
     text = table('to = ["crm"]').replace("from = { route = true }", 'from = { route = true, reply = "from:crm" }')
     async with open_harness(text) as bus:
@@ -266,7 +266,7 @@ async def test_a_table_that_takes_the_place_of_another_goes_on_with_its_calls_r1
         ([Rejected("status 400"), Rejected("status 422")], "quarantined"),
     ],
 )
-async def test_a_caller_waits_while_one_part_of_its_question_may_still_be_answered(answers: Any, ends: str) -> None:
+async def test_a_caller_waits_while_one_part_of_its_request_may_still_be_answered(answers: Any, ends: str) -> None:
     called = """to = ["route:parts"]
 [route.parts]
 from = { route = true }

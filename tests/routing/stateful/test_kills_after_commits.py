@@ -70,7 +70,7 @@ async def come(bus: Harness) -> None:
 
 
 @pytest.mark.parametrize("name", DO)
-async def test_whenever_the_process_is_killed_every_system_gets_the_same_once(name: str, tmp_path: Path) -> None:
+async def test_after_a_kill_at_any_commit_every_system_gets_the_same_requests_once(name: str, tmp_path: Path) -> None:
     async with open_harness(table(name)) as bus:
         left = await deaths(bus, tmp_path, asyncio.ensure_future(come(bus)), NAMES)
         made, end = taken(bus, NAMES), bus.clock.now()

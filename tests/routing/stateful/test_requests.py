@@ -110,7 +110,7 @@ async def test_a_system_that_is_down_is_asked_again_by_its_retry_policy() -> Non
         (["down"] * 3, ", miss = { name = 7 }", "done", [{"sku": "A-1", "product": {"name": 7}}]),
     ],
 )
-async def test_a_question_in_vain_has_an_end_and_nothing_of_it_waits(
+async def test_a_failed_request_ends_and_leaves_nothing_waiting(
     answers: list[Any], more: str, state: str, bodies: list[Any]
 ) -> None:
     async with open_harness(table(ENRICH, more)) as bus:
@@ -130,7 +130,7 @@ async def test_an_answer_that_is_no_text_is_bad_data() -> None:
         assert await fate(bus, uid) == ("quarantined", "a response of type image/jpeg is not a text")
 
 
-async def test_a_message_that_is_released_asks_anew() -> None:
+async def test_a_message_that_is_released_asks_again() -> None:
     async with open_harness(table(ENRICH)) as bus:
         bus.targets["catalogue"].answer(Reply(status=404), output(name="Bolt"))
         uid = await sent(bus, sku="A-1")
@@ -145,7 +145,7 @@ async def test_a_message_that_is_released_asks_anew() -> None:
         assert await balanced(bus)
 
 
-async def test_an_answer_stands_for_other_messages_as_long_as_the_table_says() -> None:
+async def test_an_answer_is_cached_as_long_as_configured() -> None:
     more = ', cache = "10m", negative = "1m", miss = "null"'
     async with open_harness(table(ENRICH, more)) as bus:
         catalogue = bus.targets["catalogue"]
@@ -161,7 +161,7 @@ async def test_an_answer_stands_for_other_messages_as_long_as_the_table_says() -
         assert len(catalogue.taken) == 4
 
 
-async def test_an_answer_stands_no_longer_than_the_target_that_gave_it() -> None:
+async def test_a_cached_answer_is_dropped_when_its_target_changes() -> None:
     """A wrong address was mended: what the wrong system has said is not worth an hour more."""
     text = table(ENRICH.replace("catalogue", "wms"), ', cache = "1h"')
     async with open_harness(text) as bus:
@@ -175,7 +175,7 @@ async def test_an_answer_stands_no_longer_than_the_target_that_gave_it() -> None
         assert [item["product"] for item in got(bus)] == [{"n": 1}, {"n": 1}, {"n": 2}]
 
 
-async def test_all_are_asked_at_once_and_their_answers_come_together() -> None:
+async def test_all_targets_are_asked_at_once_and_their_answers_are_joined() -> None:
     async with open_harness(table(ASK)) as bus:
         bus.targets["catalogue"].answer(output(a=1))
         bus.targets["wms"].answer("down", output(b=2))
@@ -187,7 +187,7 @@ async def test_all_are_asked_at_once_and_their_answers_come_together() -> None:
         assert await balanced(bus)
 
 
-async def test_the_first_answer_is_enough_where_the_table_says_so() -> None:
+async def test_the_first_answer_is_enough_where_the_configuration_says_so() -> None:
     async with open_harness(table(ASK, ', need = "first"')) as bus:
         bus.targets["catalogue"].answer("down for 1h")
         bus.targets["wms"].answer(output(b=2))
@@ -200,7 +200,9 @@ async def test_the_first_answer_is_enough_where_the_table_says_so() -> None:
     ("missing", "state", "told"),
     [("error", "quarantined", []), ("null", "done", [{"catalogue": None, "wms": {"b": 2}}])],
 )
-async def test_who_does_not_answer_in_time_is_waited_for_no_longer(missing: str, state: str, told: Any) -> None:
+async def test_a_target_that_does_not_answer_in_time_is_no_longer_waited_for(
+    missing: str, state: str, told: Any
+) -> None:
     async with open_harness(table(ASK, f', timeout = "5s", missing = "{missing}"')) as bus:
         bus.targets["catalogue"].answer("down for 1h")
         bus.targets["wms"].answer(output(b=2))
@@ -211,7 +213,7 @@ async def test_who_does_not_answer_in_time_is_waited_for_no_longer(missing: str,
         assert await balanced(bus)
 
 
-async def test_a_second_question_may_ask_for_what_the_first_one_gave() -> None:
+async def test_a_second_request_may_use_the_first_answer() -> None:
     second = '{ enrich = "wms", with = "{body.product.place}", into = "body.left" }'
     async with open_harness(table(f"{ENRICH.replace('MORE', '')}, {second}")) as bus:
         bus.targets["catalogue"].answer(output(place="B7"))
@@ -234,7 +236,7 @@ async def test_parts_of_a_split_ask_each_for_itself() -> None:
 
 
 @pytest.mark.parametrize(("to", "asked"), [({"catalogue": "catalogue"}, 1), ({"catalogue": "wms"}, 0), ({}, 0)])
-async def test_a_probe_asks_whom_it_names_as_themselves(to: dict[str, str], asked: int) -> None:
+async def test_a_probe_sends_real_requests_to_the_targets_that_it_names(to: dict[str, str], asked: int) -> None:
     async with open_harness(table(ENRICH, ', miss = "null"')) as bus:
         bus.targets["catalogue"].answer(output(name="Bolt"))
         mark = ProbeMark(name="alive", to={**to, "erp": "erp"})
@@ -248,7 +250,7 @@ async def test_a_probe_asks_whom_it_names_as_themselves(to: dict[str, str], aske
         assert got(bus) == [{"sku": "A", "product": {"name": "Bolt"} if asked else None}]
 
 
-async def test_a_question_passes_by_where_its_if_is_false() -> None:
+async def test_a_request_is_skipped_when_its_if_is_false() -> None:
     async with open_harness(table(ENRICH, ", if = 'body.ask'")) as bus:
         await sent(bus, sku="A-1", ask=False)
         assert got(bus) == [{"sku": "A-1", "ask": False}]
@@ -290,7 +292,7 @@ async def test_explain_goes_by_the_answers_that_a_message_has_had_and_says_where
 @pytest.mark.parametrize(
     ("answer", "status", "body"), [(output(name="Bolt"), 200, {"order": 7}), (Reply(status=404), 502, None)]
 )
-async def test_a_sender_hears_what_comes_of_its_message_behind_the_questions_r6(
+async def test_a_sender_gets_the_outcome_of_its_message_after_the_requests_r6(
     answer: Reply, status: int, body: Any
 ) -> None:
     text = table(ENRICH).replace('"POST /r"', '"POST /r", reply = "from:erp"')

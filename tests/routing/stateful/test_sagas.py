@@ -80,7 +80,7 @@ def took(bus: Harness) -> dict[str, int]:
     return {name: len(bus.targets[name].taken) for name in NAMES if bus.targets[name].taken}
 
 
-async def test_systems_are_asked_one_after_the_other_and_each_knows_what_those_before_have_said() -> None:
+async def test_systems_are_asked_in_turn_and_each_request_sees_the_earlier_answers() -> None:
     async with open_harness(table()) as bus:
         bus.targets["stock"].answer("down", output(id="S1"))
         uid = await sent(bus)
@@ -99,7 +99,7 @@ async def test_systems_are_asked_one_after_the_other_and_each_knows_what_those_b
         assert await balanced(bus)
 
 
-async def test_what_was_done_is_undone_in_reverse_when_one_refuses() -> None:
+async def test_finished_steps_are_undone_in_reverse_when_one_system_refuses() -> None:
     text = table().replace("/stock/{", "/stock/{body.booked.stock.id}/{")
     async with open_harness(text) as bus:
         undone: list[str] = []
@@ -119,7 +119,7 @@ async def test_what_was_done_is_undone_in_reverse_when_one_refuses() -> None:
         assert await balanced(bus)
 
 
-async def test_what_may_have_been_done_without_an_answer_is_undone_too() -> None:
+async def test_a_step_with_an_unknown_outcome_is_undone_too() -> None:
     async with open_harness(table()) as bus:
         bus.targets["bank"].answer("timeout", "timeout", "timeout")
         uid = await sent(bus)
@@ -149,7 +149,7 @@ async def test_an_undo_that_fails_is_a_dead_letter_that_holds_up_no_other_and_ca
         assert await balanced(bus)
 
 
-async def test_an_undo_that_cannot_be_made_is_told_with_its_reason() -> None:
+async def test_an_undo_that_cannot_be_made_is_reported_with_its_reason() -> None:
     async with open_harness(table().replace("/stock/{", "/stock/{body.booked.stock.id}/{")) as bus:
         bus.targets["bank"].answer("409")
         uid = await sent(bus)
@@ -158,7 +158,7 @@ async def test_an_undo_that_cannot_be_made_is_told_with_its_reason() -> None:
         assert reason.startswith("not all undone (unstock: the request cannot be sent: ")
 
 
-async def test_an_undo_is_tried_as_long_as_its_policy_says_though_the_asking_has_an_end() -> None:
+async def test_an_undo_is_retried_by_its_policy_after_the_requests_have_timed_out() -> None:
     async with open_harness(table(', timeout = "5s"')) as bus:
         bus.targets["bank"].answer("409")
         bus.targets["unstock"].answer("down for 15s")
@@ -169,7 +169,7 @@ async def test_an_undo_is_tried_as_long_as_its_policy_says_though_the_asking_has
         assert await fate(bus, uid) == ("quarantined", "undone: bank failed: status 409")
 
 
-async def test_who_does_not_answer_in_time_is_waited_for_no_longer() -> None:
+async def test_a_target_that_does_not_answer_in_time_is_no_longer_waited_for() -> None:
     async with open_harness(table(', timeout = "5s"')) as bus:
         bus.targets["bank"].answer("down for 1h")
         uid = await sent(bus)
@@ -203,7 +203,7 @@ async def test_a_saga_goes_on_where_it_was_after_a_restart_and_does_nothing_twic
         assert await balanced(bus)
 
 
-async def test_a_message_that_was_undone_and_is_released_begins_anew_with_new_ids() -> None:
+async def test_a_message_that_was_undone_and_is_released_begins_again_with_new_ids() -> None:
     async with open_harness(table()) as bus:
         bus.targets["bank"].answer("409", output(paid=True))
         uid = await sent(bus)
@@ -217,7 +217,7 @@ async def test_a_message_that_was_undone_and_is_released_begins_anew_with_new_id
         assert await balanced(bus)
 
 
-async def test_what_was_done_is_not_done_again_when_a_later_step_fails_and_the_message_is_released() -> None:
+async def test_finished_steps_are_not_repeated_when_a_later_one_fails_and_the_message_is_released() -> None:
     async with open_harness(table(behind="{ set = { \"body.x\" = 'body.missing' } },")) as bus:
         bus.targets["stock"].answer(output(id="S1"))
         uid = await sent(bus)
@@ -231,7 +231,7 @@ async def test_what_was_done_is_not_done_again_when_a_later_step_fails_and_the_m
         assert await balanced(bus)
 
 
-async def test_a_sender_that_waits_hears_that_its_order_was_undone_r6() -> None:
+async def test_a_sender_that_waits_learns_that_its_order_was_undone_r6() -> None:
     async with open_harness(table(reply=', reply = "200 after delivered"')) as bus:
         bus.targets["bank"].answer("409")
         accepted = await bus.send("r", ORDER)
@@ -241,7 +241,7 @@ async def test_a_sender_that_waits_hears_that_its_order_was_undone_r6() -> None:
         )  # fmt: skip
 
 
-async def test_explain_tells_a_saga_by_the_answers_that_there_were_r20() -> None:
+async def test_explain_shows_a_saga_by_its_stored_answers_r20() -> None:
     async with open_harness(table()) as bus:
         bus.targets["stock"].answer(output(id="S1"))
         bus.targets["carrier"].answer("409")

@@ -45,7 +45,7 @@ class Runs:
             await asyncio.sleep(0)
 
 
-async def test_it_runs_again_when_it_is_woken_or_a_time_has_come():
+async def test_the_loop_runs_again_when_it_is_woken_or_a_time_has_come():
     async with Runs([None, 60.0]) as runs:
         assert (runs.count, runs.loop.is_idle) == (1, True)
         runs.wakeup.set()
@@ -58,7 +58,7 @@ async def test_it_runs_again_when_it_is_woken_or_a_time_has_come():
 
 
 @pytest.mark.parametrize("error", [StoreError("full"), OSError("no space")])
-async def test_after_an_error_of_the_store_it_runs_again_after_a_delay(error, caplog):
+async def test_after_an_error_of_the_store_the_loop_runs_again_after_a_delay(error, caplog):
     async with Runs([error]) as runs:
         assert runs.loop.is_retrying
         await runs.settle(RETRY_DELAY_S)

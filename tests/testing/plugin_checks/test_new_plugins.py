@@ -83,7 +83,7 @@ def test_steps_that_ask_and_those_with_steps_in_them_keep_every_law(name: str, t
     assert printed.exit_code == 0, printed.output
 
 
-def test_a_hook_that_is_not_marked_is_told_and_not_passed_by(tmp_path: Path) -> None:
+def test_an_unmarked_hook_is_reported_and_not_skipped(tmp_path: Path) -> None:
     (tmp_path / "mine.py").write_text("def esb_targets():\n    return []\n")
     printed = CliRunner().invoke(esb, ["plugin", "check", str(tmp_path / "mine.py")])
     assert printed.exit_code == 1

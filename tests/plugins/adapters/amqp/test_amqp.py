@@ -50,7 +50,7 @@ async def test_a_message_that_comes_again_is_known_by_its_id_r2(broker: Rabbit, 
         assert [item.body for item in doubles["erp"].taken].count(b"once") == 1
 
 
-async def test_what_cannot_be_stored_stays_with_the_queue(broker: Rabbit, queue: str, tmp_path: Path) -> None:
+async def test_a_message_that_cannot_be_stored_stays_in_the_queue(broker: Rabbit, queue: str, tmp_path: Path) -> None:
     rest = 'do = [{ read = "json", bad = "reply 422" }]\n'
     await publish(broker, queue, aio_pika.Message(b"{no json"), aio_pika.Message(b"{}"))
     async with running(tmp_path, source(broker, queue, rest=rest)) as (bus, doubles):
@@ -104,7 +104,7 @@ async def test_a_queue_is_declared_and_bound_only_where_that_is_asked_for(
 
 
 @pytest.mark.rabbitmq
-async def test_a_broker_that_dies_between_loses_nothing(queue: str, tmp_path: Path) -> None:
+async def test_a_broker_that_dies_in_between_loses_nothing(queue: str, tmp_path: Path) -> None:
     with rabbit(tmp_path) as own:
         text = source(own, queue) + target(own, queue)
         await publish(own, queue)
@@ -149,7 +149,9 @@ FAILS = {
 
 
 @pytest.mark.parametrize("case", FAILS)
-async def test_what_the_broker_does_not_take_waits_with_its_reason(case: str, broker: Rabbit, tmp_path: Path) -> None:
+async def test_a_delivery_that_the_broker_refuses_waits_with_its_reason(
+    case: str, broker: Rabbit, tmp_path: Path
+) -> None:
     key, more, code = FAILS[case]
     async with running(tmp_path, target(broker, key, more)) as (bus, _):
         sent = await bus.inbound.inject("go", Incoming(body=b"hello"))
@@ -196,7 +198,7 @@ async def test_a_full_queue_is_tried_again_until_it_has_room(broker: Rabbit, que
         f'amqp = "amqp://mq/"\nheaders = {{ {"x" * 256} = "1" }}',
     ],
 )
-def test_a_wrong_option_is_told(options: str, tmp_path: Path) -> None:
+def test_a_wrong_option_is_reported(options: str, tmp_path: Path) -> None:
     text = f'[target.out]\n{options}\nrouting_key = "x"\n[route.go]\nfrom = {{ memory = "in" }}\nto = ["out"]\n'
     with pytest.raises(ConfigError):
         load(write_config(tmp_path, BEGIN + text, {}), load_plugins())

@@ -17,7 +17,7 @@ CASES = {
 
 
 @pytest.mark.parametrize("case", CASES)
-async def test_a_confirm_is_for_the_messages_that_it_names_faults_35(case: str) -> None:
+async def test_a_confirm_is_for_the_messages_that_it_names(case: str) -> None:
     output, confirmed = CASES[case]
     client = Client()
     sent = [client.publish([(b"", b"", b"", name) for name in names]) for names in ("1", "23", "4")]

@@ -72,7 +72,7 @@ async def test_a_stop_acknowledges_what_was_stored(broker: Rabbit, queue: str, t
     assert sorted([*bodies, *doubles["erp"].bodies]) == sorted(b"%d" % n for n in range(2000))
 
 
-async def test_refused_messages_that_fill_the_prefetch_are_said_and_go_on_when_the_route_is_mended(
+async def test_refused_messages_that_fill_the_prefetch_are_reported_and_go_on_after_a_fix(
     broker: Rabbit, queue: str, tmp_path: Path
 ) -> None:
     rest = 'do = [{ read = "json", bad = "reply 422" }]\n'
@@ -88,7 +88,7 @@ async def test_refused_messages_that_fill_the_prefetch_are_said_and_go_on_when_t
     assert await waiting(broker, queue) == 0
 
 
-async def test_a_queue_that_is_deleted_is_said_and_taken_from_again_when_it_is_back_faults_23(
+async def test_a_deleted_queue_is_reported_and_consumed_again_when_it_is_back(
     broker: Rabbit, queue: str, tmp_path: Path
 ) -> None:
     await publish(broker, queue, aio_pika.Message(b"before"))
@@ -146,7 +146,7 @@ async def test_a_connection_cut_at_every_frame_loses_nothing(broker: Rabbit, que
             assert (await bus.store.check_accounting()).balanced
 
 
-async def test_a_network_that_swallows_everything_is_noticed_by_the_heartbeat_faults_17(
+async def test_a_network_that_swallows_everything_is_noticed_by_the_heartbeat(
     broker: Rabbit, queue: str, tmp_path: Path
 ) -> None:
     proxy = Proxy(broker.port)
@@ -199,7 +199,7 @@ async def _all(queue):  # type: ignore[no-untyped-def]
 
 
 @pytest.mark.parametrize("stall_s", [0, 2])
-async def test_what_was_never_sent_is_not_called_unknown(tmp_path: Path, stall_s: float) -> None:
+async def test_a_delivery_that_was_never_sent_has_no_unknown_outcome(tmp_path: Path, stall_s: float) -> None:
     """Many deliveries wait for one connection that nobody answers. After a stall of the process the target's timeout
     is over together with that of connecting."""
     loop, stalls = asyncio.get_running_loop(), list[float]()
@@ -227,7 +227,7 @@ async def test_what_was_never_sent_is_not_called_unknown(tmp_path: Path, stall_s
         assert {code for uid in sent for code in await codes(bus, uid)} <= {"D481", "D414"}
 
 
-async def test_a_message_that_the_broker_refuses_takes_no_others_with_it_faults_20(
+async def test_a_message_that_the_broker_refuses_takes_no_others_with_it(
     strict: Rabbit, queue: str, tmp_path: Path
 ) -> None:
     """The broker closes the channel over a message that is too large, with all that is under way on it."""
@@ -250,7 +250,7 @@ CANNOT = {
 
 
 @pytest.mark.parametrize("case", CANNOT)
-async def test_what_amqp_cannot_carry_is_refused_before_it_is_sent_faults_33(
+async def test_a_message_that_amqp_cannot_carry_is_refused_before_it_is_sent(
     case: str, broker: Rabbit, queue: str, tmp_path: Path
 ) -> None:
     more, header = CANNOT[case]
@@ -263,7 +263,7 @@ async def test_what_amqp_cannot_carry_is_refused_before_it_is_sent_faults_33(
         assert len(await codes(bus, good)) <= 1
 
 
-async def test_a_blocked_broker_is_named_and_gets_everything_when_it_takes_again_faults_19(
+async def test_a_blocked_broker_is_named_and_gets_everything_when_it_takes_again(
     broker: Rabbit, queue: str, tmp_path: Path
 ) -> None:
     await publish(broker, queue)
@@ -284,7 +284,7 @@ async def test_a_blocked_broker_is_named_and_gets_everything_when_it_takes_again
         await ended(bus, *sent)
 
 
-async def test_an_exchange_that_is_deleted_under_way_is_said_and_used_again_when_it_is_back(
+async def test_an_exchange_that_is_deleted_under_way_is_reported_and_used_again_when_it_is_back(
     broker: Rabbit, queue: str, tmp_path: Path
 ) -> None:
     async with channel(broker) as made:

@@ -38,7 +38,7 @@ def queue() -> str:
 
 
 @pytest.mark.parametrize("case", FOREIGN)
-async def test_a_message_that_breaks_the_rules_is_taken_and_holds_up_nobody_faults_34(
+async def test_a_message_that_breaks_the_rules_is_taken_and_holds_up_nobody(
     case: str, broker: Rabbit, queue: str, tmp_path: Path
 ) -> None:
     flags, properties = FOREIGN[case]
@@ -51,7 +51,7 @@ async def test_a_message_that_breaks_the_rules_is_taken_and_holds_up_nobody_faul
     assert await waiting(broker, queue) == 0
 
 
-async def test_a_routing_key_in_latin_1_is_shown_and_holds_up_nobody_faults_34(
+async def test_a_routing_key_in_latin_1_is_shown_and_holds_up_nobody(
     broker: Rabbit, queue: str, tmp_path: Path
 ) -> None:
     bound = ', declare = true, exchange = "amq.topic", bindings = ["#"]'

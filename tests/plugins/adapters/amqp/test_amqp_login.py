@@ -62,7 +62,7 @@ REFUSED = {
 
 
 @pytest.mark.parametrize("case", REFUSED)
-async def test_without_trust_nothing_is_sent_faults_65(case: str, guarded: Guarded, tmp_path: Path) -> None:
+async def test_without_a_trusted_certificate_nothing_is_sent(case: str, guarded: Guarded, tmp_path: Path) -> None:
     change, code = REFUSED[case]
     async with running(tmp_path, table(guarded, tmp_path, **change)) as (bus, doubles):
         sent = await send(bus)
@@ -76,7 +76,7 @@ async def test_without_trust_nothing_is_sent_faults_65(case: str, guarded: Guard
         assert not doubles["erp"].taken
 
 
-async def test_a_wrong_password_is_told_without_it_and_a_new_one_counts_at_once_faults_30(
+async def test_a_wrong_password_is_reported_without_its_value_and_a_new_one_counts_at_once(
     guarded: Guarded, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     text = table(guarded, tmp_path)

@@ -22,7 +22,7 @@ def header(flags: int, properties: bytes) -> bytes:
 
 
 @given(st.integers(0, 0xFFFE), st.binary(max_size=300))
-def test_whatever_bytes_come_there_is_a_message_faults_34(flags: int, properties: bytes) -> None:
+def test_any_bytes_as_properties_still_give_a_message(flags: int, properties: bytes) -> None:
     size, found = parse_content_header(header(flags, properties))
     assert size == 5
     assert isinstance(found, Properties)
@@ -60,7 +60,7 @@ def test_a_header_that_cannot_be_read_is_named_and_costs_no_other_where_its_leng
 
 
 @given(st.dictionaries(st.text(max_size=60), st.text(max_size=300)), st.text(max_size=60), st.integers(0, 255))
-def test_what_we_write_is_read_as_it_was(headers: dict[str, str], text: str, priority: int) -> None:
+def test_written_properties_are_read_back_unchanged(headers: dict[str, str], text: str, priority: int) -> None:
     sent = Properties(
         content_type="text/plain", headers=headers, delivery_mode=2, priority=priority, message_id=text, timestamp=7
     )

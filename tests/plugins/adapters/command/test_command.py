@@ -47,7 +47,7 @@ async def test_the_body_goes_in_and_what_comes_out_is_the_answer(tmp_path: Path)
     assert (receipt.reply.body, receipt.reply.media_type) == (body, "application/xml")
 
 
-async def test_its_environment_has_what_is_named_and_its_folder_is_its_own(tmp_path: Path) -> None:
+async def test_a_program_gets_only_the_named_environment_and_its_own_folder(tmp_path: Path) -> None:
     script = "/usr/bin/env; pwd; touch here; ls"
     receipt = await deliver(
         tmp_path, run=[*SH, script], env={"A": "{x}"}, secrets={"KEY": "secret:erp"}, values={"env.A": "1; ls"}
@@ -72,7 +72,7 @@ async def test_an_argument_is_no_piece_of_a_shell_and_no_option(tmp_path: Path) 
     ("code", "failure"),
     [(3, Unavailable), (4, Throttled), (75, Unavailable), (77, Unauthorized), (1, Rejected), (5, MaybeSent)],
 )
-async def test_the_exit_code_decides_and_the_complaint_is_evidence_without_secrets(
+async def test_the_exit_code_decides_and_stderr_is_kept_without_secrets(
     tmp_path: Path, code: int, failure: type[DeliveryError]
 ) -> None:
     script = f'echo "key $KEY is wrong" >&2; exit {code}'
@@ -106,7 +106,7 @@ def is_alive(pid: int) -> bool:
         ("exec >&- 2>&-; wait", "D451", {"timeout": 2.0}),
     ],
 )
-async def test_what_is_ended_is_ended_with_all_that_it_started(
+async def test_a_program_is_ended_with_all_its_children(
     tmp_path: Path, script: str, code: str, options: dict[str, Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     note, begun, ticks = tmp_path / "child", tmp_path / "begun", itertools.count(0.0, 0.5)
@@ -167,7 +167,7 @@ async def test_a_cancelled_delivery_ends_its_program_before_the_timeout(tmp_path
         await until(lambda: not is_alive(int(note.read_text())))
 
 
-async def test_a_program_beside_the_table_is_run_and_leaves_no_child_behind(tmp_path: Path) -> None:
+async def test_a_program_beside_the_configuration_is_run_and_leaves_no_child_behind(tmp_path: Path) -> None:
     program = tmp_path / "bin" / "legacy"
     program.parent.mkdir()
     program.write_text("#!/bin/sh\n/bin/sleep 600 > /dev/null 2>&1 & echo $!\n")
@@ -181,7 +181,7 @@ async def test_a_program_beside_the_table_is_run_and_leaves_no_child_behind(tmp_
     "options",
     [{"run": []}, {"run": ["legacy"]}, {"run": ["/bin/{body.x}"]}, {"run": ["/bin/ls"], "exit": {"300": "MEANS"}}],
 )
-def test_what_would_be_looked_for_or_chosen_by_a_message_is_refused(component: Any, options: dict[str, Any]) -> None:
+def test_a_program_found_by_path_or_chosen_by_a_message_is_refused(component: Any, options: dict[str, Any]) -> None:
     means = {"exit": {"300": "transient"}} if "exit" in options else {}
     with pytest.raises(OptionError):
         component.check(options_of(component, **{**options, **means}))

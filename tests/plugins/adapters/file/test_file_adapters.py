@@ -93,7 +93,7 @@ async def test_several_routes_share_a_folder_and_each_file_is_taken_by_one_of_th
     assert match == "*" or [item.route for item in sent].count("papers") == 1
 
 
-async def test_a_claimed_file_that_no_route_takes_any_more_is_told(tmp_path: Path) -> None:
+async def test_a_claimed_file_that_no_route_takes_any_more_is_reported(tmp_path: Path) -> None:
     """A crash left it, and the table came back with another `match`."""
     work = tmp_path / "drop" / "work"
     work.mkdir(parents=True)
@@ -182,7 +182,7 @@ def test_a_file_is_settled_when_it_was_seen_unchanged_for_that_long(
     assert [item.name for item in source._scan(tmp_path)[1]] == ["a"]
 
 
-async def test_a_file_that_its_sender_goes_on_writing_when_it_was_taken_comes_back_in_bad_with_its_message(
+async def test_a_file_that_still_grows_after_it_was_taken_goes_to_bad_with_its_message(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     bad, done, move = tmp_path / "drop" / "bad", tmp_path / "drop" / "done", claimed_files.move_files
@@ -371,13 +371,13 @@ def test_a_rejected_row_is_not_parsed_again() -> None:
 
 
 @pytest.mark.parametrize("done", ["drop", ".", "../out", "{header.x}"])
-def test_a_shelf_that_is_the_watched_folder_or_outside_is_refused(done: str) -> None:
+def test_a_done_or_bad_folder_that_is_the_watched_folder_or_outside_is_refused(done: str) -> None:
     with pytest.raises(OptionError) as refused:
         check_options(FileOptions(folder="drop", done=done))
     assert refused.value.code == "E120" or refused.value.problems[0].code == "E240"
 
 
-def test_a_pattern_in_the_place_of_the_folder_is_told_where_it_belongs() -> None:
+def test_a_pattern_given_as_the_folder_gets_a_hint_where_it_belongs() -> None:
     with pytest.raises(OptionError, match="is a pattern") as refused:
         check_options(FileOptions(folder="in/today/*.csv"))
     assert refused.value.problems[0].hint == 'write file = "in/today", match = "*.csv"'
@@ -390,7 +390,7 @@ def test_a_move_never_overwrites(tmp_path: Path) -> None:
     assert durable_files.move_file(tmp_path / "a", tmp_path / "done", "a.x").name == "a-2.x"
 
 
-async def test_a_file_system_without_hard_links_takes_and_puts_away_files_all_the_same_faults_68(
+async def test_a_file_system_without_hard_links_takes_and_puts_away_files_all_the_same(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def link(*given: object, **more: object) -> None:

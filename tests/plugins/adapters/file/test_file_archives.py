@@ -252,9 +252,7 @@ REFUSED = {
 
 
 @pytest.mark.parametrize("name", REFUSED)
-async def test_an_archive_that_is_not_wholly_sound_is_bad_as_a_whole_with_its_reason_faults_59(
-    tmp_path: Path, name: str
-) -> None:
+async def test_an_archive_that_is_not_wholly_sound_is_bad_as_a_whole_with_its_reason(tmp_path: Path, name: str) -> None:
     made, why = REFUSED[name]
     data = made()
     async with running(tmp_path) as bus:
@@ -282,7 +280,7 @@ async def test_an_archive_that_is_not_wholly_sound_is_bad_as_a_whole_with_its_re
         ("a.tar.gz", gzip.compress(tarred({"a": bytes(50_000_000)})), Unpack(), "over 200 times larger"),
     ],
 )
-def test_a_bomb_is_stopped_before_it_is_on_disk_faults_59(
+def test_a_bomb_is_stopped_before_it_is_on_disk(
     tmp_path: Path, name: str, data: bytes, limits: Unpack, why: str
 ) -> None:
     (tmp_path / name).write_bytes(data)
@@ -292,7 +290,7 @@ def test_a_bomb_is_stopped_before_it_is_on_disk_faults_59(
     assert sum(path.stat().st_size for path in (tmp_path / "scratch").iterdir()) < 45_000_000
 
 
-def test_a_size_that_lies_does_not_get_past_the_limit_faults_59(tmp_path: Path) -> None:
+def test_a_size_that_lies_does_not_get_past_the_limit(tmp_path: Path) -> None:
     """The directory says one byte; as many as it says are looked at, and the checksum finds the rest."""
     data = bytearray(zipped({"a": bytes(1_000_000)}))
     struct.pack_into("<I", data, data.rindex(b"PK\x01\x02") + 24, 1)
@@ -336,7 +334,7 @@ async def test_rejected_rows_of_a_member_come_back_under_its_name_r5(tmp_path: P
     assert (tmp_path / "drop" / "bad" / "day.zip-1-a.bad.csv").read_text().startswith("id,line,reason\n2,3,3,")
 
 
-async def test_what_a_crash_left_returned_is_not_returned_again(tmp_path: Path) -> None:
+async def test_a_member_returned_before_a_crash_is_not_returned_again(tmp_path: Path) -> None:
     """The member lies in `bad` already; only the archive did not get to `done`."""
     (tmp_path / "drop" / "work").mkdir(parents=True)
     data = zipped({"b.csv": b'id\n"open\n'})

@@ -46,7 +46,7 @@ async def accepted(bus: Bus) -> int:
     return sum(item.entries.get("accepted", 0) for item in account.sums if item.book == "messages")
 
 
-async def test_a_done_folder_on_another_device_gets_the_whole_file_faults_68(tmp_path: Path) -> None:
+async def test_a_done_folder_on_another_device_gets_the_whole_file(tmp_path: Path) -> None:
     with small_disk(tmp_path / "drop" / "done", "1m"):
         assert (tmp_path / "drop").stat().st_dev != (tmp_path / "drop" / "done").stat().st_dev
         async with running(tmp_path) as bus:
@@ -60,7 +60,7 @@ async def test_a_done_folder_on_another_device_gets_the_whole_file_faults_68(tmp
             assert await accepted(bus) == 2
 
 
-async def test_a_full_done_folder_holds_the_file_back_and_accepts_it_once_faults_68(tmp_path: Path) -> None:
+async def test_a_full_done_folder_holds_the_file_back_and_accepts_it_once(tmp_path: Path) -> None:
     done = tmp_path / "drop" / "done"
     with small_disk(done, "1m"):
         (done / "ballast").write_bytes(bytes(900_000))
@@ -80,7 +80,7 @@ async def test_a_full_done_folder_holds_the_file_back_and_accepts_it_once_faults
             assert await accepted(bus) == 1
 
 
-async def test_what_is_no_plain_file_is_never_opened_faults_68(tmp_path: Path) -> None:
+async def test_a_special_file_is_never_opened(tmp_path: Path) -> None:
     drop = tmp_path / "drop"
     drop.mkdir()
     os.mkfifo(drop / "fifo.xml")
@@ -101,7 +101,7 @@ async def test_what_is_no_plain_file_is_never_opened_faults_68(tmp_path: Path) -
         assert await accepted(bus) == 1
 
 
-async def test_hard_links_cases_empty_files_and_bytes_that_are_no_text_faults_68(tmp_path: Path) -> None:
+async def test_hard_links_letter_case_empty_files_and_binary_names_are_handled(tmp_path: Path) -> None:
     drop = tmp_path / "drop"
     async with running(tmp_path) as bus:
         outside = tmp_path / "outside"
@@ -121,7 +121,7 @@ async def test_hard_links_cases_empty_files_and_bytes_that_are_no_text_faults_68
         assert await accepted(bus) == 5
 
 
-async def test_a_move_that_a_death_cut_off_is_finished_and_not_made_twice_faults_8(tmp_path: Path) -> None:
+async def test_a_move_that_a_crash_cut_off_is_finished_and_not_made_twice(tmp_path: Path) -> None:
     """The file has both names already: only the unlink was missing."""
     drop = tmp_path / "drop"
     (drop / "work").mkdir(parents=True)
@@ -134,7 +134,7 @@ async def test_a_move_that_a_death_cut_off_is_finished_and_not_made_twice_faults
     assert [path.name for path in (drop / "done").iterdir()] == ["a.xml"]
 
 
-async def test_files_that_vanish_and_folders_that_come_again_stop_nothing_faults_68(tmp_path: Path) -> None:
+async def test_files_that_vanish_and_folders_that_come_again_stop_nothing(tmp_path: Path) -> None:
     """A sender that takes its files back again and again, and a folder that is removed with what lies in it."""
     drop = tmp_path / "drop"
     async with running(tmp_path) as bus:
@@ -157,7 +157,7 @@ async def test_files_that_vanish_and_folders_that_come_again_stop_nothing_faults
 
 
 @pytest.mark.parametrize("many", [15_000, pytest.param(100_000, marks=pytest.mark.soak)])
-async def test_a_folder_of_very_many_files_costs_little_memory_and_does_not_hold_the_loop_faults_68(
+async def test_a_folder_of_very_many_files_costs_little_memory_and_does_not_hold_the_loop(
     tmp_path: Path, many: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """They are looked at again and again while they settle; one that matches no more than the others gets through."""

@@ -64,7 +64,7 @@ def test_a_line_that_could_not_be_written_is_never_taken_for_written(
     assert not again.contains("a"), "the delivery would be lost: its repeat is answered as written"
 
 
-def test_a_crash_before_the_mending_does_not_make_a_failed_line_count(tmp_path: Path) -> None:
+def test_a_crash_before_the_repair_does_not_make_a_failed_line_count(tmp_path: Path) -> None:
     journal = make(tmp_path)
     journal.append("b", b"second line\n")
     entry = (tmp_path / NOTES).read_text().splitlines()[-2].split(" ")
@@ -74,7 +74,7 @@ def test_a_crash_before_the_mending_does_not_make_a_failed_line_count(tmp_path: 
     assert not again.contains("a")
 
 
-def test_a_file_that_its_reader_moved_away_begins_anew_and_its_lines_are_not_written_again(tmp_path: Path) -> None:
+def test_a_file_that_its_reader_moved_away_begins_again_and_its_lines_are_not_written_again(tmp_path: Path) -> None:
     journal = make(tmp_path)
     journal.append("a", b"one\n")
     (tmp_path / "all.jsonl").rename(tmp_path / "taken")
@@ -169,7 +169,7 @@ def test_several_workers_append_to_one_file_and_each_line_is_there_once(tmp_path
     assert sorted((tmp_path / "all.jsonl").read_text().splitlines()) == sorted(set(wanted))
 
 
-def test_what_another_worker_left_half_is_cut_off_before_the_next_line(tmp_path: Path) -> None:
+def test_a_half_line_of_another_worker_is_cut_off_before_the_next_line(tmp_path: Path) -> None:
     one = make(tmp_path)
     with one.lock():
         one.append("a", b"first\n")

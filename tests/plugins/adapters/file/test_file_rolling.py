@@ -78,7 +78,7 @@ def test_a_roll_that_never_comes_or_at_odd_times_is_refused(roll: Roll) -> None:
         check_roll(roll)
 
 
-def test_a_roll_wants_append() -> None:
+def test_a_roll_needs_append() -> None:
     with pytest.raises(OptionError, match="roll needs append"):
         check_options(FileTargetOptions(folder="out", roll=Roll(rows=1)))
 
@@ -107,7 +107,7 @@ def test_a_file_never_has_more_lines_than_rows_and_the_lines_of_a_message_stay_t
     assert again.append("f", b"9\n").file == "a-0005.csv", "how full a file is, is known after a restart"
 
 
-def test_a_new_period_begins_a_new_file_and_numbers_anew(tmp_path: Path) -> None:
+def test_a_new_period_begins_a_new_file_and_numbers_again(tmp_path: Path) -> None:
     roll = Roll(every=Duration(DAY), rows=1)
     journal, now = make(tmp_path, roll), at("2026-11-24T23:59")
     made = [journal.append(f"{number}", b"x\n", now=now + 40 * number).file for number in range(4)]
@@ -131,14 +131,14 @@ def test_a_file_of_another_program_is_left_as_it_is(tmp_path: Path) -> None:
     assert contents(tmp_path)["a-0001.csv"] == "theirs\n"
 
 
-def test_a_head_begins_each_new_file_and_stands_nowhere_else(tmp_path: Path) -> None:
+def test_a_header_begins_each_new_file_and_stands_nowhere_else(tmp_path: Path) -> None:
     journal = make(tmp_path)
     for number in range(5):
         journal.append(f"{number}", b"id\n%d\n" % number, head=3)
     assert contents(tmp_path) == {"a-0001.csv": "id\n0\n1\n", "a-0002.csv": "id\n2\n3\n", "a-0003.csv": "id\n4\n"}
 
 
-def test_lines_never_come_under_another_head(tmp_path: Path) -> None:
+def test_lines_never_come_under_another_header(tmp_path: Path) -> None:
     journal = make(tmp_path, None)
     journal.append("a", b"id\n1\n", head=3)
     with pytest.raises(HeadMismatch):
@@ -150,7 +150,7 @@ def test_lines_never_come_under_another_head(tmp_path: Path) -> None:
     assert contents(tmp_path) == {"a.csv": "no\n2\n", "taken": "id\n1\n"}
 
 
-def test_with_a_roll_another_head_begins_another_file(tmp_path: Path) -> None:
+def test_with_a_roll_another_header_begins_another_file(tmp_path: Path) -> None:
     journal = make(tmp_path, Roll(rows=100))
     journal.append("a", b"id\n1\n", head=3)
     journal.append("b", b"id,n\n2,x\n", head=5)
@@ -158,7 +158,7 @@ def test_with_a_roll_another_head_begins_another_file(tmp_path: Path) -> None:
     assert contents(tmp_path) == {"a-0001.csv": "id\n1\n", "a-0002.csv": "id,n\n2,x\n3,y\n"}
 
 
-def test_a_head_that_was_cut_off_with_its_line_comes_again(tmp_path: Path) -> None:
+def test_a_header_that_was_cut_off_with_its_line_is_written_again(tmp_path: Path) -> None:
     journal = make(tmp_path)
     journal.append("a", b"id\n1\n", head=3)
     (tmp_path / "a-0001.csv").write_text("id")
@@ -173,7 +173,7 @@ EVENTS = st.tuples(st.sampled_from("abcdefgh"), st.sampled_from(["whole", "torn"
 
 @settings(max_examples=100, deadline=None)
 @given(st.lists(EVENTS, max_size=25), st.integers(0, 9))
-def test_in_any_order_of_deaths_rolls_and_readers_each_answered_line_is_in_one_file_once(
+def test_in_any_order_of_crashes_rolls_and_readers_each_answered_line_is_in_one_file_once(
     tmp_path_factory: pytest.TempPathFactory, events: list[tuple[str, str]], cut: int
 ) -> None:
     folder = tmp_path_factory.mktemp("rolls")
@@ -304,7 +304,7 @@ async def test_the_header_goes_through_the_bus_once_a_file_also_after_a_roll(tmp
     }
 
 
-async def test_what_waited_through_a_restart_still_knows_its_header(tmp_path: Path) -> None:
+async def test_a_delivery_that_waited_through_a_restart_still_knows_its_header(tmp_path: Path) -> None:
     """Small bodies and large ones: what of a body is its header is on disk with the delivery."""
     (tmp_path / "out").write_text("in the way")
     async with running(tmp_path) as bus:
@@ -369,7 +369,7 @@ def test_the_check_refuses_a_header_once_where_no_file_would_have_it_once(tmp_pa
     assert output in next(problem.message for problem in problems if problem.code == "E186")
 
 
-def test_the_check_takes_it_where_a_file_does(tmp_path: Path) -> None:
+def test_the_check_accepts_a_header_once_for_an_appended_file(tmp_path: Path) -> None:
     (tmp_path / "routes.toml").write_text(TABLE.replace("ROLL", 'roll = { every = "1d" }'))
     _, problems = load_with_problems(tmp_path / "routes.toml", load_plugins(), {})
     assert not [problem for problem in problems if problem.severity == "error"]

@@ -105,7 +105,7 @@ class Killed(BaseException):
 @pytest.mark.parametrize("kill", range(14))
 @pytest.mark.parametrize("after", [False, True])
 @pytest.mark.parametrize("text", ["NAME.ok", "all.ok"])
-def test_wherever_a_death_comes_files_are_claimed_once_and_the_marker_releases_no_later_one_r2(
+def test_at_any_crash_point_files_are_claimed_once_and_the_marker_releases_no_later_file_r2(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kill: int, after: bool, text: str
 ) -> None:
     """Killed before or after each change to the disk; then the next start, and a later file of the same name."""
@@ -155,7 +155,7 @@ def test_wherever_a_death_comes_files_are_claimed_once_and_the_marker_releases_n
     assert not [path for path in work.iterdir() if path.name.endswith(".release")]
 
 
-def test_a_marker_that_came_anew_after_a_death_is_not_used_up_for_the_file_before(tmp_path: Path) -> None:
+def test_a_marker_that_came_again_after_a_crash_is_not_used_up_for_the_file_before(tmp_path: Path) -> None:
     """The record names the very marker, and the very file: a new pair of the same names is another one."""
     (tmp_path / "a").write_text("first")
     (tmp_path / "a.ok").touch()
@@ -178,7 +178,7 @@ def test_a_marker_that_came_anew_after_a_death_is_not_used_up_for_the_file_befor
 
 
 @pytest.mark.parametrize("text", ["NAME.ok", "all.ok"])
-def test_a_marker_stays_for_a_file_that_was_written_again_after_the_look(tmp_path: Path, text: str) -> None:
+def test_a_marker_stays_for_a_file_that_was_rewritten_after_the_poll(tmp_path: Path, text: str) -> None:
     (tmp_path / "a").write_text("first")
     marker = tmp_path / text.replace("NAME", "a")
     marker.touch()
@@ -193,7 +193,7 @@ def test_a_marker_stays_for_a_file_that_was_written_again_after_the_look(tmp_pat
     assert claimed.read_text() == "mended"
 
 
-def test_a_claim_that_fails_is_made_good_by_the_next_look(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failed_claim_is_repeated_by_the_next_poll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "a\nb").write_text("a")
     (tmp_path / "a\nb.ok").touch()
     found = claimed_files.scan_folder(tmp_path, "a?b")

@@ -41,7 +41,7 @@ def state(bus: Bus) -> str:
 
 
 @pytest.mark.parametrize("fault", [errno.ESTALE, errno.EIO, errno.EACCES, errno.ETIMEDOUT])
-async def test_a_share_that_cannot_be_read_is_away_and_not_empty_faults_68(
+async def test_a_share_that_cannot_be_read_is_away_and_not_empty(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fault: int
 ) -> None:
     real, away = claimed_files.scan_folder, True
@@ -62,7 +62,7 @@ async def test_a_share_that_cannot_be_read_is_away_and_not_empty_faults_68(
     assert delivered(tmp_path) == [b"a"]
 
 
-async def test_a_share_that_is_no_longer_mounted_is_away_though_its_folder_is_there_faults_68(tmp_path: Path) -> None:
+async def test_a_share_that_is_no_longer_mounted_is_away_though_its_folder_is_there(tmp_path: Path) -> None:
     """The empty folder that the mount lay over is of the bus's own disk: what somebody puts there is not of the share."""
     drop = tmp_path / "drop"
     async with file_bus(tmp_path, TABLE) as bus:
@@ -85,7 +85,7 @@ async def test_a_share_that_is_no_longer_mounted_is_away_though_its_folder_is_th
 
 @pytest.mark.parametrize("call", ["rename", "unlink"])
 @pytest.mark.parametrize("fault", [errno.ENOENT, errno.EIO])
-async def test_a_change_that_was_made_and_then_told_as_failed_is_looked_up_before_it_is_repeated_faults_68(
+async def test_a_change_that_succeeded_but_reported_failure_is_checked_before_it_is_repeated(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, call: str, fault: int
 ) -> None:
     """A server that answers too late: the client asks again, and hears that the file is not there."""
@@ -113,7 +113,7 @@ async def test_a_change_that_was_made_and_then_told_as_failed_is_looked_up_befor
     assert [path.name for path in (tmp_path / "drop" / "done").iterdir()] == ["a.xml"]
 
 
-async def test_a_file_that_another_program_locks_holds_nobody_up_faults_68(tmp_path: Path) -> None:
+async def test_a_file_that_another_program_locks_holds_nobody_up(tmp_path: Path) -> None:
     """Locks of this system bind only who asks for them: a file is whole when it no longer changes, or has its marker."""
     async with file_bus(tmp_path, TABLE):
         with (tmp_path / "drop" / "a.xml").open("w") as file:
@@ -128,7 +128,7 @@ async def test_a_file_that_another_program_locks_holds_nobody_up_faults_68(tmp_p
 
 
 @pytest.mark.parametrize("size", [200_000_000, pytest.param(4_300_000_000, marks=pytest.mark.soak)])
-async def test_a_very_large_file_goes_through_without_being_held_faults_68(tmp_path: Path, size: int) -> None:
+async def test_a_very_large_file_goes_through_in_constant_memory(tmp_path: Path, size: int) -> None:
     with (tmp_path / "large").open("wb") as file:
         file.truncate(size)
     over, highest = threading.Event(), [resident(os.getpid())]

@@ -102,11 +102,11 @@ def judged(ok: str, body: bytes, media: str) -> str:
         ('reply == "grün"', "grün".encode("latin-1"), "text/plain; charset=iso-8859-1"),
     ],
 )
-def test_ok_reads_an_answer_as_it_asks_for_it(ok: str, body: bytes, media: str) -> None:
+def test_the_option_ok_reads_an_answer_in_the_format_that_it_uses(ok: str, body: bytes, media: str) -> None:
     assert judged(ok, body, media) == "delivered"
 
 
-def test_ok_names_the_type_of_an_answer_without_fields() -> None:
+def test_the_option_ok_names_the_type_of_an_answer_without_fields() -> None:
     assert "(Content-Type: text/plain)" in judged('reply.status == "ok"', b"fine", "text/plain")
 
 
@@ -134,6 +134,6 @@ async def test_a_packed_page_is_unpacked(tmp_path: Path) -> None:
         ("br", b"abc", b"abc", True),
     ],
 )
-def test_unpacking(encoding: str, packed: bytes, body: bytes, is_complete: bool) -> None:
+def test_each_content_encoding_is_unpacked(encoding: str, packed: bytes, body: bytes, is_complete: bool) -> None:
     found = unpack(Response(200, {"content-encoding": encoding}, packed), 1000)
     assert (found.body, found.is_complete) == (body, is_complete)

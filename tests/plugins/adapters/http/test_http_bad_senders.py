@@ -228,7 +228,7 @@ async def test_pipelined_requests_are_answered_in_their_order() -> None:
         assert output.index(b"id-1") < output.index(b"id-2") < output.index(b"id-3")
 
 
-async def test_what_follows_a_smuggled_length_is_never_a_second_request() -> None:
+async def test_bytes_after_a_smuggled_length_are_never_a_second_request() -> None:
     inner = b"POST /orders HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\nevil!"
     sent = HEAD + b"Content-Length: 4\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n" + inner
     async with door() as there:
@@ -237,7 +237,7 @@ async def test_what_follows_a_smuggled_length_is_never_a_second_request() -> Non
         assert there.accept.taken == []
 
 
-async def test_one_connection_too_many_is_told_so_and_closed() -> None:
+async def test_one_connection_too_many_gets_503_and_is_closed() -> None:
     async with door(max_connections=3) as there:
         idle = [await there.open() for _ in range(3)]
         await until(lambda: len(there.server.connections) == 3)

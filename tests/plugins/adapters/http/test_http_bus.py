@@ -256,7 +256,7 @@ def token(text: str) -> bytes:
     return answer(200, json.dumps({"access_token": text, "expires_in": 3600}), content_type="application/json")
 
 
-async def test_keys_let_in_and_tokens_log_in_and_a_401_fetches_a_new_one(
+async def test_keys_admit_senders_and_a_401_of_the_target_fetches_a_new_token(
     tmp_path: Path, registry: Registry, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("ESB_TEST_ERP_ID", "client")

@@ -120,7 +120,7 @@ def _listens(port: int) -> bool:
         return tried.connect_ex(("127.0.0.1", port)) == 0
 
 
-async def test_who_has_no_key_sees_what_anybody_may_send(tmp_path: Path, registry: Registry) -> None:
+async def test_a_caller_without_a_key_sees_only_the_open_routes(tmp_path: Path, registry: Registry) -> None:
     async with opened(tmp_path, registry) as door:
         status, document = await door.ask()
         assert status == 200
@@ -158,7 +158,9 @@ def before_call(context, case, kwargs):
 """A schema cannot say that a key is used for one body only."""
 
 
-async def test_what_the_document_allows_is_taken_and_answered_as_it_says(tmp_path: Path, registry: Registry) -> None:
+async def test_a_request_that_the_document_allows_is_accepted_and_answered_as_documented(
+    tmp_path: Path, registry: Registry
+) -> None:
     (tmp_path / "unique_keys.py").write_text(UNIQUE_KEYS)
     async with opened(tmp_path, registry) as door:
         asking = await asyncio.create_subprocess_exec(
@@ -173,7 +175,7 @@ async def test_what_the_document_allows_is_taken_and_answered_as_it_says(tmp_pat
     assert asking.returncode == 0, output.decode()[-4000:]
 
 
-async def test_another_table_has_another_document_at_once(tmp_path: Path, registry: Registry) -> None:
+async def test_another_configuration_has_another_document_at_once(tmp_path: Path, registry: Registry) -> None:
     async with opened(tmp_path, registry) as door:
         (tmp_path / "contracts" / "order@1.toml").write_text('[field]\nref = { type = "text", required = true }\n')
         _, between = await door.ask()
@@ -188,6 +190,6 @@ async def test_another_table_has_another_document_at_once(tmp_path: Path, regist
         assert sorted(document["paths"]["/invoices/{id}"]) == ["post", "put"]
 
 
-async def test_the_table_can_turn_it_off(tmp_path: Path, registry: Registry) -> None:
+async def test_the_configuration_can_turn_the_document_off(tmp_path: Path, registry: Registry) -> None:
     async with opened(tmp_path, registry, "[listener.default]\nopenapi = false\n") as door:
         assert (await door.ask(door.key))[0] == 404

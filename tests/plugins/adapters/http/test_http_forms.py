@@ -98,7 +98,9 @@ async def test_a_form_is_refused_where_another_format_is_read(path: str, data: A
         ("/any", b"From=%2B49301234", 1),
     ],
 )
-async def test_what_curl_calls_a_form_and_is_none_is_taken(path: str, data: bytes, files: int, tmp_path: Path) -> None:
+async def test_a_body_that_curl_labels_as_a_form_but_is_none_is_accepted(
+    path: str, data: bytes, files: int, tmp_path: Path
+) -> None:
     status, _, out = await posted(tmp_path, path, data, CURL, files=files)
     assert (status, len(out)) == (202, files)
 

@@ -83,7 +83,7 @@ async def test_pages_are_counted_until_one_is_empty(tmp_path: Path) -> None:
     assert asked(there)[:4] == ["/orders?size=1", "/orders?size=1&p=1", "/orders?size=1&p=2", "/orders?size=1"]
 
 
-async def test_what_has_not_changed_is_no_message(tmp_path: Path) -> None:
+async def test_an_unchanged_response_is_no_message(tmp_path: Path) -> None:
     """RFC 9110, 13.1.2: the tag of the last answer is shown, and 304 ends the round."""
     tagged = answer(200, '{"n": 1}', Content_Type="application/json", ETag='"v1"')
     async with peer(tagged, *[answer(304)] * 1000) as there, file_bus(tmp_path, table(there, "", "/orders")):
@@ -91,7 +91,7 @@ async def test_what_has_not_changed_is_no_message(tmp_path: Path) -> None:
     assert {seen.headers.get("if-none-match") for seen in there.seen[1:]} == {'"v1"'}
 
 
-async def test_what_has_not_changed_is_no_message_after_a_restart_either(tmp_path: Path) -> None:
+async def test_an_unchanged_response_is_no_message_after_a_restart_either(tmp_path: Path) -> None:
     tagged = answer(200, '{"n": 1}', Content_Type="application/json", ETag='"v1"')
     async with peer(tagged, *[answer(304)] * 1000) as there:
         async with file_bus(tmp_path, table(there, "", "/orders")):
@@ -102,7 +102,7 @@ async def test_what_has_not_changed_is_no_message_after_a_restart_either(tmp_pat
     assert there.seen[before].headers.get("if-none-match") == '"v1"'
 
 
-async def test_a_page_says_nothing_of_the_ones_behind_it_nor_of_itself_before_it_was_taken(tmp_path: Path) -> None:
+async def test_the_validator_of_a_page_counts_only_for_that_page_and_only_after_it_was_stored(tmp_path: Path) -> None:
     """304 ends the round: it would leave out what was not asked for yet."""
     tag = {"ETag": '"v1"'}
     first = page({"n": 1, "at": 1}, next="/more", headers=tag)
@@ -122,7 +122,7 @@ async def test_a_page_says_nothing_of_the_ones_behind_it_nor_of_itself_before_it
         (answer(401), "D430"),
     ],
 )
-async def test_a_page_that_cannot_be_taken_is_said_and_taken_when_it_can_be(
+async def test_a_page_that_cannot_be_taken_is_reported_and_taken_when_it_can_be(
     output: bytes, reason: str, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with peer(output, page({"n": 7, "at": 1})) as there, file_bus(tmp_path, table(there, PAGED)):
@@ -141,7 +141,7 @@ async def test_a_page_that_cannot_be_taken_is_said_and_taken_when_it_can_be(
         ("", None),
     ],
 )
-def test_the_next_page_of_a_link_header(header: str, found: str | None) -> None:
+def test_the_next_page_is_read_from_a_link_header(header: str, found: str | None) -> None:
     assert next_link(header) == found
 
 

@@ -163,7 +163,7 @@ async def test_each_page_is_asked_for_once_wherever_the_api_begins_to_count(
     assert got(tmp_path) == [1, 2, 3, 4, 5, 6]
 
 
-async def test_a_parameter_that_counts_items_is_told(tmp_path: Path) -> None:
+async def test_a_parameter_that_counts_items_is_reported(tmp_path: Path) -> None:
     async with api(by_offset) as there:
         more = PAGES.replace('"page"', '"from"')
         table = TABLE.format(url=f"http://127.0.0.1:{there.port}/orders?limit=4", more=more)
@@ -278,7 +278,7 @@ async def test_a_page_without_a_list_ends_the_round_and_the_next_one_goes_on(
             assert bus.services.healths["route.orders"].state == "up"
 
 
-async def test_a_list_that_is_never_there_is_told(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_list_that_is_never_there_is_reported(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async with api(lambda request: rows(ORDERS)) as there:
         table = TABLE.format(url=f"http://127.0.0.1:{there.port}/orders", more='items = "body.dta"')
         async with file_bus(tmp_path, table):
@@ -307,7 +307,7 @@ async def test_a_refused_page_behind_the_last_one_ends_the_round(status: int, tm
     assert got(tmp_path) == [1, 2, 3, 4, 5, 6]
 
 
-async def test_a_refused_first_page_is_told(tmp_path: Path) -> None:
+async def test_a_refused_first_page_is_reported(tmp_path: Path) -> None:
     async with api(lambda request: rows([], 404)) as there:
         table = TABLE.format(url=f"http://127.0.0.1:{there.port}/orders", more=PAGES)
         async with file_bus(tmp_path, table) as bus:
@@ -370,7 +370,7 @@ def xml(text: str) -> web.Response:
         (lambda: xml("<Orders><Total>0</Total></Orders>"), "body.Orders.Order", 0),
     ],
 )
-async def test_one_item_is_one_message_and_none_is_none(
+async def test_a_single_item_is_one_message_and_an_empty_answer_is_none(
     output: Callable[[], web.Response], items: str, count: int, tmp_path: Path
 ) -> None:
     async with api(lambda request: output()) as there:
@@ -383,7 +383,7 @@ async def test_one_item_is_one_message_and_none_is_none(
 
 
 @pytest.mark.parametrize("items", ["body", "body.result"])
-async def test_an_object_around_the_list_is_told(items: str, tmp_path: Path) -> None:
+async def test_an_object_around_the_list_is_reported(items: str, tmp_path: Path) -> None:
     async with api(lambda request: web.json_response({"result": {"orders": ORDERS}})) as there:
         table = TABLE.format(url=f"http://127.0.0.1:{there.port}/orders", more=f'items = "{items}"')
         async with file_bus(tmp_path, table) as bus:
@@ -408,7 +408,9 @@ async def test_a_last_page_that_fills_up_while_the_bus_is_stopped_is_read_again(
 
 
 @pytest.mark.parametrize("status", [400, 404, 422])
-async def test_a_link_behind_the_last_page_is_told_and_ends_the_round_by_an_option(status: int, tmp_path: Path) -> None:
+async def test_a_link_behind_the_last_page_is_reported_and_ends_the_round_by_an_option(
+    status: int, tmp_path: Path
+) -> None:
     def habit(request: web.Request) -> web.Response:
         return rows([], status) if "p" in request.query else rows(since(request)[::-1], next="?p=2&q=a ü")
 
@@ -422,7 +424,7 @@ async def test_a_link_behind_the_last_page_is_told_and_ends_the_round_by_an_opti
     assert got(tmp_path) == [1, 2, 3, 4, 5, 6]
 
 
-async def test_a_state_that_goes_back_is_told(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_state_that_goes_back_is_reported(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     await polled(tmp_path, lambda request: rows(ORDERS), "/o", SINCE.replace("2026", "2027"), requests=3)
     assert caplog.text.count("state.since went back") == 1
 

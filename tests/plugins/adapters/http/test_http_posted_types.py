@@ -64,9 +64,9 @@ async def test_a_posted_file_has_its_type(
         (b"", ""),
     ],
 )
-def test_only_a_body_that_begins_so_has_a_type(begin: bytes, media: str) -> None:
+def test_the_type_of_a_body_is_recognised_by_its_beginning(begin: bytes, media: str) -> None:
     assert type_of_body(begin) == media
 
 
-def test_a_refused_type_is_told_with_what_to_write() -> None:
+def test_a_refused_type_is_reported_with_what_to_write() -> None:
     assert "set headers = { Content-Type" in str(delivery_error(Response(415, {}, b""), "permanent", 0.0))

@@ -330,7 +330,7 @@ async def test_a_stopped_route_finishes_what_is_under_way_and_takes_no_more(runn
     assert (await running_bus.call("POST", "/slow", data=b"3"))[0] == 503
 
 
-async def test_while_no_route_runs_the_port_says_come_again_and_is_given_back_with_the_bus(
+async def test_while_no_route_runs_the_port_answers_503_and_closes_with_the_bus(
     running_bus: BusProcess,
 ) -> None:
     made = options_of(SOURCE, http="POST /orders")
@@ -355,7 +355,7 @@ async def test_a_bad_path_is_an_option_error(running_bus: BusProcess, text: str)
         await running_bus.route(text)
 
 
-async def test_an_idempotency_key_without_sense_is_400(running_bus: BusProcess) -> None:
+async def test_an_invalid_idempotency_key_is_400(running_bus: BusProcess) -> None:
     await running_bus.route("POST /orders")
     for key in ('""', "x" * 256):
         status, output, _ = await running_bus.call("POST", "/orders", data=b"1", headers={"Idempotency-Key": key})

@@ -290,7 +290,7 @@ async def test_classes_say_what_a_status_means_here() -> None:
                     await made.deliver(delivery())
 
 
-async def test_ok_decides_over_the_status() -> None:
+async def test_the_option_ok_overrides_the_status() -> None:
     ok = "status in [200, 201, 409]"
     async with peer(answer(409), answer(202), answer(500)) as there, target(there.url(), ok=ok) as made:
         assert (await made.deliver(delivery())).reply.status == 409
@@ -300,7 +300,7 @@ async def test_ok_decides_over_the_status() -> None:
             await made.deliver(delivery())
 
 
-async def test_ok_sees_into_a_200_that_says_no() -> None:
+async def test_the_option_ok_finds_an_error_in_the_body_of_a_200() -> None:
     """FAULTS 66: a 200 with an error body."""
     media = {"content_type": "application/json; charset=utf-8"}
     async with (
@@ -447,7 +447,7 @@ async def test_an_answer_that_is_no_http_is_unknown(output: bytes) -> None:
         assert (type(error), error.code) == (MaybeSent, "D452")
 
 
-async def test_answers_before_the_answer_are_skipped() -> None:
+async def test_informational_answers_are_skipped() -> None:
     early = b"HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\nHTTP/1.1 100 Continue\r\n\r\n"
     async with peer(early + answer(201, "done")) as there, target(there.url()) as made:
         receipt = await made.deliver(delivery())

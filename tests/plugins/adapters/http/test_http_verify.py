@@ -49,7 +49,7 @@ def test_the_vector_of_standard_webhooks_is_taken_and_its_id_names_the_message()
     assert check(GOOD) == "msg_p5jXN8AQM9LWM0D4loKWxJek"
 
 
-def test_the_same_form_under_its_older_name() -> None:
+def test_standard_webhooks_are_accepted_under_their_older_name() -> None:
     older = {name.replace("webhook", "svix"): value for name, value in GOOD.items()}
     assert check(older, header="svix-signature") == GOOD["webhook-id"]
 
@@ -153,7 +153,7 @@ async def test_a_signed_post_is_accepted_once_and_an_unsigned_one_is_401() -> No
         await asyncio.sleep(0)
 
 
-async def test_while_the_secret_cannot_be_read_the_sender_is_told_to_come_again() -> None:
+async def test_while_the_secret_cannot_be_read_the_sender_is_asked_to_retry() -> None:
     services = FakeServices(listeners={"default": make_listener()})
     made = options_of(SOURCE, http="POST /hook", verify={"hmac": "secret:gone"})
     async with services, SOURCE.open(made, make_context(services)) as source, running(source, FakeAccept()):

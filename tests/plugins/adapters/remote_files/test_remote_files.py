@@ -253,7 +253,7 @@ async def test_a_missing_folder_is_reported_until_it_is_back(server: Server) -> 
     assert (store.bodies, tree(folder)) == ([b"a"], {})
 
 
-async def test_a_target_never_replaces_another_file_unless_told_and_knows_its_own(server: Server) -> None:
+async def test_a_target_replaces_another_file_only_on_request_and_recognises_its_own(server: Server) -> None:
     folder = server.folder() / "new" / "deep"
     async with opened("target", server, folder) as target:
         for is_repeat in (False, True):

@@ -116,7 +116,7 @@ def test_a_file_is_read_as_the_schema_of_the_step_wants_it(folder: Path) -> None
         ({"first": 5}, "M389", "first"), ({"items": None}, "M389", "items"), ({"id": True}, "M389", "id"),
     ],
 )  # fmt: skip
-def test_what_the_schema_does_not_take_is_refused_with_its_field(
+def test_a_value_that_the_schema_refuses_is_reported_with_its_field(
     folder: Path, change: dict[str, Any], code: str, place: str
 ) -> None:
     with pytest.raises(EncodeError) as raised:
@@ -199,7 +199,7 @@ def test_a_schema_is_needed_to_write_and_for_a_single_record(tmp_path: Path) -> 
         assert refused.value.problems[0].code == "E386"
 
 
-def test_a_large_file_is_not_held(folder: Path) -> None:
+def test_a_large_file_is_read_in_constant_memory(folder: Path) -> None:
     codec = opened(AVRO, folder, schema="order.avsc", packing="null")
     body = codec.encode([{**ROW, "first": "x" * 1000}] * 2000)
     feed = Feed(body)

@@ -125,7 +125,7 @@ def test_signs_over_a_digit_are_read_in_their_dialects(
     assert opened(COPYBOOK, tmp_path, layout="x.cpy", encoding=encoding).decode(digits).tree == {"rows": [{"N": value}]}
 
 
-def test_a_field_that_is_no_number_is_told_with_its_byte_and_the_next_record_is_read(folder: Path) -> None:
+def test_a_field_that_is_no_number_is_reported_with_its_byte_and_the_next_record_is_read(folder: Path) -> None:
     codec = opened(COPYBOOK, folder, layout="short.cpy", names="lower")
     good = codec.encode({"id": 1, "t": ["a", "b"], "p": 1})
     bad = b"\x40\x40\x40" + good[3:]
@@ -179,19 +179,19 @@ def test_a_record_that_breaks_off_or_counts_wrongly_is_refused(folder: Path) -> 
         ("05 A PIC X(9999999).", "too long"),
     ],
 )
-def test_what_is_not_read_of_a_copybook_is_told(text: str, output: str, tmp_path: Path) -> None:
+def test_an_unsupported_part_of_a_copybook_is_reported(text: str, output: str, tmp_path: Path) -> None:
     (tmp_path / "x.cpy").write_text(text.replace(". ", ".\n"))
     with pytest.raises(OptionError, match=output) as raised:
         opened(COPYBOOK, tmp_path, layout="x.cpy")
     assert raised.value.problems[0].code == "E385"
 
 
-def test_a_condition_for_what_shares_no_place_is_refused(folder: Path) -> None:
+def test_a_condition_for_fields_that_redefine_nothing_is_refused(folder: Path) -> None:
     with pytest.raises(OptionError, match="redefines nothing"):
         opened(COPYBOOK, folder, layout="order.cpy", when={"PAY": "true"})
 
 
-def test_a_large_file_is_not_held(folder: Path) -> None:
+def test_a_large_file_is_read_in_constant_memory(folder: Path) -> None:
     codec = opened(COPYBOOK, folder, layout="short.cpy")
     record = codec.encode({"ID": 1, "T": ["a", "b"], "P": 1})
     feed = Feed(record * 30_000)

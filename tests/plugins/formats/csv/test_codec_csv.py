@@ -49,7 +49,7 @@ def test_what_is_written_is_read_as_the_same_rows(rows: list[dict[str, str]], di
 
 
 @given(tables(st.none() | cells), st.sampled_from(["NULL", "", "-"]))
-def test_with_a_word_for_it_null_and_the_same_text_stay_apart(rows: list[dict[str, Any]], null: str) -> None:
+def test_with_the_option_null_a_null_and_the_same_text_stay_apart(rows: list[dict[str, Any]], null: str) -> None:
     assume(null != "" or all(set(row.values()) != {None} for row in rows))
     codec = csv_codec(null=null)
     assert codec.decode(codec.encode(rows)).tree == {"rows": rows}
@@ -95,7 +95,7 @@ def test_a_bom_blank_lines_and_all_line_ends_are_tolerated() -> None:
     ]  # fmt: skip
 
 
-def test_what_stands_around_the_table_is_kept_apart() -> None:
+def test_lines_around_the_table_are_kept_apart() -> None:
     codec = csv_codec(delimiter=";", skip_first=1, head=1, foot=1, comment="#")
     body = b'exported by "x\nH;4711\n# a note\nid;qty\n1;2\n#3;4\n5;6\nT;2\n'
     decoded = codec.decode(body)
@@ -149,7 +149,7 @@ def test_a_fault_is_refused_with_its_line(body: bytes, code: str, line: int) -> 
     assert (caught.value.code, caught.value.line) == (code, line)
 
 
-def test_a_header_that_was_read_with_the_wrong_delimiter_is_told_the_right_one() -> None:
+def test_a_header_read_with_the_wrong_delimiter_names_the_right_one() -> None:
     with pytest.raises(DecodeError, match='write delimiter = ";"'):
         csv_codec().decode(b"id;total\n1;50\n")
     assert csv_codec(delimiter=";").decode(b"id\n1,50\n").tree == {"rows": [{"id": "1,50"}]}
@@ -285,7 +285,7 @@ def test_values_are_written_as_the_options_say(options: dict[str, Any], tree: An
         ({"quote": ""}, {"a": "x,y"}, "M225", "body.rows[0]"),
     ],
 )
-def test_what_csv_cannot_say_is_refused_by_its_column(
+def test_a_value_that_csv_cannot_hold_is_refused_by_its_column(
     options: dict[str, Any], tree: Any, code: str, place: str
 ) -> None:
     with pytest.raises(EncodeError) as caught:
@@ -329,7 +329,7 @@ def test_an_encoding_that_hides_characters_is_no_option() -> None:
         options_of(esb_codecs()[0], encoding="utf-7")
 
 
-async def test_it_opens_as_a_codec() -> None:
+async def test_csv_opens_as_a_codec() -> None:
     component = esb_codecs()[0]
     async with component.open(options_of(component), make_context(FakeServices())) as codec:
         assert isinstance(codec, Codec)

@@ -30,7 +30,7 @@ def test_a_boolean_is_read_in_the_words_of_the_file(options: Any, cells: list[st
     assert read(cells, **options) == values
 
 
-def test_what_is_written_with_its_words_is_read_again() -> None:
+def test_booleans_written_in_the_words_of_the_file_are_read_again() -> None:
     codec = csv_codec(true="J", false="N", types={"paid": "bool"})
     rows = [{"no": "1", "paid": True}, {"no": "2", "paid": False}]
     assert codec.decode(codec.encode(rows)).tree == {"rows": rows}

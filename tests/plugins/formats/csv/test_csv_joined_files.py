@@ -22,7 +22,7 @@ ROWS = [{"id": "1", "name": "Anna"}, {"id": "2", "name": "Ben"}]
     ],
 )
 @pytest.mark.parametrize("size", [1, 1000])
-def test_marks_and_repeated_headers_are_passed_over(text: str, size: int) -> None:
+def test_marks_and_repeated_headers_are_skipped(text: str, size: int) -> None:
     codec = csv_codec()
     assert codec.decode(text.encode()).tree == {"rows": ROWS}
     parts = list(codec.parts(cut(text.encode(), size), "rows"))
@@ -49,11 +49,11 @@ def test_a_mark_within_quotes_is_text() -> None:
         ({"null": "id"}, {"id": None, "name": "name"}),
     ],
 )
-def test_a_row_that_says_what_the_header_says_is_written_differently(options: Any, row: dict[str, Any]) -> None:
+def test_a_row_equal_to_the_header_is_written_differently(options: Any, row: dict[str, Any]) -> None:
     codec = csv_codec(**options)
     assert codec.decode(codec.encode([row])).tree == {"rows": [row]}
 
 
-def test_such_a_row_is_refused_where_there_are_no_quotes() -> None:
+def test_a_row_equal_to_the_header_is_refused_where_there_are_no_quotes() -> None:
     with pytest.raises(EncodeError, match="header"):
         csv_codec(quote="").encode([{"id": "id"}])

@@ -26,7 +26,7 @@ ROWS = [{"id": "1", "name": "Bolt", "total": "1.50"}, {"id": "2", "name": "Press
     ],
 )
 @pytest.mark.parametrize("size", [1, 1000])
-def test_what_carries_nothing_does_not_count(text: str, size: int) -> None:
+def test_empty_rows_and_columns_are_skipped(text: str, size: int) -> None:
     codec = csv_codec()
     assert codec.decode(text.encode()).tree == {"rows": ROWS}
     parts = list(codec.parts(cut(text.encode(), size), "rows"))
@@ -39,7 +39,7 @@ def test_a_row_of_bare_delimiters_is_an_error_where_blank_lines_are() -> None:
         csv_codec(blank="error").decode(b"id,name\n1,Bolt\n,\n")
 
 
-def test_a_row_of_empty_texts_in_quotes_is_one() -> None:
+def test_a_row_of_quoted_empty_texts_is_a_row() -> None:
     codec = csv_codec()
     rows = {"rows": [{"a": "", "b": ""}]}
     assert codec.decode(b'a,b\n"",""\n').tree == rows
@@ -67,13 +67,13 @@ def test_a_value_in_a_column_without_a_name_is_never_dropped() -> None:
         ('id,name\n1, "Bolt"\n', 'a space stands before a quote on line 2; write spaces = "skip"'),
     ],
 )
-def test_what_would_be_misread_is_refused_with_what_to_write(text: str, output: str) -> None:
+def test_a_file_that_would_be_misread_is_refused_with_the_option_to_write(text: str, output: str) -> None:
     with pytest.raises(DecodeError, match=output):
         csv_codec().decode(text.encode())
 
 
 @pytest.mark.parametrize("null", [None, "-"])
-def test_spaces_behind_delimiters_are_passed_over_where_the_step_says_so(null: Any) -> None:
+def test_spaces_behind_delimiters_are_skipped_where_the_step_says_so(null: Any) -> None:
     codec = csv_codec(spaces="skip", null=null)
     last = {"id": "2", "name": "-", "note": None if null else "-"}
     rows = [{"id": "1", "name": "Bolt, long", "note": ' "a" b'}, last]

@@ -33,7 +33,7 @@ def saved_by_a_spreadsheet(body: bytes) -> bytes:
     return file.getvalue().encode("utf-8-sig")
 
 
-def test_line_and_reason_are_below_their_names_and_are_passed_over_when_the_file_comes_back() -> None:
+def test_line_and_reason_are_below_their_names_and_are_skipped_when_the_file_comes_back() -> None:
     bad = returned(b"no,name,remark\n1,Bolt,ok\n2,Nut\n")
     assert bad.startswith(b'no,name,remark,line,reason\n2,Nut,,3,"line 3 has 2 cells')
     for body in (bad, saved_by_a_spreadsheet(bad)):

@@ -15,7 +15,7 @@ STOCK = [{"sku": "A-1", "qty": "5"}, {"sku": "B-2", "qty": "7"}]
 @pytest.mark.parametrize(
     "text", ["sku;qty\nA-1;5;\nB-2;7;\n", "sku;qty\nA-1;5; ;\nB-2;7\n", "sku;qty;\nA-1;5;;;\nB-2;7\n"]
 )
-def test_empty_cells_after_the_last_column_are_passed_over(text: str) -> None:
+def test_empty_cells_after_the_last_column_are_skipped(text: str) -> None:
     codec = csv_codec(delimiter=";")
     assert codec.decode(text.encode()).tree == {"rows": STOCK}
     assert [codec.decode_part(part.raw).tree for part in codec.parts([text.encode()], "rows")] == STOCK

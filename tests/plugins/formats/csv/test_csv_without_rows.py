@@ -60,7 +60,9 @@ def test_nothing_is_appended_to_a_file_that_has_its_header_once() -> None:
         ('{ read = "csv" }, { write = "csv", delimiter = ";" }', []),
     ],
 )
-def test_a_list_that_can_be_empty_is_told_before_its_first_day(steps: str, codes: list[str], tmp_path: Path) -> None:
+def test_a_list_that_can_be_empty_is_reported_before_its_first_day(
+    steps: str, codes: list[str], tmp_path: Path
+) -> None:
     text = CONFIGURATION.replace('{ read = "csv", delimiter = ";" }, STEPS{ write = "csv" }', steps)
     (tmp_path / "routes.toml").write_text(text)
     found = find_problems(tmp_path / "routes.toml", load_plugins())

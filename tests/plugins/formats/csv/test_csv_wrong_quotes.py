@@ -36,7 +36,7 @@ def test_only_the_row_with_wrong_quotes_is_bad(row: str, size: int) -> None:
     assert read(text, size) == (["1", "3", "4", "5"], [(3, f"{row}\n")])
 
 
-def test_several_such_rows_are_bad_one_by_one() -> None:
+def test_several_rows_with_wrong_quotes_are_bad_one_by_one() -> None:
     text = 'no,name,qty\n1,"5" pipe",1\n2,"6" pipe",1\n3,"Pipe 7"",1\n4,"Pipe 8"",1\n5,Nut,1\n'
     good, bad = read(text)
     assert (good, [line for line, _ in bad]) == (["5"], [2, 3, 4, 5])

@@ -234,7 +234,7 @@ UNWRITABLE = [
 
 
 @pytest.mark.parametrize(("tree", "text"), UNWRITABLE, ids=[text for _, text in UNWRITABLE])
-def test_what_cannot_be_written_is_refused(tree: dict[str, Any], text: str) -> None:
+def test_a_tree_that_cannot_be_written_is_refused(tree: dict[str, Any], text: str) -> None:
     with pytest.raises(EncodeError, match=text):
         codec_of(tree).encode(tree)
 

@@ -124,7 +124,7 @@ def test_a_sign_may_stand_behind_and_a_point_is_read_where_none_is_implied(folde
         ("price", None, ""),
     ],
 )  # fmt: skip
-def test_what_does_not_fit_is_refused_with_its_field(folder: Path, field: str, value: Any, code: str) -> None:
+def test_a_value_that_does_not_fit_is_refused_with_its_field(folder: Path, field: str, value: Any, code: str) -> None:
     codec = opened(FIXED, folder, layout="stock.toml", encoding="iso-8859-15")
     row = {"sku": "A", "qty": 1, "price": 1, "rate": 1, field: value}
     if not code:
@@ -143,14 +143,14 @@ def test_what_does_not_fit_is_refused_with_its_field(folder: Path, field: str, v
         "field=[{name='a',width=1},{name='a',width=1}]", "a = [", KINDS.replace('"L"', '"H1"'),
     ],
 )  # fmt: skip
-def test_a_layout_that_says_nothing_certain_is_refused(text: str, tmp_path: Path) -> None:
+def test_an_ambiguous_layout_is_refused(text: str, tmp_path: Path) -> None:
     (tmp_path / "x.toml").write_text(text)
     with pytest.raises(OptionError) as raised:
         opened(FIXED, tmp_path, layout="x.toml")
     assert raised.value.problems[0].code == "E385"
 
 
-def test_a_large_file_is_not_held(folder: Path) -> None:
+def test_a_large_file_is_read_in_constant_memory(folder: Path) -> None:
     codec = opened(FIXED, folder, layout="kinds.toml")
     feed = Feed(b"LA1   0003\n" * 40_000)
     for number, _ in enumerate(codec.parts(feed, "rows"), 1):

@@ -299,7 +299,7 @@ async def test_the_messages_of_the_corpus_are_acknowledged() -> None:
 
 
 @pytest.mark.parametrize("asks", ["NE|NE", "SU|NE"])
-async def test_a_message_whose_sender_hears_no_refusal_is_held_while_the_bus_is_busy(asks: str) -> None:
+async def test_a_message_whose_sender_gets_no_refusal_is_held_while_the_bus_is_busy(asks: str) -> None:
     accept = FakeAccept([Busy("full"), StoreError("disk")])
     async with source_line(accept) as line:
         line.writer.write(frame(message(asks=asks)) + frame(message("last")))
@@ -308,7 +308,7 @@ async def test_a_message_whose_sender_hears_no_refusal_is_held_while_the_bus_is_
     assert [item.body for item in accept.taken] == [message(asks=asks), message("last")]
 
 
-async def test_a_sender_that_takes_silence_for_success_is_told_of_a_fault_of_the_store() -> None:
+async def test_a_sender_that_takes_silence_for_success_gets_an_error_for_a_fault_of_the_store() -> None:
     async with source_line(FakeAccept([StoreError("disk")])) as line:
         assert (await line.ask(message(asks="ER|NE")))["MSA.1"] == "CE"
 

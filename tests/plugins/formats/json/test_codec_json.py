@@ -55,7 +55,7 @@ marks = st.sampled_from(
 
 
 @given(st.lists(marks, max_size=14).map("".join) | st.text('{}[]",:\\u0d81eE.+-truefalsn \t', max_size=20))
-def test_the_quick_way_and_the_thorough_way_read_alike(text: str) -> None:
+def test_the_fast_and_the_full_parser_read_alike(text: str) -> None:
     reader = Reader()
 
     def thorough() -> Any:
@@ -186,7 +186,7 @@ def test_nulls_may_be_left_out() -> None:
         (["\ud800"], "M225", ""),
     ],
 )
-def test_what_json_cannot_say_is_refused_with_its_place(tree: Any, code: str, place: str) -> None:
+def test_a_value_that_json_cannot_hold_is_refused_with_its_place(tree: Any, code: str, place: str) -> None:
     with pytest.raises(EncodeError) as caught:
         json_codec().encode(tree)
     assert (caught.value.code, caught.value.place) == (code, place)
@@ -282,7 +282,7 @@ def test_bad_options_are_named(option: str, value: int) -> None:
     assert caught.value.option == option
 
 
-async def test_it_opens_as_a_codec() -> None:
+async def test_json_opens_as_a_codec() -> None:
     component = esb_codecs()[0]
     async with component.open(component.options(), make_context(FakeServices())) as codec:
         assert isinstance(codec, Codec)

@@ -73,7 +73,7 @@ def test_any_bytes_are_a_tree_or_a_decode_error(body: bytes) -> None:
         (b"\xc4\x01a", "M210", "byte 0"),
     ],
 )
-def test_what_is_wrong_is_told_with_its_place(body: bytes, code: str, place: str) -> None:
+def test_an_error_is_reported_with_its_place(body: bytes, code: str, place: str) -> None:
     with pytest.raises(DecodeError) as raised:
         opened(MSGPACK).decode(body)
     assert (raised.value.code, raised.value.place) == (code, place)
@@ -105,14 +105,14 @@ def test_an_item_that_cannot_be_read_is_bad_alone() -> None:
     assert parts[1].raw == bad
 
 
-def test_a_large_list_is_not_held() -> None:
+def test_a_large_list_is_read_in_constant_memory() -> None:
     codec = opened(MSGPACK)
     feed = Feed(codec.encode([{"text": "x" * 1000}] * 3000))
     for number, _ in enumerate(codec.parts(feed, ""), 1):
         assert feed.taken < number * 1010 + 200_000
 
 
-def test_a_wrong_depth_and_a_path_to_nothing_are_told() -> None:
+def test_a_wrong_depth_and_a_path_to_nothing_are_reported() -> None:
     with pytest.raises(OptionError):
         opened(MSGPACK, depth=0)
     for path in ("a.b", "c.d", "a", ""):

@@ -126,7 +126,7 @@ def test_a_leaf_of_another_type_is_refused_with_its_path(kind: str, text: str) -
     assert (caught.value.code, caught.value.place, caught.value.line) == ("M293", "body.a.b", 2)
 
 
-def test_with_prefixes_names_carry_those_of_the_table() -> None:
+def test_with_prefixes_names_carry_those_of_the_configuration() -> None:
     codec = xml_codec({"p": "urn:x:order"}, prefixes=True)
     assert codec.decode(ORDER).tree["p:Order"]["p:Customer"] == {"p:Name": "admin & co", "p:Note": None}
     body = b'<a xmlns:p="u1" xmlns:q="u2"><p:x>1</p:x><q:x p:y="2" y="3">4</q:x></a>'
@@ -354,7 +354,7 @@ def test_the_declaration_names_the_encoding() -> None:
         ({"a": b"x"}, "M220", "body.a"),
     ],
 )
-def test_what_xml_cannot_say_is_refused_by_its_place(tree: Any, code: str, place: str) -> None:
+def test_a_value_that_xml_cannot_hold_is_refused_with_its_place(tree: Any, code: str, place: str) -> None:
     with pytest.raises(EncodeError) as caught:
         xml_codec().encode(tree)
     assert (caught.value.code, caught.value.place) == (code, place)
@@ -426,7 +426,7 @@ def test_the_same_names_elsewhere_are_no_parts() -> None:
     assert trees == [{"a": {"l": {"b": "9"}}, "#text": "1"}, "2"]
 
 
-def test_what_is_declared_of_a_path_holds_for_a_part_of_that_name() -> None:
+def test_options_for_a_path_apply_to_a_part_of_that_name() -> None:
     body = b"<a><l><b><c>1</c></b></l></a>"
     for arrays in (["a.l.b.c"], ["b.c"], ["x.b.c"]):
         codec = xml_codec(arrays=arrays)
@@ -435,14 +435,14 @@ def test_what_is_declared_of_a_path_holds_for_a_part_of_that_name() -> None:
         assert part.tree == codec.decode_part(part.raw).tree == {"c": ["1"]}
 
 
-def test_much_that_is_no_part_before_the_first_one_is_refused() -> None:
+def test_too_much_content_before_the_first_part_is_refused() -> None:
     body = b"<a>" + b"<x>1</x>" * 600_000 + b"<b/></a>"
     with pytest.raises(DecodeError, match="over 4 MB before the first element") as caught:
         list(xml_codec().parts(cut(body, 65536), "a.b"))
     assert caught.value.code == "M215"
 
 
-def test_what_is_read_of_a_stream_is_let_go() -> None:
+def test_elements_of_a_stream_are_freed_after_they_are_read() -> None:
     codec = xml_codec()
     walk = ElementStream(
         codec._tree_reader, "a.b", encoding=None, read_content=codec._reader.content, make_memory=bytes
@@ -467,7 +467,7 @@ def test_bad_options_are_named(option: str, value: Any) -> None:
     assert caught.value.option == option
 
 
-async def test_it_opens_as_a_codec_with_the_namespaces_of_the_table() -> None:
+async def test_xml_opens_as_a_codec_with_the_namespaces_of_the_configuration() -> None:
     component = esb_codecs()[0]
     async with component.open(options_of(component), make_context(FakeServices())) as codec:
         assert isinstance(codec, Codec)

@@ -93,7 +93,7 @@ def expect(*changes: tuple[str, str]) -> str:
          [("</o:Total>\n", "</o:Total>\n  <o:Note><o:a>1</o:a></o:Note>\n  <o:Note/>\n")]),
     ],
 )  # fmt: skip
-def test_only_what_changed_is_another(change: Any, changes: list[tuple[str, str]]) -> None:
+def test_only_the_changed_elements_differ_from_the_original(change: Any, changes: list[tuple[str, str]]) -> None:
     assert edited(order(change)) == expect(*changes)
 
 
@@ -152,7 +152,9 @@ def test_null_in_an_old_document_takes_the_form_of_the_step() -> None:
         (b'<a><c><d xmlns="u1"/></c><c><d xmlns="u2"/></c></a>', lambda t: t.update(c=t.pop("a")), ["namespaces"]),
     ],
 )
-def test_what_would_be_lost_is_refused_until_the_step_allows_it(body: bytes, change: Any, lost: list[str]) -> None:
+def test_content_that_would_be_lost_is_refused_until_the_step_allows_it(
+    body: bytes, change: Any, lost: list[str]
+) -> None:
     if lost:
         with pytest.raises(EncodeError) as caught:
             edited(change, body)
@@ -230,7 +232,7 @@ ALL = ["comments", "pi", "order", "mixed", "namespaces"]
 
 
 @given(documents, contents, st.lists(st.integers(0, 20), max_size=3), st.sampled_from([0, 2]))
-def test_whatever_changes_the_new_tree_is_what_the_new_document_says(
+def test_after_any_change_the_new_document_reads_as_the_new_tree(
     tree: dict[str, Any], content: Any, places: list[int], indent: int
 ) -> None:
     codec = xml_codec(nulls="nil", lossy=ALL)

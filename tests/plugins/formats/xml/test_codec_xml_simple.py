@@ -113,7 +113,7 @@ def is_read_by_pattern(reader: SimpleReader, text: str) -> bool:
 
 
 @pytest.mark.parametrize("body", SIMPLE)
-def test_a_simple_document_is_read_the_short_way_with_the_same_tree(body: bytes) -> None:
+def test_the_fast_path_reads_a_simple_document_as_the_same_tree(body: bytes) -> None:
     short, whole = outcomes(body)
     assert short == whole
 

@@ -33,7 +33,7 @@ def scope(raw: bytes = RAW) -> dict[str, Any]:
         ("string(//p:X)", ""),
     ],
 )
-def test_what_is_found_is_a_text_a_list_a_number_or_a_truth(path: str, value: Any) -> None:
+def test_a_result_is_a_text_a_list_a_number_or_a_boolean(path: str, value: Any) -> None:
     found = xpath(scope(), path)
     assert (found, type(found)) == (value, type(value))
 
@@ -44,18 +44,18 @@ def test_nothing_found_is_a_missing_field() -> None:
 
 
 @pytest.mark.parametrize("path", ["//[", "//q:L", 3, "number('x')", "document('x')"])
-def test_a_path_that_is_none_is_an_error_of_the_expression(path: Any) -> None:
+def test_an_invalid_path_is_an_error_of_the_expression(path: Any) -> None:
     with pytest.raises(ExpressionError):
         xpath(scope(), path)
 
 
-def test_what_is_no_xml_or_has_a_doctype_is_refused() -> None:
+def test_invalid_xml_or_a_doctype_is_refused() -> None:
     for raw in (b"{}", b'<!DOCTYPE a [<!ENTITY b SYSTEM "file:///etc/passwd">]><a>&b;</a>'):
         with pytest.raises(DecodeError):
             xpath(scope(raw), "//a")
 
 
-def test_it_is_a_function_of_expressions() -> None:
+def test_xpath_is_a_function_of_expressions() -> None:
     environment = Environment(esb_functions())
     assert environment.compile('decimal(xpath("//p:Total")) > 10').evaluate(scope()) is True
     assert environment.compile('xpath("//p:L")[1]').evaluate(scope()) == "2"

@@ -39,7 +39,7 @@ READERS = {
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("reader", READERS)
-def test_only_a_doctype_without_entities_is_passed_over(reader: str, encoding: str) -> None:
+def test_only_a_doctype_without_entities_is_skipped(reader: str, encoding: str) -> None:
     for prolog in HARMLESS:
         assert READERS[reader]((prolog + ORDER).encode(encoding)) == "Säge"
     for document in REFUSED:
@@ -88,7 +88,7 @@ async def test_xslt_follows_the_same_rule_and_a_stylesheet_may_have_its_own_enti
         assert bus.targets["out"].bodies == ["1xSäge".encode()] * len(HARMLESS)
 
 
-async def test_an_undeclared_entity_of_a_stylesheet_is_told() -> None:
+async def test_an_undeclared_entity_of_a_stylesheet_is_reported() -> None:
     with pytest.raises(ConfigError, match="times"):
         async with open_harness(CONFIG, files={"maps/item.xsl": EXTERNAL + STYLESHEET}):
             pass

@@ -39,7 +39,7 @@ def test_text_between_the_elements_of_a_large_document_is_kept() -> None:
         ("<b><c><d/></c></b></a>", "M214"),
     ],
 )
-def test_a_fault_of_a_large_document_is_told(end: str, code: str) -> None:
+def test_a_fault_of_a_large_document_is_reported(end: str, code: str) -> None:
     with pytest.raises(DecodeError) as caught:
         xml_codec(depth=2).decode(f"<a>{FILLING}{end}".encode())
     assert caught.value.code == code

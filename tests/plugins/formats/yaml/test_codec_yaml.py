@@ -86,7 +86,7 @@ BOMB = b"a0: &a0 [1, 1, 1, 1, 1, 1, 1, 1, 1, 1]\n" + b"".join(
         (b"--- 1\n--- 2\n", "M210", 2),
     ],
 )
-def test_what_two_readers_could_read_differently_is_refused_with_its_line(body: bytes, code: str, line: int) -> None:
+def test_ambiguous_yaml_is_refused_with_its_line(body: bytes, code: str, line: int) -> None:
     with pytest.raises(DecodeError) as raised:
         opened(YAML).decode(body)
     assert (raised.value.code, raised.value.line) == (code, line)
@@ -105,7 +105,7 @@ def test_an_alias_gives_its_value_again() -> None:
     assert opened(YAML).decode(b"a: &x {n: 1}\nb: [*x, *x]").tree == {"a": {"n": 1}, "b": [{"n": 1}, {"n": 1}]}
 
 
-def test_a_large_list_is_not_held() -> None:
+def test_a_large_list_is_read_in_constant_memory() -> None:
     codec = opened(YAML)
     feed = Feed(codec.encode([{"text": "x" * 1000}] * 1000))
     for number, part in enumerate(codec.parts(feed, ""), 1):
@@ -113,7 +113,7 @@ def test_a_large_list_is_not_held() -> None:
         assert feed.taken < number * 1010 + 400_000
 
 
-def test_a_path_to_nothing_is_told() -> None:
+def test_a_path_to_nothing_is_reported() -> None:
     for path in ("a.b", "c.d", "a", ""):
         with pytest.raises(DecodeError) as raised:
             list(opened(YAML).parts([b"a: 1"], path))
