@@ -1,4 +1,4 @@
-"""Logins: what we send elsewhere, and which keys let others in."""
+"""Outgoing logins, and the keys that admit senders."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The only clock."""
+"""The system clock and the virtual clock."""
 
 from __future__ import annotations
 

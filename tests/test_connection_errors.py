@@ -1,4 +1,4 @@
-"""What a delivery error says of a connection that cannot be opened."""
+"""A delivery error names the cause when a connection cannot be opened."""
 
 from __future__ import annotations
 

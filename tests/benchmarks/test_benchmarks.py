@@ -1,4 +1,4 @@
-"""The benchmarks know the house as it is."""
+"""The benchmarks fit the present code."""
 
 from __future__ import annotations
 

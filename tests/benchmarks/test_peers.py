@@ -1,4 +1,4 @@
-"""The comparison with other products: what is equal, what is missing, and what the table says."""
+"""The comparison with other products: equal results, missing products, and the table of results."""
 
 from __future__ import annotations
 

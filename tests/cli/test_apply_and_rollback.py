@@ -1,4 +1,4 @@
-"""`esb apply`, `esb history`, `esb rollback`: another table at a running bus, by the word of a person."""
+"""`esb apply`, `esb history` and `esb rollback` change the configuration of a running bus."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What commands print for an operator: safe text, local times, the cause of a failure, and advice that helps."""
+"""The output of commands: safe text, local times, the cause of a failure, and useful advice."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`esb plan`: what a change of the table would do, told before it does, at a running bus and at a stopped one."""
+"""`esb plan` shows the effect of a change of the configuration, at a running bus and at a stopped one."""
 
 from __future__ import annotations
 

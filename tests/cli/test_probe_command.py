@@ -1,4 +1,4 @@
-"""`esb probe` and `esb doctor` say of a target what a delivery would find."""
+"""`esb probe` and `esb doctor` judge a target as a delivery would."""
 
 from __future__ import annotations
 

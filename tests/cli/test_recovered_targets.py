@@ -1,4 +1,4 @@
-"""A target that is back, or that the bus has paused: whoever looks or acts is told, with the command that goes on."""
+"""Commands report a target that is back or that paused itself, and name the command that continues."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`esb render` prints a table that is the same table."""
+"""`esb render` prints an equivalent configuration."""
 
 from __future__ import annotations
 

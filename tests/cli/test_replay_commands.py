@@ -1,4 +1,4 @@
-"""What failed, and what was delivered, goes out once more with eyes open: shown first, then slowly."""
+"""A replay of failed or delivered messages: a preview first, then a slow start."""
 
 from __future__ import annotations
 

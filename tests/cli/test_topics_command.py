@@ -1,4 +1,4 @@
-"""`esb topics`: what subscribers have yet to get, and one of them gets it again; at a running bus and at a stopped one."""
+"""`esb topics` shows the lag of subscribers and replays their events, at a running bus and at a stopped one."""
 
 from __future__ import annotations
 

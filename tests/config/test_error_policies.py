@@ -1,4 +1,4 @@
-"""One name says what becomes of errors; a route or a target takes of it what it does not say itself."""
+"""A named error policy gives a route or a target the values that it does not set itself."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tables that somebody hit with a hammer: the check never fails itself, and every fault has a place in the file."""
+"""Randomly damaged configurations: the check never crashes, and every fault has a place in the file."""
 
 from __future__ import annotations
 

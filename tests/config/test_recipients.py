@@ -1,4 +1,4 @@
-"""What a message may choose from is known before there is one: to the check, the graph and the plan of a change."""
+"""The allowed recipients of a message are known to the check, the graph and the plan."""
 
 from __future__ import annotations
 

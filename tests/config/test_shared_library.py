@@ -1,4 +1,4 @@
-"""A table takes files from folders that it shares with others, and keeps them until somebody updates them."""
+"""A configuration copies files from shared folders, and keeps them until somebody updates them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Steps are opened when a table is checked: what only shows then stands at its place too."""
+"""The check opens each step, and reports a failure at its place."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What this machine cannot run of a right table stops the routes that need it, and no other (FAULTS 47)."""
+"""A missing plugin or package stops the routes that need it, and no other."""
 
 from __future__ import annotations
 

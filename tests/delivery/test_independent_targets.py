@@ -1,5 +1,4 @@
-"""A message for several targets, each in its own way: who cannot get it holds up no other, and gets it when a person has
-mended what was wrong."""
+"""A target whose steps fail holds up no other target of the message, and gets the message after a fix."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What waits for one target, or stands stuck in a line, holds up nothing else; what a person releases is young again."""
+"""A backlog or a blocked order key holds up nothing else, and a released delivery gets its whole `max_age` again."""
 
 from __future__ import annotations
 

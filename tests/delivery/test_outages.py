@@ -1,4 +1,4 @@
-"""After an outage nothing waits for its own clock, and bad messages do not stop a target that works."""
+"""After an outage deliveries do not wait for their retry times, and bad messages do not stop a target that works."""
 
 from __future__ import annotations
 

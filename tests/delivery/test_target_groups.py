@@ -1,4 +1,4 @@
-"""A target that is several (`any_of`): who gets a delivery, who gets it when that one cannot, and who must not."""
+"""A group of targets (`any_of`): the choice of a member, failover, and when a failover is forbidden."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One timer for many attempts: who is late is cancelled and told so, nobody else."""
+"""One timer serves many attempts, and cancels only the late ones."""
 
 from __future__ import annotations
 

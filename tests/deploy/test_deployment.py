@@ -1,5 +1,7 @@
-"""What deploys esb is true: image, compose file, unit, alerts and wheelhouse against each other, the command line and the
-metrics. Whatever can run without a container engine is run."""
+"""The image, compose file, unit, alerts and wheelhouse agree with each other, the command line and the metrics.
+
+Everything that can run without a container engine is run.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Functions that put data in order: certain, or an error that says why not."""
+"""Cleansing functions give an unambiguous value, or an error that says why not."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What goes wrong on a message: the code, the place in the text, and a sentence that says what would be right."""
+"""Errors of evaluation have a code, a place in the text, and a hint."""
 
 from __future__ import annotations
 

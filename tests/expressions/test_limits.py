@@ -1,4 +1,4 @@
-"""What keeps an expression from running away: steps, sizes, depth, and who may stop it."""
+"""The limits of an expression: steps, sizes, depth and time."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is wrong with a text before any message: every finding at once, with its place and what would be right."""
+"""The check of an expression reports every finding at once, with its place and a hint."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is said of a case list is so for every message: it may say nothing, never something wrong."""
+"""The search for unreachable cases may miss one, but never reports a reachable one."""
 
 from __future__ import annotations
 

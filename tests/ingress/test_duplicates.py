@@ -1,4 +1,4 @@
-"""What becomes of a repeat of a once-key, as `duplicate` of its route says (R3)."""
+"""The option `duplicate` of a route decides the outcome of a repeated `once` key (R3)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a source and a target of a protocol can tell each other through the bus."""
+"""A source and a target of a protocol exchange answers through the bus."""
 
 from __future__ import annotations
 

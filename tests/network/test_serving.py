@@ -1,4 +1,4 @@
-"""A source of the kit: what it accepts, what it refuses, what it reports, and how it ends."""
+"""Sources of framed protocols: accepting, refusing, reporting and stopping."""
 
 from __future__ import annotations
 

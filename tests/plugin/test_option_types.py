@@ -1,4 +1,4 @@
-"""Words for quantities."""
+"""Durations, sizes, rates, shares, secrets and templates as options."""
 
 from __future__ import annotations
 

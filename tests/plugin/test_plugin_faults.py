@@ -1,4 +1,4 @@
-"""Plugins that misbehave in a real process (FAULTS D): one message fails, the bus and the other routes go on."""
+"""Plugins that misbehave in a real process: one message fails, the bus and the other routes go on."""
 
 from __future__ import annotations
 

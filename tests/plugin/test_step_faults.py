@@ -1,4 +1,4 @@
-"""Steps that give what no step may give, and targets that come back to a heap of work (FAULTS 51, 66, 79)."""
+"""Invalid results of steps, each kind of answer of a target, and a large backlog beside live messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A plugin that cannot be had stops the routes that need it, and no other; what waits for it waits on (FAULTS 47, R11)."""
+"""An unavailable plugin stops the routes that need it, and no other. Its deliveries keep waiting (R11)."""
 
 from __future__ import annotations
 

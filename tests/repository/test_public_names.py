@@ -1,4 +1,4 @@
-"""The face is a list: what is not in `esb.__all__` is ours to change."""
+"""The public names are those of `esb.__all__`. All others may change."""
 
 from __future__ import annotations
 

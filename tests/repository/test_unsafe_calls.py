@@ -1,4 +1,4 @@
-"""What would make data into code is in no module (FAULTS 83): no way to build objects from what a message holds."""
+"""No module can turn the content of a message into code or objects."""
 
 from __future__ import annotations
 

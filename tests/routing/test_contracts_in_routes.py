@@ -1,4 +1,4 @@
-"""Contracts in a route: what a finding comes to, and what a target accepts (R20: planned before anything is sent)."""
+"""Contracts in a route: the outcome of a finding, and the contracts of targets (R20)."""
 
 from __future__ import annotations
 

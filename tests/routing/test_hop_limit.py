@@ -1,4 +1,4 @@
-"""A message that runs in an endless loop ends dead, by name (FAULTS 56)."""
+"""A message in an endless loop becomes a dead letter with the reason `loop`."""
 
 from __future__ import annotations
 

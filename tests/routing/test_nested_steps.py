@@ -1,4 +1,4 @@
-"""Steps with others in them: cases on shape, loops with a bound, and what a contract finds and the table mends."""
+"""Steps that contain steps: cases, bounded loops, and repairs of findings."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""What was accepted is planned by the configuration of its acceptance, stylesheets, contracts and lookups too, whatever is on disk now
-(R11)."""
+"""A message is planned by the configuration that accepted it, with its stylesheets, contracts and lookups (R11)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is known to be plain is written without a look; what a step puts beside it is written, or refused, as ever."""
+"""A body of JSON values is written without a check. Values that a step adds are still converted or refused."""
 
 from __future__ import annotations
 

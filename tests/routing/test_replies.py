@@ -1,5 +1,4 @@
-"""A sender waits for an answer that comes over other routes, or later and by itself: it hears it, or where to look, and
-what comes too late is not lost (R6)."""
+"""A sender waits for an answer from other routes or from a later message. A late answer is not lost (R6)."""
 
 from __future__ import annotations
 

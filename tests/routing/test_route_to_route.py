@@ -1,4 +1,4 @@
-"""What one route hands to another knows the other's keys; what plugins do wrong in planning ends one message."""
+"""Messages between routes respect the `once` keys of the receiving route, and a fault in planning ends one message."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A quarantined message goes on past one rule of its contract: who said so, and why, stays with it."""
+"""A waiver lets a quarantined message pass one rule of its contract, and is recorded with person and reason."""
 
 from __future__ import annotations
 

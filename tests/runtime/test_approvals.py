@@ -1,4 +1,4 @@
-"""`[bus] approve`: another table waits for the signatures of several keys, or somebody breaks the glass and all see it."""
+"""`[bus] approve`: a new configuration needs the signatures of several keys, or a visible emergency override."""
 
 from __future__ import annotations
 

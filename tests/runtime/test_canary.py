@@ -1,4 +1,4 @@
-"""A table is tried beside the one that runs: who plans what, what is noticed, and what ends it."""
+"""A canary runs beside the current configuration: the split of messages, the evidence, and its end."""
 
 from __future__ import annotations
 

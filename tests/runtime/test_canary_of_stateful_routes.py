@@ -1,5 +1,5 @@
-"""A table is tried over routes that ask other systems, or that gather messages: both versions go by the answers that there
-were, and what belongs together stays with one of them (R11, R20)."""
+"""A canary over routes with requests or groups: both versions use the same answers, and a group has one version (R11,
+R20)."""
 
 from __future__ import annotations
 

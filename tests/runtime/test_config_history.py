@@ -1,4 +1,4 @@
-"""The running configuration is written down before it does, and two people who change it at once get one answer each."""
+"""A configuration is recorded before it runs, and two concurrent changes get one answer each."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Messages that are no longer as they used to be: told until a person agrees, learnt without their payload."""
+"""A change in the messages is reported until an operator agrees. No payload is stored for it."""
 
 from __future__ import annotations
 

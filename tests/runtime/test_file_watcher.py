@@ -1,4 +1,4 @@
-"""Who watches the table's files goes on when the machine gives no word of what is written."""
+"""The watcher of the configuration polls when inotify is not available."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a table is made of is not looked at by the garbage collector of a process that is settled."""
+"""The garbage collector of a running bus skips the objects of the configuration."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a bus does now and then beside its messages: none of it waits for another part that fails."""
+"""Periodic jobs of a bus: one that fails holds up no other."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One message, many fates: a whole bus in memory, doubles for targets, a clock moved by hand."""
+"""The outcomes of a message, in a bus with doubles as targets and a virtual clock."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is paused stays so over a restart, ends when its time is up, and says so to whoever sends or looks."""
+"""A pause survives a restart, ends at its time, and is shown to senders and operators."""
 
 from __future__ import annotations
 

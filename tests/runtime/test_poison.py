@@ -1,4 +1,4 @@
-"""What kills the process is set aside after three deaths, and the others go on (R15, FAULTS 25)."""
+"""A message that kills the process is set aside after three crashes, and the others go on (R15)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Deaths and stops of the process (FAULTS A and G): what was acknowledged is there afterwards, and nothing twice."""
+"""Crashes and stops of the process: every acknowledged message is there afterwards, and none twice."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A running bus takes another table: nothing is lost, nothing goes astray, and what has not changed goes on."""
+"""A reload loses and misroutes nothing, and unchanged parts keep running."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Another table while people send: over real sockets and from real folders, under load, valid and invalid mixed."""
+"""Valid and invalid reloads under load, with real sockets and folders."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A disk, a lock, files, memory, time or a processor that is not there (FAULTS C and G): refused, waited for, resumed."""
+"""Short of disk, locks, file descriptors, memory or processor time, the bus refuses or waits, and resumes by itself."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A sender is told once a period what of theirs is quarantined, also when the bus dies meanwhile (R2)."""
+"""A sender gets a periodic digest of its quarantined messages, also when the bus crashes meanwhile (R2)."""
 
 from __future__ import annotations
 

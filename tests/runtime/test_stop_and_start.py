@@ -1,4 +1,4 @@
-"""What a stop, a start and a clock that jumps leave as it is (R12, R14, R16)."""
+"""Deliveries and timers across a stop, a start and a jump of the clock (R12, R14, R16)."""
 
 from __future__ import annotations
 

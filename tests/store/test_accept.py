@@ -1,4 +1,4 @@
-"""Accepting: one commit a batch, the ledger, claims, and who is refused."""
+"""Accepting: one commit for each batch, `once` keys, source ids, and refusals."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What steps keep: a round, the ends of its messages and what is made of them are one transaction (R21)."""
+"""A round of a step with state, the ends of its messages and its result are one transaction (R21)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the disk and other programs can do to a commit, and what the house says then."""
+"""Commits on a full, locked, read-only or failing disk, and what the store reports then."""
 
 from __future__ import annotations
 

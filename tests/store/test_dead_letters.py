@@ -1,4 +1,4 @@
-"""What is held and what a person does with it: groups, letters, release, resend, edit, discard."""
+"""Held items: listing, grouping, release, resend, edit and discard."""
 
 from __future__ import annotations
 

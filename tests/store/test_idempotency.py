@@ -1,4 +1,4 @@
-"""Once-keys that a group is asked for (R27): what waits to hear about its key never waits for ever."""
+"""A message that waits for the group's answer about its `once` key never waits for ever (R27)."""
 
 from __future__ import annotations
 

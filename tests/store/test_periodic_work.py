@@ -1,5 +1,7 @@
-"""What runs again and again costs the same however many messages need attention. The cost is counted in SQLite's
-steps on all connections of the store."""
+"""Periodic work costs the same however many messages need attention.
+
+The cost is counted in SQLite's steps on all connections of the store.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Questions that are asked again and again stay quick however much waits: none of them walks through a whole table."""
+"""Frequent queries stay quick with any backlog: none scans a whole table."""
 
 from __future__ import annotations
 

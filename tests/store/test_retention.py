@@ -1,4 +1,4 @@
-"""Letting go: bodies before journeys, the books keep their counts, the file does not grow without bound (R10)."""
+"""Retention: bodies go before journeys, the accounts keep their counts, and the file stays bounded (R10)."""
 
 from __future__ import annotations
 

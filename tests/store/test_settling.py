@@ -1,4 +1,4 @@
-"""Settling: outcomes, what they do to the message, to the books, and to the line of an order key."""
+"""Settling: the effect of outcomes on the message, the accounts, and the queue of an order key."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What still waits is taken by nothing: not by retention, an edit, a failed batch or a second planning."""
+"""A waiting delivery survives retention, an edit, a failed batch and a second planning."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Certificates of a test's own, made by the openssl command: an authority, and what it vouches for."""
+"""A certificate authority and its certificates for one test, made by the openssl command."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Two nodes on RabbitMQ under load, and what dies meanwhile: what was acknowledged is counted at the targets."""
+"""The crash run of two nodes on RabbitMQ: acknowledged messages are counted at the targets."""
 
 from __future__ import annotations
 

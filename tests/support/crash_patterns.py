@@ -1,4 +1,4 @@
-"""What goes through the flows of the crash run, and what came of it, to the letter."""
+"""Sends messages through the flows of the crash run, and compares the results exactly."""
 
 from __future__ import annotations
 

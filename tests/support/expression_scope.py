@@ -1,4 +1,4 @@
-"""A message's scope for tests of expressions, and short ways to ask."""
+"""The scope of a message, and shortcuts to evaluate an expression in it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the fault tests share: a bus of a few lines as a process, calls that fail or kill under strace, and patience."""
+"""Helpers of the fault tests: a small bus as a process, system calls that fail or kill under strace, and waits."""
 
 from __future__ import annotations
 

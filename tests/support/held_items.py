@@ -1,4 +1,4 @@
-"""The verbs of what is held, straight on an open store: each the one transaction that the admin API makes of it."""
+"""The actions on held items, directly on an open store: each is the transaction that the admin API makes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A bus in a bad night: one target away, one that refuses the login, one that says no, messages that wait for a person."""
+"""A bus in an incident: one target is down, one refuses the login, one rejects, and messages are held."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A bus that is killed after any of its commits: what it leaves on disk each time."""
+"""Copies of the store after each commit, as a kill at that point would leave it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What became of a message, and whether the accounting balances, for flow tests."""
+"""The outcome of a message, and whether the accounting balances."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`[[test]]` as its author meets it: what passes, what fails, and what is said then (R20: it is the code that runs)."""
+"""`[[test]]`: passing and failing tests, and the text of a failure (R20)."""
 
 from __future__ import annotations
 

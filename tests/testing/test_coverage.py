@@ -1,4 +1,4 @@
-"""What tests leave out, and tests that write themselves."""
+"""Parts that no test exercises, and generated tests."""
 
 from __future__ import annotations
 

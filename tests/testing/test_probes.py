@@ -1,5 +1,4 @@
-"""Marked messages: they go the way of every other through a running bus, to stand-ins or to no target, and no figure
-counts them (R19: the books do)."""
+"""Probes take the route of real messages, end at stand-ins, and count in the accounts but in no metric (R19)."""
 
 from __future__ import annotations
 

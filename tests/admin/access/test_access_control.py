@@ -1,4 +1,4 @@
-"""What a stranger may not do to a running bus (FAULTS F and H), seen from outside."""
+"""A running bus gives no secret away, and no sender or plugin file can forge a header, a log line or code."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""Values of fields to which a contract gives a class: nobody sees them by chance, wherever a person looks; who has the
-right sees them, and that is written down."""
+"""Classified fields are hidden in every output. Unmasking needs the right and is recorded."""
 
 from __future__ import annotations
 

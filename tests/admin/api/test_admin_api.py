@@ -1,4 +1,4 @@
-"""The control bus of a real process: its socket, its document, its figures and its page."""
+"""The admin API of a running bus: its socket, its OpenAPI document, its metrics and its page."""
 
 from __future__ import annotations
 

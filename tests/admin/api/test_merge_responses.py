@@ -1,4 +1,4 @@
-"""Several answers as one: what is added up, who is named as missing, and what is not lost between two pages."""
+"""Merging the responses of several nodes: sums, missing nodes, and paging without gaps."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`esb catalog` writes a site that opens from a folder and tells each route in pictures and words."""
+"""`esb catalog` writes a site that opens from a folder and describes each route."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a person asks of a bus: wrong names are told with the right ones, and `tail` follows what comes."""
+"""Commands suggest the right name for a wrong one, and `tail` follows new messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the words of a wait are decided from: the target's halt, the line of a key, the last try."""
+"""The explanation of a waiting delivery: from the pause of its target, its order key and its last attempt."""
 
 from __future__ import annotations
 

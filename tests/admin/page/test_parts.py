@@ -1,4 +1,4 @@
-"""What the pages of routes, targets, the configuration and the audit journal say, refuse and hide."""
+"""Content, refusals and hidden values on the pages of routes, targets, the configuration and the audit journal."""
 
 from __future__ import annotations
 

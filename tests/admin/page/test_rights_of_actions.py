@@ -1,4 +1,4 @@
-"""What the actions of users leave in the journal, and what their responses and later pages show."""
+"""Actions of users are recorded in the journal, and their responses respect the rights of the user."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The nodes of a group try one table: what they saw is told as one, and who undoes it undoes it everywhere."""
+"""A canary in a group: the evidence of all nodes is merged, and an undo applies everywhere."""
 
 from __future__ import annotations
 

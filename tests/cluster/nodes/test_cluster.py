@@ -1,4 +1,4 @@
-"""Deliveries over RabbitMQ: forwarded, delivered on any node, settled at home by receipts (R22 to R26)."""
+"""Deliveries over RabbitMQ: forwarded, delivered by any node, settled at their origin by receipts (R22 to R26)."""
 
 from __future__ import annotations
 

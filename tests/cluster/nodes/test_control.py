@@ -1,4 +1,4 @@
-"""The control bus of a group: one node is asked, all answer; who does not is named; a pause is everybody's (R19, R27)."""
+"""The admin API of a group: one node answers for all, silent nodes are named, and a pause applies to all (R19, R27)."""
 
 from __future__ import annotations
 

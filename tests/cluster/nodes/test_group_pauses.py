@@ -1,4 +1,4 @@
-"""What another node has paused or let go, heard here: which word holds (R27)."""
+"""Pauses and resumes of other nodes, and which of them wins (R27)."""
 
 from __future__ import annotations
 

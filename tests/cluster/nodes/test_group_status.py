@@ -1,4 +1,4 @@
-"""What the commands say of a group at three in the morning: who died, what nobody can know, what waits and why (R27)."""
+"""The status of a group in an incident: dead nodes, unknown states, and the reasons of waiting deliveries (R27)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Deliveries of one key at the node that delivers them: whose turn it is, what comes again, what goes home (R25)."""
+"""Deliveries of one key at the delivering node: their turns, their repeats, and their return to the origin (R25)."""
 
 from __future__ import annotations
 

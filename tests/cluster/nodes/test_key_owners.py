@@ -1,4 +1,4 @@
-"""What steps keep between messages, over the nodes of a group: messages of one key meet at one of them (R27)."""
+"""Steps with state in a group: messages of one key meet at one node (R27)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who has the keys of a partition: one node at any time, whatever became of the others and of the broker (R27)."""
+"""Each partition of keys has one owner at any time, also when nodes or the broker fail (R27)."""
 
 from __future__ import annotations
 

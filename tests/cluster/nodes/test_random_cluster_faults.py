@@ -1,4 +1,4 @@
-"""Two nodes on a broker that does its worst: nothing is lost, and the first arrivals of a key keep their order (R25)."""
+"""Two nodes on a broker with random faults: nothing is lost, and the first arrivals of a key keep their order (R25)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What another node has sent comes home with its receipt."""
+"""The record of a delivery by another node returns with its receipt."""
 
 from __future__ import annotations
 

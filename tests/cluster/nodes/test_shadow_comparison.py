@@ -1,4 +1,4 @@
-"""Both answers of an old and a new target come home over RabbitMQ, whichever nodes have asked them."""
+"""The answers of an old and a new target return to the origin over RabbitMQ, whichever nodes asked them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a node had under way when it died, and another one takes over: real processes, SIGKILL, a real broker (R16)."""
+"""A node takes over the deliveries of a dead one: real processes, SIGKILL, a real broker (R16)."""
 
 from __future__ import annotations
 

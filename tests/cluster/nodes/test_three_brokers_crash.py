@@ -1,4 +1,4 @@
-"""The crash matrix on three nodes of RabbitMQ: a majority keeps every queue, and without one the bus waits (FAULTS 31)."""
+"""The crash run on three RabbitMQ nodes: a majority keeps every queue, and without one the bus waits."""
 
 from __future__ import annotations
 

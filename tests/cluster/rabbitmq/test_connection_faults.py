@@ -1,5 +1,4 @@
-"""What goes wrong between a node and the broker: connections cut, deaf or swallowed, a broker that blocks (FAULTS 16 to
-19)."""
+"""Cut, half-open and silent connections and a blocked broker lose nothing, and the node recovers by itself."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A queue that went while a node was not there to see it (R23)."""
+"""Deliveries are sent again when their queue was deleted while their node was away (R23)."""
 
 from __future__ import annotations
 

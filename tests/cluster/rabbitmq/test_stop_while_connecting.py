@@ -1,4 +1,4 @@
-"""A connection that is being made when the bus stops does not keep it: aio-pika may take the cancellation for its own."""
+"""A bus stops also while it connects, although aio-pika may swallow the cancellation."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the bus's queues are declared with (R22)."""
+"""The names and arguments of the queues of the bus (R22)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Several workers try one table together: a key goes one way everywhere, what they see is one, and so is its end."""
+"""A canary with several workers: one split of the keys, merged evidence, and one end."""
 
 from __future__ import annotations
 

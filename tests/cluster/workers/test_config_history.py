@@ -1,4 +1,4 @@
-"""Which tables ran is known whatever the number of workers was then."""
+"""The history of configurations survives a change of the number of workers."""
 
 from __future__ import annotations
 

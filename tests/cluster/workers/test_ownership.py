@@ -1,4 +1,4 @@
-"""What must meet in one worker, by the table alone."""
+"""The configuration alone decides which messages must meet in one worker."""
 
 from __future__ import annotations
 

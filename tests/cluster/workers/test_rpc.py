@@ -1,4 +1,4 @@
-"""Questions between workers over a real socket: out of order, to one that is away, to one that ends."""
+"""Requests between workers over a real socket: out of order, to an absent worker, and to one that ends."""
 
 from __future__ import annotations
 

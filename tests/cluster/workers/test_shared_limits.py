@@ -1,4 +1,4 @@
-"""What several workers share of one target. Each `Pace` stands for a process: it opens the common files itself."""
+"""Workers share the limits of a target. Each object stands for a process: it opens the common files itself."""
 
 from __future__ import annotations
 

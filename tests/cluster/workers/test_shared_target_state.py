@@ -1,4 +1,4 @@
-"""Workers of one machine without a broker: what one of them finds out about a target holds for all (R27)."""
+"""Workers without a broker share the state of a target (R27)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Owners of keys, and answers of several workers made one."""
+"""Owners of keys, and merged answers of several workers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-"""Several workers on one machine: one port, one owner of each key, one poller of each folder, one set of books (R27, R28)."""
+"""Several workers on one machine: one port, one owner of each key, one poller of each folder, merged accounts (R27,
+R28)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Avro schemas as contracts: what they take, and what one version cannot read of another's data."""
+"""Avro schemas as contracts: validation, and the compatibility of versions."""
 
 from __future__ import annotations
 

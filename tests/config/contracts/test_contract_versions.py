@@ -1,4 +1,4 @@
-"""Versions of a contract: what one breaks of another, by the field; and what is told of samples, promises and days."""
+"""Versions of a contract: breaking changes by field, samples, promises of compatibility, and end dates."""
 
 from __future__ import annotations
 

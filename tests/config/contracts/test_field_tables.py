@@ -1,4 +1,4 @@
-"""Field tables: what a message breaks is told at once, each with its field path; what is wrong in a table, at its line."""
+"""Field tables: all findings of a message with their paths, and errors of the table with their lines."""
 
 from __future__ import annotations
 

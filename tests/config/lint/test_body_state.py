@@ -1,4 +1,4 @@
-"""What a message is on its way through a route, and what cannot come true of it."""
+"""The check follows the state of the body through a route and reports steps that cannot work on it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Routes that are asked by others, and answers that come from them: what cannot come true is told before anything runs."""
+"""The check reports calls of routes and replies that cannot work."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a route gives away, held against what its targets and the routes after it accept."""
+"""The check compares the output of a route with the contracts of its targets and of the routes after it."""
 
 from __future__ import annotations
 

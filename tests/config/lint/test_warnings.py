@@ -1,5 +1,4 @@
-"""Warnings of a whole table: what never happens, what nothing uses, what two places share; and that healthy tables have
-none."""
+"""Warnings about unreachable cases, unused sections and conflicts. A healthy configuration has none."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What ends a trial, decided on numbers."""
+"""The limits that undo or promote a canary."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What becomes of a failed attempt: tables in, values out."""
+"""The retry policy decides the outcome of a failed attempt."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Rows of conditions: what a cell asks, which row fits, and what the table warns of before any message comes."""
+"""Decision tables: the conditions in cells, the row that fits, and the warnings of the check."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Files in `lookups` as spreadsheets save them: the same rows, or told what to write."""
+"""Files in `lookups` as spreadsheets save them give the same rows, or an error with the option to write."""
 
 from __future__ import annotations
 

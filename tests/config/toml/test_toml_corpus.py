@@ -1,4 +1,4 @@
-"""Other people's TOML: what is invalid is refused as a routing table, what is valid is placed rightly."""
+"""The TOML test corpus: invalid files are refused, and every value of a valid file has its right position."""
 
 from __future__ import annotations
 

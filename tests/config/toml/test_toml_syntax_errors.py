@@ -1,4 +1,4 @@
-"""The usual slips in TOML: each is told at its very place, with what would be right."""
+"""Usual mistakes in TOML are reported at their place, with the right form."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is different between two tables is told in the table's own words, with what a running bus does for it."""
+"""The differences of two configurations, and how a running bus applies each."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""The schema that editors use says what the loader says, as far as a schema can. Beside this: test_reference.py for every
-example, test_error_pages.py for what is wrong."""
+"""The JSON schema for editors agrees with the loader, as far as a schema can."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The name of a change of table."""
+"""The hash that names a change of the configuration."""
 
 from __future__ import annotations
 

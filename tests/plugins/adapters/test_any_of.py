@@ -1,4 +1,4 @@
-"""Who is asked first for a delivery, and what is no way to share them out."""
+"""The check refuses an invalid group of targets."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The step `gather` by itself: what it makes of a state, a message and a time."""
+"""The step `gather` without a bus."""
 
 from __future__ import annotations
 

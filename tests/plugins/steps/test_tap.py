@@ -1,4 +1,4 @@
-"""A copy beside the main flow: whatever becomes of it, the message and its sender do not notice."""
+"""The step `tap`: the fate of a copy affects neither the message nor its sender."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""Steps that keep a state between messages: what belongs together becomes one message, what has a number keeps its order.
-Each of them in a bus that dies in the middle (R21)."""
+"""Steps with state gather messages or put them in order, also when the bus crashes in the middle (R21)."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
-"""What steps keep between messages, in the real process, killed at random instants under load (R21): every group is made
-once and whole, and numbered messages keep their order."""
+"""Steps with state in a process that is killed under load: each group is made once and whole, and order is kept
+(R21)."""
 
 from __future__ import annotations
 

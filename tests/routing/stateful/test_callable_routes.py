@@ -1,5 +1,5 @@
-"""Routes that are asked by other routes: the question is committed with the message that enters the called one, and a
-`reply` on its way answers, whatever happens meanwhile (R1, R20)."""
+"""Routes that other routes call: the request is committed first, and a `reply` answers it also after a crash (R1,
+R20)."""
 
 from __future__ import annotations
 

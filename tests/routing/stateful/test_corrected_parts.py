@@ -1,4 +1,4 @@
-"""Parts of a file that are mended and released: what comes of them is what would have come of a good file."""
+"""A corrected and released part of a file has the same result as a part of a good file."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""Steps that ask other systems: the message is committed first, its questions are deliveries, and it goes on with the
-answers, whatever happens meanwhile (R1, R20)."""
+"""Steps that ask other systems: the message is committed first, and its requests are deliveries (R1, R20)."""
 
 from __future__ import annotations
 

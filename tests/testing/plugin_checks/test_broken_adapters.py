@@ -1,4 +1,4 @@
-"""`esb plugin check` notices adapters that lose, double, block, leak or tell, and passes the right one."""
+"""`esb plugin check` notices adapters that lose, double, block, leak or reveal secrets, and passes the right one."""
 
 from __future__ import annotations
 

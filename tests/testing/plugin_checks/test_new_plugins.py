@@ -1,4 +1,4 @@
-"""What `esb plugin new` writes keeps every rule and passes its own test; a step that breaks a rule is told which."""
+"""A plugin from `esb plugin new` keeps every rule and passes its own test. A broken rule is named."""
 
 from __future__ import annotations
 

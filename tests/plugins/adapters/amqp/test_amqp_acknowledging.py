@@ -1,4 +1,4 @@
-"""What the amqp source acknowledges: what is stored, and nothing else (R24)."""
+"""The amqp source acknowledges stored messages, and no others (R24)."""
 
 from __future__ import annotations
 

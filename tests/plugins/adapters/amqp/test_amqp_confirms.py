@@ -1,4 +1,4 @@
-"""Which publishes of the amqp target a confirm is for (FAULTS 35)."""
+"""A confirm settles exactly the publishes that it names, also with `multiple`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What other systems put into a queue: the amqp source takes it, whatever it looks like (FAULTS 33, 34)."""
+"""The amqp source accepts messages of other systems, also with missing, oversized or invalid headers."""
 
 from __future__ import annotations
 

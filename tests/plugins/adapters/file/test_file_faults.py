@@ -1,4 +1,4 @@
-"""Files and folders that misbehave (FAULTS 68): what is no file is left alone, what is one is taken once, whole."""
+"""Files and folders that misbehave: a special file is left alone, and a regular file is taken once and whole."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Lines with effect once: what was answered for is there once, what failed or tore never counts."""
+"""Appended lines: a confirmed line is in the file once, and a failed or torn line never counts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Markers: they release what they stand for, once; a crash at any point leaves a file released or not, never twice."""
+"""A marker releases its files once, also with a crash at any point."""
 
 from __future__ import annotations
 

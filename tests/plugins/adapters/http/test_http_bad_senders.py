@@ -1,4 +1,4 @@
-"""Senders that misbehave (FAULTS 64, 71): each gets a bounded 4xx or a closed connection, and others are served."""
+"""Senders that misbehave get a bounded 4xx or a closed connection, and others are served."""
 
 from __future__ import annotations
 

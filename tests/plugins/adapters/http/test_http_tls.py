@@ -1,5 +1,4 @@
-"""TLS at both doors (FAULTS 65): nothing is sent to a peer that is not who it should be, and our own certificate is
-read again without a restart."""
+"""TLS of target and source: nothing is sent to an unverified peer, and a new certificate needs no restart."""
 
 from __future__ import annotations
 

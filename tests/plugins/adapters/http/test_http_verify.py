@@ -1,4 +1,4 @@
-"""Webhook signatures (FAULTS 72): the published vectors, and everything that is wrong with one."""
+"""Webhook signatures: the published vectors are accepted, and a missing, wrong, old or future one is refused."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What becomes of mails as mail programs write them."""
+"""Mails of usual mail programs become messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Avro: files and single records, by their schema and by ours, and nothing that a stranger's schema could do to us."""
+"""Avro: files and single records, writer and reader schemas, and hostile files."""
 
 from __future__ import annotations
 
