@@ -20,8 +20,7 @@ from support.amqp_bus import running
 from support.waiting import until
 
 from esb import Delivery, Receipt, Rejected, Reply, Script
-from esb.admin.monitoring.exposition import write_metrics
-from esb.admin.monitoring.metrics import Metrics
+from esb.admin.monitoring.metrics import Metrics, write_metrics
 from esb.clock import VirtualClock
 from esb.errors import StoreError
 from esb.message.exchange import Exchange
@@ -276,7 +275,7 @@ async def outcomes_in_groups(folder: Path, size: int) -> tuple[list[Settlement],
             await until(lambda: outcomes.is_idle, pause=0)
             assert not any(row.exchange or bus.store.inflight.is_inflight("delivery", row.row) for row in rows[-50:])
             traffic = bus.traffic.recent()
-    counted = sorted(line for line in write_metrics(metrics.counted).splitlines() if b"_created" not in line)
+    counted = sorted(line for line in write_metrics(metrics.registry.collect()).splitlines() if b"_created" not in line)
     written = sorted((item for some in writes for item in some), key=lambda item: item.delivery.row)
     return written, traffic, counted, len(writes)
 

@@ -8,12 +8,13 @@ from datetime import datetime
 from time import time
 
 from msgspec import Struct
+from prometheus_client import Metric
 
 from esb.admin.alerts.figures import list_certificates
 from esb.admin.alerts.trends import latest_message_time
 from esb.admin.control_bus import ControlBus
-from esb.admin.monitoring.exposition import Gauge
 from esb.admin.monitoring.incidents import Status, is_paused_on_purpose
+from esb.admin.monitoring.status_gauges import gauge
 from esb.redaction import printable
 from esb.store.operator.dead_letter_queries import count_held_deliveries
 from esb.store.operator.route_figures import read_oldest_open
@@ -35,7 +36,7 @@ async def read_details(control: ControlBus) -> Details:
     return Details(held, await asyncio.to_thread(list_certificates, control.config), oldest)
 
 
-def alarm_gauges(status: Status, details: Details) -> Iterator[Gauge]:
+def alarm_gauges(status: Status, details: Details) -> Iterator[Metric]:
     """The gauges of one scrape."""
     yield from _of_targets(status, details)
     yield from _of_routes(status["routes"], details.oldest)
@@ -45,7 +46,7 @@ def alarm_gauges(status: Status, details: Details) -> Iterator[Gauge]:
     yield _gauge("esb_incident", "1 for each open incident of the alerts", ["subject", "condition"], incidents)
 
 
-def _of_targets(status: Status, details: Details) -> Iterator[Gauge]:
+def _of_targets(status: Status, details: Details) -> Iterator[Metric]:
     targets = status["targets"]
     down = (
         ((item["name"],), bool(item.get("failing") or item.get("halt")) and not is_paused_on_purpose(item))
@@ -61,7 +62,7 @@ def _of_targets(status: Status, details: Details) -> Iterator[Gauge]:
     yield _gauge("esb_held_deliveries", "Dead and parked deliveries", ["route", "target", "state"], held)
 
 
-def _of_routes(routes: Sequence[Status], oldest: Mapping[str, float]) -> Iterator[Gauge]:
+def _of_routes(routes: Sequence[Status], oldest: Mapping[str, float]) -> Iterator[Metric]:
     now = time()
     ages = (((item["name"],), max(now - oldest.get(item["name"], now), 0)) for item in routes)
     yield _gauge("esb_route_oldest_seconds", "Age of the oldest open message of a route", ["route"], ages)
@@ -74,5 +75,5 @@ def _of_routes(routes: Sequence[Status], oldest: Mapping[str, float]) -> Iterato
     yield _gauge("esb_route_info", "1, with the people who answer for a route", ["route", *keys], contacts)
 
 
-def _gauge(name: str, about: str, labels: Sequence[str], samples: Iterable[tuple[tuple[str, ...], float]]) -> Gauge:
-    return Gauge(name, about, labels, [(tuple(map(printable, values)), number) for values, number in samples])
+def _gauge(name: str, about: str, labels: Sequence[str], samples: Iterable[tuple[tuple[str, ...], float]]) -> Metric:
+    return gauge(name, about, labels, [(tuple(map(printable, values)), number) for values, number in samples])

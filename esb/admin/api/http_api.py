@@ -17,6 +17,7 @@ from typing import Any
 import msgspec
 from aiohttp import web
 from aiohttp.typedefs import Handler
+from prometheus_client import Counter
 
 from esb.admin.access.logins import LoginCheck, Users
 from esb.admin.access.payload_audit import VIEW_ACTION, PayloadAudit
@@ -30,7 +31,7 @@ from esb.admin.api.problem_responses import error_response, problem
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import ENDPOINTS, Endpoint
 from esb.admin.endpoints.openapi import openapi_document
-from esb.admin.monitoring.metrics import FailedLogins, Metrics
+from esb.admin.monitoring.metrics import Metrics
 from esb.admin.page.site import add_pages
 from esb.admin.page.visit import Site
 from esb.admin.request_parsing import BadRequest
@@ -71,7 +72,7 @@ class AdminApi:
         self._set_access(bus.config, key, hosts, lambda: bus.config.users, metrics.failed_logins)
 
     def _set_access(
-        self, config: Config, key: str | None, hosts: frozenset[str], users: Users, failed: FailedLogins
+        self, config: Config, key: str | None, hosts: frozenset[str], users: Users, failed: Counter
     ) -> None:
         clock = SystemClock()
         self._name = config.bus.name
@@ -79,7 +80,7 @@ class AdminApi:
         self._audit = PayloadAudit(self._record_view, clock)
         self._sign_in = None
         if key is not None or hosts:
-            logins = LoginCheck(key, users, clock, failed.add)
+            logins = LoginCheck(key, users, clock, failed.inc)
             self._sign_in = SignIn(logins, clock, may_unmask=not hosts or bool(config.bus.unmask))
 
     def build_application(self) -> web.Application:

@@ -30,9 +30,8 @@ from esb.admin.api.merge_responses import AbsentMember, MemberResponse, merge_re
 from esb.admin.api.problem_responses import problem
 from esb.admin.changes.plan_process import PLAN_TIMEOUT_S
 from esb.admin.endpoints import ENDPOINTS, Endpoint
-from esb.admin.monitoring.exposition import write_metrics
-from esb.admin.monitoring.metrics import FailedLogins
-from esb.admin.monitoring.status_gauges import SILENT_WORKER
+from esb.admin.monitoring.metrics import failed_logins_counter, write_metrics
+from esb.admin.monitoring.status_gauges import problem_gauge
 from esb.admin.operation.backup import back_up_workers
 from esb.admin.page.visit import Site
 from esb.clock import SystemClock
@@ -129,7 +128,7 @@ class WorkersClient:
         self.has_other_nodes = False
         self.data_folder: Path | None = None
         self.users: Mapping[str, UserSpec] = {}
-        self.failed_logins = FailedLogins()
+        self.failed_logins = failed_logins_counter()
         self._changing = asyncio.Lock()
 
     async def request(self, method: str, path: str, body: bytes = b"", *, here: bool = False) -> tuple[int, Any]:
@@ -270,9 +269,10 @@ class WorkersApi(AdminApi):
 
     async def _serve_metrics(self, request: web.Request) -> web.Response:
         texts = {name: await self._client.request_worker(name, "GET", "/metrics") for name in self._client.sockets}
+        silent = write_metrics([problem_gauge(["worker"])]).decode()
         body = merge_metrics(
-            {name: str(text) if status == 200 else SILENT_WORKER for name, (status, text) in texts.items()}
-            | {"supervisor": write_metrics([self._client.failed_logins.metric]).decode()}
+            {name: str(text) if status == 200 else silent for name, (status, text) in texts.items()}
+            | {"supervisor": write_metrics(self._client.failed_logins.collect()).decode()}
         )
         return web.Response(text=body, headers={"Content-Type": "text/plain; version=0.0.4; charset=utf-8"})
 

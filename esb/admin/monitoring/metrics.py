@@ -2,81 +2,102 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Iterable, Sequence
+from functools import cache, partial
+from typing import Final
+
+from msgspec import Struct
+from prometheus_client import CollectorRegistry, Counter, Histogram, Metric, Summary, generate_latest
 
 from esb.admin.alerts.gauges import Details, alarm_gauges
-from esb.admin.monitoring.exposition import Counted, write_metrics
-from esb.admin.monitoring.metric_series import Count, Durations, Series
+from esb.admin.monitoring.incidents import Status
 from esb.admin.monitoring.status_gauges import status_gauges
 from esb.redaction import printable
 
+BUCKETS_S: Final = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 300, 3600)
 
-class FailedLogins:
+
+def failed_logins_counter(registry: CollectorRegistry | None = None) -> Counter:
     """The counter of the process that serves `[bus] admin`: a bus, or the supervisor of its workers."""
-
-    def __init__(self) -> None:
-        series = Series(Count)
-        self.add = series[()].add
-        self.metric = Counted("counter", "esb_failed_logins", "Refused keys and passwords at the admin address", series)
+    return Counter("esb_failed_logins", "Refused keys and passwords at the admin address", registry=registry)
 
 
 class Metrics:
     """Implements the counters that the bus updates."""
 
     def __init__(self) -> None:
-        self._duplicates = Series(Count, "route")
-        self._refused = Series(Count, "route", "code")
-        self._failed = Series(Count, "route", "target", "class")
-        self._retries = Series(Count, "route", "target")
-        self._ended = Series(Count, "route", "target", "state")
-        self._accepting = Series(Durations, "route")
-        self._delivering = Series(Durations, "route", "target")
-        self._waiting = Series(Durations, "route", "target")
-        self._stalls = Series(Durations, "what")
-        self.failed_logins = FailedLogins()
-        self.counted = (
-            Counted("counter", "esb_duplicates", "Duplicates recognised by key or source message id", self._duplicates),
-            Counted("counter", "esb_refused", "Messages refused, by code", self._refused),
-            Counted("counter", "esb_failed", "Failed attempts, by class", self._failed),
-            Counted("counter", "esb_retries", "Attempts after the first", self._retries),
-            Counted("counter", "esb_ended", "Deliveries that became dead letters or were parked", self._ended),
-            Counted("histogram", "esb_accept_seconds", "From a message to its commit", self._accepting),
-            Counted("counter", "esb_accepted", "Messages accepted", self._accepting),
-            Counted("histogram", "esb_deliver_seconds", "One attempt that succeeded", self._delivering),
-            Counted("counter", "esb_delivered", "Deliveries accepted by their target", self._delivering),
-            Counted("histogram", "esb_waited_seconds", "From acceptance to delivery", self._waiting),
-            Counted("summary", "esb_loop_stall_seconds", "Code that blocked the event loop", self._stalls),
-            self.failed_logins.metric,
+        self.registry = registry = CollectorRegistry()
+        counter, histogram = (
+            partial(Counter, registry=registry),
+            partial(Histogram, registry=registry, buckets=BUCKETS_S),
+        )
+        route, link = ["route"], ["route", "target"]
+        self._duplicates = counter("esb_duplicates", "Duplicates recognised by key or source message id", route)
+        self._refused = counter("esb_refused", "Messages refused, by code", [*route, "code"])
+        self._failed = counter("esb_failed", "Failed attempts, by class", [*link, "class"])
+        self._retries = counter("esb_retries", "Attempts after the first", link)
+        self._ended = counter("esb_ended", "Deliveries that became dead letters or were parked", [*link, "state"])
+        accepting = histogram("esb_accept_seconds", "From a message to its commit", route)
+        accepted = counter("esb_accepted", "Messages accepted", route)
+        delivering = histogram("esb_deliver_seconds", "One attempt that succeeded", link)
+        delivered = counter("esb_delivered", "Deliveries accepted by their target", link)
+        waiting = histogram("esb_waited_seconds", "From acceptance to delivery", link)
+        self._stalls = Summary(
+            "esb_loop_stall_seconds", "Code that blocked the event loop", ["what"], registry=registry
+        )
+        self.failed_logins = failed_logins_counter(registry)
+        # `labels` costs more than counting, so the series that every message needs are looked up once.
+        self._route_series = cache(lambda name: (accepted.labels(name), accepting.labels(name)))
+        self._link_series = cache(
+            lambda *names: (delivered.labels(*names), delivering.labels(*names), waiting.labels(*names))
         )
 
     def accepted(self, route: str, seconds: float, /) -> None:
-        self._accepting[route,].add(seconds)
+        count, duration = self._route_series(route)
+        count.inc()
+        duration.observe(seconds)
 
     def duplicate(self, route: str, /) -> None:
-        self._duplicates[route,].add()
+        self._duplicates.labels(route).inc()
 
     def refused(self, route: str, code: str, /) -> None:
-        self._refused[route, code].add()
+        self._refused.labels(route, code).inc()
 
     def delivered(self, route: str, target: str, seconds: float, waited: float, /) -> None:
-        self._delivering[route, target].add(seconds)
-        self._waiting[route, target].add(waited)
+        count, duration, wait = self._link_series(route, target)
+        count.inc()
+        duration.observe(seconds)
+        wait.observe(waited)
 
     def delivered_all(self, route: str, target: str, seconds: float, waited: Sequence[float], /) -> None:
-        self._delivering[route, target].add_repeated(seconds, len(waited))
-        self._waiting[route, target].add_all(waited)
+        count, duration, wait = self._link_series(route, target)
+        count.inc(len(waited))
+        for item in waited:
+            duration.observe(seconds)
+            wait.observe(item)
 
     def failed(self, route: str, target: str, kind: str, /) -> None:
-        self._failed[route, target, kind].add()
-        self._retries[route, target].add()
+        self._failed.labels(route, target, kind).inc()
+        self._retries.labels(route, target).inc()
 
     def ended(self, route: str, target: str, state: str, /) -> None:
-        self._ended[route, target, state].add()
+        self._ended.labels(route, target, state).inc()
 
     def stalled(self, name: str, seconds: float, /) -> None:
-        self._stalls[printable(name),].add(seconds)
+        self._stalls.labels(printable(name)).observe(seconds)
 
-    def render(self, status: Mapping[str, Any], details: Details = Details()) -> bytes:
+    def render(self, status: Status, details: Details = Details()) -> bytes:
         """The counters and the gauges of a status, in the text format."""
-        return write_metrics([*self.counted, *status_gauges(status), *alarm_gauges(status, details)])
+        return write_metrics([*self.registry.collect(), *status_gauges(status), *alarm_gauges(status, details)])
+
+
+class _Collected(Struct, frozen=True):
+    metrics: Iterable[Metric]
+
+    def collect(self) -> Iterable[Metric]:
+        return self.metrics
+
+
+def write_metrics(metrics: Iterable[Metric]) -> bytes:
+    """Collected metrics in the text format."""
+    return generate_latest(_Collected(metrics))

@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 from time import time
 from typing import Final
 
-from esb.admin.monitoring.exposition import Gauge
+from prometheus_client.core import GaugeMetricFamily, Metric
+
 from esb.admin.monitoring.incidents import Status, find_incidents
 from esb.redaction import printable
 
-_PROBLEM_HELP: Final = "1 for each component with a problem, as in esb status"
-SILENT_WORKER = f'# HELP esb_problem {_PROBLEM_HELP}\n# TYPE esb_problem gauge\nesb_problem{{component="worker"}} 1.0\n'
-"""Stands for the metrics of a worker that does not respond."""
 _HELD: Final = {
     "quarantine": ("esb_quarantined_messages", "Messages in quarantine"),
     "parked": ("esb_parked_messages", "Messages that no case has matched"),
@@ -21,7 +19,21 @@ _HELD: Final = {
 }
 
 
-def status_gauges(status: Status) -> Iterator[Gauge]:
+def gauge(name: str, about: str, labels: Sequence[str], samples: Iterable[tuple[tuple[str, ...], float]]) -> Metric:
+    """A gauge of one scrape. Each sample has the values of its labels; of equal ones the last sample counts."""
+    family = GaugeMetricFamily(name, about, labels=labels)
+    for values, number in dict(samples).items():
+        family.add_metric(values, number)
+    return family
+
+
+def problem_gauge(components: Iterable[str]) -> Metric:
+    """The gauge `esb_problem`."""
+    about = "1 for each component with a problem, as in esb status"
+    return gauge("esb_problem", about, ["component"], [((printable(name),), 1) for name in components])
+
+
+def status_gauges(status: Status) -> Iterator[Metric]:
     """The gauges of one status."""
     yield from _of_targets(status["targets"])
     yield from _of_routes(status["routes"], status.get("held", ()))
@@ -29,14 +41,14 @@ def status_gauges(status: Status) -> Iterator[Gauge]:
     yield from _of_trials(status)
 
 
-def _by_name(name: str, about: str, label: str, items: Sequence[Status], key: str) -> Gauge:
-    return Gauge(name, about, [label], [((item["name"],), item[key]) for item in items if item[key] is not None])
+def _by_name(name: str, about: str, label: str, items: Sequence[Status], key: str) -> Metric:
+    return gauge(name, about, [label], [((item["name"],), item[key]) for item in items if item[key] is not None])
 
 
-def _of_targets(targets: Sequence[Status]) -> Iterator[Gauge]:
+def _of_targets(targets: Sequence[Status]) -> Iterator[Metric]:
     yield _by_name("esb_outbox_depth", "Waiting deliveries, with the reasons", "target", targets, "waiting")
     ages = [((item["name"],), _age_s(item["oldest"])) for item in targets]
-    yield Gauge("esb_outbox_oldest_seconds", "Age of the oldest waiting delivery", ["target"], ages)
+    yield gauge("esb_outbox_oldest_seconds", "Age of the oldest waiting delivery", ["target"], ages)
     yield _by_name("esb_dead_letters", "Dead deliveries", "target", targets, "dead")
     yield _by_name("esb_parked", "Parked deliveries", "target", targets, "parked")
 
@@ -45,27 +57,26 @@ def _age_s(at: str | None) -> float:
     return 0.0 if at is None else max(time() - datetime.fromisoformat(at).timestamp(), 0.0)
 
 
-def _of_routes(routes: Sequence[Status], held: Sequence[Status]) -> Iterator[Gauge]:
+def _of_routes(routes: Sequence[Status], held: Sequence[Status]) -> Iterator[Metric]:
     """Each route has its gauges from the start, so that an alert sees the first message as an increase."""
     counts = {**{route["name"]: {} for route in routes}, **{item["name"]: item for item in held}}
     for kind, (name, about) in _HELD.items():
-        yield Gauge(name, about, ["route"], [((route,), item.get(kind, 0)) for route, item in counts.items()])
+        yield gauge(name, about, ["route"], [((route,), item.get(kind, 0)) for route, item in counts.items()])
     yield _by_name("esb_open_messages", "Messages with open deliveries", "route", routes, "open")
     repaired = [
         ((item["name"], printable(field)), n) for item in routes for field, n in item.get("repaired", {}).items()
     ]
-    yield Gauge("esb_repaired", "Messages with a repaired field", ["route", "field"], repaired)
+    yield gauge("esb_repaired", "Messages with a repaired field", ["route", "field"], repaired)
 
 
-def _of_bus(status: Status) -> Iterator[Gauge]:
+def _of_bus(status: Status) -> Iterator[Metric]:
     for name, about, key in (
         ("esb_log_lines_lost", "Log lines that could not be written", "log_lines_lost"),
         ("esb_disk_free_bytes", "Bytes left on the disk of the store", "disk_free"),
         ("esb_queues_gone", "Queues that were deleted at the broker since the start", "queues_gone"),
     ):
-        yield Gauge(name, about, [], [((), status[key])])
-    problems = [((printable(item.component),), 1) for item in find_incidents(status) if item.severity != "paused"]
-    yield Gauge("esb_problem", _PROBLEM_HELP, ["component"], problems)
+        yield gauge(name, about, [], [((), status[key])])
+    yield problem_gauge(item.component for item in find_incidents(status) if item.severity != "paused")
     subscriptions, connections = status.get("subscriptions", ()), status.get("connections", ())
     yield _by_name("esb_subscription_lag", "Unread events of a subscription", "subscription", subscriptions, "lag")
     yield _by_name("esb_open_connections", "Open connections of a source or target", "component", connections, "open")
@@ -74,12 +85,12 @@ def _of_bus(status: Status) -> Iterator[Gauge]:
     yield _by_name("esb_probe", "1 for a probe whose last run passed, else 0", "probe", status["probes"], "ok")
 
 
-def _of_trials(status: Status) -> Iterator[Gauge]:
+def _of_trials(status: Status) -> Iterator[Metric]:
     trials = [status["canary"]] if status.get("canary") else []
     states = [((trial["state"],), 1) for trial in trials]
-    yield Gauge("esb_canary", "1 for the state of the tested configuration", ["state"], states)
+    yield gauge("esb_canary", "1 for the state of the tested configuration", ["state"], states)
     tried = [((outcome,), trial[outcome]) for trial in trials for outcome in ("same", "fails", "differ", "missed")]
-    yield Gauge("esb_canary_messages", "Messages that the tested configuration planned too", ["outcome"], tried)
+    yield gauge("esb_canary_messages", "Messages that the tested configuration planned too", ["outcome"], tried)
     outcomes = ("alike", "differ", "missed")
     compared = [((item["name"], outcome), item[outcome]) for item in status["compared"] for outcome in outcomes]
-    yield Gauge("esb_compared", "Compared responses of a new and an old target", ["target", "outcome"], compared)
+    yield gauge("esb_compared", "Compared responses of a new and an old target", ["target", "outcome"], compared)
