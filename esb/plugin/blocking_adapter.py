@@ -1,91 +1,67 @@
-"""Runs components with `blocking = true` in threads, so that they do not block the event loop."""
+"""Opens sources and targets. Each opening of one with `blocking = true` lives in a thread of its own."""
 
 from __future__ import annotations
 
 import asyncio
-import ctypes
-import threading
+import math
+import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from contextlib import asynccontextmanager
-from typing import Any, TypeVar
+from functools import partial
+from typing import Any, Final, TypeVar
 
 from msgspec.structs import replace
 
+from esb.errors import DeliveryError, Unavailable, describe
 from esb.message.message import Delivery
-from esb.plugin.interfaces import Accept, Accepted, Component, Context, Incoming, Receipt, Source, Target
+from esb.plugin.component_thread import ComponentThread
+from esb.plugin.context import StopFlag
+from esb.plugin.interfaces import Accept, Accepted, Component, Context, Incoming, Receipt
+from esb.plugin.stragglers import GIVE_UP_S
+
+REOPEN_AFTER_S: Final = 60.0
+"""Time after a failed opening in which a target that is open already is not opened a further time."""
 
 R = TypeVar("R")
 
 
-async def run_in_thread(call: Callable[..., R], *arguments: Any) -> R:
-    """Runs a call in its own thread.
-
-    On cancellation CancelledError is raised in the thread as soon as it runs Python code again. This function does not
-    wait for that: a call that never returns delays neither the loop nor the exit of the process.
-    """
-    loop = asyncio.get_running_loop()
-    future: asyncio.Future[R] = loop.create_future()
-
-    def run() -> None:
-        try:
-            result = call(*arguments)
-        except BaseException as error:
-            resolve(future.set_exception, RuntimeError("StopIteration") if isinstance(error, StopIteration) else error)
-        else:
-            resolve(future.set_result, result)
-
-    def resolve(outcome: Callable[[Any], None], value: Any) -> None:
-        try:
-            loop.call_soon_threadsafe(lambda: None if future.done() else outcome(value))
-        except RuntimeError:
-            return  # the loop has ended meanwhile, and no task waits for the result
-
-    thread = threading.Thread(target=run, name=getattr(call, "__qualname__", "blocking"), daemon=True)
-    thread.start()
+@asynccontextmanager
+async def open_component(component: Component[Any], options: Any, context: Context) -> AsyncIterator[Any]:
+    """Opens a source or target with a new `context.stopping`, which is set before it is closed."""
+    if not component.blocking:
+        context = replace(context, stopping=StopFlag())
+        async with component.open(options, context) as opened:
+            try:
+                yield opened
+            finally:
+                context.stopping.set()
+        return
+    new_thread = partial(ComponentThread, component, options, context)
+    thread = new_thread()
     try:
-        return await future
-    except asyncio.CancelledError:
-        if thread.is_alive():
-            ctypes.pythonapi.PyThreadState_SetAsyncExc(
-                ctypes.c_ulong(thread.ident or 0), ctypes.py_object(asyncio.CancelledError)
-            )
+        await thread.open()
+    except BaseException:
+        await asyncio.wait([thread.close()], timeout=GIVE_UP_S)  # an opening that hangs must still be reported
         raise
-
-
-def _run_to_end(call: Callable[..., Any], *arguments: Any) -> Any:
-    """The result of a plain or an `async` function. A coroutine must finish without waiting, since a thread has no
-    event loop."""
-    result = call(*arguments)
-    if not isinstance(result, Coroutine):
-        return result
+    blocking = BlockingTarget(thread, new_thread, context) if component.kind == "target" else BlockingSource(thread)
     try:
-        result.send(None)
-    except StopIteration as done:
-        return done.value
-    result.close()
-    raise TypeError("a component with blocking = true awaits only accept, body and chunks")
-
-
-class BlockingTarget:
-    """A target whose deliveries each run in a thread. The body is read before, on the loop."""
-
-    def __init__(self, target: Target) -> None:
-        self._target = target
-
-    async def deliver(self, delivery: Delivery, /) -> Receipt | None:
-        with_body = replace(delivery, content=await delivery.body())
-        receipt: Receipt | None = await run_in_thread(_run_to_end, self._target.deliver, with_body)
-        return receipt
+        yield blocking
+    finally:
+        await blocking.close()
 
 
 class BlockingSource:
-    """A source that runs in a thread. Its messages are accepted on the loop."""
+    """A source that runs in its thread. Its messages are accepted on the loop."""
 
-    def __init__(self, source: Source) -> None:
-        self._source = source
+    def __init__(self, thread: ComponentThread) -> None:
+        self._thread = thread
 
     async def run(self, accept: Accept, /) -> None:
-        await run_in_thread(_run_to_end, self._source.run, BlockingAccept(accept, asyncio.get_running_loop()))
+        await self._thread.call("run", BlockingAccept(accept, asyncio.get_running_loop()))
+
+    async def close(self) -> None:
+        """Returns when `run` has returned and the source is closed."""
+        await self._thread.close()
 
 
 class BlockingAccept:
@@ -105,16 +81,86 @@ class BlockingAccept:
         return asyncio.run_coroutine_threadsafe(accepting, self._loop).result()
 
 
-@asynccontextmanager
-async def open_component(component: Component[Any], options: Any, context: Context) -> AsyncIterator[Any]:
-    """Opens a source or target. A component with `blocking = true` is opened, run and closed in threads."""
-    manager = component.open(options, context)
-    if not component.blocking:
-        async with manager as opened:
-            yield opened
-        return
-    opened = await run_in_thread(_run_to_end, manager.__aenter__)
-    try:
-        yield BlockingTarget(opened) if component.kind == "target" else BlockingSource(opened)
-    finally:
-        await run_in_thread(_run_to_end, manager.__aexit__, None, None, None)
+class BlockingTarget:
+    """A pool of openings of one target, each with its thread and one delivery at a time. It grows while all are busy,
+    so the number of concurrent deliveries bounds it. An opening whose delivery is cancelled leaves the pool."""
+
+    def __init__(self, first: ComponentThread, new_thread: Callable[[], ComponentThread], context: Context) -> None:
+        self._new_thread = new_thread
+        self._context = context
+        self._threads = {first}
+        self._idle = [first]
+        self._turn = asyncio.Lock()
+        self._changed = asyncio.Event()
+        self._growing: asyncio.Task[None] | None = None
+        self._grow_at = 0.0
+        self._is_closed = False
+
+    async def deliver(self, delivery: Delivery, /) -> Receipt | None:
+        """Delivers in an idle thread. After a cancellation it waits until that thread has closed its opening."""
+        with delivery.exchange.before_sending():
+            with_body = replace(delivery, content=await delivery.body())
+            thread = await self._acquire()
+        try:
+            receipt: Receipt | None = await thread.call("deliver", with_body)
+        except asyncio.CancelledError:
+            self._threads.discard(thread)
+            self._changed.set()
+            await thread.close()
+            raise
+        finally:
+            if thread in self._threads:
+                self._idle.append(thread)
+                self._changed.set()
+        return receipt
+
+    async def close(self) -> None:
+        """Returns when all openings of the pool are closed."""
+        if self._growing is not None:
+            self._growing.cancel()
+        self._is_closed = True
+        self._changed.set()
+        await asyncio.gather(*(thread.close() for thread in self._threads))
+
+    async def _acquire(self) -> ComponentThread:
+        """The next idle thread, in the order of the callers. Raises a DeliveryError when none is or can be opened."""
+        async with self._turn:
+            while not self._is_closed:
+                if self._idle:
+                    return self._idle.pop()
+                if not self._threads:
+                    await self._open_another()
+                    continue
+                if self._growing is None and time.monotonic() >= self._grow_at:
+                    self._growing = asyncio.create_task(self._grow(), name=f"{self._context.name}: open")
+                self._changed.clear()
+                await self._changed.wait()
+        raise Unavailable("it was closed in the meantime")
+
+    async def _grow(self) -> None:
+        try:
+            await self._open_another()
+        except DeliveryError as error:
+            text = "%s cannot be opened once more, and sends %d deliveries at a time: %s"
+            self._context.logger().warning(text, self._context.name, len(self._threads), describe(error))
+        finally:
+            self._growing = None
+            self._changed.set()
+
+    async def _open_another(self) -> None:
+        thread = self._new_thread()
+        self._threads.add(thread)
+        try:
+            async with asyncio.timeout(self._context.timeout):
+                await thread.open()
+        except BaseException as error:
+            self._threads.discard(thread)
+            self._grow_at = math.inf  # an opening that hangs must not be followed by more of them
+            thread.close().add_done_callback(self._delay_growth)
+            if isinstance(error, (DeliveryError, asyncio.CancelledError)):
+                raise
+            raise Unavailable(f"it cannot be opened: {describe(error)}") from error
+        self._idle.append(thread)
+
+    def _delay_growth(self, closed: object) -> None:
+        self._grow_at = time.monotonic() + REOPEN_AFTER_S

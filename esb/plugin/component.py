@@ -61,7 +61,8 @@ class Component(Struct, Generic[O], frozen=True, kw_only=True):
     api: int = 1
     """The version of the plugin interface that the component was written for."""
     blocking: bool = False
-    """The component's code blocks, and runs in a thread."""
+    """The component's code blocks. Each opening of a source or target has a thread of its own; a step runs in any
+    thread."""
     needs: Mapping[str, str] = {}
     """Import names and the extras that install them: `{"asyncssh": "sftp"}`."""
     needs_with: Callable[[O], Mapping[str, str]] | None = None

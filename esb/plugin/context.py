@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+import logging
+import threading
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, MutableMapping, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager
 from pathlib import Path
 from typing import Any, Literal, Protocol
 
-from msgspec import UNSET, Struct, UnsetType
+from msgspec import UNSET, Struct, UnsetType, field
 from msgspec.structs import force_setattr
 
 from esb.clock import Clock
@@ -121,6 +123,20 @@ class Services(Protocol):
     def waiting(self, seconds: float, /) -> AbstractContextManager[None]: ...
 
 
+class StopFlag(threading.Event):
+    """An event that is true when it is set. A plain one is always true, so `while not flag:` would never run."""
+
+    def __bool__(self) -> bool:
+        return self.is_set()
+
+
+class ComponentLogger(logging.LoggerAdapter[logging.Logger]):
+    """A logger whose records name their component, beside the `extra` of each call."""
+
+    def process(self, msg: Any, kwargs: MutableMapping[str, Any]) -> tuple[Any, MutableMapping[str, Any]]:
+        return msg, {**kwargs, "extra": {**(self.extra or {}), **(kwargs.get("extra") or {})}}
+
+
 @renamed(taken="accepted_format", whereabouts="message_status", set_aside="body_reference", left_behind="load_body")
 class Context(Struct, frozen=True, kw_only=True):
     """The environment of one component: its name, the common options, and the services of the bus."""
@@ -157,6 +173,9 @@ class Context(Struct, frozen=True, kw_only=True):
     """Other workers of this bus listen on the same ports."""
     is_traced: bool = False
     """The bus sends spans, so a trace context is worth reading."""
+    stopping: StopFlag = field(default_factory=StopFlag)
+    """Set when this opening of the component must end: at a stop, a reload, a pause of its source, or the cancellation
+    of a blocking call. Blocking code tests it, or sleeps in `stopping.wait(seconds)`."""
 
     taken: Callable[[], AcceptedFormat] | UnsetType = UNSET
 
@@ -212,6 +231,10 @@ class Context(Struct, frozen=True, kw_only=True):
     def namespaces(self) -> Mapping[str, str]:
         """`[namespaces]` of the configuration: prefix to URI."""
         return self.services.namespaces()
+
+    def logger(self, subject: str = "plugins") -> ComponentLogger:
+        """The logger `esb.SUBJECT`. Its lines in JSON have the route or the target of this component."""
+        return ComponentLogger(logging.getLogger(f"esb.{subject}"), {"component": self.name})
 
     def health(self, state: Literal["up", "down", "degraded"], reason: str = "") -> None:
         """Reports the health of this component, for `esb status`, `esb doctor` and the `ready` endpoint."""

@@ -52,6 +52,11 @@ def allow_waiting(seconds: float) -> Iterator[None]:
             call.extend(min(0.0, call.meter.used_s - started - seconds))
 
 
+def raise_in_thread(thread: int, error: type[BaseException] | None) -> None:
+    """Raises the error in a thread when that next runs Python code. None withdraws an error that has not arrived."""
+    ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), error and ctypes.py_object(error))
+
+
 class StepStopped(StepTimeout):
     """Raised in a thread from outside. Python creates it there without arguments, so it brings its own text."""
 
@@ -197,7 +202,7 @@ class Watchdog:
                 self._calls.pop(thread, None)
                 if guarded.is_interrupted:
                     # An exception that has not arrived yet must not interrupt the thread's next work.
-                    ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), None)
+                    raise_in_thread(thread, None)
 
     @property
     def renew_limit(self) -> Callable[[int], None]:
@@ -242,7 +247,7 @@ class Watchdog:
             for thread, call in self._calls.items():
                 if self._is_overdue(call, thread, f"the thread of {call.name}"):
                     call.is_interrupted = True
-                    ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), ctypes.py_object(StepStopped))
+                    raise_in_thread(thread, StepStopped)
 
     def _is_overdue(self, call: GuardedCall, thread: int, place: str) -> bool:
         """Whether a call must be interrupted now. Ends the process when that has had no effect for too long."""

@@ -237,7 +237,10 @@ class BusServices(Services):
 
     async def open(self, spec: ComponentSpec, name: str, stack: AsyncExitStack) -> Any:
         """Opens a component until `stack` is closed. Raises OptionError with the name of the wrong option."""
-        return await stack.enter_async_context(spec.component.open(spec.options, self.context(spec, name)))
+        context = self.context(spec, name)
+        opened = await stack.enter_async_context(spec.component.open(spec.options, context))
+        stack.callback(context.stopping.set)
+        return opened
 
     def expression(self, text: str, /) -> ScopedProgram:
         try:

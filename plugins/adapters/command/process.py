@@ -12,11 +12,10 @@ import threading
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from queue import Empty, SimpleQueue
 from tempfile import TemporaryDirectory, TemporaryFile
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from esb import OptionError
 
@@ -24,7 +23,7 @@ MAX_EVIDENCE_BYTES: Final = 4096
 """Size of the end of standard error that is kept."""
 
 _POLL_INTERVAL_S: Final = 0.1
-"""Interval in which a waiting thread checks the deadline, and whether it was cancelled."""
+"""Interval in which a waiting thread checks the deadline and the flag `stopping`."""
 
 
 class ProgramResult(Struct, frozen=True):
@@ -45,10 +44,11 @@ class ProgramKilled(Exception):
 
 
 class ProgramLimits(Struct, frozen=True):
-    """Limits of one run: its duration in seconds, and its standard output in bytes."""
+    """Limits of one run: its duration in seconds, and its standard output in bytes. `stopping` ends it early."""
 
     seconds: float
     max_output: int
+    stopping: threading.Event = field(default_factory=threading.Event)
 
 
 def run_program(
@@ -56,36 +56,8 @@ def run_program(
 ) -> ProgramResult:
     """Runs a program with `body` as standard input, and kills its process group at the end.
 
-    The bus cancels a thread with an exception at any line, also while the program is being started or killed. So the
-    program belongs to another thread, which is only told to give up.
-
     Raises ProgramKilled, and OSError or ValueError when the program cannot be started.
     """
-    given_up = threading.Event()
-    outcomes: SimpleQueue[ProgramResult | Exception] = SimpleQueue()
-
-    def run() -> None:
-        try:
-            outcomes.put(_run_to_end(argv, body, environment, limits, given_up))
-        except Exception as error:
-            outcomes.put(error)
-
-    try:
-        threading.Thread(target=run, name=argv[0], daemon=True).start()
-        outcome = None
-        while outcome is None:
-            with contextlib.suppress(Empty):
-                outcome = outcomes.get(timeout=_POLL_INTERVAL_S)
-    finally:
-        given_up.set()
-    if isinstance(outcome, Exception):
-        raise outcome
-    return outcome
-
-
-def _run_to_end(
-    argv: Sequence[str], body: bytes, environment: Mapping[str, str], limits: ProgramLimits, given_up: threading.Event
-) -> ProgramResult:
     with TemporaryDirectory(prefix="esb-run-") as folder, TemporaryFile() as stdin:
         stdin.write(body)
         stdin.seek(0)
@@ -100,22 +72,22 @@ def _run_to_end(
         )
         with process:
             try:
-                return _collect_output(process, limits, given_up)
+                return _collect_output(process, limits)
             finally:
                 # The process is not reaped yet, so its id still belongs to its group.
                 with contextlib.suppress(ProcessLookupError, PermissionError):
                     os.killpg(process.pid, signal.SIGKILL)
 
 
-def _collect_output(
-    process: subprocess.Popen[bytes], limits: ProgramLimits, given_up: threading.Event
-) -> ProgramResult:
+def _collect_output(process: subprocess.Popen[bytes], limits: ProgramLimits) -> ProgramResult:
     deadline = time.monotonic() + limits.seconds
     assert process.stdout is not None and process.stderr is not None
     output, stderr = bytearray(), bytearray()
 
     def check_deadline() -> None:
-        if time.monotonic() >= deadline or given_up.is_set():
+        if limits.stopping.is_set():
+            raise ProgramKilled("it was cancelled", bytes(stderr), timed_out=True)
+        if time.monotonic() >= deadline:
             raise ProgramKilled(f"it did not end within {limits.seconds:.3g} s", bytes(stderr), timed_out=True)
 
     with selectors.DefaultSelector() as selector:

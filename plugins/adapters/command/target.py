@@ -68,7 +68,7 @@ class CommandRunner:
         self._options = options
         self._context = context
         seconds = max(context.timeout * 0.95, context.timeout - 0.5)
-        self._limits = ProgramLimits(seconds, int(options.max_output))
+        self._limits = ProgramLimits(seconds, int(options.max_output), context.stopping)
 
     async def deliver(self, delivery: Delivery) -> Receipt:
         """Returns when the exit code means "delivered". Raises the DeliveryError of any other outcome."""

@@ -5,10 +5,8 @@ from __future__ import annotations
 import asyncio
 import itertools
 import subprocess
-import sys
 import threading
 import time
-import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -21,7 +19,7 @@ from support.plugin_context import FakeServices, make_context, options_of
 from support.waiting import until
 
 from esb import Delivery, DeliveryError, MaybeSent, OptionError, Rejected, Throttled, Unauthorized, Unavailable
-from esb.plugin.blocking_adapter import BlockingTarget
+from esb.plugin.blocking_adapter import open_component
 
 SH = ("/bin/sh", "-c")
 
@@ -119,49 +117,34 @@ async def test_a_program_is_ended_with_all_its_children(
     await until(lambda: not is_alive(int(note.read_text())))
 
 
-class Cancellation(BaseException):
-    @classmethod
-    def at_line(cls, number: int) -> Any:
-        """A trace function that raises it at the line with this number, as the bus may do in a thread."""
-        lines = itertools.count()
+def test_a_program_runs_in_the_calling_thread_and_the_flag_leaves_no_program_and_no_pipe(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    started: list[tuple[subprocess.Popen[bytes], threading.Thread]] = []
+    start, limits = subprocess.Popen.__init__, process.ProgramLimits(600, 100)
 
-        def trace(frame: Any, event: str, _: Any) -> Any:
-            if any(caller.f_code.co_name == "__del__" for caller, _ in traceback.walk_stack(frame)):
-                return None  # the garbage of other tests
-            if event == "line" and next(lines) == number:
-                raise cls
-            return trace if frame.f_globals["__name__"] in (process.__name__, "subprocess") else None
+    def start_and_stop(self: Any, *arguments: Any, **options: Any) -> None:
+        started.append((self, threading.current_thread()))
+        start(self, *arguments, **options)
+        limits.stopping.set()
 
-        return trace
-
-
-async def test_a_cancellation_at_any_line_leaves_no_program_and_no_pipe(monkeypatch: pytest.MonkeyPatch) -> None:
-    started: list[subprocess.Popen[bytes]] = []
-    start = subprocess.Popen.__init__
-    monkeypatch.setattr(
-        subprocess.Popen, "__init__", lambda self, *a, **k: started.append(self) or start(self, *a, **k)
-    )
-    for number in range(1000):
-        tracing = sys.gettrace()
-        sys.settrace(Cancellation.at_line(number))
-        try:
-            process.run_program(["/bin/true"], b"", {}, process.ProgramLimits(60, 100))
-            break
-        except Cancellation:
-            pass
-        finally:
-            sys.settrace(tracing)
-    assert number > 3
-    await until(lambda: all(thread.name != "/bin/true" for thread in threading.enumerate()))
-    assert [item for item in started if getattr(item, "returncode", None) is None] == []
-    assert [item for item in started if not (item.stdout.closed and item.stderr.closed)] == []
+    monkeypatch.setattr(subprocess.Popen, "__init__", start_and_stop)
+    with pytest.raises(process.ProgramKilled, match="cancelled"):
+        process.run_program(["/bin/sleep", "600"], b"", {}, limits)
+    ((program, thread),) = started
+    assert thread is threading.current_thread()
+    assert program.returncode is not None and program.stdout.closed and program.stderr.closed
 
 
-async def test_a_cancelled_delivery_ends_its_program_before_the_timeout(tmp_path: Path) -> None:
+async def test_a_cancelled_delivery_ends_its_program_before_the_timeout(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("esb.plugin.component_thread.INTERRUPT_AFTER_S", 600.0)
     note = tmp_path / "program"
-    with opened(tmp_path, timeout=600, run=[*SH, f"echo $$ > {note}; exec /bin/sleep 600"]) as target:
+    options = options_of(TARGET, run=[*SH, f"echo $$ > {note}; exec /bin/sleep 600"])
+    async with open_component(TARGET, options, make_context(FakeServices(folder=tmp_path), timeout=600)) as target:
         delivery = Delivery(id="d-1", message_id="m", route="r", target="t", content=b"")
-        delivering = asyncio.create_task(BlockingTarget(target).deliver(delivery))
+        delivering = asyncio.create_task(target.deliver(delivery))
         await until(lambda: note.exists() and note.read_text().endswith("\n"))
         delivering.cancel()
         await until(lambda: not is_alive(int(note.read_text())))
