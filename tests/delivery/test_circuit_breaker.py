@@ -6,6 +6,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from support.three_targets import with_three_targets
+
 from esb.admin.control_bus import ControlBus
 from esb.admin.store_access import writable_access
 from esb.config.loader import load, load_with_problems
@@ -107,3 +109,24 @@ def test_how_often_to_probe_is_refused_where_nothing_opens_a_circuit(tmp_path: P
     text = TABLE.replace('open_after = "4 failures in 1m"\n', "")
     _, problems = load_with_problems(write_config(tmp_path, text, {}), load_plugins(), {})
     assert [(item.code, item.line) for item in problems if "probe_every" in item.message] == [("E112", 10)]
+
+
+async def test_a_circuit_opens_after_failures_in_a_row_and_a_probe_closes_it() -> None:
+    text = with_three_targets(
+        "[retry.p]\ntransient = { first = '1s', factor = 1, jitter = '0%' }\nauth = { probe = '30s' }\n"
+        "[target.z]\nmemory = 'z'\nretry = 'p'\nopen_after = 3\nconcurrency = 1\n"
+        "[route.r]\nfrom = { memory = 'r' }\nto = ['z']\n"
+    )
+    async with open_harness(text) as bus:
+        bus.targets["z"].answer(*["down"] * 4)
+        for body in ("1", "2", "3"):
+            await bus.send("r", body)
+        await bus.settled()
+        pause = bus.bus.outbound.lanes["z"].flow.pause
+        assert pause is not None
+        assert pause.reason.startswith("circuit open after 3 failures")
+        await bus.advance(29)
+        assert len(bus.targets["z"].received) == 3
+        await bus.advance(90)
+        assert bus.bus.outbound.lanes["z"].flow.pause is None
+        assert len(bus.targets["z"].taken) == 3

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from support.three_targets import state_of, with_three_targets
 
 from esb import Delivery
 from esb.admin.control_bus import ControlBus
@@ -141,3 +142,27 @@ async def test_a_target_that_is_back_and_rejects_a_message_is_not_reported_as_do
         bus.targets["erp"].answer("422", "422")
         await bus.advance(60)
         assert await failing(bus) == ""
+
+
+async def test_an_order_that_waited_out_a_pause_is_not_too_old_r12() -> None:
+    text = with_three_targets(
+        "[retry.p]\ntransient = { first = '1s', max_age = '60s' }\n[target.z]\nmemory = 'z'\nretry = 'p'\n"
+        "[route.r]\nfrom = { memory = 'r' }\nto = ['z']\n"
+    )
+    async with open_harness(text) as bus:
+        bus.targets["z"].answer("down")
+        await bus.bus.pauses.pause("target", "z", "maintenance")
+        sent = await bus.send("r", "{}")
+        await bus.advance(600)
+        await bus.bus.pauses.resume("target", "z")
+        await bus.advance(30)
+        assert (await state_of(bus, sent.id))[0] == "done"
+
+
+async def test_a_retry_after_of_zero_still_waits_for_a_second() -> None:
+    text = with_three_targets("[route.r]\nfrom = { memory = 'r' }\nto = ['x']\n")
+    async with open_harness(text) as bus:
+        bus.targets["x"].answer(*["429 retry-after=0"] * 50)
+        await bus.send("r", "{}")
+        await bus.advance(10)
+        assert len(bus.targets["x"].received) <= 12

@@ -90,7 +90,7 @@ async def test_a_step_that_spins_or_sleeps_is_stopped_and_the_others_go_on(tmp_p
 
 
 async def test_a_target_that_holds_the_loop_is_named_and_ends_the_process(tmp_path: Path) -> None:
-    """What no signal stops, as code in C that does not come back: the next start counts it (R15, FAULTS 25)."""
+    """No signal stops code in C that never returns. The next start counts it as a crash (R15)."""
     port = make_faulty(tmp_path, ORDERS + TARGET)
     soon = "import sys, esb.plugin.watchdog as w; w.KILL_AFTER_S = 2.0; from esb.cli import main; sys.argv[0] = 'esb'; main()"
     running_bus = BusProcess(tmp_path, [sys.executable, "-c", soon, "run", "-f", "routes.toml"])
@@ -129,7 +129,7 @@ async def test_a_plugin_that_changes_the_state_of_the_process_does_not_stop_the_
 
 @pytest.mark.parametrize("where", ["step-http", "split-file", "target"])
 async def test_a_message_that_kills_the_process_is_set_aside_after_three_crashes(tmp_path: Path, where: str) -> None:
-    """R15. A kernel that kills for memory (FAULTS 14) looks the same."""
+    """A kill by the kernel for lack of memory looks the same, and must not repeat for ever either (R15)."""
     step = 'do = [{ faulty = "" }]\nto = ["out"]'
     rows = 'do = [{ read = "csv" }, { split = "rows" }, { faulty = "" }, { write = "json" }]\nto = ["out"]'
     text = {

@@ -9,8 +9,9 @@ from typing import Any
 
 import pytest
 from support import held_items
+from support.three_targets import state_of, with_three_targets
 
-from esb import hook
+from esb import Busy, hook
 from esb.errors import StoreError
 from esb.store import OperatorAction, Selection
 from esb.testing.harness import Harness, open_harness
@@ -166,3 +167,33 @@ async def test_a_fault_of_the_local_disk_is_no_fault_of_a_target() -> None:
         await bus.bus.pauses.resume("target", "erp")
         await bus.advance(120)
         assert len(bus.targets["erp"].taken) == 1
+
+
+async def test_a_handed_over_message_with_a_known_key_is_a_repeat_and_refuses_no_sender_r3() -> None:
+    text = with_three_targets(
+        "[route.b]\nfrom = { route = true }\ndo = [{ read = 'json' }]\nonce = '{body.id}'\nto = ['x']\n"
+        "[route.a]\nfrom = { memory = 'a' }\ndo = [{ read = 'json' }]\nto = ['arch', 'route:b']\n"
+    )
+    async with open_harness(text) as bus:
+        await bus.send("a", '{"id": 1}')
+        again = await bus.send("a", '{"id": 1}')
+        await bus.settled()
+        assert [len(bus.targets[name].taken) for name in ("arch", "x")] == [2, 1]
+        assert "duplicate" in (await state_of(bus, again.id))[1]
+        assert (await bus.bus.store.check_accounting()).balanced
+
+
+async def test_a_full_target_behind_another_route_refuses_the_sender_of_the_first_route_r9() -> None:
+    text = with_three_targets(
+        "[route.b]\nfrom = { route = true }\nto = ['x']\n[route.a]\nfrom = { memory = 'a' }\nto = ['route:b']\n"
+        "[route.free]\nfrom = { memory = 'f' }\nto = ['y']\n"
+    ).replace("[defaults]", "[bus]\noutbox = { rows = 8 }\n[defaults]")
+    async with open_harness(text) as bus:
+        await bus.bus.pauses.pause("target", "x", "down")
+        taken = [await bus.send("a", "1"), await bus.send("a", "2")]
+        with pytest.raises(Busy):
+            await bus.send("a", "3")
+        await bus.send("free", "4")
+        await bus.settled()
+        assert len(taken) == 2
+        assert len(bus.targets["y"].taken) == 1

@@ -148,11 +148,11 @@ async def test_a_file_is_in_one_place_whenever_its_move_is_cut_off(tmp_path: Pat
 
 
 DEATHS = [
-    ("esb.store.store:Store.accept", "before", 3),  # FAULTS 1
-    ("esb.store.store:Store.accept", "after", 3),  # FAULTS 2
-    ("esb_plugins.adapters.http.target:HttpCaller.deliver", "before", 4),  # FAULTS 5, 9
-    ("esb_plugins.adapters.http.target:HttpCaller.deliver", "after", 4),  # FAULTS 6, 9
-    ("esb.store.store:Store.settle", "after", 2),  # FAULTS 7
+    ("esb.store.store:Store.accept", "before", 3),  # nothing is stored, and the resend is accepted once
+    ("esb.store.store:Store.accept", "after", 3),  # it is stored, and the resend is a known repeat
+    ("esb_plugins.adapters.http.target:HttpCaller.deliver", "before", 4),  # every target still gets it
+    ("esb_plugins.adapters.http.target:HttpCaller.deliver", "after", 4),  # it is repeated with the same id
+    ("esb.store.store:Store.settle", "after", 2),  # a dead letter is neither lost nor doubled
 ]
 THREE = """
 [target.one]
@@ -228,7 +228,7 @@ async def test_a_crash_at_any_point_loses_nothing_and_makes_no_second_message(
     assert account["balanced"]
     assert books(account)["accepted"] == len(keys), "each key is one message"
     assert books(account, "deliveries")["planned"] == 3 * len(keys)
-    assert books(account, "deliveries")["dead"] == len(keys), "never gone, never twice dead (FAULTS 7)"
+    assert books(account, "deliveries")["dead"] == len(keys), "never gone, never twice dead"
     for target in ("one", "two"):
         ids = [name for name in taken_by if name.endswith(f".{target}")]
         assert sorted(taken_by[name][0] for name in ids) == sorted(key.encode() for key in keys)

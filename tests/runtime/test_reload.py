@@ -163,13 +163,13 @@ async def test_parts_of_a_split_go_on_under_the_configuration_that_accepted_it_w
 
 async def test_a_pause_by_an_operator_survives_a_reload_and_a_configured_pause_follows_it() -> None:
     async with open_harness(table(ERP, ROUTE)) as bus:
-        await bus.bus.pauses.pause("target", "erp", "moves house", by="ann")
+        await bus.bus.pauses.pause("target", "erp", "migration", by="ann")
         await bus.apply_config(table(ERP + "concurrency = 2\n", ROUTE))
         await bus.send("r", "{}")
         await bus.settled()
         pause = bus.bus.outbound.lanes["erp"].flow.pause
         assert pause is not None
-        assert pause.reason == "moves house"
+        assert pause.reason == "migration"
         assert not bus.targets["erp"].received
         await bus.bus.pauses.resume("target", "erp", by="ann")
         await bus.apply_config(table(ERP + 'paused = "for now"\n', ROUTE))

@@ -117,7 +117,7 @@ async def test_a_bus_starts_on_a_full_disk_and_sends_what_waits_r9(tmp_path: Pat
 
 
 class Small(BusProcess):
-    """A house whose store lies on the small disk."""
+    """A bus whose store lies on the small disk."""
 
     def __init__(self, folder: Path) -> None:
         super().__init__(folder)

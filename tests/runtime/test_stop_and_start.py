@@ -199,7 +199,7 @@ async def test_a_stop_waits_once_for_what_is_under_way(tmp_path: Path) -> None:
         bus.targets["erp"].deliver = never_answer  # type: ignore[method-assign,assignment]
         await bus.send("orders", "{}")
         await under_way.wait()
-        assert not await bus.bus.drain()  # what SIGTERM does; then the house is left
+        assert not await bus.bus.drain()  # as on SIGTERM; then the bus is closed
         bus.bus.running.config = replace(bus.bus.config, bus=replace(bus.bus.config.bus, drain=Duration(3600)))
 
 

@@ -1,4 +1,4 @@
-"""The power fails (FAULTS 13): of the store's files any of the writes that no fdatasync has covered may be missing.
+"""A power cut loses no acknowledged message, although any write that no fdatasync has covered may be missing.
 
 One run under strace gives every write, every sync and every 202 in order; the files are then made again as a power cut
 could have left them at many moments, and opened.

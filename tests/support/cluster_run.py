@@ -73,7 +73,7 @@ class ClusterRun:
         self.random = random.Random(self.seed)
         self.peers = {"one": Peer(0.1, self.seed), "two": Peer(0.1, self.seed + 1)}
         self.ports = {name: free_port() for name in self.names}
-        self.houses: dict[str, BusProcess] = {}
+        self.buses: dict[str, BusProcess] = {}
         self.down: set[str] = set()
         self._stop = False
         group = f"crash{self.random.randrange(1 << 30)}"
@@ -84,15 +84,15 @@ class ClusterRun:
             text = TABLE.format(group=group, http=self.ports[name], one=one, two=two)
             (place / "routes.toml").write_text(text)
             command = [*self.program, "-f", str(place / "routes.toml"), "--broker", self.url]
-            self.houses[name] = BusProcess(place, command)
+            self.buses[name] = BusProcess(place, command)
 
     async def run(self, events: Sequence[Event], patience: float = 300) -> None:
         """Load, one event after the other, then a drain; `lost` and `disorder` tell how it went."""
         async with self.peers["one"].serving(), self.peers["two"].serving():
             try:
-                for running_bus in self.houses.values():
+                for running_bus in self.buses.values():
                     running_bus.start()
-                for name, running_bus in self.houses.items():
+                for name, running_bus in self.buses.items():
                     await running_bus.ready(self.ports[name])
                 # RabbitMQ 3.10 loses the use of a queue that was declared less than a second before a SIGKILL.
                 await delay_fault(1.5)
@@ -108,11 +108,11 @@ class ClusterRun:
                 for peer in self.peers.values():
                     peer.failing = 0.0
                 await self._drained(patience)
-                for name, running_bus in self.houses.items():
+                for name, running_bus in self.buses.items():
                     if not await running_bus.balanced():
                         self.unbalanced.append(name)
             finally:
-                for running_bus in self.houses.values():
+                for running_bus in self.buses.values():
                     if running_bus.process is not None and running_bus.process.poll() is None:
                         running_bus.kill()
 
@@ -120,13 +120,13 @@ class ClusterRun:
         """SIGKILL; a start and the books after it."""
         self.down |= set(names)
         for name in names:
-            self.houses[name].kill()
+            self.buses[name].kill()
         await prolong_fault(self.random.uniform(0.0, 0.4))
         for name in names:
-            self.houses[name].start()
+            self.buses[name].start()
         for name in names:
-            await self.houses[name].ready(self.ports[name])
-            if not await self.houses[name].balanced():
+            await self.buses[name].ready(self.ports[name])
+            if not await self.buses[name].balanced():
                 self.unbalanced.append(name)
         self.down -= set(names)
 
@@ -171,7 +171,7 @@ class ClusterRun:
                 break
             await self._let_go_on()
             await asyncio.sleep(0.5)
-        for name, running_bus in self.houses.items():
+        for name, running_bus in self.buses.items():
             print(
                 name,
                 (await running_bus.ask("/status"))[1]["targets"],
@@ -182,7 +182,7 @@ class ClusterRun:
 
     async def _let_go_on(self) -> None:
         """What three deaths have found under way waits for a person (R15), who lets it go on."""
-        for running_bus in self.houses.values():
+        for running_bus in self.buses.values():
             _, status = await running_bus.ask("/status")
             parked = sum(target["parked"] for target in status["targets"])
             if parked:
@@ -191,7 +191,7 @@ class ClusterRun:
 
     async def _left(self) -> int:
         left = 0
-        for running_bus in self.houses.values():
+        for running_bus in self.buses.values():
             _, account = await running_bus.ask("/account")
             left += sum(book["left"] for book in account["books"])
         return left

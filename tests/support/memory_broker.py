@@ -32,7 +32,7 @@ class Queue:
 
 
 class Cluster:
-    """What the nodes of one test share. `seed` makes its misfortunes, `calm` ends them."""
+    """The state that the nodes of one test share. `seed` chooses its faults, `calm` ends them."""
 
     def __init__(self, seed: int) -> None:
         self.random = random.Random(seed)

@@ -1,4 +1,4 @@
-"""Accepts messages one by one in a store, and says what each came to: run under strace by test_store_disk."""
+"""Accepts messages one by one in a store and prints each outcome. store/test_failing_disk.py runs it under strace."""
 
 from __future__ import annotations
 

@@ -115,7 +115,7 @@ async def test_a_redirect_gets_no_login_no_output_has_a_secret_and_a_double_rele
             assert shown.returncode == 0, shown.stderr
             everything = json.dumps(told, default=str) + shown.stdout + told_by_command.stdout + running_bus.tail(500)
             assert SECRET not in everything
-            # FAULTS 87: a release that is made again, by two people at once, sends nothing twice.
+            # A release that is made again, by two people at once, sends nothing twice.
             seen.status = 200
             before = len(seen.asked)
             await asyncio.gather(*(command(tmp_path, "dead", "release", "--all") for _ in range(2)))

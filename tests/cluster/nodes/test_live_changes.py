@@ -52,7 +52,7 @@ async def test_deliveries_of_a_paused_target_go_to_the_changed_target_once_r11(b
     async with node(tmp_path, broker.url, PLAIN, group) as one:
         sent = [await one.send('{"n": 0}')]
         await over(one, sent[0].id)
-        await one.bus.pauses.pause("target", "erp", "moves house")
+        await one.bus.pauses.pause("target", "erp", "migration")
         sent += [await one.send(body) for body in ('{"n": 1}', large, '{"n": 2}')]
         await one.take(text.replace('memory = "erp"', 'memory = "erp"\ntimeout = "9s"'))
         sent.append(await one.send('{"n": 3}'))

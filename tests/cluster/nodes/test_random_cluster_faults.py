@@ -24,7 +24,7 @@ from esb.testing.harness import Double
 
 FAST = '[retry.patient]\ntransient = {{ first = "5ms", cap = "20ms", jitter = "50%" }}\n'
 SEEDS = range(int(os.environ.get("ESB_SEEDS", "4")))
-"""More of them find rarer misfortunes: `ESB_SEEDS=200`, a second each."""
+"""More of them find rarer faults: `ESB_SEEDS=200`, a second each."""
 
 
 @pytest.fixture(autouse=True)
@@ -55,7 +55,7 @@ async def test_two_nodes_lose_nothing_and_keep_the_order_on_a_faulty_broker(
     chance = random.Random(seed)
     text = PLAIN.replace('memory = "erp"', f'memory = "erp"\n{order}', 1) + FAST
 
-    async def moody(delivery: Any) -> None:
+    async def fail_at_random(delivery: Any) -> None:
         await be_slow(chance.choice([0, 0, 0.001]))
         if not cluster.calm and chance.random() < 0.2:
             raise Unavailable("not now")
@@ -68,7 +68,7 @@ async def test_two_nodes_lose_nothing_and_keep_the_order_on_a_faulty_broker(
         taken: list[str] = []
 
         async def deliver(delivery: Any) -> None:
-            await moody(delivery)
+            await fail_at_random(delivery)
             taken.append(delivery.id)
 
         one.targets["erp"].deliver = deliver  # type: ignore[assignment,method-assign]
@@ -145,7 +145,7 @@ class Pair:
             writer.enqueue_transaction = writer.enqueue_settlement = writer.enqueue_settlements = _refused
         await made.__aexit__(None, None, None)
 
-    async def misfortune(self) -> None:
+    async def inject_fault(self) -> None:
         name = self._chance.choice("ab")
         pauses = self[name].bus.pauses
         match self._chance.randrange(8):
@@ -216,7 +216,7 @@ async def test_nothing_is_lost_when_nodes_die_and_a_target_refuses(
         if chance.random() < 0.1:
             await pace(0.002)
         if chance.random() < 0.08:
-            await pair.misfortune()
+            await pair.inject_fault()
     cluster.calm = True
     await until(pair.over)
     first = list(dict.fromkeys(pair.taken))
@@ -265,7 +265,7 @@ async def test_nothing_is_lost_when_target_and_broker_change_with_each_start(
         if chance.random() < 0.1:
             await pace(0.002)
         if chance.random() < 0.1:
-            await pair.misfortune()
+            await pair.inject_fault()
     cluster.calm = True
     pair.urls.remove("embedded")
     pair.texts = [chance.choice(pair.texts)]
@@ -299,7 +299,7 @@ async def test_nothing_is_lost_when_a_running_group_changes_its_queues(
     pair = Pair(tmp_path, "", cluster, chance)
     pair.answers = SLOW
     kinds = [f'order_by = "{{{{body.k}}}}"\npartitions = {n}' for n in (1, 2, 3)] if order == "order" else KINDS
-    kinds = [*kinds, f'{kinds[-1]}\noff = "moves house"']
+    kinds = [*kinds, f'{kinds[-1]}\noff = "migration"']
     pair.texts = [PLAIN.replace('memory = "erp"', f'memory = "erp"\n{kind}', 1) + FAST for kind in kinds]
     await pair.begin("a")
     await pair.begin("b")
@@ -312,7 +312,7 @@ async def test_nothing_is_lost_when_a_running_group_changes_its_queues(
         if chance.random() < 0.1:
             await pair["ab"[chance.randrange(2)]].take(chance.choice(pair.texts).format(group="g"))
         if chance.random() < 0.08:
-            await pair.misfortune()
+            await pair.inject_fault()
     cluster.calm = True
     for name in "ab":
         await pair[name].take(pair.texts[0].format(group="g"))

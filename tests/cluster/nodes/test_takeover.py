@@ -95,36 +95,36 @@ async def test_the_deliveries_that_a_dead_node_had_under_way_are_parked_and_all_
     group, bank, ports = f"g{uuid4().hex[:8]}", Bank(), {name: free_port() for name in "ab"}
     async with AsyncExitStack() as stack:
         await stack.enter_async_context(bank.serving())
-        houses: dict[str, BusProcess] = {}
+        buses: dict[str, BusProcess] = {}
         for name, port in ports.items():
             (tmp_path / name).mkdir()
             table = (TABLE + text).format(group=group, http=port, peer=bank.address, name=name)
             (tmp_path / name / "routes.toml").write_text(table)
             command = [*ESB, "run", "-f", str(tmp_path / name / "routes.toml"), "--broker", broker.url]
-            houses[name] = BusProcess(tmp_path / name, command, {"ESB_NODE": name})
-            await stack.enter_async_context(houses[name].running(port))
+            buses[name] = BusProcess(tmp_path / name, command, {"ESB_NODE": name})
+            await stack.enter_async_context(buses[name].running(port))
         sent = await _send(ports["a"], 60)
 
         async def gone() -> bool:
-            return await _figure(houses["a"], "in_broker") == len(sent)
+            return await _figure(buses["a"], "in_broker") == len(sent)
 
         await until(gone)
         await until(lambda: [len(bank.asked[name]) for name in "ab"] == [UNDER_WAY, UNDER_WAY])
-        houses[dies].kill()
+        buses[dies].kill()
         lost = set(bank.asked[dies])
         bank.open.set()
         await until(lambda: len({*bank.all}) == len(sent))
         if dies == "a":
-            houses["a"].start()
-            await houses["a"].ready()
+            buses["a"].start()
+            await buses["a"].ready()
 
         async def over() -> bool:
-            return await _figure(houses["a"], "delivered") == len(sent) - len(lost)
+            return await _figure(buses["a"], "delivered") == len(sent) - len(lost)
 
         await until(over)
-        assert await _parked(houses["a"]) == lost
+        assert await _parked(buses["a"]) == lost
         assert sorted(bank.all) == sorted(f"{uid}.bank" for uid in sent), "nobody got anything twice"
-        assert await houses["a"].balanced()
+        assert await buses["a"].balanced()
 
 
 async def test_the_outcome_of_a_node_that_only_lost_its_connection_prevails_r16(broker: Rabbit, tmp_path: Path) -> None:

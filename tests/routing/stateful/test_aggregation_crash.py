@@ -173,30 +173,30 @@ async def test_groups_are_made_once_and_whole_on_two_nodes_that_both_get_lines_o
     broker: Rabbit, tmp_path: Path
 ) -> None:
     groups, moves, ports = Peer(0.1, 1), Peer(0.1, 2), {name: free_port() for name in "ab"}
-    houses, chance = {}, random.Random(5)
+    buses, chance = {}, random.Random(5)
     for name, port in ports.items():
         (tmp_path / name).mkdir()
         text = TABLE.format(http=port, groups=groups.address, moves=moves.address)
         (tmp_path / name / "routes.toml").write_text(text)
         command = [*ESB, "run", "-f", str(tmp_path / name / "routes.toml"), "--broker", broker.url]
-        houses[name] = BusProcess(tmp_path / name, command, {"ESB_NODE": name})
+        buses[name] = BusProcess(tmp_path / name, command, {"ESB_NODE": name})
     senders = Senders(*ports.values())
     async with groups.serving(), moves.serving(), AsyncExitStack() as stack:
-        for name, running_bus in houses.items():
+        for name, running_bus in buses.items():
             await stack.enter_async_context(running_bus.running(ports[name]))
         sending = asyncio.ensure_future(senders.run())
         for names in ("a", "b", "ab"):
             await delay_fault(chance.uniform(0.8, 1.6))
             for name in names:
-                houses[name].kill()
+                buses[name].kill()
             for name in names:
-                houses[name].start()
+                buses[name].start()
             for name in names:
-                await houses[name].ready(ports[name])
+                await buses[name].ready(ports[name])
         await until(lambda: len(senders.groups) > 20)
         senders.over, groups.failing, moves.failing = True, 0.0, 0.0
         await sending
         await all_there(senders, groups, moves)
-        for running_bus in houses.values():
+        for running_bus in buses.values():
             assert await running_bus.balanced()
     judge(senders, groups, moves)

@@ -74,7 +74,7 @@ def test_a_rule_that_a_step_breaks_is_named(tmp_path: Path, change: tuple[str, s
 
 @pytest.mark.parametrize("name", ["ask", "saga", "loop"])
 def test_steps_that_ask_and_those_with_steps_in_them_keep_every_law(name: str, tmp_path: Path) -> None:
-    """As a stranger would write them: those of the house, under another name."""
+    """The shipped steps under other names, as a third party would write them."""
     text = (ROOT / "plugins" / "steps" / f"{name}.py").read_text()
     for old, new in ((f'name="{name}"', 'name="mine"'), (f"{{ {name} = ", "{ mine = "), (f'("{name}",)', '("mine",)')):
         text = text.replace(old, new)

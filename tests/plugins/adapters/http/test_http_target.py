@@ -301,7 +301,6 @@ async def test_the_option_ok_overrides_the_status() -> None:
 
 
 async def test_the_option_ok_finds_an_error_in_the_body_of_a_200() -> None:
-    """FAULTS 66: a 200 with an error body."""
     media = {"content_type": "application/json; charset=utf-8"}
     async with (
         peer(
@@ -471,7 +470,7 @@ async def test_a_cancelled_delivery_closes_its_connection() -> None:
         assert there.connections == 2
 
 
-# --- the host from a message (FAULTS 82) ----------------------------------------------------------------------------
+# --- a message may choose only a listed host ------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("host", ["169.254.169.254", "2130706433", "evil.example.net", "example.org.evil.net", ""])
