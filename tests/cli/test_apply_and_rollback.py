@@ -19,7 +19,7 @@ from esb.store.operator.config_history import plan_hash
 
 pytestmark = pytest.mark.slow
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "changing"
@@ -69,7 +69,7 @@ def by(*names: str) -> list[str]:
 
 
 def test_a_plan_is_applied_and_rolled_back_and_a_restart_keeps_the_rollback(tmp_path: Path) -> None:
-    shop, two = Shop(tmp_path, TABLE), TABLE.replace("ONE", "TWO")
+    shop, two = Shop(tmp_path, CONFIG), CONFIG.replace("ONE", "TWO")
     with shop.running():
         shop.order()
         first = shop.json("status")["hash"]
@@ -98,7 +98,7 @@ def test_a_plan_is_applied_and_rolled_back_and_a_restart_keeps_the_rollback(tmp_
     with shop.running():
         assert shop.json("status")["hash"] == first, "the files on disk are the ones that were left"
         assert "rolled back" in str(shop.json("status")["problems"])
-    shop.write(TABLE.replace("ONE", "THREE"))
+    shop.write(CONFIG.replace("ONE", "THREE"))
     with shop.running():
         shop.order()
         assert by("THREE")[0] in shop.came(), "another file on disk is taken"
@@ -106,26 +106,26 @@ def test_a_plan_is_applied_and_rolled_back_and_a_restart_keeps_the_rollback(tmp_
 
 
 def test_an_invalid_configuration_and_an_outdated_plan_are_refused_and_change_nothing(tmp_path: Path) -> None:
-    shop = Shop(tmp_path, TABLE)
+    shop = Shop(tmp_path, CONFIG)
     with shop.running():
         before = shop.json("status")["hash"]
-        plan = shop.planned(TABLE.replace("ONE", "TWO"))
-        (tmp_path / "routes.toml").write_text(TABLE.replace('["out"]', '["uot"]').replace("read =", "raed ="))
+        plan = shop.planned(CONFIG.replace("ONE", "TWO"))
+        (tmp_path / "routes.toml").write_text(CONFIG.replace('["out"]', '["uot"]').replace("read =", "raed ="))
         output = shop.call("apply", plan)
         assert output.exit_code == 1
         assert all(word in output.output for word in ("routes.toml:14", "uot", "raed", "continues")), output.output
-        (tmp_path / "routes.toml").write_text(TABLE.replace("ONE", "FOUR"))
+        (tmp_path / "routes.toml").write_text(CONFIG.replace("ONE", "FOUR"))
         assert "S570" in shop.call("apply", plan).output
-        plan = shop.planned(TABLE.replace('name = "changing"', 'name = "other"'))
+        plan = shop.planned(CONFIG.replace('name = "changing"', 'name = "other"'))
         assert "E260" in shop.call("apply", plan).output
         assert shop.json("status")["hash"] == before
 
 
 def test_deliveries_of_a_removed_target_go_where_the_plan_said(tmp_path: Path) -> None:
-    shop = Shop(tmp_path, TABLE)
+    shop = Shop(tmp_path, CONFIG)
     with shop.running():
         shop.accepted("left", "x")
-        less = TABLE.replace('[target.old]\nfile = "old"\npaused = "moves out"\n', "").replace('["old"]', '["out"]')
+        less = CONFIG.replace('[target.old]\nfile = "old"\npaused = "moves out"\n', "").replace('["old"]', '["out"]')
         plan = shop.planned(less, old="out")
         assert "S570" in shop.call("apply", plan).output, "where they go is part of the plan"
         output = shop.call("apply", plan, "--move", "old=out")
@@ -135,32 +135,32 @@ def test_deliveries_of_a_removed_target_go_where_the_plan_said(tmp_path: Path) -
 
 
 def test_a_configuration_may_wait_until_its_new_targets_answer(tmp_path: Path) -> None:
-    shop = Shop(tmp_path, TABLE)
+    shop = Shop(tmp_path, CONFIG)
     with shop.running(), socket.create_server(("127.0.0.1", 0)) as bank:
         port = bank.getsockname()[1]
         new = f'[target.bank]\nhttp = "POST http://127.0.0.1:{port}/in"\n'
-        there = shop.planned(TABLE.replace('to = ["out"]', 'to = ["out", "bank"]') + new)
+        there = shop.planned(CONFIG.replace('to = ["out"]', 'to = ["out", "bank"]') + new)
         before = shop.json("status")["hash"]
         gone = free_port()
-        away = shop.planned(TABLE.replace('to = ["out"]', 'to = ["out", "bank"]') + new.replace(str(port), str(gone)))
+        away = shop.planned(CONFIG.replace('to = ["out"]', 'to = ["out", "bank"]') + new.replace(str(port), str(gone)))
         output = shop.call("apply", away, "--probe")
         assert (output.exit_code, "S586" in output.output, "bank (" in output.output) == (1, True, True), output.output
         assert shop.json("status")["hash"] == before
-        assert shop.planned(TABLE.replace('to = ["out"]', 'to = ["out", "bank"]') + new) == there
+        assert shop.planned(CONFIG.replace('to = ["out"]', 'to = ["out", "bank"]') + new) == there
         output = shop.call("apply", there, "--probe")
         assert output.exit_code == 0, output.output
 
 
 @pytest.mark.parametrize("words", [("apply", "12345678"), ("rollback",)])
 def test_a_stopped_bus_refuses_apply(tmp_path: Path, words: tuple[str, ...]) -> None:
-    assert Shop(tmp_path, TABLE).call(*words).exit_code == 3
+    assert Shop(tmp_path, CONFIG).call(*words).exit_code == 3
 
 
 @pytest.mark.parametrize("words", [(), ("--workers", "2")])
 def test_a_saved_configuration_is_reloaded_and_an_invalid_one_leaves_the_old_one_serving(
     tmp_path: Path, words: tuple[str, ...]
 ) -> None:
-    text = TABLE.replace("[bus]", '[bus]\nreload = "watch"')
+    text = CONFIG.replace("[bus]", '[bus]\nreload = "watch"')
     shop = Shop(tmp_path, text)
     with shop.running(*words) as running_bus:
         block_until(lambda: "absent" not in shop.json("status"))
@@ -192,7 +192,7 @@ async def asked(folder: Path, worker: int, method: str, path: str) -> Any:
 
 
 def test_all_workers_of_a_machine_apply_a_configuration_or_none_does(tmp_path: Path) -> None:
-    shop = Shop(tmp_path, TABLE)
+    shop = Shop(tmp_path, CONFIG)
 
     def hashes() -> set[str]:
         return {asyncio.run(asked(tmp_path, number, "GET", "/status"))["hash"] for number in (1, 2)}
@@ -200,7 +200,7 @@ def test_all_workers_of_a_machine_apply_a_configuration_or_none_does(tmp_path: P
     with shop.running("--workers", "2"):
         block_until(lambda: "absent" not in shop.json("status"))
         first = hashes()
-        output = shop.call("apply", shop.planned(TABLE.replace("ONE", "TWO")))
+        output = shop.call("apply", shop.planned(CONFIG.replace("ONE", "TWO")))
         assert output.exit_code == 0, output.output
         second = hashes()
         assert len(second) == 1
@@ -208,6 +208,6 @@ def test_all_workers_of_a_machine_apply_a_configuration_or_none_does(tmp_path: P
         assert shop.call("rollback").exit_code == 0
         assert hashes() == first
         asyncio.run(asked(tmp_path, 2, "POST", "/drain"))
-        output = shop.call("apply", shop.planned(TABLE.replace("ONE", "THREE")))
+        output = shop.call("apply", shop.planned(CONFIG.replace("ONE", "THREE")))
         assert (output.exit_code, "drained" in output.output) == (1, True), output.output
         assert hashes() == first, "the other one could have"

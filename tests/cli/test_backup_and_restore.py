@@ -14,7 +14,7 @@ from support.faulty_bus import drained
 from support.ports import free_port
 from support.waiting import pace, until
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "shop"
@@ -35,7 +35,7 @@ to = ["one", "two"]
 """
 
 
-async def told(folder: Path, *words: str) -> Any:
+async def json_of(folder: Path, *words: str) -> Any:
     code, output = await typed(folder, *words, "--json")
     assert code == 0, output
     return json.loads(output.splitlines()[0])
@@ -59,15 +59,15 @@ async def test_a_bus_restored_from_a_backup_starts_paused_and_then_delivers_all_
     tmp_path: Path,
 ) -> None:
     port, one, two = free_port(), Peer(), Peer()
-    table = TABLE.format(http=port, one=one.address, two=two.address)
-    (tmp_path / "routes.toml").write_text(table)
+    config = CONFIG.format(http=port, one=one.address, two=two.address)
+    (tmp_path / "routes.toml").write_text(config)
     running_bus, stop, acknowledged = BusProcess(tmp_path), asyncio.Event(), list[str]()
     async with one.serving(), two.serving():
         async with running_bus.running(port):
             sending = [asyncio.ensure_future(send(port, stop, acknowledged)) for _ in range(3)]
             await until(lambda: len(acknowledged) >= 60)
             before = set(acknowledged)
-            assert (await told(tmp_path, "backup", "copy"))["bytes"] > 100_000
+            assert (await json_of(tmp_path, "backup", "copy"))["bytes"] > 100_000
             assert await typed(tmp_path, "backup", "copy") == (
                 1,
                 f"S562 {tmp_path}/copy already exists: a backup needs a new folder\n",
@@ -81,7 +81,7 @@ async def test_a_bus_restored_from_a_backup_starts_paused_and_then_delivers_all_
             await asyncio.gather(*sending)
         first = set(two.taken)
         shutil.rmtree(tmp_path / "var")
-        (tmp_path / "routes.toml").write_text(table.replace('limit = "2/s"\n', ""))
+        (tmp_path / "routes.toml").write_text(config.replace('limit = "2/s"\n', ""))
         code, output = await typed(tmp_path, "restore", "copy")
         assert code == 0, output
         assert "the accounting balances" in output
@@ -98,7 +98,7 @@ async def test_a_bus_restored_from_a_backup_starts_paused_and_then_delivers_all_
             arrived = one.taken.total() + two.taken.total()
             async with aiohttp.ClientSession() as session, session.post(f"http://127.0.0.1:{port}/orders") as refused:
                 assert (refused.status, "Retry-After" in refused.headers) == (503, True)
-            assert (await told(tmp_path, "resume", "target", "two"))["resumed"] == "target two"
+            assert (await json_of(tmp_path, "resume", "target", "two"))["resumed"] == "target two"
             await until(lambda: before <= {name.removesuffix(".two") for name in two.taken})
             assert one.taken.total() + two.taken.total() > arrived
             assert (await running_bus.ask("/ready"))[0] == 503, "one of three things goes on"
@@ -122,11 +122,11 @@ async def test_a_bus_restored_from_a_backup_starts_paused_and_then_delivers_all_
 
 async def test_a_stopped_bus_is_copied_too(tmp_path: Path) -> None:
     (tmp_path / "routes.toml").write_text(
-        TABLE.format(http=free_port(), one="http://127.0.0.1:9", two="http://127.0.0.1:9")
+        CONFIG.format(http=free_port(), one="http://127.0.0.1:9", two="http://127.0.0.1:9")
     )
     running_bus = BusProcess(tmp_path)
     async with running_bus.running():
         assert running_bus.stop() == 0
-    assert (await told(tmp_path, "backup", "copy"))["backup"] == str(tmp_path / "copy")
+    assert (await json_of(tmp_path, "backup", "copy"))["backup"] == str(tmp_path / "copy")
     code, output = await typed(tmp_path, "restore", "copy")
     assert (code, output.split()[0]) == (3, "S561")

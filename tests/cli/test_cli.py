@@ -111,8 +111,8 @@ def test_init_writes_into_no_folder_that_holds_something(tmp_path: Path) -> None
 
 
 def test_an_invalid_configuration_exits_with_2_and_has_every_error_at_its_place(shop: str) -> None:
-    table = Path(shop)
-    table.write_text(table.read_text().replace("read =", "raed =").replace('to = ["out"]', 'to = ["owt"]'))
+    config = Path(shop)
+    config.write_text(config.read_text().replace("read =", "raed =").replace('to = ["out"]', 'to = ["owt"]'))
     output = call("check", "-f", shop, "--json")
     assert output.exit_code == 2
     problems = json.loads(output.stdout)
@@ -238,9 +238,9 @@ def test_a_condition_that_is_certainly_no_condition_is_found_by_check(shop: str)
 def test_a_faulty_expression_in_a_map_is_reported_once_and_at_its_place(shop: str, slip: str, code: str) -> None:
     text = Path(shop).read_text().replace("do = [", 'do = [{ read = "json" }, { map = "slipped" }, ', 1)
     Path(shop).write_text(f"{text}\n[map.slipped]\ncurrency = {slip}\n")
-    told = call("check", "-f", shop, "--json")
-    assert told.exit_code == 2, told.output
-    (problem,) = [item for item in json.loads(told.stdout) if "slipped" in item["message"]]
+    reported = call("check", "-f", shop, "--json")
+    assert reported.exit_code == 2, reported.output
+    (problem,) = [item for item in json.loads(reported.stdout) if "slipped" in item["message"]]
     assert (problem["code"], problem["line"]) == (code, len(Path(shop).read_text().splitlines()))
 
 
@@ -288,9 +288,9 @@ def test_a_plugin_whose_hook_fails_is_named(shop: str) -> None:
 
 
 def test_a_missing_secret_exits_with_2_and_its_code(shop: str) -> None:
-    table = Path(shop)
+    config = Path(shop)
     admin = '[bus]\nadmin = "127.0.0.1:9"\nadmin_key = "secret:gone"\n'
-    table.write_text(table.read_text().replace("[bus]\n", admin) + SECRETS)
+    config.write_text(config.read_text().replace("[bus]\n", admin) + SECRETS)
     output = call("status", "-f", shop)
     assert output.exit_code == 2
     assert 'E180 secret "gone"' in output.output
@@ -328,9 +328,9 @@ def test_the_text_of_an_error_cannot_control_a_terminal() -> None:
 
 
 def test_check_reports_missing_contracts_beside_other_errors(shop: str) -> None:
-    table = Path(shop)
-    table.write_text(
-        table.read_text()
+    config = Path(shop)
+    config.write_text(
+        config.read_text()
         + '\n[route.more]\nfrom = { memory = "more" }\ndo = [{ read = "json" }, { check = "no.json" }]\n'
         'to = ["nobody"]\n'
     )

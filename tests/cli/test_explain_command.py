@@ -11,7 +11,7 @@ from support.waiting import block_until
 
 pytestmark = pytest.mark.slow
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "explained"
@@ -33,7 +33,7 @@ CONTRACT = '{"type": "object", "properties": {"phone": {"type": "string", "write
 def test_a_message_is_explained_by_the_configuration_that_accepted_it_also_when_the_bus_is_stopped(
     tmp_path: Path,
 ) -> None:
-    bus = CommandBus(tmp_path, TABLE)
+    bus = CommandBus(tmp_path, CONFIG)
     (tmp_path / "contracts").mkdir()
     (tmp_path / "contracts" / "order@1.json").write_text(CONTRACT)
     with bus.running():
@@ -45,7 +45,7 @@ def test_a_message_is_explained_by_the_configuration_that_accepted_it_also_when_
         running = bus.call("explain", sent).output
         assert "x leaf     body.total > 100: false  decided  (body.total = 50)" in running
         then = bus.json("messages", "show", sent)["accepted"]
-        (tmp_path / "routes.toml").write_text(TABLE.replace("> 100", "> 10"))
+        (tmp_path / "routes.toml").write_text(CONFIG.replace("> 100", "> 10"))
         assert "case     big: true" in bus.call("explain", sent, "--disk").output
         assert bus.call("explain", sent).output == running
     assert bus.call("explain", sent).output == running
@@ -63,7 +63,7 @@ def test_a_message_is_explained_by_the_configuration_that_accepted_it_also_when_
 
 
 def test_a_file_has_the_name_that_its_source_would_give_it(tmp_path: Path) -> None:
-    table = 'esb = 1\n[defaults]\nowner = "a@example.org"\n[target.out]\nfile = "out"\nname = "{source.name}.copy"\n'
-    bus = CommandBus(tmp_path, f'{table}[route.files]\nfrom = {{ file = "drop" }}\nto = "out"\n')
+    config = 'esb = 1\n[defaults]\nowner = "a@example.org"\n[target.out]\nfile = "out"\nname = "{source.name}.copy"\n'
+    bus = CommandBus(tmp_path, f'{config}[route.files]\nfrom = {{ file = "drop" }}\nto = "out"\n')
     (tmp_path / "day.csv").write_text("x")
     assert "source.name = day.csv" in bus.call("explain", "files", str(tmp_path / "day.csv")).output

@@ -14,7 +14,7 @@ from support.waiting import block_until
 
 pytestmark = pytest.mark.slow
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "held"
@@ -44,7 +44,7 @@ class Shop(CommandBus):
     """A bus in a folder, and the command line in front of it."""
 
     def __init__(self, folder: Path) -> None:
-        super().__init__(folder, TABLE)
+        super().__init__(folder, CONFIG)
         (folder / "contracts").mkdir()
         (folder / "contracts" / "order@1.json").write_text(CONTRACT)
         (folder / "strict").mkdir()

@@ -22,7 +22,7 @@ from esb.testing.harness import open_harness
 DEPLOY = ROOT / "deploy" / "logs"
 SYSLOG_NG = "/usr/sbin/syslog-ng"
 TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -42,7 +42,7 @@ def line(text: str, *arguments: object, **extra: str) -> str:
 
 async def test_the_lines_about_a_message_have_its_route_target_id_and_codes(caplog: pytest.LogCaptureFixture):
     caplog.set_level(logging.INFO, "esb")
-    async with open_harness(TABLE) as bus:
+    async with open_harness(CONFIG) as bus:
         bus.targets["erp"].answer(Rejected("no such customer", code="D422"))
         sent = await bus.send("orders", '{"id": 7}', headers={"traceparent": f"00-{TRACE}-00f067aa0ba902b7-01"})
         await bus.settled()
@@ -57,7 +57,7 @@ async def test_the_lines_about_a_message_have_its_route_target_id_and_codes(capl
 
 async def test_quarantined_rows_have_lines_without_their_values(caplog: pytest.LogCaptureFixture):
     steps = '[{ read = "csv" }, { split = "body" }, { set = { "body.n" = "int(body.n)" } }, { write = "json" }]'
-    async with open_harness(re.sub(r"do = .*", f"do = {steps}", TABLE)) as bus:
+    async with open_harness(re.sub(r"do = .*", f"do = {steps}", CONFIG)) as bus:
         await bus.send("orders", "n\n1\n" + "Huber\n" * 12)
         await bus.settled()
         bad = {item.uid for item in await bus.bus.store.messages(state="quarantined")}
@@ -70,7 +70,7 @@ async def test_quarantined_rows_have_lines_without_their_values(caplog: pytest.L
 
 async def test_a_pause_and_its_end_have_lines_with_the_person(caplog: pytest.LogCaptureFixture):
     caplog.set_level(logging.INFO, "esb")
-    async with open_harness(TABLE) as bus:
+    async with open_harness(CONFIG) as bus:
         await bus.bus.pauses.pause("target", "erp", "stocktaking", by="paula")
         await bus.bus.pauses.pause("route", "orders", "moving")
         await bus.bus.pauses.resume("target", "erp", by="otto")

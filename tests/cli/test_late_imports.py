@@ -30,7 +30,7 @@ UNUSED_PARTS = {
     "esb_plugins.adapters.file.source", "esb_plugins.adapters.http.target", "esb_plugins.formats.csv",
     "esb_plugins.steps.saga",
 }  # fmt: skip
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "small"
@@ -67,7 +67,7 @@ def look(message):
 
 async def test_a_small_bus_loads_no_large_library_and_its_plugins_still_check_certificates(tmp_path: Path) -> None:
     trusted, unknown, port = Authority(tmp_path / "trusted"), Authority(tmp_path / "unknown"), free_port()
-    (tmp_path / "routes.toml").write_text(TABLE.format(port=port))
+    (tmp_path / "routes.toml").write_text(CONFIG.format(port=port))
     (tmp_path / "plugins").mkdir()
     (tmp_path / "plugins" / "look.py").write_text(PLUGIN)
     runner = web.AppRunner(web.Application())

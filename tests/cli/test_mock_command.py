@@ -13,7 +13,7 @@ from support.waiting import block_until
 
 pytestmark = pytest.mark.slow
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -36,7 +36,7 @@ to = ["out"]
 
 @pytest.mark.parametrize("reply", ['{"eur": "1.25"}', "<eur>1.25</eur>"])
 def test_the_bus_classifies_a_scripted_reply_like_a_real_one(reply: str, tmp_path: Path) -> None:
-    bus = CommandBus(tmp_path, TABLE.replace("PORT", str(free_port())))
+    bus = CommandBus(tmp_path, CONFIG.replace("PORT", str(free_port())))
     words = [*ESB, "mock", "prices", "--reply", reply, "--count", "1", "-f", str(tmp_path / "routes.toml")]
     with subprocess.Popen(words) as stand_in, bus.running():
         bus.accepted("orders", '{"sku": "A"}')

@@ -15,7 +15,7 @@ from esb.store.operator.config_history import plan_hash
 
 pytestmark = pytest.mark.slow
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "planned"
@@ -54,7 +54,7 @@ class Shop(CommandBus):
     """A bus that took some orders."""
 
     def __init__(self, folder: Path) -> None:
-        super().__init__(folder, TABLE)
+        super().__init__(folder, CONFIG)
         self.orders: dict[int, str] = {}
 
     def fill(self) -> None:
@@ -70,7 +70,7 @@ class Shop(CommandBus):
         return self.json("plan", *words)
 
     def change(self, *changes: tuple[str, str]) -> None:
-        text = TABLE
+        text = CONFIG
         for old, new in changes:
             assert old in text
             text = text.replace(old, new)
@@ -150,8 +150,8 @@ def test_the_parts_of_a_split_are_compared_too(shop: Shop) -> None:
 
 def test_a_part_that_no_longer_fails_is_reported_by_its_own_reason(tmp_path: Path) -> None:
     steps = """{ set = { "body.n" = 'int(body.n)' } }, { enrich = "articles", with = "{body.sku}", into = "body.it" }"""
-    table = TABLE.replace('{ split = "body.lines" }', f'{{ split = "body.lines" }}, {steps}')
-    bus = CommandBus(tmp_path, f'{table}[lookup.articles]\ncsv = "articles.csv"\nkey = "sku"\n')
+    config = CONFIG.replace('{ split = "body.lines" }', f'{{ split = "body.lines" }}, {steps}')
+    bus = CommandBus(tmp_path, f'{config}[lookup.articles]\ncsv = "articles.csv"\nkey = "sku"\n')
     (tmp_path / "lookups").mkdir()
     (tmp_path / "lookups" / "articles.csv").write_text("sku,name\nA,Bolt\n")
     with bus.running():

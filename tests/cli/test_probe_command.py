@@ -15,7 +15,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.store_access import writable_access
 from esb.cli.doctor import merge_findings
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -30,9 +30,9 @@ to = ["api"]
 """
 
 
-async def probed(folder: Path, *script: Any, table: str = TABLE) -> tuple[Any, Any]:
+async def probed(folder: Path, *script: Any, config: str = CONFIG) -> tuple[Any, Any]:
     """The result and the request of a probe. With two answers a delivery gets the first one."""
-    async with peer(*script) as there, file_bus(folder, table.replace("URL", there.url())) as bus:
+    async with peer(*script) as there, file_bus(folder, config.replace("URL", there.url())) as bus:
         if len(script) > 1:
             await bus.inbound.inject("r", Incoming(body=b"1"))
             await until(lambda: bool(there.seen) and bus.outbound.lanes["api"].is_idle)
@@ -47,12 +47,12 @@ async def test_the_http_status_decides_the_result_of_a_probe(status: int, ok: bo
 
 
 async def test_a_target_that_hangs_fails(tmp_path: Path) -> None:
-    result, _ = await probed(tmp_path, Silence(), table=TABLE.replace("headers", 'timeout = "300ms"\nheaders'))
+    result, _ = await probed(tmp_path, Silence(), config=CONFIG.replace("headers", 'timeout = "300ms"\nheaders'))
     assert result["ok"] is False
 
 
 async def test_a_get_is_not_carried_out(tmp_path: Path) -> None:
-    _, [seen] = await probed(tmp_path, answer(), table=TABLE.replace("POST", "GET"))
+    _, [seen] = await probed(tmp_path, answer(), config=CONFIG.replace("POST", "GET"))
     assert seen.line.startswith("OPTIONS ")
 
 

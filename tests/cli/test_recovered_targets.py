@@ -47,21 +47,21 @@ class Shop(CommandBus):
         self.write(HEAD + ERP + ROUTE % "erp")
         (folder / "erp").mkdir()
 
-    def write(self, table: str) -> None:
-        (self.folder / "routes.toml").write_text(table.replace("PORT", str(self.port)))
+    def write(self, config: str) -> None:
+        (self.folder / "routes.toml").write_text(config.replace("PORT", str(self.port)))
 
     def send(self, *names: str) -> list[str]:
         """Orders that the ERP takes as files of these names; gives the ids of their deliveries."""
         return [f"{self.accepted('orders', '{}', '-H', f'name={name}')}.erp" for name in names]
 
-    def told(self, *words: str) -> list[str]:
+    def output_lines(self, *words: str) -> list[str]:
         """What a command prints for a person, line by line."""
         output = self.call(*words)
         return [*output.stdout.splitlines(), *output.stderr.splitlines()]
 
     def follow(self, lines: list[str]) -> list[str]:
         """Types the command that an answer ends with."""
-        return self.told(*lines[-1].removeprefix("next: esb ").split())
+        return self.output_lines(*lines[-1].removeprefix("next: esb ").split())
 
 
 @pytest.fixture(scope="module")
@@ -76,12 +76,12 @@ def test_deliveries_parked_for_a_target_that_is_back_are_reported_and_released_r
     shop.send("one", "two")
     shop.write(HEAD + ROUTE % "wms")
     assert shop.call("apply", shop.json("plan")["hash"]).exit_code == 0
-    block_until(lambda: "! target.erp has parked deliveries: 2" in shop.told("status"))
-    assert shop.told("status")[-1] == f"next: esb parked list {shop.option}"
-    output = shop.told("rollback")
+    block_until(lambda: "! target.erp has parked deliveries: 2" in shop.output_lines("status"))
+    assert shop.output_lines("status")[-1] == f"next: esb parked list {shop.option}"
+    output = shop.output_lines("rollback")
     assert "! 2 deliveries are parked for erp, which exists again: esb parked release --target erp" in output
     assert output[-1] == f"next: esb parked release --target erp {shop.option}"
-    assert "any more" not in " ".join(shop.told("parked", "list")), "it has one again"
+    assert "any more" not in " ".join(shop.output_lines("parked", "list")), "it has one again"
     assert shop.follow(output)[0] == "2 released"
     assert shop.call("resume", "target", "erp").exit_code == 0
     block_until(lambda: sorted(path.name for path in (shop.folder / "erp").iterdir()) == ["one", "two"])
@@ -94,12 +94,12 @@ def test_a_target_that_paused_itself_is_shown_so_by_every_command(shop: Shop) ->
         (shop.folder / "erp" / name).touch()
     dead = shop.send("a", "b", "c")
     block_until(lambda: len(shop.json("dead", "list")["deliveries"]) == 3)
-    block_until(lambda: shop.told("status")[-1] == f"next: esb dead list --target erp {shop.option}")
-    (line,) = [line for line in shop.told("status") if line.startswith("! target.erp is ")]
+    block_until(lambda: shop.output_lines("status")[-1] == f"next: esb dead list --target erp {shop.option}")
+    (line,) = [line for line in shop.output_lines("status") if line.startswith("! target.erp is ")]
     assert line.startswith("! target.erp is paused by the bus: 3 messages rejected in a row: ")
     assert "fix the target, then esb resume target erp" in line
     for words in (("waiting", "now", "erp"), ("now", "erp")):
-        output = shop.told(*words)
+        output = shop.output_lines(*words)
         assert output[0] == "0 deliveries are sent now"
         assert output[1].startswith("! nothing is sent: paused by the bus: 3 messages rejected in a row: ")
         assert output[-1] == f"next: esb dead list --target erp {shop.option}"

@@ -14,7 +14,7 @@ from support.waiting import block_until
 
 pytestmark = pytest.mark.slow
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "replayed"
@@ -74,7 +74,7 @@ class Erp:
 
 class Shop(CommandBus):
     def __init__(self, folder: Path, erp: Erp) -> None:
-        super().__init__(folder, TABLE % erp.server.server_port)
+        super().__init__(folder, CONFIG % erp.server.server_port)
         self.erp = erp
 
     def dead(self, *orders: int) -> list[str]:
@@ -89,7 +89,7 @@ class Shop(CommandBus):
     def mend(self) -> str:
         """The map says the currency; gives the plan's name."""
         file = self.folder / "routes.toml"
-        file.write_text((TABLE % self.erp.server.server_port).replace('"body.id"', '"body.id"\ncurrency = \'"EUR"\''))
+        file.write_text((CONFIG % self.erp.server.server_port).replace('"body.id"', '"body.id"\ncurrency = \'"EUR"\''))
         return f"plan:{self.json('plan')['hash'][:12]}"
 
 
@@ -180,7 +180,7 @@ def test_a_slow_target_is_reported_as_slow_and_not_as_failed(shop: Shop) -> None
 def test_a_dead_letter_of_the_wrong_target_goes_to_the_right_one_once(shop: Shop) -> None:
     names = shop.dead(16, 17)
     file = shop.folder / "routes.toml"
-    file.write_text((TABLE % shop.erp.server.server_port).replace('to = ["erp"]', 'to = ["bank", "erp2"]') + BANKS)
+    file.write_text((CONFIG % shop.erp.server.server_port).replace('to = ["erp"]', 'to = ["bank", "erp2"]') + BANKS)
     plan = f"plan:{shop.json('plan')['hash'][:12]}"
     shown = shop.json("dead", "replay", *names, "--through", plan, "--diff")
     assert shown["counts"] == {"untried": 2}, "the new targets do not run yet"
@@ -197,7 +197,7 @@ def test_a_dead_letter_of_the_wrong_target_goes_to_the_right_one_once(shop: Shop
         "erp": "superseded", "bank": "delivered", "erp2": "delivered"
     }  # fmt: skip
     assert (journey["state"], shop.json("account")["balanced"]) == ("done", True)
-    file.write_text(TABLE % shop.erp.server.server_port)
+    file.write_text(CONFIG % shop.erp.server.server_port)
     assert shop.call("apply", shop.json("plan")["hash"]).exit_code == 0
 
 
@@ -232,7 +232,7 @@ def test_an_unknown_plan_and_an_unknown_option_value_are_usage_errors(shop: Shop
 
 def test_a_waiting_delivery_goes_out_as_planned_unless_it_is_replanned_r11(shop: Shop) -> None:
     file = shop.folder / "routes.toml"
-    file.write_text(TABLE % shop.erp.server.server_port)
+    file.write_text(CONFIG % shop.erp.server.server_port)
     if (plan := shop.json("plan")["hash"]) is not None:
         assert shop.call("apply", plan).exit_code == 0
     shop.erp.wants = "currency"

@@ -76,8 +76,8 @@ def test_the_avro_schemas_are_fetched_by_their_numbers_and_messages_are_read_by_
 def test_a_login_of_the_configuration_is_used(registry: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("KEY", "s3cret")
-    table = '[secrets]\nkey = "env:KEY"\n[auth.registry]\nbasic = "esb"\npassword = "secret:key"\n'
-    Path("routes.toml").write_text(f"esb = 1\n{table}")
+    config = '[secrets]\nkey = "env:KEY"\n[auth.registry]\nbasic = "esb"\npassword = "secret:key"\n'
+    Path("routes.toml").write_text(f"esb = 1\n{config}")
     assert typed(registry, "--subject", "orders-value", "--auth", "registry")[0] == 0
     monkeypatch.setenv("KEY", "other")
     assert typed(registry, "--subject", "orders-value", "--auth", "registry")[0] == 3

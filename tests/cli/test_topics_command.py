@@ -11,7 +11,7 @@ from support.waiting import block_until
 
 pytestmark = pytest.mark.slow
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "told"
@@ -31,7 +31,7 @@ to = ["bank"]
 
 
 def test_an_operator_sees_which_subscriber_lags_and_replays_its_events(tmp_path: Path) -> None:
-    made = CommandBus(tmp_path, TABLE)
+    made = CommandBus(tmp_path, CONFIG)
     bank = tmp_path / "bank"
     with made.running():
         made.accepted("orders", "one")
@@ -41,10 +41,10 @@ def test_an_operator_sees_which_subscriber_lags_and_replays_its_events(tmp_path:
         (behind,) = made.json("topics")["subscriptions"]
         assert (behind["name"], behind["lag"]) == ("billing", 1)
         assert "billing has 1 unread events" in made.call("status").output
-        (tmp_path / "routes.toml").write_text(TABLE.replace("[route.billing]", "[route.invoices]"))
+        (tmp_path / "routes.toml").write_text(CONFIG.replace("[route.billing]", "[route.invoices]"))
         output = '! subscription billing is removed and has 1 unread events; if it was renamed, name = "billing" keeps its position'
         assert output in made.call("plan").output
-        (tmp_path / "routes.toml").write_text(TABLE)
+        (tmp_path / "routes.toml").write_text(CONFIG)
     assert "order.created\t2\t" in made.call("topics").output
     assert "billing gets 2 events again" in made.call("topics", "replay", "billing", "--from", "earliest").output
     with made.running():
@@ -54,25 +54,25 @@ def test_an_operator_sees_which_subscriber_lags_and_replays_its_events(tmp_path:
 
 
 def test_a_plan_says_how_many_old_events_a_new_subscriber_begins_with(tmp_path: Path) -> None:
-    made = CommandBus(tmp_path, TABLE)
+    made = CommandBus(tmp_path, CONFIG)
     later = '[route.shipping]\nfrom = { topic = "order.created", start = "%s" }\nto = ["bank"]\n'
     with made.running():
         made.accepted("orders", "one")
         made.accepted("orders", "two")
-        (tmp_path / "routes.toml").write_text(TABLE + later % "new")
+        (tmp_path / "routes.toml").write_text(CONFIG + later % "new")
         assert made.json("plan")["begins"] == []
-        (tmp_path / "routes.toml").write_text(TABLE + later % "earliest")
+        (tmp_path / "routes.toml").write_text(CONFIG + later % "earliest")
         output = made.call("plan")
-        told = "subscription shipping is new: it begins with the 2 stored events of order.created"
-        assert told in output.stdout.splitlines()
+        reported = "subscription shipping is new: it begins with the 2 stored events of order.created"
+        assert reported in output.stdout.splitlines()
         assert made.call(*output.stderr.split()[-4:]).exit_code == 0
         block_until(lambda: len(list((tmp_path / "bank").glob("[!.]*"))) == 4)
-        (tmp_path / "routes.toml").write_text(TABLE)
+        (tmp_path / "routes.toml").write_text(CONFIG)
         assert made.json("plan")["begins"] == []
 
 
 def test_a_message_can_be_sent_right_after_the_start_of_the_bus(tmp_path: Path) -> None:
-    made = CommandBus(tmp_path, TABLE)
+    made = CommandBus(tmp_path, CONFIG)
     running_bus = BusProcess(tmp_path, [*ESB, "run", "-f", str(tmp_path / "routes.toml")])
     running_bus.start()
     try:

@@ -12,7 +12,7 @@ from esb.expressions.case_list import LiteralLookup, SingleCase
 from esb.plugin.registry import load_plugins
 
 REGISTRY = load_plugins()
-TABLE = """esb = 1
+CONFIG = """esb = 1
 [defaults]
 owner = "tests@example.org"
 unmatched = "park"
@@ -31,7 +31,7 @@ cases = { table = "partners.csv", on = 'header["x-partner"]', otherwise = "park"
 ROWS = "key,name,to,map,drop,note\nacme,big one,erp wms,,,since May\n9,,erp,,,\nold,,,,left us,\n"
 
 
-def written(folder: Path, rows: str, table: str = TABLE) -> Path:
+def written(folder: Path, rows: str, table: str = CONFIG) -> Path:
     (folder / "lookups").mkdir()
     (folder / "lookups" / "partners.csv").write_text(rows)
     (folder / "routes.toml").write_text(table)

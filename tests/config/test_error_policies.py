@@ -10,7 +10,7 @@ from support.small_configs import lint_messages, registry, written
 from esb.config.loader import load
 from esb.config.tools.effective_values import effective_config, flatten
 
-TABLE = """esb = 1
+CONFIG = """esb = 1
 [defaults]
 owner = "tests@example.org"
 bad = "dead"
@@ -35,11 +35,11 @@ to = ["erp"]
 
 
 def test_a_route_and_a_target_inherit_unset_values_from_the_policy(tmp_path: Path) -> None:
-    table = load(written(tmp_path, TABLE), registry())
-    route, target = table.routes["orders"], table.targets["erp"]
+    config = load(written(tmp_path, CONFIG), registry())
+    route, target = config.routes["orders"], config.targets["erp"]
     assert (route.bad.kind, route.bad.reason, route.unmatched.kind, route.retry) == ("reply", "ask us", "park", "short")
     assert (target.retry, target.when_stuck) == ("short", "skip")
-    found = {key: value.origin for key, value in flatten(effective_config(table, registry()))}
+    found = {key: value.origin for key, value in flatten(effective_config(config, registry()))}
     assert (found["route.orders.bad"], found["target.erp.when_stuck"]) == ("routes.toml:8", "routes.toml:11")
 
 
@@ -54,7 +54,7 @@ FAULTS = {
 
 @pytest.mark.parametrize(("change", "expected"), FAULTS.items())
 def test_an_error_in_a_policy_is_reported_where_it_stands(change: tuple[str, str], expected: str) -> None:
-    lines = [line for line in lint_messages(TABLE.replace(*change)) if not line.startswith("warning")]
+    lines = [line for line in lint_messages(CONFIG.replace(*change)) if not line.startswith("warning")]
     assert [
         " ".join(word.rpartition("/")[2] if "routes.toml" in word else word for word in line.split()) for line in lines
     ] == [expected]

@@ -97,19 +97,19 @@ def test_a_wrong_retry_policy_is_reported_at_its_value(text: str, expected: tupl
 
 
 def test_a_retry_policy_keeps_the_defaults_of_what_it_leaves_out() -> None:
-    table = loaded(
+    config = loaded(
         BEGIN + ROUTE + '[retry.own]\ntransient = { attempts = 3, factor = 1.5 }\nunknown = { as = "park" }\n'
     )
-    own = table.retry["own"]
+    own = config.retry["own"]
     assert (own.transient.attempts, own.transient.factor, float(own.transient.first)) == (3, 1.5, 2.0)
     assert own.unknown.as_ == "park"
-    assert table.retry["patient"].unknown.as_ == "transient"
+    assert config.retry["patient"].unknown.as_ == "transient"
 
 
 def test_a_listener_named_default_is_the_one_of_bus_http() -> None:
-    table = loaded(BEGIN + ROUTE + '[bus]\nhttp = "127.0.0.1:7777"\n[listener.default]\nmax_body = "1MB"\n')
-    assert table.listeners["default"].bind == "127.0.0.1:7777"
-    assert table.listeners["default"].max_body == 1_000_000
+    config = loaded(BEGIN + ROUTE + '[bus]\nhttp = "127.0.0.1:7777"\n[listener.default]\nmax_body = "1MB"\n')
+    assert config.listeners["default"].bind == "127.0.0.1:7777"
+    assert config.listeners["default"].max_body == 1_000_000
     assert errors(HEAD + "[listener.tls]\nmax_bdy = 5\n") == [
         '4:11 E111 listener "tls": "bind" is missing; add bind = ...',
         '5:1 E110 listener "tls": unknown key "max_bdy"; did you mean "max_body"?',
@@ -117,8 +117,8 @@ def test_a_listener_named_default_is_the_one_of_bus_http() -> None:
 
 
 def test_fractions_of_the_configuration_are_exact_and_dates_are_texts() -> None:
-    table = loaded(BEGIN + ROUTE + "[var]\nvat = 0.19\nsince = 2026-01-02\nnested = { list = [1.10] }\n")
-    assert table.var == {"vat": Decimal("0.19"), "since": "2026-01-02", "nested": {"list": [Decimal("1.10")]}}
+    config = loaded(BEGIN + ROUTE + "[var]\nvat = 0.19\nsince = 2026-01-02\nnested = { list = [1.10] }\n")
+    assert config.var == {"vat": Decimal("0.19"), "since": "2026-01-02", "nested": {"list": [Decimal("1.10")]}}
     assert errors(BEGIN + ROUTE + "[var]\nx = nan\n") == [
         "11:5 E112 NaN is not a number that a message can contain; write a number with digits"
     ]
@@ -202,10 +202,10 @@ def test_a_syntax_error_in_each_of_two_includes_is_reported_for_both() -> None:
 def test_relative_paths_count_from_the_file_they_stand_in(tmp_path: Path) -> None:
     text = 'include = ["routes.d/a.toml"]\n' + BEGIN + ROUTE
     inner = '[secrets]\nx = "file:keys/x"\ny = "env:Y"\n[route.a]\nfrom = { file = "drop" }\nto = "erp"\n'
-    table = load(written(tmp_path, text, routes_d__a=inner), registry())
-    assert table.routes["a"].sources[0].folder == tmp_path / "routes.d"
-    assert table.routes["orders"].sources[0].folder is None
-    assert table.secrets == {"x": f"file:{tmp_path}/routes.d/keys/x", "y": "env:Y"}
+    config = load(written(tmp_path, text, routes_d__a=inner), registry())
+    assert config.routes["a"].sources[0].folder == tmp_path / "routes.d"
+    assert config.routes["orders"].sources[0].folder is None
+    assert config.secrets == {"x": f"file:{tmp_path}/routes.d/keys/x", "y": "env:Y"}
 
 
 def test_tests_of_all_files_are_joined_and_keep_their_places() -> None:
@@ -242,8 +242,8 @@ def test_the_hash_covers_includes_contracts_maps_and_local_plugins_and_no_place(
 
 def test_a_configuration_locates_a_place_and_an_offset_in_it(tmp_path: Path) -> None:
     file = written(tmp_path, BEGIN + ROUTE)
-    table = load(file, registry())
-    placed = table.locate(("route", "orders", "from", "http"), Problem("E120", "wrong"), 5)
+    config = load(file, registry())
+    placed = config.locate(("route", "orders", "from", "http"), Problem("E120", "wrong"), 5)
     assert (placed.file, placed.line, placed.column) == (str(file), 8, 23)
 
 

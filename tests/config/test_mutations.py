@@ -17,7 +17,7 @@ TOKEN = re.compile(r'"[^"\n]*"|\'[^\'\n]*\'|[\w.-]+|\s+|.')
 STRANGE = ['{', '}', '[', ']', '=', ',', 'true', '5', '-1', '1.5', 'nan', 'inf', '2020-01-01', '00:00:00', '""', '"x"', "'body.x'", '{}', '[]', '[[', '.', '"\\u0000"', '[{}]', '[[1]]', '{a=1}']  # fmt: skip
 
 
-def tables() -> list[str]:
+def configs() -> list[str]:
     """The shipped tables, and those of the error pages."""
     found = [(ROOT / "routes.toml").read_text(), (ROOT / "esb" / "config" / "starter" / "routes.toml").read_text()]
     for page in sorted((ROOT / "docs" / "reference" / "errors").glob("*.md")):
@@ -25,13 +25,13 @@ def tables() -> list[str]:
     return found
 
 
-TABLES = tables()
-WORDS = sorted({token for table in TABLES for token in TOKEN.findall(table) if token.strip()})
+CONFIGS = configs()
+WORDS = sorted({token for config in CONFIGS for token in TOKEN.findall(config) if token.strip()})
 
 
 def mutated(chance: random.Random) -> str:
     """A table with one to three of its words gone, replaced, added, swapped or cut."""
-    tokens = TOKEN.findall(chance.choice(TABLES))
+    tokens = TOKEN.findall(chance.choice(CONFIGS))
     for _ in range(chance.choice((1, 1, 2, 3))):
         at = chance.randrange(len(tokens))
         what = chance.randrange(6)

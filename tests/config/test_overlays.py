@@ -14,7 +14,7 @@ from esb.config.model import Config
 from esb.config.tools.effective_values import effective_config, flatten
 from esb.errors import ConfigError
 
-TABLE = """esb = 1
+CONFIG = """esb = 1
 include = ["parts/*.toml"]
 [defaults]
 owner = "tests@example.org"
@@ -51,20 +51,20 @@ def in_production(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def production(folder: Path, text: str = PROD) -> Path:
     (folder / "routes.prod.toml").write_text(text)
-    return written(folder, TABLE, parts__more='[target.more]\nmemory = "more"\n')
+    return written(folder, CONFIG, parts__more='[target.more]\nmemory = "more"\n')
 
 
-def rendered(table: Config) -> dict[str, tuple[object, str, str]]:
-    found = effective_config(table, registry())
+def rendered(config: Config) -> dict[str, tuple[object, str, str]]:
+    found = effective_config(config, registry())
     return {key: (value.value, value.origin, value.over) for key, value in flatten(found)}
 
 
 def test_an_environment_changes_single_values_and_the_others_stay(tmp_path: Path) -> None:
-    table = load(production(tmp_path), registry())
-    (source,) = table.routes["orders"].sources
+    config = load(production(tmp_path), registry())
+    (source,) = config.routes["orders"].sources
     assert (source.options.folder, source.options.match) == ("in", "*.txt")
-    assert table.data_folder == Path("/var/lib/esb")
-    assert table.auth["erp"].kind == "bearer"
+    assert config.data_folder == Path("/var/lib/esb")
+    assert config.auth["erp"].kind == "bearer"
 
 
 def test_another_adapter_loses_the_options_of_the_old_one_and_keeps_the_keys_of_the_bus(tmp_path: Path) -> None:
@@ -84,12 +84,12 @@ with = { folder = "here" }
     file = production(
         tmp_path, '[route.copy.with]\nfolder = "there"\n[template.copy.params.match]\ndefault = "*.xml"\n'
     )
-    file.write_text(TABLE + made)
-    table = load(file, registry())
-    (source,) = table.routes["copy"].sources
+    file.write_text(CONFIG + made)
+    config = load(file, registry())
+    (source,) = config.routes["copy"].sources
     assert (source.options.folder, source.options.match) == ("there", "*.xml")
-    assert rendered(table)["route.copy.from.file"][1] == "routes.prod.toml:2"
-    assert rendered(table)["route.copy.from.match"][1] == "routes.prod.toml:4"
+    assert rendered(config)["route.copy.from.file"][1] == "routes.prod.toml:2"
+    assert rendered(config)["route.copy.from.match"][1] == "routes.prod.toml:4"
 
 
 def test_every_value_shows_its_origin_and_what_it_overrides(tmp_path: Path) -> None:
@@ -125,19 +125,19 @@ FAULTS = {
 def test_a_fault_is_reported_at_its_line_of_the_environments_file(text: str, expected: str, tmp_path: Path) -> None:
     (tmp_path / "routes.prod.toml").write_text(text)
     with pytest.raises(ConfigError) as raised:
-        load(written(tmp_path, TABLE), registry())
+        load(written(tmp_path, CONFIG), registry())
     assert [str(problem).replace(f"{tmp_path}/", "") for problem in raised.value.problems] == [expected]
 
 
 def test_an_environment_without_its_file_is_an_error() -> None:
-    assert [line for line in lint_messages(TABLE) if "E270" in line] == [
+    assert [line for line in lint_messages(CONFIG) if "E270" in line] == [
         '1:1 E270 file not found: routes.prod.toml, for the environment "prod"; --env and ESB_ENV select the environment; there is none'
     ]
 
 
 def test_a_pattern_of_include_does_not_take_the_file_of_the_environment_that_is_asked_for(tmp_path: Path) -> None:
     file = production(tmp_path)
-    file.write_text(TABLE.replace("parts/*.toml", "routes.*.toml"))
+    file.write_text(CONFIG.replace("parts/*.toml", "routes.*.toml"))
     assert load(file, registry()).targets["erp"].component.name == "http"
 
 

@@ -336,13 +336,13 @@ def test_defaults_are_applied_where_a_route_says_nothing() -> None:
         'retain = { body = "1h" }\nretry = "own"\n[retry.own]\n[target.erp]\nmemory = "x"\n'
         + OPEN + 'to = "erp"\n[route.b]\nfrom = { http = "POST /b" }\nto = "erp"\nowner = "b"\nbad = "note"\n'
     )  # fmt: skip
-    table = loaded(text)
-    a, b = table.routes["a"], table.routes["b"]
+    config = loaded(text)
+    a, b = config.routes["a"], config.routes["b"]
     assert (a.owner, a.bad.kind, a.unmatched.reason, a.once_for, a.retain.body) == (
         "a", "dead", "not ours", Duration(86400), Duration(3600),
     )  # fmt: skip
     assert (b.owner, b.bad.kind) == ("b", "note")
-    assert (table.targets["erp"].retry, table.targets["erp"].owner) == ("own", "a")
+    assert (config.targets["erp"].retry, config.targets["erp"].owner) == ("own", "a")
 
 
 # --- steps --------------------------------------------------------------------------------------------------------
@@ -424,8 +424,8 @@ def test_a_wrong_field_of_a_map_is_reported(text: str, expected: tuple[str, str]
 
 
 def test_a_map_keeps_the_order_of_the_file() -> None:
-    table = loaded(BEGIN + "[map.order]\nz = 1\na = 'body.a'\nm.n = true\n" + OPEN + 'to = "erp"\n')
-    assert list(table.maps["order"].fields) == ["z", "a", "m"]
+    config = loaded(BEGIN + "[map.order]\nz = 1\na = 'body.a'\nm.n = true\n" + OPEN + 'to = "erp"\n')
+    assert list(config.maps["order"].fields) == ["z", "a", "m"]
 
 
 # --- tests of the table -------------------------------------------------------------------------------------------

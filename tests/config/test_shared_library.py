@@ -12,7 +12,7 @@ from support.small_configs import registry
 from esb.cli import esb
 from esb.config.loader import load
 
-TABLE = """esb = 1
+CONFIG = """esb = 1
 include = ["*.part.toml"]
 [bus]
 library = ["../shared", "../other"]
@@ -41,7 +41,7 @@ SHARED = {
 
 @pytest.fixture
 def shared(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    for name, text in {**{f"shared/{name}": text for name, text in SHARED.items()}, "bus/routes.toml": TABLE}.items():
+    for name, text in {**{f"shared/{name}": text for name, text in SHARED.items()}, "bus/routes.toml": CONFIG}.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)
     (tmp_path / "other" / "maps").mkdir(parents=True)

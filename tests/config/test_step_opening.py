@@ -18,17 +18,17 @@ OPEN = '[route.a]\nfrom = { http = "POST /a" }\n'
 
 async def opened(folder: Path, text: str, **files: str) -> list[str]:
     """What opening tells of a table that is right otherwise."""
-    table = load(written(folder, text, **files), registry())
+    config = load(written(folder, text, **files), registry())
     return [
         f"{Path(problem.file or '').name}:{problem.line}:{problem.column} {problem.code} {problem.message}"
-        for problem in await problems_of(table)
+        for problem in await problems_of(config)
     ]
 
 
-async def problems_of(table: Config) -> list:  # type: ignore[type-arg]
-    async with BusServices(table, registry(), SystemClock()) as services:
-        services.environment = build_environment(table, registry())
-        return await try_open_steps(table, services.open)
+async def problems_of(config: Config) -> list:  # type: ignore[type-arg]
+    async with BusServices(config, registry(), SystemClock()) as services:
+        services.environment = build_environment(config, registry())
+        return await try_open_steps(config, services.open)
 
 
 async def test_a_configuration_whose_steps_can_be_opened_is_right(tmp_path: Path) -> None:
@@ -81,8 +81,8 @@ cases = [
 ]
 """
     file = written(tmp_path, BEGIN + "".join(route.format(n=number) for number in range(500)))
-    table, problems = load_with_problems(file, registry(), {})
-    assert table is not None
-    problems += await problems_of(table)
+    config, problems = load_with_problems(file, registry(), {})
+    assert config is not None
+    problems += await problems_of(config)
     assert problems == []
-    assert len(table.routes) == 500
+    assert len(config.routes) == 500

@@ -41,8 +41,10 @@ def test_relative_paths_count_from_the_file_of_the_route(tmp_path: Path) -> None
 
 def test_every_value_says_whether_the_route_or_its_template_has_it(tmp_path: Path) -> None:
     text = USED + 'with = { name = "acme", settled = "1m" }\nfrom = { match = "*.txt" }\n'
-    table = load(written(tmp_path, BEGIN + text), registry())
-    found = {key: value for key, value in flatten(effective_config(table, registry())) if key.startswith("route.acme.")}
+    config = load(written(tmp_path, BEGIN + text), registry())
+    found = {
+        key: value for key, value in flatten(effective_config(config, registry())) if key.startswith("route.acme.")
+    }
     assert found["route.acme.from.file"].origin == "routes.toml:13"
     assert (found["route.acme.from.match"].origin, found["route.acme.from.match"].over) == (
         "routes.toml:18",

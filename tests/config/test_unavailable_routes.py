@@ -56,10 +56,10 @@ NEEDS = {
 
 @pytest.mark.parametrize("text", NEEDS.values(), ids=NEEDS)
 def test_a_route_stops_that_needs_what_a_refused_plugin_would_bring(text: str) -> None:
-    table = loaded(f"{HEAD}{OUT}{GOOD}[route.needs]\n{text}", plugins=without())
-    assert WHY in table.stopped_routes["needs"]
-    assert "good" not in table.stopped_routes
-    assert table.absent_targets == ({"away": WHY} if "away" in text else {})
+    config = loaded(f"{HEAD}{OUT}{GOOD}[route.needs]\n{text}", plugins=without())
+    assert WHY in config.stopped_routes["needs"]
+    assert "good" not in config.stopped_routes
+    assert config.absent_targets == ({"away": WHY} if "away" in text else {})
 
 
 def test_a_package_that_is_not_installed_stops_its_route() -> None:
@@ -67,8 +67,8 @@ def test_a_package_that_is_not_installed_stops_its_route() -> None:
         kind="source", name="sftp", about="", options=Nothing, main="name", example="",
         open=lambda options, context: nullcontext(None), needs={"no_such_module": "sftp"},
     )  # fmt: skip
-    table = loaded(f'{HEAD}{OUT}{GOOD}[route.needs]\nfrom = {{ sftp = "x" }}\nto = ["out"]\n', plugins=without(sftp))
-    assert table.stopped_routes == {"needs": "sftp needs the package no_such_module: pip install 'esb[sftp]'"}
+    config = loaded(f'{HEAD}{OUT}{GOOD}[route.needs]\nfrom = {{ sftp = "x" }}\nto = ["out"]\n', plugins=without(sftp))
+    assert config.stopped_routes == {"needs": "sftp needs the package no_such_module: pip install 'esb[sftp]'"}
 
 
 def test_a_mistake_beside_a_refused_plugin_is_an_error_of_the_configuration() -> None:

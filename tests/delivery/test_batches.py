@@ -23,7 +23,7 @@ from esb.testing.harness import Harness, open_config_harness, open_harness, writ
 REGISTRY = load_plugins()
 
 
-def table(batch: str = 'count = 4, wait = "2s"', more: str = "concurrency = 1", top: str = "") -> str:
+def config_text(batch: str = 'count = 4, wait = "2s"', more: str = "concurrency = 1", top: str = "") -> str:
     return f"""
 esb = 1
 {top}
@@ -60,7 +60,7 @@ async def ends(bus: Harness) -> dict[str, int]:
 
 
 async def test_a_full_batch_goes_out_at_once_and_the_rest_when_its_time_is_over() -> None:
-    async with open_harness(table()) as bus:
+    async with open_harness(config_text()) as bus:
         await send(bus, *range(6))
         await bus.settled()
         assert calls(bus) == [[0, 1, 2, 3]]
@@ -70,7 +70,7 @@ async def test_a_full_batch_goes_out_at_once_and_the_rest_when_its_time_is_over(
 
 
 async def test_a_batch_is_no_larger_than_its_size() -> None:
-    async with open_harness(table('count = 100, size = "20B"')) as bus:
+    async with open_harness(config_text('count = 100, size = "20B"')) as bus:
         await send(bus, *range(5))
         await bus.advance(2)
         assert calls(bus) == [[0, 1], [2, 3], [4]]
@@ -83,7 +83,7 @@ async def test_a_batch_that_is_rejected_is_halved_until_the_bad_one_is_found() -
             raise Rejected("status 422")
         return "ok"
 
-    async with open_harness(table("count = 8")) as bus:
+    async with open_harness(config_text("count = 8")) as bus:
         bus.targets["erp"].answer(*[judge] * 20)
         await send(bus, *range(8))
         await bus.advance(2)
@@ -94,7 +94,7 @@ async def test_a_batch_that_is_rejected_is_halved_until_the_bad_one_is_found() -
 
 
 async def test_a_body_that_is_no_json_is_left_out_of_the_batch() -> None:
-    text = table("count = 4").replace('do = [{ read = "json" }]\n', "")
+    text = config_text("count = 4").replace('do = [{ read = "json" }]\n', "")
     async with open_harness(text) as bus:
         for body in ('{"n": 0}', '{"n": 1}, {"n": 9}', '{"n": 2}', '{"n": 3}'):
             await bus.send("r", body)
@@ -105,7 +105,7 @@ async def test_a_body_that_is_no_json_is_left_out_of_the_batch() -> None:
 
 async def test_the_answer_gives_each_delivery_of_a_batch_its_own_outcome() -> None:
     output = [{"ok": True}, {"ok": False}, {"ok": True}]  # of the last one it says nothing
-    async with open_harness(table("count = 4, each = 'reply.results[i].ok'")) as bus:
+    async with open_harness(config_text("count = 4, each = 'reply.results[i].ok'")) as bus:
         bus.targets["erp"].answer(Reply(body=json.dumps({"results": output}).encode()))
         await send(bus, *range(4))
         await bus.settled()
@@ -119,7 +119,7 @@ async def test_the_answer_gives_each_delivery_of_a_batch_its_own_outcome() -> No
 
 @pytest.mark.parametrize("answer", ["timeout", "503 Retry-After=10", "down"])
 async def test_the_repeat_is_the_same_batch_with_the_same_id_r13(answer: str) -> None:
-    async with open_harness(table()) as bus:
+    async with open_harness(config_text()) as bus:
         bus.targets["erp"].answer(answer, answer)
         await send(bus, *range(4))
         await bus.settled()
@@ -133,7 +133,7 @@ async def test_the_repeat_is_the_same_batch_with_the_same_id_r13(answer: str) ->
 
 async def test_a_batch_that_a_stop_cut_off_is_the_same_after_the_start_r13(tmp_path: Path) -> None:
     registry = load_plugins()
-    loaded = load(write_config(tmp_path, table(top='[bus]\ndrain = "10ms"'), {}), registry)
+    loaded = load(write_config(tmp_path, config_text(top='[bus]\ndrain = "10ms"'), {}), registry)
     async with open_config_harness(loaded, registry, tmp_path) as bus:
         bus.targets["erp"].answer("timeout")
         await send(bus, *range(3))
@@ -150,7 +150,7 @@ async def test_a_batch_that_a_stop_cut_off_is_the_same_after_the_start_r13(tmp_p
 
 
 async def test_a_released_part_of_a_batch_has_its_own_id_so_that_the_rest_is_not_taken_for_a_repeat_r13() -> None:
-    text = table(more='retry = "careful"\n[retry.careful]\nunknown = { as = "park" }')
+    text = config_text(more='retry = "careful"\n[retry.careful]\nunknown = { as = "park" }')
     async with open_harness(text) as bus:
         bus.targets["erp"].answer("timeout")
         await send(bus, *range(4))
@@ -170,7 +170,7 @@ async def test_a_released_part_of_a_batch_has_its_own_id_so_that_the_rest_is_not
 
 
 async def test_a_limit_counts_batches_and_a_key_has_one_delivery_in_each_r14() -> None:
-    async with open_harness(table("count = 4", 'limit = "1/s"')) as bus:
+    async with open_harness(config_text("count = 4", 'limit = "1/s"')) as bus:
         with record_calls(TokenBucket, "acquire") as waits:
             await send(bus, *range(12))
             seen = []
@@ -181,14 +181,14 @@ async def test_a_limit_counts_batches_and_a_key_has_one_delivery_in_each_r14() -
                 bus.clock.advance(1)
         assert seen == [1, 2, 3]
         await bus.settled()
-    async with open_harness(table("count = 4", "order_by = '{string(body.n % 2)}'")) as bus:
+    async with open_harness(config_text("count = 4", "order_by = '{string(body.n % 2)}'")) as bus:
         await send(bus, *range(6))
         await bus.advance(10)
         assert [sorted(call) for call in calls(bus)] == [[0, 1], [2, 3], [4, 5]]
 
 
 async def test_a_paused_target_gets_nothing_and_the_batch_that_was_collected_waits() -> None:
-    async with open_harness(table()) as bus:
+    async with open_harness(config_text()) as bus:
         await send(bus, 1, 2)
         await bus.settled()
         await bus.bus.pauses.pause("target", "erp", "repairs", by="test")
@@ -200,7 +200,7 @@ async def test_a_paused_target_gets_nothing_and_the_batch_that_was_collected_wai
 
 
 async def test_one_refused_login_of_a_batch_counts_once_r17() -> None:
-    async with open_harness(table()) as bus:
+    async with open_harness(config_text()) as bus:
         bus.targets["erp"].answer("401")
         await send(bus, *range(4))
         await bus.settled()
@@ -223,7 +223,7 @@ class Several:
 
 async def test_a_plugin_with_batches_gets_the_deliveries_themselves() -> None:
     target = Several()
-    async with open_harness(table()) as bus:
+    async with open_harness(config_text()) as bus:
         await bus.settled()
         bus.bus.outbound.lanes["erp"].connection.target = target  # what the plugin's `open` gives
         await send(bus, *range(4))
@@ -249,8 +249,8 @@ def test_an_invalid_batch_option_is_refused_with_its_place(target: str, tmp_path
 
 
 def test_a_sender_that_waits_gets_no_answer_from_a_batch(tmp_path: Path) -> None:
-    asking = table().replace('from = { memory = "in" }', 'from = { http = "POST /r", reply = "from:erp" }')
-    stepping = table().replace(
+    asking = config_text().replace('from = { memory = "in" }', 'from = { http = "POST /r", reply = "from:erp" }')
+    stepping = config_text().replace(
         'do = [{ read = "json" }]', 'do = [{ read = "json" }, { ask = ["erp"], into = "body.a" }]'
     )
     for text in (asking, stepping):

@@ -18,7 +18,7 @@ from support.ports import free_port
 from support.servers.rabbit import Rabbit
 from support.waiting import delay_fault, pace, until
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "{name}"
@@ -86,7 +86,7 @@ async def killed_again_and_again(folder: Path, broker: str) -> tuple[Peer, set[s
     """What the target has got, and what was acknowledged, after eight kills under load."""
     erp, port = Peer(0.1, 1), free_port()
     name = f"b{uuid4().hex[:8]}"
-    (folder / "routes.toml").write_text(TABLE.format(name=name, http=port, erp=erp.address))
+    (folder / "routes.toml").write_text(CONFIG.format(name=name, http=port, erp=erp.address))
     command = [*ESB, "run", "-f", str(folder / "routes.toml"), "--broker", broker]
     running_bus, senders, chance = BusProcess(folder, command), Senders(port), random.Random(5)
     async with erp.serving():

@@ -14,7 +14,7 @@ from esb.config.loader import load, load_with_problems
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -39,7 +39,7 @@ async def halt(bus: Harness) -> Mapping[str, Any] | None:
 
 
 async def test_failures_within_a_time_open_the_circuit_despite_successes_between_them() -> None:
-    async with open_harness(TABLE) as bus:
+    async with open_harness(CONFIG) as bus:
         bus.targets["erp"].answer("down", "down", "ok", "down", "ok", "down")
         for _ in range(3):
             await bus.send("r", "1")
@@ -51,7 +51,7 @@ async def test_failures_within_a_time_open_the_circuit_despite_successes_between
 
 async def test_an_open_circuit_is_open_after_a_restart_and_a_real_message_probes_it(tmp_path: Path) -> None:
     registry = load_plugins()
-    loaded = load(write_config(tmp_path, TABLE, {}), registry)
+    loaded = load(write_config(tmp_path, CONFIG, {}), registry)
     async with open_config_harness(loaded, registry, tmp_path) as bus:
         bus.targets["erp"].answer(*["down"] * 4)
         await bus.send("r", "1")
@@ -81,7 +81,7 @@ async def test_an_open_circuit_is_open_after_a_restart_and_a_real_message_probes
 
 
 async def test_a_probe_that_is_rejected_for_its_content_closes_the_circuit() -> None:
-    async with open_harness(TABLE) as bus:
+    async with open_harness(CONFIG) as bus:
         bus.targets["erp"].answer(*["down"] * 4, "422")
         for body in ("1", "2", "3"):
             await bus.send("r", body)
@@ -95,7 +95,7 @@ async def test_a_probe_that_is_rejected_for_its_content_closes_the_circuit() -> 
 
 async def test_a_message_used_as_a_probe_loses_no_attempt_and_has_no_retry_time() -> None:
     policy = 'attempts = 5, first = "10s", factor = 10, cap = "1d"'
-    text = TABLE.replace('first = "1s", factor = 1', policy).replace("4 failures in 1m", "2 failures in 1m")
+    text = CONFIG.replace('first = "1s", factor = 1', policy).replace("4 failures in 1m", "2 failures in 1m")
     async with open_harness(text) as bus:
         bus.targets["erp"].answer(*["down"] * 12)
         await bus.send("r", "1")
@@ -106,7 +106,7 @@ async def test_a_message_used_as_a_probe_loses_no_attempt_and_has_no_retry_time(
 
 
 def test_how_often_to_probe_is_refused_where_nothing_opens_a_circuit(tmp_path: Path) -> None:
-    text = TABLE.replace('open_after = "4 failures in 1m"\n', "")
+    text = CONFIG.replace('open_after = "4 failures in 1m"\n', "")
     _, problems = load_with_problems(write_config(tmp_path, text, {}), load_plugins(), {})
     assert [(item.code, item.line) for item in problems if "probe_every" in item.message] == [("E112", 10)]
 

@@ -20,7 +20,7 @@ TARGETS = "".join(f'[target.{name}]\nmemory = "{name}"\n' for name in ("erp", "b
 PAY = '{ target = "bank", do = [{ map = "pay" }, { write = "json" }] }'
 
 
-def table(to: str, do: str = "", more: str = "", reply: str = "") -> str:
+def config_text(to: str, do: str = "", more: str = "", reply: str = "") -> str:
     source = f'from = {{ http = "POST /r"{reply} }}'
     return f'{HEAD}{TARGETS}[route.r]\n{source}\ndo = [{{ read = "json" }}{do}]\nto = [{to}]\n{more}'
 
@@ -46,7 +46,7 @@ async def mended(bus: Harness, uid: str, **body: Any) -> None:
 
 async def test_a_target_whose_steps_fail_holds_up_no_other_and_gets_the_message_after_a_fix() -> None:
     async with open_harness(
-        table(f'"erp", {PAY}, "route:log"', more='[route.log]\nfrom = { route = true }\nto = ["log"]\n')
+        config_text(f'"erp", {PAY}, "route:log"', more='[route.log]\nfrom = { route = true }\nto = ["log"]\n')
     ) as bus:
         uid = await sent(bus, id=1)
         assert got(bus) == {"erp": [{"id": 1}], "log": [{"id": 1}]}
@@ -65,10 +65,10 @@ async def test_a_target_whose_steps_fail_holds_up_no_other_and_gets_the_message_
 
 async def test_each_failed_target_has_its_reason_and_the_message_ends_when_all_fail() -> None:
     keep = '{ target = "log", do = [{ keep = "body.big", reason = "small" }] }'
-    async with open_harness(table(f'"erp", {PAY}, {keep}')) as bus:
+    async with open_harness(config_text(f'"erp", {PAY}, {keep}')) as bus:
         _, reason = await fate(bus, await sent(bus, id=1))
         assert [part.split(":")[0] for part in reason.split("; ")] == ["to bank", "to log"]
-    async with open_harness(table(f"{PAY}, {keep}")) as bus:
+    async with open_harness(config_text(f"{PAY}, {keep}")) as bus:
         state, reason = await fate(bus, await sent(bus, id=1))
         assert (state, reason.startswith("to ")) == ("quarantined", False)
         assert got(bus) == {}
@@ -77,7 +77,7 @@ async def test_each_failed_target_has_its_reason_and_the_message_ends_when_all_f
 async def test_a_message_that_one_target_drops_goes_to_the_others_and_is_done() -> None:
     keep = '{ target = "log", do = [{ keep = "body.big", reason = "small" }] }'
     for to, others in ((f'{keep}, "erp"', {"erp": [{"big": False}]}), (f'{keep}, "topic:all"', {}), (keep, None)):
-        async with open_harness(table(to)) as bus:
+        async with open_harness(config_text(to)) as bus:
             uid = await sent(bus, big=False)
             assert got(bus) == (others or {})
             output = ("dropped", "small") if others is None else ("done", "to log: small")
@@ -87,7 +87,7 @@ async def test_a_message_that_one_target_drops_goes_to_the_others_and_is_done() 
 
 async def test_a_target_that_is_named_twice_gets_each_in_its_own_place_and_none_twice() -> None:
     twice = '"erp", { target = "bank", do = [{ set = { "body.a" = "body.x" } }] }, { target = "bank", do = [{ set = { "body.b" = "1" } }] }'
-    async with open_harness(table(twice)) as bus:
+    async with open_harness(config_text(twice)) as bus:
         uid = await sent(bus, id=1)
         assert got(bus) == {"erp": [{"id": 1}]}
         await mended(bus, uid, id=1, x=2)
@@ -97,7 +97,7 @@ async def test_a_target_that_is_named_twice_gets_each_in_its_own_place_and_none_
 
 async def test_a_routing_slip_goes_to_all_its_stops_or_to_none() -> None:
     slip = '"log", { slip = "{body.slip}", allow = ["erp", { target = "bank", do = [{ map = "pay" }, { write = "json" }] }] }'
-    async with open_harness(table(slip)) as bus:
+    async with open_harness(config_text(slip)) as bus:
         uid = await sent(bus, slip="erp,bank")
         assert got(bus) == {"log": [{"slip": "erp,bank"}]}
         await mended(bus, uid, slip="erp,bank", sum=1)
@@ -109,7 +109,7 @@ async def test_a_routing_slip_goes_to_all_its_stops_or_to_none() -> None:
 
 
 async def test_no_target_gets_a_message_that_is_refused_to_its_sender() -> None:
-    async with open_harness(table(f'"erp", {PAY}', more='bad = "reply 422"\n')) as bus:
+    async with open_harness(config_text(f'"erp", {PAY}', more='bad = "reply 422"\n')) as bus:
         with pytest.raises(Invalid):
             await bus.send("r", '{"id": 1}')
         await bus.settled()
@@ -122,7 +122,7 @@ async def test_no_target_gets_a_message_that_is_refused_to_its_sender() -> None:
 async def test_a_sender_waiting_for_one_target_gets_its_answer_and_one_waiting_for_all_gets_the_failure(
     reply: str, status: int
 ) -> None:
-    async with open_harness(table(f'"erp", {PAY}', reply=f", reply = {reply}")) as bus:
+    async with open_harness(config_text(f'"erp", {PAY}', reply=f", reply = {reply}")) as bus:
         bus.targets["erp"].answer(Reply(status=200, body=b"taken"))
         accepted = await bus.send("r", '{"id": 1}')
         assert accepted.reply is not None
@@ -132,7 +132,7 @@ async def test_a_sender_waiting_for_one_target_gets_its_answer_and_one_waiting_f
 @pytest.mark.parametrize("do", ["", ', { split = "body" }'])
 async def test_a_sender_is_not_asked_to_resend_a_message_that_some_targets_have(do: str) -> None:
     """A source that puts aside what was refused, and rejected rows, would bring it to them twice."""
-    async with open_harness(table(f'"erp", {PAY}', do)) as bus:
+    async with open_harness(config_text(f'"erp", {PAY}', do)) as bus:
         body = b'[{"id": 1}, "no order"]' if do else b'{"id": 1}'
         accepted = await bus.bus.inbound.inject("r", Incoming(body=body, claim="1"))
         await bus.settled()
@@ -143,7 +143,7 @@ async def test_a_sender_is_not_asked_to_resend_a_message_that_some_targets_have(
 
 
 async def test_a_message_that_is_dead_for_one_target_is_reported_beside_a_delivery_that_another_did_not_take() -> None:
-    async with open_harness(table(f'"erp", {PAY}', more='bad = "dead"\n')) as bus:
+    async with open_harness(config_text(f'"erp", {PAY}', more='bad = "dead"\n')) as bus:
         bus.targets["erp"].answer("422")
         uid = await sent(bus, id=1)
         assert (await fate(bus, uid))[0] == "dead"
@@ -160,7 +160,7 @@ async def test_a_message_that_is_dead_for_one_target_is_reported_beside_a_delive
 
 async def test_a_delivery_that_is_released_ends_its_message_though_another_target_had_dropped_it() -> None:
     keep = '{ target = "log", do = [{ keep = "body.big", reason = "small" }] }'
-    async with open_harness(table(f'"erp", {keep}')) as bus:
+    async with open_harness(config_text(f'"erp", {keep}')) as bus:
         bus.targets["erp"].answer("422")
         uid = await sent(bus, big=False)
         assert await fate(bus, uid) == ("dead", "to log: small")

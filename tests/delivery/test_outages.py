@@ -15,7 +15,7 @@ from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
 
-def table(target: str = "", retry: str = "") -> str:
+def config_text(target: str = "", retry: str = "") -> str:
     return f"""
 esb = 1
 [defaults]
@@ -44,7 +44,7 @@ async def send(bus: Harness, count: int, body: str = "order") -> None:
 
 @pytest.mark.parametrize("answer", ["down", "500", "503", "timeout"])
 async def test_a_target_that_is_down_is_only_probed_and_gets_everything_when_it_is_back(answer: str) -> None:
-    async with open_harness(table()) as bus:
+    async with open_harness(config_text()) as bus:
         erp = bus.targets["erp"]
         erp.answer(f"{answer} for 144s")
         await send(bus, 30)
@@ -57,7 +57,7 @@ async def test_a_target_that_is_down_is_only_probed_and_gets_everything_when_it_
 
 
 async def test_without_a_circuit_breaker_the_first_success_brings_the_others_paced() -> None:
-    async with open_harness(table('open_after = "never"')) as bus:
+    async with open_harness(config_text('open_after = "never"')) as bus:
         erp = bus.targets["erp"]
         erp.answer("down for 144s")
         await send(bus, 30)
@@ -73,7 +73,7 @@ async def test_bad_messages_hold_up_no_good_one_and_are_not_retried_at_each_succ
     def choosy(delivery: Delivery) -> str:
         return "500" if delivery.content == b"bad" else "ok"
 
-    async with open_harness(table()) as bus:
+    async with open_harness(config_text()) as bus:
         erp = bus.targets["erp"]
         erp.answer(*[choosy] * 1000)
         await send(bus, 12, "bad")
@@ -85,7 +85,7 @@ async def test_bad_messages_hold_up_no_good_one_and_are_not_retried_at_each_succ
 
 
 async def test_the_time_that_a_target_asked_for_is_kept() -> None:
-    async with open_harness(table()) as bus:
+    async with open_harness(config_text()) as bus:
         erp = bus.targets["erp"]
         erp.answer("429 Retry-After=200", "down for 20s")
         await send(bus, 13)
@@ -97,7 +97,7 @@ async def test_the_time_that_a_target_asked_for_is_kept() -> None:
 
 @pytest.mark.parametrize("retry", ["attempts = 3,", 'max_age = "5s",'])
 async def test_the_limits_of_a_retry_policy_keep_their_meaning(retry: str) -> None:
-    async with open_harness(table(retry=retry)) as bus:
+    async with open_harness(config_text(retry=retry)) as bus:
         bus.targets["erp"].answer("down for 1h")
         await send(bus, 12)
         assert await bus.run_until_done(7)
@@ -106,7 +106,7 @@ async def test_the_limits_of_a_retry_policy_keep_their_meaning(retry: str) -> No
 
 async def test_probes_go_on_after_a_restart(tmp_path: Path) -> None:
     registry = load_plugins()
-    config = load(write_config(tmp_path, table(), {}), registry)
+    config = load(write_config(tmp_path, config_text(), {}), registry)
     async with open_config_harness(config, registry, tmp_path) as bus:
         bus.targets["erp"].answer("down for 20s")
         await send(bus, 12)
@@ -117,7 +117,7 @@ async def test_probes_go_on_after_a_restart(tmp_path: Path) -> None:
 
 
 async def test_three_refused_logins_of_one_message_pause_the_target_r17() -> None:
-    async with open_harness(table(retry='cap = "2s",')) as bus:
+    async with open_harness(config_text(retry='cap = "2s",')) as bus:
         bus.targets["erp"].answer("401 for 1m")
         await send(bus, 1)
         await bus.advance(41)
@@ -126,7 +126,7 @@ async def test_three_refused_logins_of_one_message_pause_the_target_r17() -> Non
 
 
 async def test_a_message_that_is_refused_while_others_are_taken_pauses_nothing_r17() -> None:
-    async with open_harness(table()) as bus:
+    async with open_harness(config_text()) as bus:
         bus.targets["erp"].answer("401", "ok", "401 for 1h")
         await send(bus, 2)
         await bus.advance(100)
@@ -134,7 +134,7 @@ async def test_a_message_that_is_refused_while_others_are_taken_pauses_nothing_r
 
 
 async def test_a_target_that_is_back_and_rejects_a_message_is_not_reported_as_down() -> None:
-    async with open_harness(table()) as bus:
+    async with open_harness(config_text()) as bus:
         bus.targets["erp"].answer("down for 6s")
         await send(bus, 2)
         await bus.advance(5)

@@ -23,7 +23,7 @@ REGISTRY = load_plugins()
 HEAD = 'esb = 1\n[defaults]\nowner = "tests@example.org"\n'
 
 
-def table(more: str = "", member: str = "") -> str:
+def config_text(more: str = "", member: str = "") -> str:
     members = "".join(f'[target.{name}]\nhttp = "POST http://127.0.0.1:9/{name}"\n{member}' for name in ("a", "b", "c"))
     group = f'[target.erp]\nany_of = ["a", "b", "c"]\n{more}\n'
     return f'{HEAD}{members}{group}[route.r]\nfrom = {{ memory = "in" }}\ndo = [{{ read = "json" }}]\nto = ["erp"]\n'
@@ -40,7 +40,7 @@ async def send(bus: Harness, *keys: object) -> None:
 
 
 async def test_the_first_member_gets_all_and_the_next_one_takes_over_under_the_same_id_r13() -> None:
-    async with open_harness(table()) as bus:
+    async with open_harness(config_text()) as bus:
         await send(bus, 1)
         assert taken(bus) == {"a": 1}
         bus.targets["a"].answer("down", "503 Retry-After=60")
@@ -59,7 +59,7 @@ async def test_the_first_member_gets_all_and_the_next_one_takes_over_under_the_s
 
 
 async def test_when_no_member_is_available_the_delivery_waits_and_begins_with_the_first_again() -> None:
-    async with open_harness(table()) as bus:
+    async with open_harness(config_text()) as bus:
         for name in ("a", "b", "c"):
             bus.targets[name].answer("down")
         await send(bus, 1)
@@ -69,7 +69,7 @@ async def test_when_no_member_is_available_the_delivery_waits_and_begins_with_th
 
 
 async def test_after_a_lost_answer_only_the_same_member_is_tried_again_r16() -> None:
-    async with open_harness(table()) as bus:
+    async with open_harness(config_text()) as bus:
         bus.targets["a"].answer("timeout", "down", "down")
         await send(bus, 1)
         await bus.advance(60)
@@ -83,10 +83,10 @@ async def test_after_a_lost_answer_only_the_same_member_is_tried_again_r16() -> 
 
 
 async def test_a_delivery_that_a_removed_member_may_have_goes_to_another_only_when_released_r16() -> None:
-    async with open_harness(table()) as bus:
+    async with open_harness(config_text()) as bus:
         bus.targets["a"].answer("timeout")
         await send(bus, 1)
-        await bus.apply_config(table().replace('any_of = ["a", "b", "c"]', 'any_of = ["b", "c"]'))
+        await bus.apply_config(config_text().replace('any_of = ["a", "b", "c"]', 'any_of = ["b", "c"]'))
         await bus.advance(60)
         assert taken(bus) == {}
         assert len(await held_items.found(bus.bus.store, "parked")) == 1
@@ -97,7 +97,7 @@ async def test_a_delivery_that_a_removed_member_may_have_goes_to_another_only_wh
 
 
 async def test_members_that_share_their_ids_may_get_a_delivery_that_another_may_have_r16() -> None:
-    async with open_harness(table("share_ids = true")) as bus:
+    async with open_harness(config_text("share_ids = true")) as bus:
         bus.targets["a"].answer("timeout")
         await send(bus, 1)
         assert taken(bus) == {"b": 1}
@@ -105,7 +105,7 @@ async def test_members_that_share_their_ids_may_get_a_delivery_that_another_may_
 
 
 async def test_a_paused_member_or_one_with_an_open_circuit_is_skipped_and_one_message_probes_it() -> None:
-    async with open_harness(table(member="open_after = 2\n")) as bus:
+    async with open_harness(config_text(member="open_after = 2\n")) as bus:
         await bus.bus.pauses.pause("target", "b", "repairs", by="test")
         bus.targets["a"].answer(*["down"] * 3)
         await send(bus, 1, 2, 3)
@@ -120,13 +120,13 @@ async def test_a_paused_member_or_one_with_an_open_circuit_is_skipped_and_one_me
 
 
 async def test_deliveries_are_shared_out_in_turn_by_weight_and_by_key() -> None:
-    async with open_harness(table('by = "round-robin"')) as bus:
+    async with open_harness(config_text('by = "round-robin"')) as bus:
         await send(bus, *range(6))
         assert taken(bus) == {"a": 2, "b": 2, "c": 2}
-    async with open_harness(table('by = "weight"\nweights = { a = 4 }')) as bus:
+    async with open_harness(config_text('by = "weight"\nweights = { a = 4 }')) as bus:
         await send(bus, *range(12))
         assert taken(bus) == {"a": 8, "b": 2, "c": 2}
-    async with open_harness(table('by = "sticky:{body.k}"')) as bus:
+    async with open_harness(config_text('by = "sticky:{body.k}"')) as bus:
         await send(bus, *"xyzwvxyzwvxyzwv")
         bodies = [Counter(target.bodies) for target in bus.targets.values() if target.bodies]
         assert len(bodies) > 1
@@ -136,7 +136,7 @@ async def test_deliveries_are_shared_out_in_turn_by_weight_and_by_key() -> None:
 async def test_a_share_of_the_keys_goes_to_the_new_member_and_stays_there_when_the_share_grows() -> None:
     moved: list[set[bytes]] = []
     for share in ("20%", "50%"):
-        async with open_harness(table(f'by = "share:{{body.k}}"\nshares = {{ c = "{share}" }}')) as bus:
+        async with open_harness(config_text(f'by = "share:{{body.k}}"\nshares = {{ c = "{share}" }}')) as bus:
             await send(bus, *range(30))
             assert set(taken(bus)) == {"a", "c"}
             moved.append(set(bus.targets["c"].bodies))
@@ -144,7 +144,7 @@ async def test_a_share_of_the_keys_goes_to_the_new_member_and_stays_there_when_t
 
 
 async def test_a_delivery_cut_off_by_a_stop_goes_to_the_same_member_after_the_start_r16(tmp_path: Path) -> None:
-    text = table().replace("[defaults]", '[bus]\ndrain = "10ms"\n[defaults]')
+    text = config_text().replace("[defaults]", '[bus]\ndrain = "10ms"\n[defaults]')
     loaded = load(write_config(tmp_path, text, {}), REGISTRY)
     async with open_config_harness(loaded, REGISTRY, tmp_path) as bus:
         bus.targets["a"].answer("down")
@@ -189,7 +189,7 @@ def leave(folder: Path, left: Path) -> None:
 
 
 async def test_a_delivery_answered_at_a_crash_is_repeated_at_the_same_member_only_r16(tmp_path: Path) -> None:
-    loaded = load(write_config(tmp_path, table(), {}), REGISTRY)
+    loaded = load(write_config(tmp_path, config_text(), {}), REGISTRY)
     async with open_config_harness(loaded, REGISTRY, await killed_unwritten(tmp_path, loaded, "a")) as bus:
         bus.targets["a"].answer("503", "down")
         await bus.advance(60)
@@ -200,7 +200,7 @@ async def test_a_delivery_answered_at_a_crash_is_repeated_at_the_same_member_onl
 async def test_an_unrepeatable_delivery_is_parked_when_the_process_dies_before_its_outcome_is_written_r16(
     tmp_path: Path,
 ) -> None:
-    single = table().replace('to = ["erp"]', 'to = ["a"]\n[retry.patient]\nunknown = { as = "park" }')
+    single = config_text().replace('to = ["erp"]', 'to = ["a"]\n[retry.patient]\nunknown = { as = "park" }')
     loaded = load(write_config(tmp_path, single, {}), REGISTRY)
     async with open_config_harness(loaded, REGISTRY, await killed_unwritten(tmp_path, loaded, "a")) as bus:
         await bus.advance(60)
@@ -208,7 +208,7 @@ async def test_an_unrepeatable_delivery_is_parked_when_the_process_dies_before_i
         assert [letter.state for letter in await held_items.found(bus.bus.store, "parked")] == ["parked"]
 
 
-SINGLE = table().replace('to = ["erp"]', 'to = ["a"]\n[retry.patient]\nunknown = { as = "park" }')
+SINGLE = config_text().replace('to = ["erp"]', 'to = ["a"]\n[retry.patient]\nunknown = { as = "park" }')
 NO_ROOM = "CREATE TEMP TRIGGER full BEFORE UPDATE ON delivery BEGIN SELECT RAISE(ABORT, 'no room'); END"
 
 
@@ -248,7 +248,7 @@ async def test_an_unrepeatable_delivery_is_parked_when_its_outcome_failed_to_com
 
 async def test_a_member_is_asked_again_when_its_window_opens_or_a_pause_is_over() -> None:
     """No delivery of its own makes a member look whether its pause is over."""
-    async with open_harness(table(member='window = "06:00-22:00"\n')) as bus:
+    async with open_harness(config_text(member='window = "06:00-22:00"\n')) as bus:
         await bus.advance(86_400)
         await send(bus, 1)
         assert taken(bus) == {"a": 1}
@@ -261,7 +261,7 @@ async def test_a_member_is_asked_again_when_its_window_opens_or_a_pause_is_over(
 
 async def test_a_delivery_that_waits_for_paused_members_does_not_expire_r12() -> None:
     few = 'retry = "few"\n[retry.few]\ntransient = { attempts = 3 }\n'
-    async with open_harness(table(few)) as bus:
+    async with open_harness(config_text(few)) as bus:
         for name in ("a", "b", "c"):
             await bus.bus.pauses.pause("target", name, "repairs", by="test")
         await send(bus, 1)
@@ -276,7 +276,7 @@ async def test_a_delivery_that_waits_for_paused_members_does_not_expire_r12() ->
 
 async def test_a_delivery_of_a_group_does_not_age_while_all_of_its_members_are_paused_r12() -> None:
     brief = 'retry = "brief"\n[retry.brief]\ntransient = { max_age = "10m" }\n'
-    async with open_harness(table(brief)) as bus:
+    async with open_harness(config_text(brief)) as bus:
         for name in ("a", "b", "c"):
             await bus.bus.pauses.pause("target", name, "repairs", by="test")
         await send(bus, 1)
@@ -290,7 +290,7 @@ async def test_a_delivery_of_a_group_does_not_age_while_all_of_its_members_are_p
 
 async def test_a_delivery_of_a_group_ages_while_one_member_can_be_tried() -> None:
     brief = 'retry = "brief"\n[retry.brief]\ntransient = { max_age = "10m" }\n'
-    async with open_harness(table(brief)) as bus:
+    async with open_harness(config_text(brief)) as bus:
         for name in ("a", "b"):
             await bus.bus.pauses.pause("target", name, "repairs", by="test")
         bus.targets["c"].answer("down for 1h")

@@ -15,7 +15,7 @@ from esb.config.loader import load
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, write_config
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 time_zone = "Europe/Berlin"
@@ -44,7 +44,7 @@ def at(text: str) -> float:
 @asynccontextmanager
 async def started(folder: Path, moment: str, *, sources: bool = False) -> AsyncIterator[Harness]:
     """The bus of this folder, which goes on with what it had."""
-    file = write_config(folder, TABLE, {"lookups/holidays.txt": "# closed\n2026-12-25 Christmas\n"})
+    file = write_config(folder, CONFIG, {"lookups/holidays.txt": "# closed\n2026-12-25 Christmas\n"})
     registry = load_plugins()
     clock = VirtualClock(at(moment))
     async with open_config_harness(

@@ -41,7 +41,7 @@ SERVICES: dict[str, Any] = COMPOSE["services"]
 BUSES = [name for name, service in SERVICES.items() if service.get("command", [""])[0] == "esb"]
 OURS = [name for name, service in SERVICES.items() if service["image"] == "esb:local"]
 RABBITS = [name for name, service in SERVICES.items() if service["image"].startswith("rabbitmq:")]
-COMPOSE_TABLE = load(ROOT / "deploy" / "compose" / "routes.toml", load_plugins())
+COMPOSE_CONFIG = load(ROOT / "deploy" / "compose" / "routes.toml", load_plugins())
 NOT_RUN = (
     "useradd ",
     "install -d -o esb ",
@@ -235,7 +235,7 @@ def test_a_bus_of_the_compose_file_fits_the_command_line_its_configuration_and_t
 
 
 def test_the_targets_of_the_configuration_are_services_of_the_file() -> None:
-    table = COMPOSE_TABLE
+    table = COMPOSE_CONFIG
     for spec in table.targets.values():
         host, port = re.search(r"http://([\w-]+):(\d+)/", str(spec.options)).groups()  # type: ignore[union-attr]
         assert port in SERVICES[host]["command"]
@@ -245,7 +245,7 @@ def test_the_targets_of_the_configuration_are_services_of_the_file() -> None:
 
 def broker_of(name: str) -> str:
     """The broker of a bus: the table's, or what its command says instead."""
-    return str(parsed(SERVICES[name]["command"]).params["broker"] or COMPOSE_TABLE.bus.broker)
+    return str(parsed(SERVICES[name]["command"]).params["broker"] or COMPOSE_CONFIG.bus.broker)
 
 
 def test_up_brings_a_bus_on_rabbitmq_and_the_demos_targets() -> None:
@@ -393,7 +393,7 @@ def test_prometheus_asks_the_control_api_by_the_name_and_key_that_it_answers_to(
     config = yaml.safe_load((ROOT / "deploy" / "prometheus" / "prometheus.yml").read_text())
     assert [name for name in config["rule_files"] if not (ROOT / "deploy" / "prometheus" / name).exists()] == []
     (job,) = config["scrape_configs"]
-    table = COMPOSE_TABLE
+    table = COMPOSE_CONFIG
     assert job["static_configs"] == [{"targets": [table.bus.admin]}]
     secret = Path(job["authorization"]["credentials_file"]).name
     assert secret in SERVICES["prometheus"]["secrets"]
@@ -473,19 +473,19 @@ def test_the_nightly_unit_runs_commands_that_exist() -> None:
 
 
 def test_the_unit_starts_what_the_command_line_knows_and_waits_longer_than_the_bus() -> None:
-    told = unit()
-    (start,) = told["ExecStart"]
+    reported = unit()
+    (start,) = reported["ExecStart"]
     path, *words = shlex.split(start)
     assert path == "/opt/esb/bin/esb"
     assert parsed(["esb", *words]).params["file"] == Path("/etc/esb/routes.toml")
     drain = load(ROOT / "routes.toml", load_plugins()).bus.drain
-    assert float(told["TimeoutStopSec"][0]) > float(drain)
-    assert (told["Type"], told["Restart"], told["StateDirectory"]) == (["exec"], ["always"], ["esb"])
+    assert float(reported["TimeoutStopSec"][0]) > float(drain)
+    assert (reported["Type"], reported["Restart"], reported["StateDirectory"]) == (["exec"], ["always"], ["esb"])
     for name in ("NoNewPrivileges", "PrivateTmp", "MemoryDenyWriteExecute", "ProtectHome"):
-        assert told[name] == ["yes"]
-    assert told["ProtectSystem"] == ["strict"]
-    assert told["RestrictAddressFamilies"] == ["AF_INET AF_INET6 AF_UNIX"]
-    assert told["SystemCallFilter"][0] == "@system-service"
+        assert reported[name] == ["yes"]
+    assert reported["ProtectSystem"] == ["strict"]
+    assert reported["RestrictAddressFamilies"] == ["AF_INET AF_INET6 AF_UNIX"]
+    assert reported["SystemCallFilter"][0] == "@system-service"
 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd is not here")

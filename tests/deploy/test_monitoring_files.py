@@ -25,7 +25,7 @@ PROMETHEUS = ROOT / "deploy" / "prometheus"
 RULES = yaml.safe_load((PROMETHEUS / "esb.rules.yml").read_text())["groups"][0]["rules"]
 DASHBOARD = json.loads((ROOT / "deploy" / "grafana" / "esb.json").read_text())
 QUERIES = [(item["expr"], item["legendFormat"]) for panel in DASHBOARD["panels"] for item in panel.get("targets", ())]
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "ops@example.org"
@@ -69,7 +69,7 @@ async def scrape(folder: Path) -> Samples:
     metrics.refused("orders", "M210")
     metrics.failed("orders", "erp", "transient")
     metrics.delivered("orders", "erp", 1.0, 1.0)
-    async with open_harness(TABLE, folder=folder, clock=VirtualClock(1.7e9)) as harness:
+    async with open_harness(CONFIG, folder=folder, clock=VirtualClock(1.7e9)) as harness:
         bus = harness.bus
         harness.targets["erp"].answer(422)
         harness.targets["shop"].answer("down")

@@ -156,9 +156,9 @@ def test_the_record_of_a_choice_shows_why_each_case_was_true_or_false() -> None:
     texts = ["body.n > 5 && body.paid", 'body.land == "DE"', "!body.paid || body.n == 2", None]
     cases = ENVIRONMENT.compile_cases(texts)
     choice = cases.choose({"body": {"n": 7, "paid": False, "land": "AT"}})
-    told = [[(leaf.text, leaf.true) for leaf in cases.decided(at, choice.leaves, held=at == 2)] for at in range(4)]
+    reported = [[(leaf.text, leaf.true) for leaf in cases.decided(at, choice.leaves, held=at == 2)] for at in range(4)]
     assert choice.index == 2
-    assert told == [[("body.paid", False)], [('body.land == "DE"', False)], [("body.paid", False)], []]
+    assert reported == [[("body.paid", False)], [('body.land == "DE"', False)], [("body.paid", False)], []]
 
 
 def test_a_choice_among_simple_cases_has_nothing_to_keep() -> None:

@@ -86,5 +86,5 @@ def test_the_bits_of_a_decision_name_the_leaves_that_decided(seed: int) -> None:
     found = program.trace(scope)
     if isinstance(found.value, bool) and all(isinstance(leaf.value, bool) for leaf in found.leaves):
         value, bits = program.recording().evaluate(scope)
-        told = [(leaf.text, leaf.true) for leaf in program.deciding_leaves(bits)]
-        assert (value, told) == (found.value, [(leaf.text, leaf.value) for leaf in found.leaves if leaf.decided])
+        reported = [(leaf.text, leaf.true) for leaf in program.deciding_leaves(bits)]
+        assert (value, reported) == (found.value, [(leaf.text, leaf.value) for leaf in found.leaves if leaf.decided])

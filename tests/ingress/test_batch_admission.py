@@ -9,7 +9,7 @@ from esb.ingress.preparer import MAX_TOGETHER
 from esb.store import Store
 from esb.testing.harness import open_harness
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -28,7 +28,7 @@ async def test_no_message_of_a_batch_overtakes_one_for_which_there_was_no_room(m
         if (error := next(answers, None)) is not None:
             raise error
 
-    async with open_harness(TABLE) as bus:
+    async with open_harness(CONFIG) as bus:
         accept = bus.bus.inbound.acceptor_for_worker("orders", "orders")
         monkeypatch.setattr(Store, "admit", admit)
         results = await accept.many([Incoming(body=b"%d" % number) for number in range(3 * MAX_TOGETHER)])

@@ -18,7 +18,7 @@ from esb.plugin.registry import load_plugins
 from esb.store import OperatorAction, Selection
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
-TABLE = """esb = 1
+CONFIG = """esb = 1
 [defaults]
 owner = "tests@example.org"
 [target.erp]
@@ -35,8 +35,8 @@ to = ["erp"]
 LARGE = "x" * 70_000
 
 
-def table(says: str, reply: str = "") -> str:
-    return TABLE.replace("SAYS", says).replace("REPLY", reply)
+def config_text(says: str, reply: str = "") -> str:
+    return CONFIG.replace("SAYS", says).replace("REPLY", reply)
 
 
 async def fates(bus: Harness) -> list[tuple[str, str]]:
@@ -47,7 +47,7 @@ async def fates(bus: Harness) -> list[tuple[str, str]]:
 
 @pytest.mark.parametrize(("says", "state"), [("drop", "dropped"), ("park", "unmatched")])
 async def test_a_repeat_is_a_message_of_its_own_that_names_its_original_r3(says: str, state: str) -> None:
-    async with open_harness(table(says)) as bus:
+    async with open_harness(config_text(says)) as bus:
         first = await bus.send("r", '{"id": 1}')
         again, third = await bus.send("r", '{"id": 1}'), await bus.send("r", '{"id": 1}')
         await bus.settled()
@@ -60,14 +60,14 @@ async def test_a_repeat_is_a_message_of_its_own_that_names_its_original_r3(says:
 
 
 async def test_a_repeat_gets_the_first_answer_by_default() -> None:
-    async with open_harness(table("answer")) as bus:
+    async with open_harness(config_text("answer")) as bus:
         first, again = await bus.send("r", '{"id": 1}'), await bus.send("r", '{"id": 1}')
         assert (again.id, again.duplicate) == (first.id, True)
         assert len(await fates(bus)) == 1
 
 
 async def test_a_parked_repeat_that_an_operator_releases_is_sent_and_a_large_one_has_its_body() -> None:
-    async with open_harness(table("park")) as bus:
+    async with open_harness(config_text("park")) as bus:
         body = json.dumps({"id": 1, "text": LARGE})
         await bus.send("r", body)
         again = await bus.send("r", body)
@@ -83,7 +83,7 @@ async def test_a_parked_repeat_that_an_operator_releases_is_sent_and_a_large_one
 
 @pytest.mark.parametrize("says", ["answer", "drop", "park"])
 async def test_a_known_key_with_another_body_is_refused_whatever_becomes_of_repeats_r3(says: str) -> None:
-    async with open_harness(table(says)) as bus:
+    async with open_harness(config_text(says)) as bus:
         await bus.send("r", '{"id": 1}')
         with pytest.raises(Conflict):
             await bus.send("r", '{"id": 1, "other": true}')
@@ -92,7 +92,7 @@ async def test_a_known_key_with_another_body_is_refused_whatever_becomes_of_repe
 
 @pytest.mark.parametrize(("says", "status", "state"), [("drop", 200, "dropped"), ("park", 202, "unmatched")])
 async def test_a_sender_that_waits_gets_the_outcome_of_its_repeat_r6(says: str, status: int, state: str) -> None:
-    async with open_harness(table(says, ', reply = "200 after delivered"')) as bus:
+    async with open_harness(config_text(says, ', reply = "200 after delivered"')) as bus:
         await bus.send("r", '{"id": 1}')
         again = await bus.send("r", '{"id": 1}')
         assert again.reply is not None
@@ -101,7 +101,7 @@ async def test_a_sender_that_waits_gets_the_outcome_of_its_repeat_r6(says: str, 
 
 async def test_a_message_that_a_source_had_not_acknowledged_at_a_crash_is_no_repeat_r2(tmp_path: Path) -> None:
     registry, clock = load_plugins(), VirtualClock()
-    loaded = load(write_config(tmp_path, table("park"), {}), registry)
+    loaded = load(write_config(tmp_path, config_text("park"), {}), registry)
     once, other = (Incoming(body=b'{"id": 1}', claim=claim) for claim in ("a", "b"))
     async with open_config_harness(loaded, registry, tmp_path, clock=clock) as bus:
         first, repeat = await bus.bus.inbound.inject("r", once), await bus.bus.inbound.inject("r", other)
@@ -116,7 +116,7 @@ async def test_a_repeat_from_another_route_is_kept_too_and_one_with_another_body
     says: str, left: list[Any]
 ) -> None:
     hands = '[route.a]\nfrom = { memory = "a" }\nto = ["route:r"]\n'
-    async with open_harness(table(says).replace('{ http = "POST /r" }', "{ route = true }") + hands) as bus:
+    async with open_harness(config_text(says).replace('{ http = "POST /r" }', "{ route = true }") + hands) as bus:
         for body in ('{"id": 1}', '{"id": 1}', '{"id": 1, "other": true}'):
             await bus.send("a", body)
         await bus.settled()

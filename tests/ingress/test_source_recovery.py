@@ -14,7 +14,7 @@ from esb import Accept
 from esb.ingress.source_runner import RECOVERY_S
 from esb.testing.harness import Harness, open_harness
 
-TABLE = 'esb = 1\n[target.out]\nmemory = "out"\n[route.in]\nowner = "a"\nto = ["out"]\nfrom = {{ {} }}\n'
+CONFIG = 'esb = 1\n[target.out]\nmemory = "out"\n[route.in]\nowner = "a"\nto = ["out"]\nfrom = {{ {} }}\n'
 
 
 def state(bus: Harness) -> str:
@@ -33,7 +33,7 @@ async def test_a_source_is_up_again_only_when_it_has_its_port(kind: str, caplog:
     caplog.set_level(logging.INFO)
     port = free_port()
     with socket.create_server(("127.0.0.1", port)) as other:
-        async with open_harness(TABLE.format(f'{kind} = "127.0.0.1:{port}"'), sources=True) as bus:
+        async with open_harness(CONFIG.format(f'{kind} = "127.0.0.1:{port}"'), sources=True) as bus:
             for delay in (2, 4, 8):
                 await wake(bus, delay)
             await until(lambda: not bus.bus.inbound.sources[0].is_local)
@@ -59,7 +59,7 @@ async def test_a_source_without_a_report_of_its_own_is_up_after_it_has_run_for_a
         await run(source, accept)
 
     monkeypatch.setattr(MemorySource, "run", fail_once)
-    async with open_harness(TABLE.format('memory = "in"'), sources=True) as bus:
+    async with open_harness(CONFIG.format('memory = "in"'), sources=True) as bus:
         await wake(bus, 2)
         await until(lambda: state(bus) == (report or "down"))
         await wake(bus, RECOVERY_S)

@@ -113,8 +113,8 @@ async def test_whenever_the_process_is_killed_every_subscriber_has_each_event_on
 
 async def test_events_go_after_their_time_but_not_before_every_subscriber_has_them_r10() -> None:
     kept = '[topic."order.created"]\nkeep = "1d"\n'
-    table = BEGIN + kept + ORDERS + BILLING + SHIPPING
-    async with open_harness(table) as bus:
+    config = BEGIN + kept + ORDERS + BILLING + SHIPPING
+    async with open_harness(config) as bus:
         await bus.send("orders", "old")
         await bus.settled()
         await bus.bus.pauses.pause("route", "billing", "the ledger is closed")
@@ -139,8 +139,8 @@ async def test_status_and_metrics_say_what_a_subscriber_has_yet_to_get() -> None
         status = await create_control_bus(bus.bus).status({})
         assert {item["name"]: item["lag"] for item in status["subscriptions"]} == {"billing": 3, "shipping": 0}
         assert b'esb_subscription_lag{subscription="billing"} 3.0' in Metrics().render(status)
-        told = await list_topics(create_control_bus(bus.bus), {})
-        assert [(item["name"], item["events"]) for item in told["topics"]] == [("order.created", 3)]
+        reported = await list_topics(create_control_bus(bus.bus), {})
+        assert [(item["name"], item["events"]) for item in reported["topics"]] == [("order.created", 3)]
 
 
 async def test_a_subscriber_that_missed_a_notification_finds_the_event_by_polling() -> None:
@@ -260,12 +260,12 @@ async def test_the_journey_of_a_message_goes_on_with_those_who_subscribed() -> N
     async with open_harness(BEGIN + ORDERS + BILLING + SHIPPING) as bus:
         sent = await bus.send("orders", "order")
         await bus.settled()
-        told = (await trace_message(create_control_bus(bus.bus), {"id": sent.id}))["journeys"]
+        reported = (await trace_message(create_control_bus(bus.bus), {"id": sent.id}))["journeys"]
         routes = ["orders", "topic:order.created", "billing", "shipping"]
-        assert [item["route"] for item in told] == routes
-        back = (await trace_message(create_control_bus(bus.bus), {"id": told[-1]["id"]}))["journeys"]
+        assert [item["route"] for item in reported] == routes
+        back = (await trace_message(create_control_bus(bus.bus), {"id": reported[-1]["id"]}))["journeys"]
         assert [item["route"] for item in back][:2] == routes[:2]
-        assert (told[1]["state"], told[1]["reason"]) == ("done", "for billing, shipping")
+        assert (reported[1]["state"], reported[1]["reason"]) == ("done", "for billing, shipping")
 
 
 async def test_an_event_with_the_key_of_another_one_is_parked_r3() -> None:

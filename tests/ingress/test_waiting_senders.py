@@ -17,7 +17,7 @@ from esb.plugin.interfaces import Reply
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import open_harness
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -32,7 +32,7 @@ to = ["erp"]
 
 
 async def test_200_after_delivered_waits_for_the_target() -> None:
-    async with open_harness(TABLE % "200 after delivered") as bus:
+    async with open_harness(CONFIG % "200 after delivered") as bus:
         accepted = await bus.send("orders", '{"id": "1"}')
         assert accepted.reply is not None
         assert accepted.reply.status == 200
@@ -40,7 +40,7 @@ async def test_200_after_delivered_waits_for_the_target() -> None:
 
 
 async def test_a_dead_delivery_answers_502_with_the_id() -> None:
-    async with open_harness(TABLE % "200 after delivered") as bus:
+    async with open_harness(CONFIG % "200 after delivered") as bus:
         bus.targets["erp"].answer("400")
         accepted = await bus.send("orders", '{"id": "1"}')
         assert accepted.reply is not None
@@ -49,7 +49,7 @@ async def test_a_dead_delivery_answers_502_with_the_id() -> None:
 
 
 async def test_when_the_time_is_over_first_the_answer_is_202_and_never_a_5xx() -> None:
-    async with open_harness(TABLE % "200 after delivered") as bus:
+    async with open_harness(CONFIG % "200 after delivered") as bus:
         bus.targets["erp"].answer("down")
         sent = asyncio.ensure_future(bus.send("orders", '{"id": "1"}'))
         bus.targets["erp"].answer(*["down"] * 20)
@@ -60,7 +60,7 @@ async def test_when_the_time_is_over_first_the_answer_is_202_and_never_a_5xx() -
 
 
 async def test_the_answer_of_a_target_is_the_answer_to_the_sender_and_to_its_resend() -> None:
-    async with open_harness(TABLE % "from:erp") as bus:
+    async with open_harness(CONFIG % "from:erp") as bus:
         bus.targets["erp"].answer(Reply(status=201, body=b'{"made": 1}'))
         first = await bus.send("orders", '{"id": "1"}')
         again = await bus.send("orders", '{"id": "1"}')
@@ -73,7 +73,7 @@ async def test_the_answer_of_a_target_is_the_answer_to_the_sender_and_to_its_res
 
 
 async def test_a_resend_of_a_key_in_progress_waits_for_the_same_answer_r3() -> None:
-    async with open_harness(TABLE % "200 after delivered") as bus:
+    async with open_harness(CONFIG % "200 after delivered") as bus:
         both = await asyncio.gather(bus.send("orders", '{"id": "1"}'), bus.send("orders", '{"id": "1"}'))
         assert [item.reply.status for item in both if item.reply is not None] == [200, 200]
         assert len(bus.targets["erp"].taken) == 1

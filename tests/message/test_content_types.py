@@ -51,8 +51,8 @@ HEAD = 'esb = 1\n[defaults]\nowner = "tests@example.org"\n'
 
 
 async def sent(steps: str, media: str, body: bytes) -> Received:
-    table = f'[target.out]\nmemory = "out"\n[route.r]\nfrom = {{ memory = "in" }}\ndo = [{steps}]\nto = ["out"]'
-    async with open_harness(HEAD + table) as bus:
+    config = f'[target.out]\nmemory = "out"\n[route.r]\nfrom = {{ memory = "in" }}\ndo = [{steps}]\nto = ["out"]'
+    async with open_harness(HEAD + config) as bus:
         await bus.bus.inbound.inject("r", Incoming(body=body, media_type=media))
         await bus.settled()
         return bus.targets["out"].taken[0]
@@ -95,11 +95,11 @@ def test_polled_and_asked_answers_are_read_in_their_charset(case: str) -> None:
 
 async def test_a_request_is_read_in_its_charset(tmp_path: Path) -> None:
     port = free_port()
-    table = f'{HEAD}[bus]\nhttp = "127.0.0.1:{port}"\n[target.out]\nfile = "out"\nname = "{{message.id}}.json"\n'
+    config = f'{HEAD}[bus]\nhttp = "127.0.0.1:{port}"\n[target.out]\nfile = "out"\nname = "{{message.id}}.json"\n'
     for name in SPLITS:
-        table += f'[route.{name}]\nfrom = {{ http = "POST /{name}" }}\nto = ["out"]\n'
-        table += f'do = [{{ read = "{name}" }}, {{ write = "json" }}]\n'
-    async with file_bus(tmp_path, table):
+        config += f'[route.{name}]\nfrom = {{ http = "POST /{name}" }}\nto = ["out"]\n'
+        config += f'do = [{{ read = "{name}" }}, {{ write = "json" }}]\n'
+    async with file_bus(tmp_path, config):
         for format, media, body in BODIES.values():
             assert (await ask(port, f"POST /{format}", body, content_type=media))[0] == 202
         for charset in ("zlib", "unicode_escape", "klingon"):

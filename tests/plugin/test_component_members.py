@@ -11,7 +11,7 @@ from msgspec import Struct
 from esb import Component, Context, Decoded, DecodeError, Message, Part, hook
 from esb.testing.harness import open_harness
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -104,14 +104,14 @@ class Plugin:
 
 
 async def test_a_codec_decides_with_keeps_whether_the_original_bytes_are_sent() -> None:
-    async with open_harness(TABLE, files=FILES, plugins=[Plugin()]) as bus:
+    async with open_harness(CONFIG, files=FILES, plugins=[Plugin()]) as bus:
         await bus.send("lines", "a\r\nb")
         await bus.settled()
         assert bus.targets["out"].bodies == [b"a\nb"]
 
 
 async def test_a_codec_with_whole_is_read_to_its_end_before_the_first_part_is_sent() -> None:
-    async with open_harness(TABLE, files=FILES, plugins=[Plugin()]) as bus:
+    async with open_harness(CONFIG, files=FILES, plugins=[Plugin()]) as bus:
         await bus.send("parts", "a\nb\nend")
         await bus.send("parts", "c\nd")
         await bus.settled()
@@ -119,7 +119,7 @@ async def test_a_codec_with_whole_is_read_to_its_end_before_the_first_part_is_se
 
 
 async def test_a_step_reads_the_rows_of_decision_tables_and_the_hidden_fields_of_contracts() -> None:
-    async with open_harness(TABLE, files=FILES, plugins=[Plugin()]) as bus:
+    async with open_harness(CONFIG, files=FILES, plugins=[Plugin()]) as bus:
         await bus.send("inspect", '{"country": "DE"}')
         await bus.settled()
         assert bus.targets["out"].bodies == [b'{"row":{"days":"30"},"secret":["name"]}']

@@ -11,7 +11,7 @@ from msgspec import Struct
 from esb import Component, hook
 from esb.testing.harness import open_harness
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -84,8 +84,8 @@ class Plugin:
 )
 async def test_a_step_that_raises_anything_quarantines_one_message_and_the_bus_lives(error: BaseException) -> None:
     Explode.error = error
-    table = TABLE.replace('to = ["erp", "odd"]', 'to = ["erp"]')
-    async with open_harness(table, plugins=[Plugin()]) as bus:
+    config = CONFIG.replace('to = ["erp", "odd"]', 'to = ["erp"]')
+    async with open_harness(config, plugins=[Plugin()]) as bus:
         bad = await bus.send("r", '{"id": 1, "explode": true}')
         await bus.send("r", '{"id": 2}')
         await bus.settled()
@@ -98,7 +98,7 @@ async def test_a_step_that_raises_anything_quarantines_one_message_and_the_bus_l
 
 async def test_a_target_whose_opening_fails_in_its_own_code_is_opened_again_and_the_others_go_on() -> None:
     Odd.opened, Odd.taken = 0, []
-    async with open_harness(TABLE, plugins=[Plugin()], real=["odd"]) as bus:
+    async with open_harness(CONFIG, plugins=[Plugin()], real=["odd"]) as bus:
         await bus.send("r", '{"id": 1}')
         await bus.settled()
         assert len(bus.targets["erp"].taken) == 1
@@ -109,8 +109,8 @@ async def test_a_target_whose_opening_fails_in_its_own_code_is_opened_again_and_
 
 
 async def test_a_target_that_raises_nonsense_is_tried_three_times_then_parked() -> None:
-    table = TABLE.replace('to = ["erp", "odd"]', 'to = ["erp"]')
-    async with open_harness(table, plugins=[Plugin()]) as bus:
+    config = CONFIG.replace('to = ["erp", "odd"]', 'to = ["erp"]')
+    async with open_harness(config, plugins=[Plugin()]) as bus:
         bus.targets["erp"].answer(KeyError("a"), ValueError("b"), ZeroDivisionError("c"))
         await bus.send("r", '{"id": 1}')
         await bus.advance(60)

@@ -11,7 +11,7 @@ from msgspec import Struct
 from esb import Component, hook
 from esb.testing.harness import open_harness
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -89,7 +89,7 @@ class Plugin:
 
 @pytest.mark.parametrize("given", sorted(GIVEN.keys() - {"mutated", "changed"}))
 async def test_a_step_that_gives_no_sequence_of_messages_is_at_fault_for_one_message(given: str) -> None:
-    async with open_harness(TABLE, plugins=[Plugin()]) as bus:
+    async with open_harness(CONFIG, plugins=[Plugin()]) as bus:
         bad = await bus.send("odd", f'{{"give": "{given}"}}')
         await bus.send("odd", '{"n": 1}')
         await bus.settled()
@@ -102,15 +102,15 @@ async def test_a_step_that_gives_no_sequence_of_messages_is_at_fault_for_one_mes
 
 
 async def test_a_step_that_changes_its_input_is_at_fault_and_changes_no_other_branch() -> None:
-    async with open_harness(TABLE, plugins=[Plugin()]) as bus:
+    async with open_harness(CONFIG, plugins=[Plugin()]) as bus:
         bad = await bus.send("odd", '{"give": "mutated", "items": []}')
         await bus.settled()
         fate = await bus.bus.store.message_state(bad.id)
         assert fate is not None
         assert fate.state == "quarantined"
         assert "changed the body in place" in fate.reason
-        table = TABLE.replace('give = "mutated"', 'give = "changed"')
-    async with open_harness(table, plugins=[Plugin()]) as bus:
+        config = CONFIG.replace('give = "mutated"', 'give = "changed"')
+    async with open_harness(config, plugins=[Plugin()]) as bus:
         await bus.send("shared", '{"n": 1, "items": ["a"]}')
         await bus.settled()
         assert bus.targets["one"].bodies == [b'{"n":"changed under your feet","items":["a","one more"]}']
@@ -119,8 +119,8 @@ async def test_a_step_that_changes_its_input_is_at_fault_and_changes_no_other_br
 
 async def test_each_kind_of_answer_has_its_own_end_and_the_order_of_a_key_stays() -> None:
     """500 and no answer are tried again with the same id, 422 is dead at once, a key's later ones wait for it."""
-    table = TABLE.replace("[target.one]\n", '[target.one]\norder_by = "{body.key}"\nwhen_stuck = "block"\n')
-    async with open_harness(table, plugins=[Plugin()]) as bus:
+    config = CONFIG.replace("[target.one]\n", '[target.one]\norder_by = "{body.key}"\nwhen_stuck = "block"\n')
+    async with open_harness(config, plugins=[Plugin()]) as bus:
         one = bus.targets["one"]
         one.answer("503", "timeout", "500", "ok", "422")
         for number in range(4):
@@ -135,8 +135,8 @@ async def test_each_kind_of_answer_has_its_own_end_and_the_order_of_a_key_stays(
 
 
 async def test_a_large_backlog_does_not_starve_live_messages_of_another_target() -> None:
-    table = TABLE.replace("[target.one]\n", "[target.one]\nconcurrency = 2\n").replace('"mutated"', '"changed"')
-    async with open_harness(table, plugins=[Plugin()]) as bus:
+    config = CONFIG.replace("[target.one]\n", "[target.one]\nconcurrency = 2\n").replace('"mutated"', '"changed"')
+    async with open_harness(config, plugins=[Plugin()]) as bus:
         one, heap = bus.targets["one"], 40
         away = True
         one.answer(*[lambda delivery: "down" if away else "ok"] * 20_000)

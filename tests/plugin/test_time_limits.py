@@ -21,7 +21,7 @@ from esb.plugin.watchdog import allow_waiting
 from esb.runtime.bus import open_bus
 from esb.testing.harness import Harness, open_harness
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 step_timeout = "300ms"
@@ -162,7 +162,7 @@ async def state_of(bus: Harness, uid: str) -> Any:
 
 
 async def test_a_step_that_spins_on_the_loop_is_stopped_and_only_its_message_fails_r18() -> None:
-    async with open_harness(TABLE, plugins=[Plugin()]) as bus:
+    async with open_harness(CONFIG, plugins=[Plugin()]) as bus:
         bad = await bus.send("r", '{"id": 1, "spin": true}')
         await bus.send("r", '{"id": 2}')
         await bus.settled()
@@ -172,7 +172,7 @@ async def test_a_step_that_spins_on_the_loop_is_stopped_and_only_its_message_fai
 
 
 async def test_a_step_that_spins_in_a_thread_over_a_large_body_is_stopped_r18() -> None:
-    async with open_harness(TABLE, plugins=[Plugin()]) as bus:
+    async with open_harness(CONFIG, plugins=[Plugin()]) as bus:
         bad = await bus.send("r", '{"id": 1, "spin": "' + "x" * 300_000 + '"}')
         await bus.settled()
         found = await state_of(bus, bad.id)
@@ -180,7 +180,7 @@ async def test_a_step_that_spins_in_a_thread_over_a_large_body_is_stopped_r18() 
 
 
 async def test_a_part_that_spins_is_quarantined_by_itself_r18() -> None:
-    async with open_harness(TABLE, plugins=[Plugin()]) as bus:
+    async with open_harness(CONFIG, plugins=[Plugin()]) as bus:
         sent = await bus.send("parts", '{"items": [{"id": 1}, {"id": 2, "spin": true}, {"id": 3}]}')
         assert bus.bus.staged.splitter is not None
         assert (await bus.bus.staged.splitter.wait_planned(sent.id)).state == "split"
@@ -191,7 +191,7 @@ async def test_a_part_that_spins_is_quarantined_by_itself_r18() -> None:
 
 
 async def test_a_target_that_spins_is_stopped_tried_three_times_and_parked_r18() -> None:
-    async with open_harness(TABLE, plugins=[Plugin()], real=["spins"]) as bus:
+    async with open_harness(CONFIG, plugins=[Plugin()], real=["spins"]) as bus:
         await bus.send("spun", "{}")
         await bus.send("r", '{"id": 2}')
         await bus.advance(60)
@@ -205,7 +205,7 @@ async def test_other_messages_do_not_wait_for_a_slow_request_r18(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("esb.routing.stateful.request_reply.MAX_SHARED_S", -1.0)
-    async with open_harness(TABLE, plugins=[Plugin()]) as bus:
+    async with open_harness(CONFIG, plugins=[Plugin()]) as bus:
         bus.targets["spins"].answer("down for 1h")
         await asyncio.gather(*(bus.send("asks", json.dumps({"id": number})) for number in range(3)))
         await bus.advance(5.1)
@@ -214,7 +214,7 @@ async def test_other_messages_do_not_wait_for_a_slow_request_r18(
 
 async def test_blocking_components_run_in_threads_and_hold_no_loop_r18() -> None:
     Block.threads, Slow.taken = [], []
-    async with open_harness(TABLE, plugins=[Plugin()], real=["slow"]) as bus:
+    async with open_harness(CONFIG, plugins=[Plugin()], real=["slow"]) as bus:
         await bus.send("blocked", '{"id": 1}')
         await bus.settled()
         ((thread, body),) = Slow.taken

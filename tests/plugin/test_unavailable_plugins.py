@@ -12,7 +12,7 @@ from support.waiting import block_until
 
 pytestmark = pytest.mark.slow
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "left-out"
@@ -112,7 +112,7 @@ class Office(CommandBus):
     """A bus with plugins in its folder, and the command line in front of it."""
 
     def __init__(self, folder: Path) -> None:
-        super().__init__(folder, TABLE)
+        super().__init__(folder, CONFIG)
         (folder / "adapters").mkdir(mode=0o755)
         self.write("fax", FAX)
         self.write("marks", STAMP)
@@ -173,8 +173,8 @@ def test_the_check_names_the_refused_plugin_where_its_name_is_unknown(office: Of
 
 def test_an_error_in_the_configuration_itself_still_prevents_the_start(office: Office) -> None:
     office.write("fax", OTHER_API)
-    table = office.folder / "routes.toml"
-    table.write_text(TABLE.replace('read = "json"', 'raed = "json"'))
+    config = office.folder / "routes.toml"
+    config.write_text(CONFIG.replace('read = "json"', 'raed = "json"'))
     output = office.call("run")
     assert output.exit_code == 2
     assert 'no step named "raed"; did you mean "read"?' in output.output

@@ -24,7 +24,7 @@ from esb.store import Store
 from esb.store.sqlite.inflight_journal import MAX_CRASHES
 from esb.testing.harness import Harness, open_config_harness, open_harness
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -113,7 +113,7 @@ def any_message(chance: random.Random, number: int) -> Incoming:
 
 async def test_messages_that_are_planned_together_get_the_plans_that_they_get_alone() -> None:
     chance, outcomes = random.Random(19), set()
-    async with open_harness(TABLE, plugins=[Watch()]) as bus:
+    async with open_harness(CONFIG, plugins=[Watch()]) as bus:
         for route in bus.bus.config.routes:
             preparer = acceptor(bus, route)._preparer
             messages = [any_message(chance, number) for number in range(100)]
@@ -125,7 +125,7 @@ async def test_messages_that_are_planned_together_get_the_plans_that_they_get_al
 
 async def test_only_the_message_that_is_in_a_step_would_be_blamed_for_a_crash_r15() -> None:
     watch, seen = Watch(), []
-    async with open_harness(TABLE, plugins=[watch]) as bus:
+    async with open_harness(CONFIG, plugins=[watch]) as bus:
 
         def suspects() -> list[int]:
             return [number for number in range(3) if bus.bus.store.inflight.is_inflight("claim", str(number))]
@@ -141,7 +141,7 @@ async def test_a_message_that_has_killed_the_process_is_refused_and_its_batch_go
 ) -> None:
     monkeypatch.setattr(Store, "count_crashes", lambda store, kind, key: MAX_CRASHES if key == "1" else 0)
     seen: list[int] = []
-    async with open_harness(TABLE, plugins=[Watch(lambda message: seen.append(message.body["n"]))]) as bus:
+    async with open_harness(CONFIG, plugins=[Watch(lambda message: seen.append(message.body["n"]))]) as bus:
         first, poison, last = await acceptor(bus, "watched").many(numbered(0, 1, 2))
     assert (type(first), getattr(poison, "code", ""), type(last)) == (Accepted, "M295", Accepted)
     assert set(seen) == {0, 2}
@@ -152,14 +152,14 @@ async def test_a_step_that_spins_is_stopped_for_its_message_and_the_batch_goes_o
         while message.body["n"] == 1:
             pass
 
-    async with open_harness(TABLE + '[bus]\nstep_timeout = "300ms"\n', plugins=[Watch(spin)]) as bus:
+    async with open_harness(CONFIG + '[bus]\nstep_timeout = "300ms"\n', plugins=[Watch(spin)]) as bus:
         plans = await acceptor(bus, "watched")._preparer.prepare_all(numbered(0, 1, 2), 1.0)
     assert [plan.message.state for plan in plans] == ["open", "quarantined", "open"]
     assert "computed for longer" in plans[1].message.reason
 
 
 async def test_a_batch_is_planned_in_threads_by_a_canary_that_blocks() -> None:
-    async with open_harness(TABLE, plugins=[Watch()]) as bus:
+    async with open_harness(CONFIG, plugins=[Watch()]) as bus:
         preparer, running = acceptor(bus, "watched")._preparer, bus.bus.planners.current("watched")
         expected = await preparer.prepare_all(numbered(0, 1, 2), 1.0)
         tried = copy(running)
@@ -192,7 +192,7 @@ async def test_a_crash_between_two_batches_that_overlap_loses_and_repeats_nothin
         return [data for (data,) in await bus.bus.store.query(lambda db: db.execute(query).fetchall())]
 
     bodies, counts = [message.body for message in numbered(*range(6))], set()
-    async with open_harness(TABLE, plugins=[Watch()]) as bus:
+    async with open_harness(CONFIG, plugins=[Watch()]) as bus:
         reading = asyncio.ensure_future(read_queue(bus))
         left = await deaths(bus, tmp_path, reading, ["erp"])
         await reading
@@ -212,6 +212,6 @@ async def test_a_crash_between_two_batches_that_overlap_loses_and_repeats_nothin
 
 async def test_a_hop_count_that_is_no_number_is_ignored() -> None:
     messages = [Incoming(body=b"1", headers={"esb-hops": text}) for text in ("²", "x", "3")]
-    async with open_harness(TABLE, plugins=[Watch()]) as bus:
+    async with open_harness(CONFIG, plugins=[Watch()]) as bus:
         plans = await acceptor(bus, "plain")._preparer.prepare_all(messages, 1.0)
     assert [plan.message.headers for plan in plans] == [{}, {}, {"esb-hops": "3"}]

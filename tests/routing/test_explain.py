@@ -16,7 +16,7 @@ from esb.admin.messages.past_configs import ConfigUnavailable
 from esb.admin.store_access import writable_access
 from esb.testing.harness import Harness, open_harness
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "explained"
@@ -53,7 +53,7 @@ ORDER = json.dumps({"n": 7, "customer": "ACME", "colour": "red", "more": {"a": [
 
 @pytest.fixture
 async def bus() -> AsyncIterator[Harness]:
-    async with open_harness(TABLE) as made:
+    async with open_harness(CONFIG) as made:
         yield made
 
 
@@ -99,11 +99,11 @@ async def test_the_configuration_that_accepted_a_message_explains_it_after_a_cha
 ) -> None:
     sent = await bus.send("orders", ORDER)
     await bus.settled()
-    await bus.apply_config(TABLE.replace("body.n > 100", "body.n > 1"))
+    await bus.apply_config(CONFIG.replace("body.n > 100", "body.n > 1"))
     control = asked(bus)
     assert dict(lines(await explain_message(control, {"id": sent.id}), "case"))["big"] == "false"
     assert dict(lines(await explain_message(control, {"id": sent.id, "disk": "1"}), "case"))["big"] == "true"
-    await bus.apply_config(TABLE.replace("route.orders", "route.others"))
+    await bus.apply_config(CONFIG.replace("route.orders", "route.others"))
     with pytest.raises(ConfigUnavailable, match="has no route orders"):
         await explain_message(control, {"id": sent.id, "disk": "1"})
 
@@ -111,20 +111,20 @@ async def test_the_configuration_that_accepted_a_message_explains_it_after_a_cha
 async def test_the_decision_is_still_explained_when_the_body_is_gone_r10(bus: Harness) -> None:
     sent = await bus.send("orders", json.dumps({"n": 700, "customer": "ACME"}), headers={"x-channel": "test"})
     await bus.settled()
-    await bus.apply_config(TABLE.replace("body.n > 100", "body.n > 1"))
+    await bus.apply_config(CONFIG.replace("body.n > 100", "body.n > 1"))
     bus.clock.advance(8 * 86400)
     assert (await bus.bus.store.run_maintenance({})).bodies
     control = asked(bus)
     output = await explain_message(control, {"id": sent.id})
     assert output["bare"]
     assert list(lines(output, "leaf")) == [('header["x-channel"] != "test"', "false")]
-    told = (await trace_message(control, {"id": sent.id}))["journeys"][0]["cases"]
-    assert [(case["case"], case["true"]) for case in told] == [("big", False), ("rest", True)]
+    reported = (await trace_message(control, {"id": sent.id}))["journeys"][0]["cases"]
+    assert [(case["case"], case["true"]) for case in reported] == [("big", False), ("rest", True)]
 
 
 async def test_hidden_values_are_hidden_in_every_line(bus: Harness) -> None:
     await bus.apply_config(
-        TABLE.replace("body.n > 100", 'body.colour == "red"').replace("{body.customer}", "{body.colour}")
+        CONFIG.replace("body.n > 100", 'body.colour == "red"').replace("{body.customer}", "{body.colour}")
     )
     sent = await bus.send("orders", ORDER, headers={"x-channel": "test"})
     output = await explain_message(asked(bus), {"id": sent.id})

@@ -11,7 +11,7 @@ from support.faulty_bus import running
 from support.ports import free_port
 from support.waiting import until
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 http = "127.0.0.1:{port}"
@@ -29,7 +29,7 @@ to = ["itself"]
 async def test_a_route_whose_target_posts_to_itself_ends_dead_after_sixteen_hops(tmp_path: Path, sent: str) -> None:
     port = free_port()
     running_bus = BusProcess(tmp_path)
-    running_bus.table.write_text(TABLE.format(port=port))
+    running_bus.table.write_text(CONFIG.format(port=port))
     async with running(running_bus, port), aiohttp.ClientSession() as client:
         async with client.post(f"http://127.0.0.1:{port}/round", data=b"x", headers={"esb-hops": sent}) as answer:
             assert answer.status == 202

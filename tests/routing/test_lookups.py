@@ -9,7 +9,7 @@ import pytest
 
 from esb.testing.harness import open_harness
 
-TABLE = """esb = 1
+CONFIG = """esb = 1
 [defaults]
 owner = "tests@example.org"
 [target.erp]
@@ -39,9 +39,11 @@ FILES = {
 }
 
 
-def table(enrich: str = "", decide: str = "", match: str = "first") -> str:
+def config_text(enrich: str = "", decide: str = "", match: str = "first") -> str:
     matched = "body.terms.discount == 5" if match == "first" else "size(body.terms) > 0"
-    return TABLE.replace("ENRICH", enrich).replace("DECIDE", decide).replace("MATCHED", matched).replace("MATCH", match)
+    return (
+        CONFIG.replace("ENRICH", enrich).replace("DECIDE", decide).replace("MATCHED", matched).replace("MATCH", match)
+    )
 
 
 async def sent(text: str, **body: Any) -> tuple[str, str, list[Any]]:
@@ -54,18 +56,18 @@ async def sent(text: str, **body: Any) -> tuple[str, str, list[Any]]:
 
 
 async def test_a_message_gets_the_row_of_its_key_and_the_result_of_the_decision_table() -> None:
-    state, _, (body,) = await sent(table(), sku="A-1", country="DE")
+    state, _, (body,) = await sent(config_text(), sku="A-1", country="DE")
     assert state == "done"
     assert body["product"] == {"sku": "A-1", "name": "Bolt", "price": 1.10}
     assert body["terms"] == {"discount": 5, "pays": "30 days"}
 
 
 async def test_a_case_goes_by_what_was_decided() -> None:
-    assert await sent(table(), sku="B-2", country="DE") == ("dropped", "dear", [])
+    assert await sent(config_text(), sku="B-2", country="DE") == ("dropped", "dear", [])
 
 
 async def test_every_row_that_fits_is_given_where_all_count() -> None:
-    _, _, (body,) = await sent(table(match="all"), sku="A-1", country="DE")
+    _, _, (body,) = await sent(config_text(match="all"), sku="A-1", country="DE")
     assert [row["discount"] for row in body["terms"]] == [5, 3]
 
 
@@ -73,15 +75,15 @@ async def test_every_row_that_fits_is_given_where_all_count() -> None:
     ("miss", "state"), [("", "quarantined"), (', miss = "park"', "unmatched"), (', miss = "null"', "done")]
 )
 async def test_a_message_without_a_row_has_a_configured_outcome(miss: str, state: str) -> None:
-    text = table(enrich=miss).replace("'body.product.price'", "'1'")
+    text = config_text(enrich=miss).replace("'body.product.price'", "'1'")
     found, reason, _ = await sent(text, sku="C-3", country="DE")
     assert found == state
     assert ('lookup products has no row "C-3"' in reason) == (state != "done")
 
 
 async def test_a_default_value_stands_in_when_no_row_fits() -> None:
-    text = table(decide=", miss = { discount = 5 }")
+    text = config_text(decide=", miss = { discount = 5 }")
     _, _, (body,) = await sent(text, sku="A-1", country="AT")
     assert body["terms"] == {"discount": 5}
-    state, reason, _ = await sent(table(), sku="A-1", country="AT")
+    state, reason, _ = await sent(config_text(), sku="A-1", country="AT")
     assert (state, reason) == ("quarantined", "no row of decision table terms fits")

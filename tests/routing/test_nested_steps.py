@@ -20,7 +20,7 @@ from esb.store import OperatorAction, Selection
 from esb.store.outbox import repairs
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
-TABLE = """esb = 1
+CONFIG = """esb = 1
 [defaults]
 owner = "tests@example.org"
 [target.erp]
@@ -81,13 +81,13 @@ async def fate(bus: Harness, uid: str) -> tuple[str, str, list[Any]]:
 async def test_each_shape_takes_its_own_steps_and_all_go_on_as_one(
     body: Any, state: str, reason: str, got: list[Any]
 ) -> None:
-    async with open_harness(TABLE.replace("STEP", CASES)) as bus:
+    async with open_harness(CONFIG.replace("STEP", CASES)) as bus:
         assert await came(bus, **body) == (state, reason, got)
 
 
 async def test_explain_reports_the_case_and_each_of_its_steps_r20() -> None:
     async with (
-        open_harness(TABLE.replace("STEP", CASES)) as bus,
+        open_harness(CONFIG.replace("STEP", CASES)) as bus,
         open_replanner(bus.bus.config, bus.bus.registry, bus.clock, bus.bus.watchdog) as rerun,
     ):
         found = await explain(rerun, example_message("r", b'{"order_id": 7}', {}, 0.0))
@@ -112,7 +112,7 @@ async def test_explain_reports_the_case_and_each_of_its_steps_r20() -> None:
     ],
 )
 async def test_a_loop_ends_with_its_condition_or_at_its_bound(n: int, more: str, state: str, got: list[Any]) -> None:
-    async with open_harness(TABLE.replace("STEP", LOOP.replace("MORE", more))) as bus:
+    async with open_harness(CONFIG.replace("STEP", LOOP.replace("MORE", more))) as bus:
         found, reason, bodies = await came(bus, n=n)
         assert (found, bodies) == (state, got)
         assert state == "done" or "body.n > 10 is still true after 3 rounds" in reason
@@ -124,7 +124,7 @@ def job(state: str) -> Reply:
 
 async def test_a_system_is_asked_again_until_it_is_ready_also_when_the_bus_ends_in_between_r20(tmp_path: Path) -> None:
     registry, clock = load_plugins(), VirtualClock()
-    loaded = load(write_config(tmp_path, TABLE.replace("STEP", ASK.replace("MORE", "")), {}), registry)
+    loaded = load(write_config(tmp_path, CONFIG.replace("STEP", ASK.replace("MORE", "")), {}), registry)
     async with open_config_harness(loaded, registry, tmp_path, clock=clock) as bus:
         bus.targets["jobs"].answer(job("new"))
         uid = (await bus.send("r", '{"id": 7}')).id
@@ -141,7 +141,7 @@ async def test_a_system_is_asked_again_until_it_is_ready_also_when_the_bus_ends_
 
 
 async def test_a_system_that_is_never_ready_is_asked_up_to_the_bound_and_again_after_a_release() -> None:
-    async with open_harness(TABLE.replace("STEP", ASK.replace("MORE", ""))) as bus:
+    async with open_harness(CONFIG.replace("STEP", ASK.replace("MORE", ""))) as bus:
         bus.targets["jobs"].answer(*[job("new")] * 3, job("ready"))
         uid = (await bus.send("r", '{"id": 7}')).id
         await bus.advance(600)
@@ -179,7 +179,7 @@ async def test_findings_of_a_contract_are_repaired_noted_and_counted_r19(
     do: str, body: Any, state: str, got: Any, mended: list[str]
 ) -> None:
     files = {"contracts/order@1.json": json.dumps(CONTRACT)}
-    async with open_harness(TABLE.replace("STEP", REPAIR.replace("DO", do)), files=files) as bus:
+    async with open_harness(CONFIG.replace("STEP", REPAIR.replace("DO", do)), files=files) as bus:
         found, reason, bodies = await came(bus, **body)
         assert (found, bodies) == (state, [] if got is None else [got])
         assert ("breaks contract order@1: body.country: " in reason) == (got is None)
@@ -205,7 +205,7 @@ async def test_findings_of_a_contract_are_repaired_noted_and_counted_r19(
 async def test_an_error_in_a_nested_step_is_reported_at_its_place(step: str, code: str) -> None:
     files = {"contracts/order@1.json": json.dumps(CONTRACT)}
     with pytest.raises(ConfigError) as caught:
-        async with open_harness(TABLE.replace("STEP", step), files=files):
+        async with open_harness(CONFIG.replace("STEP", step), files=files):
             raise AssertionError("it is accepted")
     (found,) = [item for item in caught.value.problems if item.severity == "error"]
     assert (found.code, found.line) == (code, 12)

@@ -18,7 +18,7 @@ from esb.runtime.bus import open_bus
 from esb.store.records import NewBody
 from esb.testing.harness import open_config_harness, write_config
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 data = "var"
@@ -50,7 +50,7 @@ def write(folder: Path, version: str, needed: str) -> Path:
     (folder / "maps" / "names.xsl").write_text(NAMES.replace("NAME", version))
     (folder / "contracts" / "order@1.json").write_text(f'{{"type": "object", "required": ["{needed}"]}}')
     (folder / "lookups" / "names.csv").write_text(f"nr,name\n1,{version}\n")
-    (folder / "routes.toml").write_text(TABLE)
+    (folder / "routes.toml").write_text(CONFIG)
     return folder / "routes.toml"
 
 
@@ -67,13 +67,13 @@ async def test_an_older_configuration_is_built_with_its_own_stylesheets_contract
     tmp_path: Path,
 ) -> None:
     registry = load_plugins()
-    table = load(write(tmp_path, "old", "id"), registry)
-    async with open_bus(table, registry, clock=SystemClock(), durable=False):
+    config = load(write(tmp_path, "old", "id"), registry)
+    async with open_bus(config, registry, clock=SystemClock(), durable=False):
         pass
     changed = load(write(tmp_path, "new", "number"), registry)
-    assert changed.hash != table.hash
+    assert changed.hash != config.hash
     async with open_bus(changed, registry, clock=SystemClock(), durable=False) as bus:
-        older = await bus.planners.planner("r", table.hash)
+        older = await bus.planners.planner("r", config.hash)
         state, given = planned(older, b'{"id": 1}')
         assert state == "open"
         assert '<old to="old">old</old>' in given
@@ -92,13 +92,13 @@ async def test_an_older_configuration_is_built_with_the_environment_it_ran_in_r1
         """[route.r]\ndo = [{ read = "json" }, { set = { "body.to" = "'there'" } }, { write = "json" }]"""
     )
     monkeypatch.setenv("ESB_ENV", "prod")
-    table = load(file, registry)
-    async with open_bus(table, registry, clock=SystemClock(), durable=False):
+    config = load(file, registry)
+    async with open_bus(config, registry, clock=SystemClock(), durable=False):
         pass
     overlay.unlink()
     monkeypatch.delenv("ESB_ENV")
     async with open_bus(load(file, registry), registry, clock=SystemClock(), durable=False) as bus:
-        assert planned(await bus.planners.planner("r", table.hash), b'{"id": 1}') == ("open", '{"id":1,"to":"there"}')
+        assert planned(await bus.planners.planner("r", config.hash), b'{"id": 1}') == ("open", '{"id":1,"to":"there"}')
 
 
 async def test_a_lack_of_file_descriptors_sets_no_message_of_an_older_configuration_aside_r11(
@@ -113,8 +113,8 @@ async def test_a_lack_of_file_descriptors_sets_no_message_of_an_older_configurat
 
     with monkeypatch.context() as patch:
         patch.setattr(Splitter, "run", never)
-        table = load(write_config(tmp_path, text, {}), registry)
-        async with open_config_harness(table, registry, tmp_path, clock=clock) as bus:
+        config = load(write_config(tmp_path, text, {}), registry)
+        async with open_config_harness(config, registry, tmp_path, clock=clock) as bus:
             sent = await bus.send("r", "a\n1\n")
     short = [1, 1]
 
@@ -125,8 +125,8 @@ async def test_a_lack_of_file_descriptors_sets_no_message_of_an_older_configurat
         return restore_config(*given)
 
     monkeypatch.setattr("esb.routing.plan_registry.restore_config", unpack)
-    table = load(write_config(tmp_path, text + "[var]\nx = 1\n", {}), registry)
-    async with open_config_harness(table, registry, tmp_path, clock=clock) as bus:
+    config = load(write_config(tmp_path, text + "[var]\nx = 1\n", {}), registry)
+    async with open_config_harness(config, registry, tmp_path, clock=clock) as bus:
         await bus.advance(10)
         state = await bus.bus.store.message_state(sent.id)
         assert state is not None

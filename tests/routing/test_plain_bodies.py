@@ -6,7 +6,7 @@ import pytest
 
 from esb.testing.harness import open_harness
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -59,7 +59,7 @@ async def test_values_that_a_step_adds_are_written_in_their_json_forms(
     step: str, expression: str, output: str | None
 ) -> None:
     line, whole = STEPS[step]
-    async with open_harness(TABLE.replace("STEP", line).replace("EXPRESSION", expression)) as bus:
+    async with open_harness(CONFIG.replace("STEP", line).replace("EXPRESSION", expression)) as bus:
         await bus.send("r", GIVEN)
         await bus.settled()
         if output is None:

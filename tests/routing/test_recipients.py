@@ -11,7 +11,7 @@ HEAD = 'esb = 1\n[defaults]\nowner = "tests@example.org"\n'
 TARGETS = "".join(f'[target.{name}]\nmemory = "{name}"\n' for name in ("a", "b", "c"))
 
 
-def table(to: str, more: str = "") -> str:
+def config_text(to: str, more: str = "") -> str:
     return f'{HEAD}{TARGETS}[route.r]\nfrom = {{ memory = "in" }}\ndo = [{{ read = "json" }}]\n{to}\n{more}'
 
 
@@ -21,7 +21,7 @@ def counts(bus: Harness) -> dict[str, int]:
 
 
 async def test_a_message_goes_to_the_targets_that_it_names_each_once() -> None:
-    async with open_harness(table('to = ["c", { from = "{body.to}", allow = ["a", "b"] }]')) as bus:
+    async with open_harness(config_text('to = ["c", { from = "{body.to}", allow = ["a", "b"] }]')) as bus:
         await bus.send("r", '{"to": ["b", "a", "b"]}')
         await bus.settled()
         assert counts(bus) == {"a": 1, "b": 1, "c": 1}
@@ -38,13 +38,13 @@ async def test_a_name_that_is_not_allowed_sends_nothing_and_the_message_goes_whe
     output: str, code: str
 ) -> None:
     to = 'to = ["c", { from = "{body.to}", allow = ["a", "b"] }]\n'
-    async with open_harness(table(f'{to}bad = "dead"')) as bus:
+    async with open_harness(config_text(f'{to}bad = "dead"')) as bus:
         sent = await bus.send("r", f'{{"to": {output}}}')
         await bus.settled()
         state = await bus.bus.store.message_state(sent.id)
         assert state is not None
         assert (state.state, counts(bus)) == ("dead", {})
-    async with open_harness(table(f'{to}bad = "reply 422"')) as bus:
+    async with open_harness(config_text(f'{to}bad = "reply 422"')) as bus:
         with pytest.raises(Invalid) as refused:
             await bus.send("r", f'{{"to": {output}}}')
         assert refused.value.code == code
@@ -56,7 +56,7 @@ async def test_a_case_lets_the_message_choose_and_a_route_is_among_the_allowed()
     )
     cases = f'cases = [{{ name = "all", otherwise = true, to = {choice} }}]'
     other = '[route.other]\nfrom = { route = true }\nto = ["c"]\n'
-    async with open_harness(table(cases, other)) as bus:
+    async with open_harness(config_text(cases, other)) as bus:
         await bus.send("r", "{}", headers={"x-to": "route:other, b"})
         await bus.settled()
         assert counts(bus) == {"b": 1, "c": 1}

@@ -51,7 +51,7 @@ do = [{ read = "json" }, { answers = "KEY", with = "{body.result}" }]
 """
 
 
-def table(text: str, **words: str) -> str:
+def config_text(text: str, **words: str) -> str:
     for word, value in words.items():
         text = text.replace(word, value)
     return HEAD + text
@@ -79,7 +79,7 @@ async def state(bus: Harness, uid: str) -> tuple[str, str]:
 
 @pytest.mark.parametrize("steps", ["", ASKS])
 async def test_the_answer_of_a_target_comes_back_over_several_routes_r6(steps: str) -> None:
-    async with open_harness(table(HOPS, FROM="erp", STEPS=steps)) as bus:
+    async with open_harness(config_text(HOPS, FROM="erp", STEPS=steps)) as bus:
         bus.targets["erp"].answer("down", Reply(status=201, body=b'{"order": 7}', headers={"location": "/7"}))
         bus.targets["crm"].answer("down", Reply(status=200, body=b"{}"))
         uid, status, body = await asked(bus, n=1)
@@ -91,14 +91,14 @@ async def test_the_answer_of_a_target_comes_back_over_several_routes_r6(steps: s
 
 @pytest.mark.parametrize("steps", ["", ASKS])
 async def test_a_reply_in_a_following_route_answers_the_first_sender(steps: str) -> None:
-    async with open_harness(table(HOPS, FROM="route:erp", STEPS=steps)) as bus:
+    async with open_harness(config_text(HOPS, FROM="route:erp", STEPS=steps)) as bus:
         bus.targets["erp"].answer("down for 1h")
         bus.targets["crm"].answer("down", Reply(status=200, body=b"{}"))
         assert (await asked(bus, n=3))[1:] == (200, {"seen": 3})
 
 
 async def test_the_answer_comes_back_through_parts_that_come_together() -> None:
-    text = table(HOPS, FROM="erp", STEPS="").replace(
+    text = config_text(HOPS, FROM="erp", STEPS="").replace(
         'to = ["route:check", "log"]', f'do = [{{ read = "json" }}, {PARTS} {{ write = "json" }}]\nto = ["erp"]'
     )
     async with open_harness(text) as bus:
@@ -109,21 +109,21 @@ async def test_the_answer_comes_back_through_parts_that_come_together() -> None:
 @pytest.mark.parametrize("steps", ["", ASKS])
 @pytest.mark.parametrize("wanted", ["erp", "route:erp"])
 async def test_a_sender_learns_at_once_that_its_message_was_set_aside_on_its_way(wanted: str, steps: str) -> None:
-    async with open_harness(table(HOPS, FROM=wanted, STEPS=steps)) as bus:
+    async with open_harness(config_text(HOPS, FROM=wanted, STEPS=steps)) as bus:
         bus.targets["crm"].answer(Reply(status=200, body=b"{}"))
         uid, status, body = await asked(bus, 1, n="x")
         assert (status, body["id"], body["state"]) == (502, uid, "quarantined")
 
 
 async def test_a_dead_delivery_behind_other_routes_is_reported_with_the_id_that_the_sender_knows() -> None:
-    async with open_harness(table(HOPS, FROM="erp", STEPS="")) as bus:
+    async with open_harness(config_text(HOPS, FROM="erp", STEPS="")) as bus:
         bus.targets["erp"].answer(Rejected("status 400"))
         uid, status, body = await asked(bus, n=1)
         assert (status, body["id"], body["state"]) == (502, uid, "dead")
 
 
 async def test_no_answer_in_time_is_a_202_and_the_late_one_stands_at_the_address_of_the_message_r6() -> None:
-    text = table(HOPS, FROM="route:erp", STEPS=ASKS)
+    text = config_text(HOPS, FROM="route:erp", STEPS=ASKS)
     async with open_harness(text) as bus:
         bus.targets["crm"].answer("down for 1m", Reply(status=200, body=b"{}"))
         uid, status, body = await asked(bus, n=3)
@@ -135,7 +135,7 @@ async def test_no_answer_in_time_is_a_202_and_the_late_one_stands_at_the_address
 
 
 async def test_an_answer_that_comes_as_a_message_of_its_own_finds_the_sender_by_a_business_key_or_an_id() -> None:
-    async with open_harness(table(LATER, KEY="{body.about}")) as bus:
+    async with open_harness(config_text(LATER, KEY="{body.about}")) as bus:
         for about in (lambda: "4711", lambda: bus.targets["erp"].taken[-1].id):
             sender = asyncio.ensure_future(bus.send("orders", '{"order": 4711}'))
             await bus.settled()
@@ -148,7 +148,7 @@ async def test_an_answer_that_comes_as_a_message_of_its_own_finds_the_sender_by_
 
 
 async def test_an_answer_that_is_late_or_for_nobody_is_parked_with_the_reason_r6() -> None:
-    async with open_harness(table(LATER, KEY="{body.about}")) as bus:
+    async with open_harness(config_text(LATER, KEY="{body.about}")) as bus:
         uid, status, _ = await asked(bus, order=4711)
         assert status == 202
         reasons = []
@@ -168,7 +168,9 @@ async def test_an_answer_that_is_late_or_for_nobody_is_parked_with_the_reason_r6
 
 async def test_after_a_restart_a_repeat_of_the_request_gets_the_answer_that_came_meanwhile_r3(tmp_path: Path) -> None:
     registry, clock = load_plugins(), VirtualClock()
-    text = table(LATER, KEY="{body.about}").replace("[route.confirmed]", 'once = "{body.order}"\n[route.confirmed]')
+    text = config_text(LATER, KEY="{body.about}").replace(
+        "[route.confirmed]", 'once = "{body.order}"\n[route.confirmed]'
+    )
     loaded = load(write_config(tmp_path, text, {}), registry)
     async with open_config_harness(loaded, registry, tmp_path, clock=clock) as bus:
         sender = asyncio.ensure_future(bus.send("orders", '{"order": 4711}'))
@@ -186,7 +188,7 @@ async def test_after_a_restart_a_repeat_of_the_request_gets_the_answer_that_came
 async def test_a_message_whose_sender_no_longer_waits_is_not_sent_over_other_routes_either_r6(
     steps: str, late: str, taken: int
 ) -> None:
-    text = table(HOPS, FROM="erp", STEPS=steps).replace('"20s" }', f'"20s", late = "{late}" }}')
+    text = config_text(HOPS, FROM="erp", STEPS=steps).replace('"20s" }', f'"20s", late = "{late}" }}')
     async with open_harness(text) as bus:
         bus.targets["crm"].answer(Reply(status=200, body=b"{}"))
         bus.targets["erp"].answer("down for 1m")
@@ -197,7 +199,7 @@ async def test_a_message_whose_sender_no_longer_waits_is_not_sent_over_other_rou
 
 
 async def test_an_answer_that_is_handed_on_twice_under_one_key_is_joined_once_r3() -> None:
-    text = table(LATER, KEY="{body.about}").replace(
+    text = config_text(LATER, KEY="{body.about}").replace(
         'from = { http = "POST /confirmed" }', 'from = { route = true }\nonce = "{body.about}"'
     )
     text += '[route.inbox]\nfrom = { http = "POST /inbox" }\nto = ["route:confirmed"]\n'
@@ -226,7 +228,7 @@ to = "erp"
 
 
 async def test_an_answer_for_nobody_is_set_aside_also_before_steps_that_make_requests() -> None:
-    text = table(LATER, KEY="{body.about}").replace(
+    text = config_text(LATER, KEY="{body.about}").replace(
         'with = "{body.result}" }]',
         'with = "{body.result}" }, { enrich = "crm", with = "{body.about}", into = "body.told" }]',
     )
@@ -240,7 +242,7 @@ async def test_an_answer_for_nobody_is_set_aside_also_before_steps_that_make_req
 
 async def test_a_repeat_waits_for_the_answer_that_the_first_request_waits_for_r3() -> None:
     once = 'do = [{ read = "json" }]\nonce = "{body.n}"\nto = ["route:check", "log"]'
-    text = table(HOPS, FROM="erp", STEPS="").replace('to = ["route:check", "log"]', once)
+    text = config_text(HOPS, FROM="erp", STEPS="").replace('to = ["route:check", "log"]', once)
     async with open_harness(text) as bus:
         bus.targets["erp"].answer("down", Reply(status=200, body=b'{"order": 7}'))
         both = [asyncio.ensure_future(bus.send("orders", '{"n": 1}'))]
@@ -284,7 +286,7 @@ ITEMS = [{"v": "a"}, {"v": "b"}]
 async def test_a_sender_and_a_repeat_learn_at_once_that_all_parts_of_the_message_were_set_aside_r6(
     wanted: str, steps: str
 ) -> None:
-    async with open_harness(table(SPLITS, FROM=wanted, STEPS=steps)) as bus:
+    async with open_harness(config_text(SPLITS, FROM=wanted, STEPS=steps)) as bus:
         bus.targets["crm"].answer(*[Reply(status=200, body=b"{}")] * 2)
         for _ in range(2):
             uid, status, body = await asked(bus, 0, n=1, items=ITEMS)
@@ -294,14 +296,14 @@ async def test_a_sender_and_a_repeat_learn_at_once_that_all_parts_of_the_message
 
 
 async def test_a_sender_waits_while_one_part_may_still_be_answered_r6() -> None:
-    async with open_harness(table(SPLITS, FROM="erp", STEPS="")) as bus:
+    async with open_harness(config_text(SPLITS, FROM="erp", STEPS="")) as bus:
         bus.targets["erp"].answer(Rejected("status 400"), "down", Reply(status=200, body=b'{"order": 7}'))
         for _ in range(2):
             assert (await asked(bus, 15, n=1, items=ITEMS))[1:] == (200, {"order": 7})
 
 
 async def test_a_sender_and_a_repeat_learn_that_the_last_part_is_dead_r6() -> None:
-    async with open_harness(table(SPLITS, FROM="erp", STEPS=RIGHT)) as bus:
+    async with open_harness(config_text(SPLITS, FROM="erp", STEPS=RIGHT)) as bus:
         bus.targets["erp"].answer(Rejected("status 400"), Rejected("status 422"))
         for _ in range(2):
             uid, status, body = await asked(bus, 0, n=1, items=[{"v": 1}, {"v": 2}])
@@ -309,21 +311,21 @@ async def test_a_sender_and_a_repeat_learn_that_the_last_part_is_dead_r6() -> No
 
 
 async def test_a_broken_list_of_parts_is_reported_to_the_sender_r6() -> None:
-    async with open_harness(table(SPLITS, FROM="erp", STEPS="")) as bus:
+    async with open_harness(config_text(SPLITS, FROM="erp", STEPS="")) as bus:
         for _ in range(2):
             uid, status, body = await asked(bus, 0, n=1, items=7)
             assert (status, body["id"], body["state"]) == (502, uid, "quarantined")
 
 
 async def test_parts_are_gathered_as_soon_as_the_last_was_set_aside_after_a_request() -> None:
-    async with open_harness(table(SPLITS, FROM="erp", STEPS=TOLD + RIGHT + TOGETHER)) as bus:
+    async with open_harness(config_text(SPLITS, FROM="erp", STEPS=TOLD + RIGHT + TOGETHER)) as bus:
         bus.targets["crm"].answer(*[Reply(status=200, body=b"{}")] * 2)
         assert (await asked(bus, 0, n=1, items=ITEMS))[1] == 200
         assert bus.targets["erp"].bodies == [b"[]"]
 
 
 async def test_a_repeat_waits_for_the_answer_to_the_gathered_message_r3() -> None:
-    text = table(SPLITS, FROM="erp", STEPS=TOGETHER).replace(
+    text = config_text(SPLITS, FROM="erp", STEPS=TOGETHER).replace(
         'do = [{ read = "json" }]\nonce = "{body.n}"\nto = ["route:parts"]\n[route.parts]\nfrom = { route = true }',
         'once = "{body.n}"',
     )
@@ -336,7 +338,7 @@ async def test_a_repeat_waits_for_the_answer_to_the_gathered_message_r3() -> Non
 
 
 async def test_a_repeat_learns_that_the_awaited_message_has_expired_r3() -> None:
-    async with open_harness(table(SPLITS, FROM="erp", STEPS=TOGETHER)) as bus:
+    async with open_harness(config_text(SPLITS, FROM="erp", STEPS=TOGETHER)) as bus:
         bus.targets["erp"].answer("down for 1h")
         assert (await asked(bus, 60, n=1, items=ITEMS))[1] == 202
         uid, status, body = await asked(bus, 0, n=1, items=ITEMS)

@@ -41,10 +41,10 @@ async def test_a_key_that_comes_twice_in_a_split_is_one_order_and_the_file_goes_
             state = await bus.bus.store.message_state(uid)
             assert state is not None
             assert state.state == "split"
-        told = await bus.bus.store.query(
+        reported = await bus.bus.store.query(
             lambda db: db.execute("SELECT reason FROM message WHERE made = 'part' AND reason <> ''").fetchall()
         )
-        assert [reason for (reason,) in told] == [
+        assert [reason for (reason,) in reported] == [
             "duplicate: route orders has the key '1' already",
             "duplicate: route orders has the key '1' already",
         ]

@@ -13,7 +13,7 @@ from esb.store.operator.message_queries import DeliveryRow
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
 REGISTRY = load_plugins()
-TABLE = """esb = 1
+CONFIG = """esb = 1
 [defaults]
 owner = "tests@example.org"
 [retry.once]
@@ -56,7 +56,7 @@ async def test_each_stop_waits_for_the_one_before_and_one_may_come_twice() -> No
         taken.append(delivery.id.partition(".")[2])
         return "ok"
 
-    async with open_harness(TABLE) as bus:
+    async with open_harness(CONFIG) as bus:
         for name in "abc":
             bus.targets[name].answer(took, took)
         await send(bus, "c, a, b, a")
@@ -65,7 +65,7 @@ async def test_each_stop_waits_for_the_one_before_and_one_may_come_twice() -> No
 
 
 async def test_a_dead_stop_holds_the_routing_slip_until_it_is_released() -> None:
-    async with open_harness(TABLE) as bus:
+    async with open_harness(CONFIG) as bus:
         bus.targets["b"].answer("down")
         uid = await send(bus, "a,b,c")
         assert await states(bus, uid) == ["a delivered", "b dead", "c due"]
@@ -84,7 +84,7 @@ async def test_a_dead_stop_holds_the_routing_slip_until_it_is_released() -> None
 
 
 async def test_a_stop_that_an_operator_discards_is_skipped() -> None:
-    async with open_harness(TABLE) as bus:
+    async with open_harness(CONFIG) as bus:
         bus.targets["b"].answer("down")
         uid = await send(bus, "b,c")
         dead = (await stops(bus, uid))[0]
@@ -99,12 +99,12 @@ async def test_a_stop_that_an_operator_discards_is_skipped() -> None:
 
 
 async def test_a_routing_slip_goes_on_where_it_was_after_a_restart(tmp_path: Path) -> None:
-    table = load(write_config(tmp_path, TABLE, {}), REGISTRY)
-    async with open_config_harness(table, REGISTRY, tmp_path) as bus:
+    config = load(write_config(tmp_path, CONFIG, {}), REGISTRY)
+    async with open_config_harness(config, REGISTRY, tmp_path) as bus:
         bus.targets["a"].answer("503 Retry-After=600")
         uid = await send(bus, "c,a,b")
         assert await states(bus, uid) == ["c delivered", "a due", "b due"]
-    async with open_config_harness(table, REGISTRY, tmp_path) as bus:
+    async with open_config_harness(config, REGISTRY, tmp_path) as bus:
         await bus.advance(700)
         assert await states(bus, uid) == ["c delivered", "a delivered", "b delivered"]
         assert len(bus.targets["c"].received) == 0

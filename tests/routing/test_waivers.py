@@ -22,7 +22,7 @@ total = { range = "..100" }
 name = "express is paid"
 holds = '!body.express || body.paid'
 """
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -53,15 +53,15 @@ async def waive(bus: Harness, rule: str, **which: Any) -> tuple[int, int]:
 
 
 async def test_a_waiver_passes_by_its_rule_and_no_other() -> None:
-    async with open_harness(TABLE, files={"contracts/order@1.toml": CONTRACT}) as bus:
+    async with open_harness(CONFIG, files={"contracts/order@1.toml": CONTRACT}) as bus:
         name = await send(bus, total=500, lines=[{"qty": 1}, {"qty": 0}])
         assert await waive(bus, "express is paid", ids=[name]) == (0, 1)
         assert await waive(bus, "body.total", ids=[name]) == (1, 0)
-        told = await control_of(bus).show_message({"id": name})
-        assert (told["state"], told["trace"]["notes"]) == (
+        reported = await control_of(bus).show_message({"id": name})
+        assert (reported["state"], reported["trace"]["notes"]) == (
             "quarantined", ["body.total is waived by ann: agreed by phone"]
         )  # fmt: skip
-        assert told["reason"].startswith("breaks rules that are not waived: body.lines[1].qty: is less than 1")
+        assert reported["reason"].startswith("breaks rules that are not waived: body.lines[1].qty: is less than 1")
         assert await waive(bus, "body.lines[].qty", ids=[name]) == (1, 0)
         assert (await control_of(bus).show_message({"id": name}))["state"] == "done"
         assert len(bus.targets["erp"].received) == 1
@@ -79,7 +79,7 @@ async def test_a_waiver_passes_by_its_rule_and_no_other() -> None:
 
 
 async def test_messages_that_broke_one_rule_are_one_group_whatever_else_they_broke() -> None:
-    async with open_harness(TABLE, files={"contracts/order@1.toml": CONTRACT}) as bus:
+    async with open_harness(CONFIG, files={"contracts/order@1.toml": CONTRACT}) as bus:
         for total in (500, 600):
             await send(bus, total=total)
         await send(bus, total=700, lines=[{"qty": 0}])
@@ -94,7 +94,7 @@ async def test_messages_that_broke_one_rule_are_one_group_whatever_else_they_bro
 
 
 async def test_a_waiver_needs_its_reason() -> None:
-    async with open_harness(TABLE, files={"contracts/order@1.toml": CONTRACT}) as bus:
+    async with open_harness(CONFIG, files={"contracts/order@1.toml": CONTRACT}) as bus:
         name = await send(bus, total=500)
         with pytest.raises(BadRequest):
             await control_of(bus).dead_letters.waive({"rule": "body.total", "ids": [name], "actor": "ann"})

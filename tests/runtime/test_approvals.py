@@ -17,7 +17,7 @@ from esb.store.sqlite.locations import worker_folder
 
 pytestmark = pytest.mark.slow
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "signed"
@@ -46,9 +46,9 @@ key = "sku"
 class Signed(CommandBus):
     """A bus whose table needs two keys."""
 
-    def __init__(self, folder: Path, patch: pytest.MonkeyPatch, table: str = TABLE) -> None:
-        super().__init__(folder, table)
-        self._table = table
+    def __init__(self, folder: Path, patch: pytest.MonkeyPatch, config: str = CONFIG) -> None:
+        super().__init__(folder, config)
+        self._table = config
         (folder / "approvers").touch(0o600)
         self._patch = patch
         self._keys = {name: self.call("key", "new", "approvers", name).stdout.strip() for name in ("ann", "bob")}
@@ -133,7 +133,7 @@ def test_signatures_hold_when_the_number_of_workers_changes(tmp_path: Path, monk
 def test_new_rows_of_a_database_leave_a_plan_and_its_signatures_as_they_are(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    bus = Signed(tmp_path, monkeypatch, TABLE + PRICES)
+    bus = Signed(tmp_path, monkeypatch, CONFIG + PRICES)
 
     def sells(price: int) -> None:
         with closing(sqlite3.connect(tmp_path / "shop.db")) as db:

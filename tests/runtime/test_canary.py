@@ -51,7 +51,7 @@ NEXT = HEAD.replace("{canary}", "") + ROUTE.replace("ONE", "TWO")
 ONE, TWO = b'"ONE"', b'"TWO"'
 
 
-def table(more: str) -> str:
+def config_text(more: str) -> str:
     return HEAD.replace("{canary}", f'canary = {{ table = "next.toml", {more} }}') + ROUTE
 
 
@@ -72,7 +72,7 @@ async def orders(bus: Harness, count: int, customers: int = 10) -> None:
 
 async def test_messages_of_one_customer_go_one_way_and_keep_their_configuration_r11(tmp_path: Path) -> None:
     once = ("[route.r]\n", '[route.r]\nonce = "{body.n}"\n')
-    text = table("share = \"50%\", sticky_by = '{body.customer}', undo_if = []").replace(*once)
+    text = config_text("share = \"50%\", sticky_by = '{body.customer}', undo_if = []").replace(*once)
     async with trying(text, tmp_path, NEXT.replace(*once)) as bus:
         await orders(bus, 60)
         trial = bus.bus.canary.trial
@@ -92,7 +92,7 @@ async def test_messages_of_one_customer_go_one_way_and_keep_their_configuration_
 
 async def test_the_parts_of_a_message_stay_with_the_configuration_that_planned_it_r11(tmp_path: Path) -> None:
     cut = ('{ read = "json" },', '{ read = "json" }, { split = "body" },')
-    text = table('share = "100%", undo_if = ["errors > 1%"]').replace(*cut)
+    text = config_text('share = "100%", undo_if = ["errors > 1%"]').replace(*cut)
     async with trying(text, tmp_path, NEXT.replace(*cut)) as bus:
         await bus.send("r", '[{"n": 1}, {"n": 2}]')
         assert bus.bus.canary.trial is not None
@@ -102,7 +102,7 @@ async def test_the_parts_of_a_message_stay_with_the_configuration_that_planned_i
 
 
 async def test_a_wrong_output_undoes_the_canary_and_later_messages_are_planned_as_before(tmp_path: Path) -> None:
-    text = table('share = "100%", undo_if = ["output differs > 0.1%"]')
+    text = config_text('share = "100%", undo_if = ["output differs > 0.1%"]')
     async with trying(text, tmp_path) as bus:
         await orders(bus, 1)
         trial = bus.bus.canary.trial
@@ -120,7 +120,7 @@ async def test_a_wrong_output_undoes_the_canary_and_later_messages_are_planned_a
 
 
 async def test_an_undone_canary_is_not_tried_again_without_a_request(tmp_path: Path) -> None:
-    text = table('share = "100%", undo_if = ["output differs > 0.1%"]')
+    text = config_text('share = "100%", undo_if = ["output differs > 0.1%"]')
     async with trying(text, tmp_path) as bus:
         await orders(bus, 1)
         await bus.apply_config(text + "# other words\n")
@@ -136,7 +136,7 @@ async def test_an_undone_canary_is_not_tried_again_without_a_request(tmp_path: P
 
 
 async def test_a_shadow_is_compared_and_never_sent(tmp_path: Path) -> None:
-    async with trying(table('share = "0%", undo_if = []'), tmp_path) as bus:
+    async with trying(config_text('share = "0%", undo_if = []'), tmp_path) as bus:
         await orders(bus, 30)
         assert all(ONE in body for body in bus.targets["erp"].bodies)
         assert bus.bus.canary.trial is not None
@@ -144,7 +144,7 @@ async def test_a_shadow_is_compared_and_never_sent(tmp_path: Path) -> None:
 
 
 async def test_deliveries_that_fail_only_under_the_canary_undo_it(tmp_path: Path) -> None:
-    text = table('share = "100%", undo_if = ["errors > 1%"]')
+    text = config_text('share = "100%", undo_if = ["errors > 1%"]')
     async with trying(text, tmp_path) as bus:
         bus.targets["erp"].answer("422", "422")
         await orders(bus, 10)
@@ -157,7 +157,9 @@ async def test_deliveries_that_fail_only_under_the_canary_undo_it(tmp_path: Path
 
 
 async def test_the_bus_promotes_a_canary_after_its_time_and_never_without_evidence(tmp_path: Path) -> None:
-    text = table('share = "50%", sticky_by = "{body.n}", undo_if = ["errors > 1%"], for = "10s", promote = "auto"')
+    text = config_text(
+        'share = "50%", sticky_by = "{body.n}", undo_if = ["errors > 1%"], for = "10s", promote = "auto"'
+    )
     async with trying(text, tmp_path) as bus:
         before, trial = bus.bus.config.hash, bus.bus.canary.trial
         assert trial is not None
@@ -190,7 +192,9 @@ async def test_a_message_that_is_only_compared_logs_nothing(tmp_path: Path) -> N
     log.addHandler(handler)
     log.setLevel(logging.INFO)
     try:
-        async with trying(table('share = "0%", undo_if = []').replace(*step), tmp_path, NEXT.replace(*step)) as bus:
+        async with trying(
+            config_text('share = "0%", undo_if = []').replace(*step), tmp_path, NEXT.replace(*step)
+        ) as bus:
             await orders(bus, 2)
             assert bus.bus.canary.trial is not None
             assert bus.bus.canary.trial.evidence.impact.counts == {"body": 2}
@@ -204,17 +208,17 @@ async def test_a_canary_may_differ_only_in_planning_and_an_invalid_one_is_refuse
     other = NEXT.replace('memory = "erp"', 'memory = "erp"\ntimeout = "9s"').replace('memory = "o"', 'memory = "p"')
     async with trying(HEAD.replace("{canary}", "") + ROUTE, tmp_path, other) as bus:
         with pytest.raises(ConfigError) as raised:
-            await bus.apply_config(table('share = "5%"'))
+            await bus.apply_config(config_text('share = "5%"'))
         assert [problem.code for problem in raised.value.problems] == ["E292", "E292"]
         assert "next.toml:7:1 E292 target erp is different" in str(raised.value)
         (tmp_path / "next.toml").unlink()
         with pytest.raises(ConfigError, match="cannot be read"):
-            await bus.apply_config(table('share = "5%"'))
+            await bus.apply_config(config_text('share = "5%"'))
         assert bus.bus.canary.trial is None
 
 
 async def test_a_start_with_a_configuration_that_cannot_be_tried_serves_and_says_so(tmp_path: Path) -> None:
-    async with trying(table('share = "5%"'), tmp_path, None) as bus:
+    async with trying(config_text('share = "5%"'), tmp_path, None) as bus:
         await orders(bus, 1)
         assert len(bus.targets["erp"].taken) == 1
         assert "not tried" in bus.bus.services.healths["canary"].reason
@@ -224,8 +228,8 @@ async def test_a_start_with_a_configuration_that_cannot_be_tried_serves_and_says
 async def started(folder: Path, clock: VirtualClock) -> AsyncIterator[Harness]:
     """The bus whose files and store are in this folder, begun as `esb run` does."""
     registry = load_plugins()
-    table = load(folder / "routes.toml", registry)
-    async with open_config_harness(table, registry, folder / "kept", clock=clock) as bus:
+    config_text = load(folder / "routes.toml", registry)
+    async with open_config_harness(config_text, registry, folder / "kept", clock=clock) as bus:
         await history.begin(bus.bus)
         await canary.start_configured(bus.bus)
         yield bus
@@ -234,7 +238,7 @@ async def started(folder: Path, clock: VirtualClock) -> AsyncIterator[Harness]:
 async def test_a_start_goes_on_with_the_same_configuration_its_evidence_and_the_rest_of_its_time(
     tmp_path: Path,
 ) -> None:
-    text = table('share = "100%", undo_if = ["output differs > 3%"], for = "1h"')
+    text = config_text('share = "100%", undo_if = ["output differs > 3%"], for = "1h"')
     write_config(tmp_path, text, {"next.toml": NEXT})
     clock = VirtualClock()
     async with started(tmp_path, clock) as bus:
@@ -265,8 +269,8 @@ async def test_a_version_that_ran_before_is_tried_by_its_hash_and_promoted(tmp_p
     async with started(tmp_path, VirtualClock()) as bus:
         first = bus.bus.config.hash
         with pytest.raises(ConfigError, match="routes.toml:4:20 E330 no configuration 0123456789ab has run here"):
-            await bus.apply_config(table('share = "5%"').replace("next.toml", "0123456789abcdef"))
-        await bus.apply_config(table('share = "100%", undo_if = []').replace("next.toml", first[:12]))
+            await bus.apply_config(config_text('share = "5%"').replace("next.toml", "0123456789abcdef"))
+        await bus.apply_config(config_text('share = "100%", undo_if = []').replace("next.toml", first[:12]))
         await orders(bus, 2)
         assert [TWO in body for body in bus.targets["erp"].bodies] == [True, True]
         assert bus.bus.canary.trial is not None
@@ -282,7 +286,7 @@ async def test_a_configuration_that_nobody_signed_is_compared_and_sends_nothing(
     (tmp_path / "keys").chmod(0o600)
     signed = ('name = "b"\n', 'name = "b"\napprove = 1\napprovers = "ops"\n')
     login = '[auth.ops]\napi-key = "file:keys"\n'
-    text = table('share = "100%", undo_if = []').replace(*signed) + login
+    text = config_text('share = "100%", undo_if = []').replace(*signed) + login
     async with trying(text, tmp_path, NEXT.replace(*signed) + login) as bus:
         await orders(bus, 2)
         trial = bus.bus.canary.trial

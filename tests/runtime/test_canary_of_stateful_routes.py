@@ -19,7 +19,7 @@ from esb.runtime import canary_control as canary
 from esb.store import OperatorAction
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
-TABLE = """esb = 1
+CONFIG = """esb = 1
 [bus]
 name = "b"
 CANARY
@@ -43,8 +43,8 @@ GATHER = '{ gather = "{body.order}", until = { count = "3", idle = "1h" } }, { m
 @asynccontextmanager
 async def trying(steps: str, more: str, tried: str = "", word: str = "TWO") -> AsyncIterator[Harness]:
     """The running table sets ONE, the one that is tried another word, or has other steps."""
-    text = TABLE.replace("CANARY", f'canary = {{ table = "next.toml", {more} }}').replace("STEPS", steps)
-    following = TABLE.replace("CANARY", "").replace("STEPS", tried or steps).replace("ONE", word)
+    text = CONFIG.replace("CANARY", f'canary = {{ table = "next.toml", {more} }}').replace("STEPS", steps)
+    following = CONFIG.replace("CANARY", "").replace("STEPS", tried or steps).replace("ONE", word)
     async with open_harness(text, files={"next.toml": following}) as bus:
         await canary.start_configured(bus.bus)
         yield bus
@@ -95,16 +95,16 @@ async def test_a_request_that_only_one_configuration_makes_is_evidence_for_neith
 
 async def test_a_request_under_way_at_a_stop_keeps_its_configuration_and_is_compared_later_r11(tmp_path: Path) -> None:
     clock, registry = VirtualClock(), load_plugins()
-    text = TABLE.replace("CANARY", 'canary = { table = "next.toml", share = "100%", undo_if = [] }')
-    following = TABLE.replace("CANARY", "").replace("ONE", "TWO").replace("STEPS", ENRICH)
-    table = load(write_config(tmp_path, text.replace("STEPS", ENRICH), {"next.toml": following}), registry)
-    async with open_config_harness(table, registry, tmp_path / "kept", clock=clock) as bus:
+    text = CONFIG.replace("CANARY", 'canary = { table = "next.toml", share = "100%", undo_if = [] }')
+    following = CONFIG.replace("CANARY", "").replace("ONE", "TWO").replace("STEPS", ENRICH)
+    config = load(write_config(tmp_path, text.replace("STEPS", ENRICH), {"next.toml": following}), registry)
+    async with open_config_harness(config, registry, tmp_path / "kept", clock=clock) as bus:
         await canary.start_configured(bus.bus)
         bus.targets["catalogue"].answer("down for 1h")
         await bus.send("r", '{"sku": "A-1"}')
         await bus.settled()
         assert bodies(bus) == []
-    async with open_config_harness(table, registry, tmp_path / "kept", clock=clock) as bus:
+    async with open_config_harness(config, registry, tmp_path / "kept", clock=clock) as bus:
         await canary.start_configured(bus.bus)
         bus.targets["catalogue"].answer(output(name="Bolt"))
         await bus.advance(60)

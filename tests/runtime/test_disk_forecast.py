@@ -11,7 +11,7 @@ from esb.runtime.disk_sampler import FIRST_SAMPLE_S, SAMPLE_INTERVAL_S, DiskSamp
 from esb.store.operator.disk_usage import DAY_S, DiskSample, forecast, read_forecast, read_samples, save_samples
 from esb.testing.harness import open_harness
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -44,7 +44,7 @@ def test_one_hour_gives_no_trend() -> None:
 
 
 async def test_one_sample_is_saved_each_hour() -> None:
-    async with open_harness(TABLE) as harness:
+    async with open_harness(CONFIG) as harness:
         bus = harness.bus
         sampler, start = DiskSampler(bus.store, bus.clock, bus.config.data_folder), bus.clock.now()
         for seconds in (1, FIRST_SAMPLE_S - 1, 60, SAMPLE_INTERVAL_S - 60):
@@ -56,7 +56,7 @@ async def test_one_sample_is_saved_each_hour() -> None:
 
 
 async def test_old_samples_and_those_of_another_disk_are_left_out() -> None:
-    async with open_harness(TABLE) as harness:
+    async with open_harness(CONFIG) as harness:
         bus, total = harness.bus, shutil.disk_usage(harness.bus.config.data_folder).total
         now = bus.clock.now()
         old, small, kept = (now - 8 * DAY_S, 1, 1, total), (now - DAY_S, 2, 1, total // 2), (now - 60, 3, 1, total)

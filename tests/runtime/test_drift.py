@@ -19,7 +19,7 @@ from esb.store.quality import field_profile
 from esb.store.quality.field_profile import BLOCK_MESSAGES, LEARNING_MESSAGES, Baseline
 from esb.testing.harness import Harness, open_config_harness
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -91,16 +91,16 @@ async def test_drift_is_in_status_until_an_operator_agrees_also_after_a_restart_
 ) -> None:
     monkeypatch.setattr(field_profile, "LEARNING_MESSAGES", 20)
     monkeypatch.setattr(noticing, "MAX_PER_ROUTE", 50)
-    (tmp_path / "routes.toml").write_text(TABLE)
+    (tmp_path / "routes.toml").write_text(CONFIG)
     registry, clock = load_plugins(), VirtualClock()
-    table = load(tmp_path / "routes.toml", registry)
-    async with open_config_harness(table, registry, tmp_path, clock=clock) as bus:
+    config = load(tmp_path / "routes.toml", registry)
+    async with open_config_harness(config, registry, tmp_path, clock=clock) as bus:
         await send(bus, *(order(number) for number in range(30)))
         await send(bus, order(30, colour="red"))
-    async with open_config_harness(table, registry, tmp_path, clock=clock) as bus:
+    async with open_config_harness(config, registry, tmp_path, clock=clock) as bus:
         control = control_of(bus)
-        [told] = (await score_routes(control, {}))["drift"]
-        assert (told["name"], [new["name"] for new in told["news"]]) == ("orders", ["body.colour is new"])
+        [reported] = (await score_routes(control, {}))["drift"]
+        assert (reported["name"], [new["name"] for new in reported["news"]]) == ("orders", ["body.colour is new"])
         problems = (await control.status({}))["problems"]
         assert ("drift.orders", "body.colour is new: esb quality") in [
             (item["component"], item["reason"]) for item in problems

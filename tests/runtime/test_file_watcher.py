@@ -12,7 +12,7 @@ from esb.config.loader import load
 from esb.plugin.registry import load_plugins
 from esb.runtime import file_watcher as watching
 
-TABLE = """esb = 1
+CONFIG = """esb = 1
 [defaults]
 owner = "t@example.org"
 [target.out]
@@ -27,8 +27,8 @@ async def test_without_inotify_watches_the_configuration_is_polled(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     file = tmp_path / "routes.toml"
-    file.write_text(TABLE)
-    table, taken = load(file, load_plugins()), asyncio.Queue[str]()
+    file.write_text(CONFIG)
+    config, taken = load(file, load_plugins()), asyncio.Queue[str]()
 
     async def none_left(*_: object, **__: object) -> AsyncIterator[object]:
         raise OSError(28, "OS file watch limit reached")
@@ -40,9 +40,9 @@ async def test_without_inotify_watches_the_configuration_is_polled(
     monkeypatch.setattr("watchfiles.awatch", none_left)
     monkeypatch.setattr(watching, "STABLE_S", 0.0)
     monkeypatch.setattr(watching, "CHECK_INTERVAL_MS", 0)
-    watcher = asyncio.create_task(watching.watch_files(lambda: table, take))
-    assert await taken.get() == TABLE
-    file.write_text(TABLE + "# another\n")
+    watcher = asyncio.create_task(watching.watch_files(lambda: config, take))
+    assert await taken.get() == CONFIG
+    file.write_text(CONFIG + "# another\n")
     async with asyncio.timeout(60):
-        assert await taken.get() == TABLE + "# another\n"
+        assert await taken.get() == CONFIG + "# another\n"
     watcher.cancel()

@@ -26,9 +26,9 @@ def looked_at(thing: object) -> bool:
 @pytest.mark.usefixtures("settled")
 def test_lasting_objects_are_frozen_and_garbage_is_collected_first() -> None:
     with building_config():
-        table = [[]]
+        config = [[]]
         assert not gc.isenabled()
-    assert (gc.isenabled(), looked_at(table)) == (True, False)
+    assert (gc.isenabled(), looked_at(config)) == (True, False)
     refused: list[object] = []
     with pytest.raises(ValueError, match="wrong"), building_config():
         refused.append([])
@@ -38,6 +38,6 @@ def test_lasting_objects_are_frozen_and_garbage_is_collected_first() -> None:
 
 def test_a_process_that_only_uses_the_bus_keeps_its_collector_as_it_is() -> None:
     with building_config():
-        table = [[]]
+        config = [[]]
         assert gc.isenabled()
-    assert looked_at(table)
+    assert looked_at(config)

@@ -21,7 +21,7 @@ from esb.runtime.bus import Bus, open_bus
 from esb.store.outbox import shadow_answers
 from esb.testing.harness import Harness, open_harness
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -82,7 +82,7 @@ async def rounds(bus: Harness) -> None:
 
 
 async def test_a_message_that_crashes_a_codec_affects_no_other() -> None:
-    async with open_harness(TABLE, plugins=[Plugin()]) as bus:
+    async with open_harness(CONFIG, plugins=[Plugin()]) as bus:
         await bus.send("odd", "?")
         await bus.send("orders", json.dumps({"id": 1}))
         while not await bus.bus.store.query(shadow_answers.read_differences):
@@ -99,7 +99,7 @@ async def test_status_shows_a_failing_maintenance_job_for_as_long_as_it_fails(mo
         found = (await create_control_bus(bus.bus).status({}))["problems"]
         return [item["reason"] for item in found if item["component"] == "upkeep"]
 
-    async with open_harness(TABLE, plugins=[Plugin()]) as bus:
+    async with open_harness(CONFIG, plugins=[Plugin()]) as bus:
         with monkeypatch.context() as patch:
             patch.setattr(bus.bus.store, "run_maintenance", lambda retains, space: fails())
             assert await problems(bus) == ["pruning: no room"]
@@ -112,19 +112,19 @@ async def test_status_says_that_the_clock_of_the_machine_was_set_since_the_start
     def often(bus: Bus) -> None:
         bus.maintenance.interval_s = 0.01
 
-    async def told() -> list[str]:
+    async def clock_problems() -> list[str]:
         return [
             item["reason"]
             for item in (await create_control_bus(bus).status({}))["problems"]
             if "clock" in item["reason"]
         ]
 
-    (tmp_path / "routes.toml").write_text(TABLE.partition("[route.odd]")[0])
+    (tmp_path / "routes.toml").write_text(CONFIG.partition("[route.odd]")[0])
     registry, real = load_plugins(), time.time
     async with open_bus(load(tmp_path / "routes.toml", registry), registry, durable=False, before_start=often) as bus:
         await until_called(bus.maintenance, "run_once", 2)
-        assert await told() == []
+        assert await clock_problems() == []
         monkeypatch.setattr(time, "time", lambda: real() + 7200)
         await until(lambda: "the clock" in bus.maintenance.errors)
-        [output] = await told()
+        [output] = await clock_problems()
         assert "the machine's clock was set forward by 2h" in output

@@ -253,7 +253,7 @@ async def test_a_claim_read_again_is_finished_and_not_accepted_again_r2() -> Non
 
 
 async def test_a_message_is_handed_to_another_route_in_the_same_commit() -> None:
-    table = (
+    config = (
         HEAD
         + """
 [route.door]
@@ -266,7 +266,7 @@ do = [{ read = "json" }, { set = { "body.seen" = 'true' } }, { write = "json" }]
 to = ["erp"]
 """
     )
-    async with open_harness(table) as bus:
+    async with open_harness(config) as bus:
         await bus.send("door", '{"id": "9"}')
         await bus.settled()
         assert bus.targets["erp"].bodies == [b'{"id":"9","seen":true}']
@@ -275,7 +275,7 @@ to = ["erp"]
 
 
 async def test_routes_that_hand_to_each_other_end_as_a_loop_and_not_for_ever() -> None:
-    table = (
+    config = (
         HEAD
         + """
 [route.a]
@@ -286,7 +286,7 @@ from = { route = true }
 to = ["route:a"]
 """
     )
-    async with open_harness(table) as bus:
+    async with open_harness(config) as bus:
         await bus.send("a", "x")
         await bus.settled()
         account = await bus.bus.store.check_accounting()
@@ -297,7 +297,7 @@ to = ["route:a"]
 
 
 async def test_an_ordered_key_waits_for_its_first_and_other_keys_go_on_r14() -> None:
-    table = (
+    config = (
         HEAD.replace("[target.bank]", 'order_by = "{body.key}"\n[target.bank]')
         + """
 [route.orders]
@@ -306,7 +306,7 @@ do = [{ read = "json" }]
 to = ["erp"]
 """
     )
-    async with open_harness(table) as bus:
+    async with open_harness(config) as bus:
         bus.targets["erp"].answer("down", "ok")
         for key, number in (("k", 1), ("k", 2), ("other", 3)):
             await bus.send("orders", json.dumps({"key": key, "n": number}))
@@ -319,7 +319,7 @@ to = ["erp"]
 
 
 async def test_an_expired_message_is_not_delivered_and_says_so() -> None:
-    table = (
+    config = (
         HEAD.replace("[target.bank]", 'expires = "1m"\n[target.bank]')
         + """
 [route.orders]
@@ -327,7 +327,7 @@ from = { http = "POST /orders" }
 to = ["erp"]
 """
     )
-    async with open_harness(table) as bus:
+    async with open_harness(config) as bus:
         bus.targets["erp"].answer(*["down"] * 50)
         accepted = await bus.send("orders", "x")
         await bus.advance(600)
@@ -348,7 +348,7 @@ async def test_headers_that_steer_the_bus_are_stripped_on_acceptance() -> None:
 
 
 async def test_a_routes_own_retry_policy_counts_for_its_deliveries_alone() -> None:
-    table = (
+    config = (
         HEAD
         + """
 [retry.twice]
@@ -362,7 +362,7 @@ from = { http = "POST /calm" }
 to = ["erp"]
 """
     )
-    async with open_harness(table) as bus:
+    async with open_harness(config) as bus:
         bus.targets["erp"].answer(*["down"] * 6)
         hasty = await bus.send("hasty", "x")
         calm = await bus.send("calm", "y")

@@ -13,7 +13,7 @@ from support.command_bus import CommandBus
 from support.ports import free_port
 from support.waiting import block_until
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "pauses"
@@ -38,7 +38,7 @@ class Shop(CommandBus):
 
     def __init__(self, folder: Path, more: str = "") -> None:
         self.port = free_port()
-        super().__init__(folder, TABLE.format(port=self.port, more=more))
+        super().__init__(folder, CONFIG.format(port=self.port, more=more))
 
     def sent(self) -> tuple[int, str | None]:
         """The status of a POST, and its Retry-After."""

@@ -37,7 +37,7 @@ def esb_steps():
     return [Component(kind="step", name="fatal", about="ends the process", options=Options, main="main",
                       open=lambda options, context: nullcontext(Fatal()), example="{ fatal = 'x' }")]
 '''
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 data = "var"
@@ -60,7 +60,7 @@ def prepared(folder: Path) -> BusProcess:
     (folder / "plugins" / "fatal.py").chmod(0o644)
     (folder / "drop").mkdir()
     running_bus = BusProcess(folder)
-    running_bus.table.write_text(TABLE)
+    running_bus.table.write_text(CONFIG)
     return running_bus
 
 
@@ -118,7 +118,7 @@ async def test_a_delivery_from_the_broker_that_kills_the_process_is_parked_after
 ) -> None:
     running_bus = prepared(tmp_path)
     (tmp_path / "plugins" / "fatal.py").write_text(DEADLY)
-    text = TABLE.replace('file = "out"\nname = "{message.id}.txt"', 'deadly = "x"').replace(
+    text = CONFIG.replace('file = "out"\nname = "{message.id}.txt"', 'deadly = "x"').replace(
         'do = [{ fatal = "x" }]\n', ""
     )
     running_bus.table.write_text(
@@ -146,7 +146,7 @@ async def test_neighbours_of_a_delivery_that_kills_the_process_are_not_set_aside
     running_bus = prepared(tmp_path)
     (tmp_path / "plugins" / "fatal.py").write_text(DEADLY)
     rows = 'do = [{ read = "csv" }, { split = "rows" }, { write = "json" }]'
-    deadly = TABLE.replace('file = "out"\nname = "{message.id}.txt"', 'deadly = "x"\nconcurrency = 20')
+    deadly = CONFIG.replace('file = "out"\nname = "{message.id}.txt"', 'deadly = "x"\nconcurrency = 20')
     running_bus.table.write_text(deadly.replace('do = [{ fatal = "x" }]', rows))
     (tmp_path / "drop" / "a.csv").write_text("what\n" + "good\n" * 4 + "fatal\n" + "good\n" * 4)
     for _ in range(3):

@@ -17,7 +17,7 @@ from esb.runtime.sql_lookup import LookupUnavailable, read_rows
 
 pytestmark = pytest.mark.postgres
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -49,7 +49,7 @@ def port() -> Iterator[int]:
 
 
 def test_rows_come_from_postgresql_with_the_password_by_reference(port: int, tmp_path: Path) -> None:
-    (tmp_path / "routes.toml").write_text(TABLE.format(port=port))
+    (tmp_path / "routes.toml").write_text(CONFIG.format(port=port))
     registry = load_plugins()
     (query,) = read_queries(load(tmp_path / "routes.toml", registry).raw_values)
     assert fetch(tmp_path, query, {"secret:shop": PASSWORD}.__getitem__)

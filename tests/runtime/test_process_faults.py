@@ -25,8 +25,8 @@ from support.faulty_bus import (
     make,
     post,
     running,
+    send_signal,
     taken,
-    tell,
     under_load,
 )
 from support.ports import free_port
@@ -77,7 +77,7 @@ async def test_sigterm_under_load_drains_and_exits_0(tmp_path: Path) -> None:
         async with running(running_bus, port):
             async with under_load(port, 8, acknowledged):
                 await until(lambda: len(acknowledged) > 100, "a load")
-                tell(running_bus, signal.SIGTERM)
+                send_signal(running_bus, signal.SIGTERM)
                 assert await ended(running_bus) == 0, running_bus.tail()
             assert all(count == 1 for count in peer.taken.values()), "a clean stop repeats nothing"
         async with running(running_bus, port):
@@ -96,11 +96,11 @@ async def test_a_second_sigterm_stops_at_once_and_what_was_under_way_is_kept(tmp
         async with running(running_bus, port):
             assert await post(port, b"kept") == 202
             await asyncio.wait_for(asked.wait(), 60)
-            tell(running_bus, signal.SIGTERM)
+            send_signal(running_bus, signal.SIGTERM)
             await until(lambda: "stopping" in running_bus.tail(), "it says that it stops")
             assert running_bus.process is not None
             assert running_bus.process.poll() is None, "one SIGTERM waits for what is under way"
-            tell(running_bus, signal.SIGTERM)
+            send_signal(running_bus, signal.SIGTERM)
             assert await ended(running_bus) == 1
         async with running(running_bus, port):
             _, status = await running_bus.ask("/status")
@@ -264,8 +264,8 @@ def asked(folder: Path, *words: str) -> subprocess.CompletedProcess[str]:
 async def test_a_broken_file_on_disk_does_not_keep_commands_from_the_running_bus(tmp_path: Path) -> None:
     port = make(tmp_path)
     async with running(BusProcess(tmp_path), port):
-        table = tmp_path / "routes.toml"
-        table.write_text(table.read_text() + "\nx = [")
+        config = tmp_path / "routes.toml"
+        config.write_text(config.read_text() + "\nx = [")
         output = await asyncio.to_thread(asked, tmp_path, "status")
         assert output.returncode == 0, output.stderr
         assert ": running" in output.stdout
@@ -273,7 +273,7 @@ async def test_a_broken_file_on_disk_does_not_keep_commands_from_the_running_bus
         assert "the last valid one" in output.stderr
         output = await asyncio.to_thread(asked, tmp_path, "pause", "route", "orders", "--reason", "wrong map")
         assert output.returncode == 0, output.stderr
-    table.unlink()
+    config.unlink()
     assert (await asyncio.to_thread(asked, tmp_path, "status")).returncode == 2
 
 

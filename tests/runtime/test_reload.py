@@ -25,7 +25,7 @@ to = ["erp"]
 """
 
 
-def table(*parts: str) -> str:
+def config_text(*parts: str) -> str:
     return HEAD + "".join(parts)
 
 
@@ -47,10 +47,10 @@ class Slow:
 
 
 async def test_the_next_message_is_planned_by_the_new_configuration_and_stored_with_its_hash_r11() -> None:
-    async with open_harness(table(ERP, ROUTE)) as bus:
+    async with open_harness(config_text(ERP, ROUTE)) as bus:
         first, lane = await bus.send("r", "{}"), bus.bus.outbound.lanes["erp"]
         old = bus.bus.config.hash
-        await bus.apply_config(table(ERP, ROUTE.replace("ONE", "TWO")))
+        await bus.apply_config(config_text(ERP, ROUTE.replace("ONE", "TWO")))
         second = await bus.send("r", "{}")
         await bus.settled()
         assert bus.targets["erp"].bodies == [b'{"by":"ONE"}', b'{"by":"TWO"}']
@@ -60,14 +60,14 @@ async def test_the_next_message_is_planned_by_the_new_configuration_and_stored_w
 
 
 async def test_a_configuration_that_is_wrong_changes_nothing_and_says_all_of_it_at_once() -> None:
-    async with open_harness(table(ERP, ROUTE)) as bus:
+    async with open_harness(config_text(ERP, ROUTE)) as bus:
         before = bus.bus.config
         with pytest.raises(ConfigError) as raised:
-            await bus.apply_config(table(ERP, ROUTE.replace("ONE", "ONE' + ")))
+            await bus.apply_config(config_text(ERP, ROUTE.replace("ONE", "ONE' + ")))
         assert raised.value.problems
         with pytest.raises(ConfigError) as raised:
             await bus.apply_config(
-                table(ERP, ROUTE).replace('"b"', '"c"\nlog = "json"') + '[listener.l]\nbind = "127.0.0.1:1"\n'
+                config_text(ERP, ROUTE).replace('"b"', '"c"\nlog = "json"') + '[listener.l]\nbind = "127.0.0.1:1"\n'
             )
         assert [problem.code for problem in raised.value.problems] == ["E260"] * 3
         assert "[bus] name" in str(raised.value)
@@ -79,12 +79,12 @@ async def test_a_configuration_that_is_wrong_changes_nothing_and_says_all_of_it_
 
 async def test_a_changed_target_finishes_what_it_has_and_its_new_lane_takes_the_rest_r11() -> None:
     one = ERP + "concurrency = 1\n"
-    async with open_harness(table(one, ROUTE)) as bus:
+    async with open_harness(config_text(one, ROUTE)) as bus:
         slow = Slow()
         bus.targets["erp"].answer(slow)
         sent = [await bus.send("r", "{}") for _ in range(3)]
         await slow.at_it.wait()
-        changing = asyncio.create_task(bus.apply_config(table(one + 'timeout = "9s"\n', ROUTE)))
+        changing = asyncio.create_task(bus.apply_config(config_text(one + 'timeout = "9s"\n', ROUTE)))
         sent.append(await bus.send("r", "{}"))
         await bus.settled()
         assert not bus.targets["erp"].received, "the new lane waits for the old one"
@@ -97,14 +97,14 @@ async def test_a_changed_target_finishes_what_it_has_and_its_new_lane_takes_the_
 
 
 async def test_waiting_and_new_deliveries_of_a_removed_target_are_parked_r11() -> None:
-    async with open_harness(table(ERP, WMS, ROUTE)) as bus:
+    async with open_harness(config_text(ERP, WMS, ROUTE)) as bus:
         bus.targets["erp"].answer("down")
         waits = await bus.send("r", "{}")
         await bus.settled()
         let = asyncio.Event()
         late = asyncio.create_task(bus.bus.inbound.inject("r", Incoming(body=slowly(let, b"{}"))))
         await bus.settled()
-        await bus.apply_config(table(WMS, ROUTE.replace('"erp"', '"wms"')))
+        await bus.apply_config(config_text(WMS, ROUTE.replace('"erp"', '"wms"')))
         assert await fates(bus, waits.id) == [("erp", "parked", "no-target")]
         let.set()
         begun = await late
@@ -129,13 +129,13 @@ async def fates(bus: Harness, uid: str) -> list[tuple[str, str, str]]:
 
 @pytest.mark.parametrize("key", ["", 'order_by = "{body.k}"\n'])
 async def test_deliveries_of_a_removed_target_move_in_order_where_the_change_says_r14(key: str) -> None:
-    async with open_harness(table(ERP + key, ROUTE)) as bus:
+    async with open_harness(config_text(ERP + key, ROUTE)) as bus:
         bus.targets["erp"].answer(*["down"] * (1 if key else 5))
         sent = [await bus.send("r", f'{{"k": 1, "n": {n}}}') for n in range(5)]
         await bus.settled()
         with pytest.raises(ConfigError, match="E261"):
-            await bus.apply_config(table(WMS + key, ROUTE.replace('"erp"', '"wms"')), moved={"erp": "away"})
-        await bus.apply_config(table(WMS + key, ROUTE.replace('"erp"', '"wms"')), moved={"erp": "wms"})
+            await bus.apply_config(config_text(WMS + key, ROUTE.replace('"erp"', '"wms"')), moved={"erp": "away"})
+        await bus.apply_config(config_text(WMS + key, ROUTE.replace('"erp"', '"wms"')), moved={"erp": "wms"})
         await bus.settled()
         assert [item.id for item in bus.targets["wms"].received] == [f"{item.id}.wms" for item in sent]
         assert await balanced(bus)
@@ -146,12 +146,12 @@ async def test_parts_of_a_split_go_on_under_the_configuration_that_accepted_it_w
         "route.r", "route.s"
     )
     small = ERP + "backlog = { rows = 100 }\nconcurrency = 1\n"
-    async with open_harness(table(small, split, ROUTE)) as bus:
+    async with open_harness(config_text(small, split, ROUTE)) as bus:
         slow = Slow()
         bus.targets["erp"].answer(slow)
         sent = await bus.send("s", "a\n" + "1\n" * 1000)
         await slow.at_it.wait()
-        changing = asyncio.create_task(bus.apply_config(table(small, ROUTE)))
+        changing = asyncio.create_task(bus.apply_config(config_text(small, ROUTE)))
         slow.let.set()
         await changing
         await bus.advance(60)
@@ -162,9 +162,9 @@ async def test_parts_of_a_split_go_on_under_the_configuration_that_accepted_it_w
 
 
 async def test_a_pause_by_an_operator_survives_a_reload_and_a_configured_pause_follows_it() -> None:
-    async with open_harness(table(ERP, ROUTE)) as bus:
+    async with open_harness(config_text(ERP, ROUTE)) as bus:
         await bus.bus.pauses.pause("target", "erp", "migration", by="ann")
-        await bus.apply_config(table(ERP + "concurrency = 2\n", ROUTE))
+        await bus.apply_config(config_text(ERP + "concurrency = 2\n", ROUTE))
         await bus.send("r", "{}")
         await bus.settled()
         pause = bus.bus.outbound.lanes["erp"].flow.pause
@@ -172,20 +172,20 @@ async def test_a_pause_by_an_operator_survives_a_reload_and_a_configured_pause_f
         assert pause.reason == "migration"
         assert not bus.targets["erp"].received
         await bus.bus.pauses.resume("target", "erp", by="ann")
-        await bus.apply_config(table(ERP + 'paused = "for now"\n', ROUTE))
+        await bus.apply_config(config_text(ERP + 'paused = "for now"\n', ROUTE))
         await bus.send("r", "{}")
         await bus.settled()
         assert len(bus.targets["erp"].received) == 1
-        await bus.apply_config(table(ERP, ROUTE))
+        await bus.apply_config(config_text(ERP, ROUTE))
         await bus.settled()
         assert len(bus.targets["erp"].received) == 2
 
 
 async def test_many_messages_of_an_unloaded_older_configuration_get_their_planner_at_once_r11() -> None:
-    async with open_harness(table(ERP, ROUTE)) as bus:
+    async with open_harness(config_text(ERP, ROUTE)) as bus:
         old = bus.bus.config.hash
         await bus.bus.planners.store_config(bus.bus.config)
-        await bus.apply_config(table(ERP, ROUTE.replace("ONE", "TWO")))
+        await bus.apply_config(config_text(ERP, ROUTE.replace("ONE", "TWO")))
         for _ in range(5):
             bus.bus.planners._older.clear()
             found = await asyncio.gather(*(bus.bus.planners.planner("r", old) for _ in range(8)))
@@ -196,14 +196,14 @@ async def test_many_messages_of_an_unloaded_older_configuration_get_their_planne
 async def test_an_old_configuration_is_freed_without_the_garbage_collector() -> None:
     second = '[route.s]\nfrom = { memory = "s" }\nto = ["route:r"]\n'
     first = ROUTE.replace('{ memory = "r" }', "{ route = true }")
-    async with open_harness(table(ERP, first, second)) as bus:
+    async with open_harness(config_text(ERP, first, second)) as bus:
         await bus.send("s", "{}")
         await bus.settled()
         left = [weakref.ref(bus.bus.planners.all()[name]) for name in "rs"]
         gc.disable()
         try:
             for number in range(MAX_OLDER_CONFIGS + 1):
-                await bus.apply_config(table(ERP, first.replace("ONE", str(number)), second))
+                await bus.apply_config(config_text(ERP, first.replace("ONE", str(number)), second))
             assert [ref() for ref in left] == [None, None]
         finally:
             gc.enable()

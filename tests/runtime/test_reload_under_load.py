@@ -67,8 +67,8 @@ class Live:
     async def change(self, text: str, **moved: str) -> None:
         """Raises ConfigError, and then nothing has changed."""
         self.bus.config.file.write_text(text.replace("{port}", str(self.port)))
-        table = await asyncio.to_thread(load, self.bus.config.file, self.bus.registry)
-        await switch_config(self.bus, table, self.bus.registry, moved)
+        config = await asyncio.to_thread(load, self.bus.config.file, self.bus.registry)
+        await switch_config(self.bus, config, self.bus.registry, moved)
 
 
 @asynccontextmanager

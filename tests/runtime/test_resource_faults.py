@@ -26,9 +26,9 @@ from support.faulty_bus import (
     post,
     resident,
     running,
+    send_signal,
     small_disk,
     taken,
-    tell,
     under_load,
 )
 from support.ports import free_port
@@ -205,11 +205,11 @@ async def test_a_process_that_was_stopped_goes_on_and_repeats_only_with_the_same
         async with running(running_bus, port):
             async with under_load(port, 4, sent):
                 await until(lambda: len(sent) > 40, "a load")
-                tell(running_bus, signal.SIGSTOP)
+                send_signal(running_bus, signal.SIGSTOP)
                 # Longer than the target's timeout: what was under way looks late when the process goes on.
                 await prolong_fault(1.5)
                 before = len(sent)
-                tell(running_bus, signal.SIGCONT)
+                send_signal(running_bus, signal.SIGCONT)
                 await until(lambda: len(sent) > before + 40, "the load goes on")
             await drained(running_bus)
             assert await running_bus.balanced()
@@ -277,8 +277,8 @@ main()
 
 async def test_a_jump_of_the_wall_clock_by_a_year_expires_and_repeats_nothing(tmp_path: Path) -> None:
     peer = Peer(failing=1.0)
-    table = PEER.format(address=peer.address).replace("timeout =", 'expires = "1h"\ntimeout =')
-    port = make(tmp_path, table)
+    config = PEER.format(address=peer.address).replace("timeout =", 'expires = "1h"\ntimeout =')
+    port = make(tmp_path, config)
     command = [sys.executable, "-c", JUMPING]
     async with peer.serving():
         running_bus = BusProcess(tmp_path, command)

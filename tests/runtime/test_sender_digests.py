@@ -19,7 +19,7 @@ from esb.plugin.interfaces import Incoming
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -49,7 +49,7 @@ name = { length = "..3", class = "pii" }
 HOUR = 3600.0
 
 
-async def told(bus: Harness) -> list[Any]:
+async def received_digests(bus: Harness) -> list[Any]:
     """What the desk has received by now."""
     await bus.bus.sender_digests.send_due(bus.bus.config)
     await bus.settled()
@@ -59,43 +59,43 @@ async def told(bus: Harness) -> list[Any]:
 async def test_a_digest_names_each_quarantined_message_of_its_sender_once_and_nothing_else_r2(tmp_path: Path) -> None:
     (tmp_path / "contracts").mkdir()
     (tmp_path / "contracts" / "order@1.toml").write_text(CONTRACT)
-    (tmp_path / "routes.toml").write_text(TABLE)
+    (tmp_path / "routes.toml").write_text(CONFIG)
     registry, clock = load_plugins(), VirtualClock()
-    table = load(tmp_path / "routes.toml", registry)
+    config = load(tmp_path / "routes.toml", registry)
     clock.advance(HOUR - clock.now() % HOUR + 60)
-    async with open_config_harness(table, registry, tmp_path, clock=clock) as bus:
+    async with open_config_harness(config, registry, tmp_path, clock=clock) as bus:
         ids = [(await bus.send("orders", json.dumps({"id": "1", "total": total}))).id for total in range(101, 108)]
         ids.append((await bus.send("orders", '{"id": "1", "name": "Gregor"}')).id)
         await bus.send("orders", '{"id": "2"}')
         await bus.send("others", "{}")
-        assert await told(bus) == [], "its hour is not over"
+        assert await received_digests(bus) == [], "its hour is not over"
     clock.advance(HOUR)
-    async with open_config_harness(table, registry, tmp_path, clock=clock) as bus:
-        [digest] = await told(bus)
+    async with open_config_harness(config, registry, tmp_path, clock=clock) as bus:
+        [digest] = await received_digests(bus)
         assert (digest["sender"], digest["count"]) == ("x@example.org", 8)
         first, second = digest["groups"]
         assert (first["route"], first["rule"], first["count"], first["ids"]) == ("orders", "body.total", 7, ids[:5])
         assert (second["rule"], second["ids"]) == ("body.name", ids[7:])
         assert "Gregor" not in json.dumps(digest)
-        assert len(await told(bus)) == 1
-    async with open_config_harness(table, registry, tmp_path, clock=clock) as bus:
-        assert await told(bus) == [], "it was told before the bus was started again"
+        assert len(await received_digests(bus)) == 1
+    async with open_config_harness(config, registry, tmp_path, clock=clock) as bus:
+        assert await received_digests(bus) == [], "it was told before the bus was started again"
         clock.advance(HOUR)
-        assert await told(bus) == [], "nothing is new"
+        assert await received_digests(bus) == [], "nothing is new"
         await bus.send("orders", "{}")
         clock.advance(HOUR)
-        assert [digest["count"] for digest in await told(bus)] == [1]
+        assert [digest["count"] for digest in await received_digests(bus)] == [1]
         assert (await bus.bus.store.check_accounting()).balanced
 
 
 async def test_a_digest_that_cannot_be_accepted_is_sent_later() -> None:
-    async with open_harness(TABLE, files={"contracts/order@1.toml": CONTRACT}) as bus:
+    async with open_harness(CONFIG, files={"contracts/order@1.toml": CONTRACT}) as bus:
         await bus.send("orders", "{}")
         bus.clock.advance(2 * HOUR)
         gone = replace(bus.bus.config, defaults=replace(bus.bus.config.defaults, digests="gone"))
         with pytest.raises(EsbError, match="the digest for x@example.org is not sent yet"):
             await bus.bus.sender_digests.send_due(gone)
-        assert [digest["count"] for digest in await told(bus)] == [1]
+        assert [digest["count"] for digest in await received_digests(bus)] == [1]
 
 
 @pytest.mark.parametrize(
@@ -106,15 +106,15 @@ async def test_a_digest_that_cannot_be_accepted_is_sent_later() -> None:
     ],
 )
 async def test_a_sender_without_a_route_for_its_digest_is_an_error(before: str, after: str, output: str) -> None:
-    table = TABLE.replace(before, after)
+    config = CONFIG.replace(before, after)
     with pytest.raises(ConfigError, match="E711") as raised:
-        async with open_harness(table, files={"contracts/order@1.toml": CONTRACT}):
+        async with open_harness(config, files={"contracts/order@1.toml": CONTRACT}):
             pass
     assert output in str(raised.value)
 
 
 async def test_each_source_of_a_route_has_its_sender_its_digest_and_its_figures(tmp_path: Path) -> None:
-    two = TABLE.replace(
+    two = CONFIG.replace(
         'from = { memory = "orders", sender = "x@example.org", digest = "1h" }',
         'from = [{ memory = "orders", sender = "x@example.org", digest = "1h" }, '
         '{ memory = "more", sender = "y@example.org", digest = "1h" }]',
@@ -123,8 +123,8 @@ async def test_each_source_of_a_route_has_its_sender_its_digest_and_its_figures(
     (tmp_path / "contracts" / "order@1.toml").write_text(CONTRACT)
     (tmp_path / "routes.toml").write_text(two)
     registry, clock = load_plugins(), VirtualClock()
-    table = load(tmp_path / "routes.toml", registry)
-    async with open_config_harness(table, registry, tmp_path, clock=clock) as bus:
+    config = load(tmp_path / "routes.toml", registry)
+    async with open_config_harness(config, registry, tmp_path, clock=clock) as bus:
         for name, bodies in {
             "route.orders": ["{}", '{"id": "1"}'],
             "route.orders.1": ["{}", "{}", '{"id": "2"}'],
@@ -134,7 +134,10 @@ async def test_each_source_of_a_route_has_its_sender_its_digest_and_its_figures(
                 await accept(Incoming(body=body.encode()))
         await bus.bus.counters.save(bus.bus.store)  # the periodic job could come after the figures are read
         clock.advance(2 * HOUR)
-        assert {item["sender"]: item["count"] for item in await told(bus)} == {"x@example.org": 1, "y@example.org": 2}
+        assert {item["sender"]: item["count"] for item in await received_digests(bus)} == {
+            "x@example.org": 1,
+            "y@example.org": 2,
+        }
         control = ControlBus(bus.bus.config, writable_access(bus.bus.store), bus.bus)
         [orders] = [item for item in (await score_routes(control, {}))["routes"] if item["name"] == "orders"]
         figures = [[item[name] for name in ("name", "sender", "accepted", "quarantined")] for item in orders["sources"]]
@@ -149,7 +152,7 @@ async def test_each_source_of_a_route_has_its_sender_its_digest_and_its_figures(
 async def test_a_message_from_another_route_is_attributed_to_no_source_of_this_route(tmp_path: Path) -> None:
     """Whichever source of its first route it came by."""
     handing = (
-        TABLE.replace(
+        CONFIG.replace(
             'from = { memory = "others" }\ndo = [{ read = "json" }, { check = "order@1" }]\nto = ["erp"]',
             'from = [{ memory = "others" }, { memory = "more" }, { memory = "most" }]\ndo = [{ read = "json" }]\nto = ["route:orders"]',
         )
@@ -160,12 +163,12 @@ async def test_a_message_from_another_route_is_attributed_to_no_source_of_this_r
     (tmp_path / "contracts" / "order@1.toml").write_text(CONTRACT)
     (tmp_path / "routes.toml").write_text(handing)
     registry, clock = load_plugins(), VirtualClock()
-    table = load(tmp_path / "routes.toml", registry)
-    async with open_config_harness(table, registry, tmp_path, clock=clock) as bus:
+    config = load(tmp_path / "routes.toml", registry)
+    async with open_config_harness(config, registry, tmp_path, clock=clock) as bus:
         await bus.bus.inbound.acceptor_for_worker("others", "route.others.2")(Incoming(body=b"{}"))
         await bus.settled()
         clock.advance(2 * HOUR)
-        assert [(item["sender"], item["count"]) for item in await told(bus)] == [("x@example.org", 1)]
+        assert [(item["sender"], item["count"]) for item in await received_digests(bus)] == [("x@example.org", 1)]
         control = ControlBus(bus.bus.config, writable_access(bus.bus.store), bus.bus)
         names = {item["name"] for item in (await score_routes(control, {}))["routes"]}
         assert names == {"orders", "others", "digests"}

@@ -21,7 +21,7 @@ from esb.runtime.lookup_refresh import refresh_periodically
 from esb.runtime.sql_lookup import LookupUnavailable, read_rows
 from esb.store import OperatorAction
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -63,7 +63,7 @@ def sells(folder: Path, *rows: Sequence[Any]) -> None:
 
 @pytest.fixture
 def folder(tmp_path: Path) -> Path:
-    (tmp_path / "routes.toml").write_text(TABLE)
+    (tmp_path / "routes.toml").write_text(CONFIG)
     for name in ("in", "told", "plain"):
         (tmp_path / name).mkdir()
     sells(tmp_path, NUT, BOLT)
@@ -77,7 +77,7 @@ async def running(folder: Path) -> AsyncIterator[Bus]:
         yield bus
 
 
-def told(bus: Bus) -> str:
+def lookup_problem(bus: Bus) -> str:
     """What status says is wrong with the lookup."""
     health = bus.services.healths.get("lookup.products")
     return "" if health is None else health.reason
@@ -118,7 +118,7 @@ async def test_rows_are_read_applied_and_stored_with_their_configuration_r11(fol
 async def test_a_rollback_takes_the_configuration_before_and_not_the_rows_before(folder: Path) -> None:
     async with running(folder) as bus:
         await until(lambda: not bus.config.stopped_routes)
-        (folder / "routes.toml").write_text(TABLE.replace('drop = "unknown"', 'drop = "a slip"'))
+        (folder / "routes.toml").write_text(CONFIG.replace('drop = "unknown"', 'drop = "a slip"'))
         await reload(bus)
         for price in (2, 3):
             before = bus.config.hash
@@ -132,8 +132,8 @@ async def test_a_database_that_is_away_leaves_the_last_rows_and_status_says_so(f
     async with running(folder) as bus:
         await until(lambda: not bus.config.stopped_routes)
         (folder / "shop.db").rename(folder / "away.db")
-        await until(lambda: told(bus))
-        assert "the previous rows stay in use" in told(bus)
+        await until(lambda: lookup_problem(bus))
+        assert "the previous rows stay in use" in lookup_problem(bus)
         assert (await made_of(folder, "A-1", 1))["name"] == "Bolt"
     async with running(folder) as bus:  # also after a restart, with no database at all
         assert not bus.config.stopped_routes
@@ -146,9 +146,9 @@ async def test_other_changes_on_disk_are_not_taken_with_the_rows(folder: Path) -
     async with running(folder) as bus:
         await until(lambda: not bus.config.stopped_routes)
         before = bus.config.hash
-        (folder / "routes.toml").write_text(TABLE.replace('drop = "unknown"', 'drop = "a draft"'))
+        (folder / "routes.toml").write_text(CONFIG.replace('drop = "unknown"', 'drop = "a draft"'))
         sells(folder, BOLT)
-        await until(lambda: "esb plan" in told(bus))
+        await until(lambda: "esb plan" in lookup_problem(bus))
         assert bus.config.hash == before
 
 
@@ -157,8 +157,8 @@ async def test_rows_that_the_lookup_cannot_use_change_nothing(folder: Path) -> N
         await until(lambda: not bus.config.stopped_routes)
         before = (folder / "lookups" / "products.sql.csv").read_bytes()
         sells(folder, BOLT, BOLT)
-        await until(lambda: told(bus))
-        assert 'the key "A-1" is already in line' in told(bus)
+        await until(lambda: lookup_problem(bus))
+        assert 'the key "A-1" is already in line' in lookup_problem(bus)
         assert (folder / "lookups" / "products.sql.csv").read_bytes() == before
         assert [file.name for file in (folder / "lookups").iterdir()] == ["products.sql.csv"]
 
@@ -194,7 +194,7 @@ def test_a_query_only_reads_and_says_what_is_wrong(folder: Path, sql: str, outpu
     ],
 )
 def test_an_invalid_lookup_option_is_reported(folder: Path, line: str, instead: str, found: str) -> None:
-    (folder / "routes.toml").write_text(TABLE.replace(line, instead))
+    (folder / "routes.toml").write_text(CONFIG.replace(line, instead))
     _, problems = load_with_problems(folder / "routes.toml", REGISTRY, {})
     assert found in [problem.code for problem in problems]
 
@@ -202,7 +202,7 @@ def test_an_invalid_lookup_option_is_reported(folder: Path, line: str, instead: 
 async def test_another_query_is_asked_at_once_and_old_rows_are_no_fault_of_the_configuration(folder: Path) -> None:
     async with running(folder) as bus:
         await until(lambda: not bus.config.stopped_routes)
-    other = TABLE.replace("SELECT sku, name, price FROM", "SELECT name AS sku, price, 'x' AS colour FROM")
+    other = CONFIG.replace("SELECT sku, name, price FROM", "SELECT name AS sku, price, 'x' AS colour FROM")
     (folder / "routes.toml").write_text(other.replace('every = "1s"', 'value = "colour"'))
     assert sorted(load(folder / "routes.toml", REGISTRY).stopped_routes) == ["orders", "told"]
     async with running(folder) as bus:

@@ -37,8 +37,8 @@ DAY = 86400.0
 async def start(folder: Path, text: str, clock: VirtualClock, *, sources: bool = False) -> AsyncIterator[Harness]:
     """A bus that finds the store of the one before."""
     registry = load_plugins()
-    table = load(write_config(folder, text, {}), registry)
-    async with open_config_harness(table, registry, folder, clock=clock, sources=sources) as bus:
+    config = load(write_config(folder, text, {}), registry)
+    async with open_config_harness(config, registry, folder, clock=clock, sources=sources) as bus:
         yield bus
 
 

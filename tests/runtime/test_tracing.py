@@ -41,7 +41,7 @@ def receiver() -> Iterator[Receiver]:
         yield found
 
 
-def table(receiver: Receiver, text: str, *, bus: str = "", tracing: str = "", retry: str = "20ms") -> str:
+def config_text(receiver: Receiver, text: str, *, bus: str = "", tracing: str = "", retry: str = "20ms") -> str:
     return (
         f'esb = 1\n[bus]\n{bus}\n[bus.tracing]\notlp = "{receiver.url}"\n{tracing}\n[defaults]\nowner = "a@example.org"\n'
         f'[retry.patient]\ntransient = {{ first = "{retry}", cap = "{retry}" }}\n{text}'
@@ -75,7 +75,7 @@ async def test_a_trace_goes_from_an_http_sender_through_each_stage_and_attempt(t
     port = free_port()
     async with peer(answer(500), answer()) as erp:
         text = to_http(erp.url()).replace('memory = "in"', 'http = "POST /orders"')
-        async with traced(tmp_path, table(receiver, text, bus=f'name = "plant"\nhttp = "127.0.0.1:{port}"')):
+        async with traced(tmp_path, config_text(receiver, text, bus=f'name = "plant"\nhttp = "127.0.0.1:{port}"')):
             await until(lambda: listens(port))
             url = f"http://127.0.0.1:{port}/orders"
             async with aiohttp.ClientSession() as session, session.post(url, json={}, headers=CONTEXT) as response:
@@ -96,9 +96,9 @@ async def test_a_trace_goes_from_an_http_sender_through_each_stage_and_attempt(t
 
 async def test_a_delivery_after_a_restart_continues_the_trace(tmp_path: Path, receiver: Receiver):
     async with peer() as erp:
-        async with traced(tmp_path, table(receiver, to_http(erp.url(), 'off = "later"'))) as bus:
+        async with traced(tmp_path, config_text(receiver, to_http(erp.url(), 'off = "later"'))) as bus:
             await send(bus)
-        async with traced(tmp_path, table(receiver, to_http(erp.url()))):
+        async with traced(tmp_path, config_text(receiver, to_http(erp.url()))):
             await until(lambda: erp.seen)
     assert [span.parent for span in receiver.spans("deliver")] == [span.id for span in receiver.spans("accept")]
     assert TRACE in erp.seen[0].headers["traceparent"]
@@ -110,7 +110,7 @@ async def test_parts_groups_and_other_routes_stay_in_the_trace(tmp_path: Path, r
             '[route.orders]\nfrom = { memory = "in" }\nto = ["route:next"]\n'
             'do = [{ read = "json" }, { split = "body.lines" }, { gather = "split" }]\n'
         )
-        async with traced(tmp_path, table(receiver, text)) as bus:
+        async with traced(tmp_path, config_text(receiver, text)) as bus:
             await send(bus, b'{"lines": [{"n": 1}, {"n": 2}]}')
             await until(lambda: erp.seen)
     assert {span.name for span in receiver.spans()} >= {"split orders", "aggregate orders", "deliver erp"}
@@ -123,7 +123,7 @@ async def test_a_request_of_a_step_and_a_subscriber_stay_in_the_trace(tmp_path: 
             '[route.orders]\nfrom = { memory = "in" }\nto = ["topic:paid"]\n'
             'do = [{ read = "json" }, { ask = ["erp"], into = "body.price" }]\n'
         )
-        async with traced(tmp_path, table(receiver, text)) as bus:
+        async with traced(tmp_path, config_text(receiver, text)) as bus:
             await send(bus)
             await until(lambda: len(erp.seen) == 2)
     assert {span.name for span in receiver.spans()} >= {"request orders", "accept next"}
@@ -134,7 +134,7 @@ async def test_a_request_of_a_step_and_a_subscriber_stay_in_the_trace(tmp_path: 
 async def test_a_batch_carries_the_context_of_its_first_delivery_and_the_others_link_to_it(tmp_path, receiver):
     async with peer() as erp:
         text = to_http(erp.url(), 'batch = { count = 2, wait = "1m" }')
-        async with traced(tmp_path, table(receiver, text)) as bus:
+        async with traced(tmp_path, config_text(receiver, text)) as bus:
             await send(bus)
             await send(bus, headers={})
             await until(lambda: erp.seen)
@@ -152,7 +152,7 @@ async def test_a_file_carries_the_context_in_and_out(tmp_path: Path, receiver: R
     except OSError:
         pytest.skip("the file system of the temporary folder has no extended attributes")
     text = TO_FILES.replace('memory = "in"', 'file = "in", every = "20ms", settled = "20ms"')
-    async with traced(tmp_path, table(receiver, text)):
+    async with traced(tmp_path, config_text(receiver, text)):
         await until(lambda: list(tmp_path.glob("out/[!.]*")))
     [deliver], [written] = receiver.spans("deliver"), tmp_path.glob("out/*")
     assert [(span.trace, span.parent) for span in receiver.spans("accept")] == [(TRACE, SENDER)]
@@ -165,7 +165,9 @@ async def test_amqp_carries_the_context_in_and_out(tmp_path: Path, receiver: Rec
     await amqp_bus.publish(broker, target)
     await amqp_bus.publish(broker, source, aio_pika.Message(b"{}", headers=dict(CONTEXT)))
     text = TO_FILES.replace('file = "out"', f'amqp = "{url}"\nrouting_key = "{target}"')
-    async with traced(tmp_path, table(receiver, text.replace('memory = "in"', f'amqp = "{url}", queue = "{source}"'))):
+    async with traced(
+        tmp_path, config_text(receiver, text.replace('memory = "in"', f'amqp = "{url}", queue = "{source}"'))
+    ):
         await until(lambda: amqp_bus.waiting(broker, target))
     async with amqp_bus.channel(broker) as channel:
         message = await (await channel.get_queue(target)).get(no_ack=True)
@@ -177,7 +179,7 @@ async def test_amqp_carries_the_context_in_and_out(tmp_path: Path, receiver: Rec
 async def test_another_node_continues_the_trace(tmp_path: Path, receiver: Receiver, broker: Rabbit, monkeypatch):
     group = f'name = "g{uuid4().hex[:8]}"\nbroker = "{broker.url.replace("guest:guest@", "")}"'
     async with peer() as erp:
-        text = table(receiver, to_http(erp.url()), bus=group)
+        text = config_text(receiver, to_http(erp.url()), bus=group)
         monkeypatch.setenv("ESB_NODE", "a")
         async with traced(tmp_path / "a", text) as accepting:
             await send(accepting, headers={"traceparent": f"00-{'1' * 32}-{SENDER}-00"})
@@ -198,7 +200,9 @@ async def test_spans_have_no_payload_key_address_answer_or_secret(tmp_path: Path
         route = 'do = [{ read = "json" }]\nkeys = { order = "{body.id}" }\nbad = "reply 400"'
         text = to_http(erp.url("/private-path/{body.id}"), 'auth = "erp"', route)
         text += '[secrets]\ntoken = "file:token"\n[auth.erp]\nbearer = "secret:token"\n'
-        async with traced(tmp_path, table(receiver, text, tracing='headers = { api-key = "secret:token" }')) as bus:
+        async with traced(
+            tmp_path, config_text(receiver, text, tracing='headers = { api-key = "secret:token" }')
+        ) as bus:
             await send(bus, b'{"id": "private-order"}', {"x-customer": "private-header"})
             with pytest.raises(Invalid):
                 await send(bus, b"private-garbage")
@@ -212,13 +216,16 @@ async def test_spans_have_no_payload_key_address_answer_or_secret(tmp_path: Path
     "header", ["", "garbage", f"00-{'0' * 32}-{SENDER}-01", f"ff-{TRACE}-{SENDER}-01", "0" * 9000], ids=len
 )
 async def test_an_invalid_context_begins_a_new_trace(tmp_path: Path, receiver: Receiver, header: str):
-    async with traced(tmp_path, table(receiver, TO_FILES)) as bus:
+    async with traced(tmp_path, config_text(receiver, TO_FILES)) as bus:
         await send(bus, headers={"TraceParent": header, "tracestate": "=\n"})
     assert [(span.trace != TRACE, span.parent) for span in receiver.spans("accept")] == [(True, "")]
 
 
 async def test_the_sender_decides_about_sampling_before_the_configuration(tmp_path: Path, receiver: Receiver):
-    async with peer() as erp, traced(tmp_path, table(receiver, to_http(erp.url()), tracing='sample = "0%"')) as bus:
+    async with (
+        peer() as erp,
+        traced(tmp_path, config_text(receiver, to_http(erp.url()), tracing='sample = "0%"')) as bus,
+    ):
         for headers in (CONTEXT, {}, {"traceparent": f"00-{'1' * 32}-{SENDER}-00"}):
             await send(bus, headers=headers)
         await until(lambda: len(erp.seen) == 3)
@@ -245,7 +252,7 @@ def test_a_receiver_that_fails_is_logged_once_and_holds_up_no_message(tmp_path: 
     monkeypatch.setenv("OTEL_BSP_MAX_QUEUE_SIZE", "1")  # the library logs that its queue is full
     monkeypatch.setenv("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", "1")
     receiver.status = 400
-    bus = command_bus.CommandBus(tmp_path, table(receiver, TO_FILES))
+    bus = command_bus.CommandBus(tmp_path, config_text(receiver, TO_FILES))
     with bus.running() as process:
         for count in range(2):
             bus.accepted("orders", "{}")
@@ -258,7 +265,7 @@ def test_a_receiver_that_fails_is_logged_once_and_holds_up_no_message(tmp_path: 
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "told"),
+    ("old", "new", "reported"),
     [
         ('otlp = "http://', 'otlp = "', "E112 otlp is not the address"),
         ('otlp = "http://', 'otlp = "http://me:pw@', "a login belongs into headers"),
@@ -267,13 +274,13 @@ def test_a_receiver_that_fails_is_logged_once_and_holds_up_no_message(tmp_path: 
         ("otlp =", 'headers = { x = "secret:none" }\notlp =', "E213"),
     ],
 )
-def test_check_names_a_wrong_setting(tmp_path: Path, receiver: Receiver, old: str, new: str, told: str):
-    output = command_bus.CommandBus(tmp_path, table(receiver, TO_FILES).replace(old, new)).call("check")
-    assert (output.exit_code, told in output.output) == (2, True), output.output
+def test_check_names_a_wrong_setting(tmp_path: Path, receiver: Receiver, old: str, new: str, reported: str):
+    output = command_bus.CommandBus(tmp_path, config_text(receiver, TO_FILES).replace(old, new)).call("check")
+    assert (output.exit_code, reported in output.output) == (2, True), output.output
 
 
 def test_check_names_the_missing_extra(tmp_path: Path, receiver: Receiver, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setitem(sys.modules, "opentelemetry.sdk", None)
-    output = command_bus.CommandBus(tmp_path, table(receiver, TO_FILES)).call("check")
+    output = command_bus.CommandBus(tmp_path, config_text(receiver, TO_FILES)).call("check")
     assert output.exit_code == 2
     assert "E204 tracing needs a package that is not installed; pip install 'esb[otel]'" in output.output

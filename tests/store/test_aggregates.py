@@ -35,8 +35,8 @@ async def test_a_turn_ends_its_messages_and_makes_the_new_one_with_its_deliverie
         assert await store.read(aggregates.read_groups, [NAME]) == {NAME: round}
         assert await store.read(aggregates.read_items, round) == [item]
         assert await store.read(aggregates.next_due_time) == 5.0
-        [told] = await store.read(aggregates.read_open_groups)
-        assert (told.rounds, told.held, told.since) == (1, 1, 1.0)
+        [reported] = await store.read(aggregates.read_open_groups)
+        assert (reported.rounds, reported.held, reported.since) == (1, 1, 1.0)
         made = message("erp", made="gathered", route="orders")
         over = AggregationGroup(name=NAME, number=first.row)
         due = await store.save_aggregation(

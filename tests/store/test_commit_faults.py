@@ -57,8 +57,8 @@ def faulty(monkeypatch: pytest.MonkeyPatch) -> Iterator[type[Faulty]]:
 
 def once(wanted: str, error: sqlite3.Error) -> Fault:
     """The error, at the first statement that begins so."""
-    told = iter([error])
-    return lambda statement: next(told, None) if statement.startswith(wanted) else None
+    reported = iter([error])
+    return lambda statement: next(reported, None) if statement.startswith(wanted) else None
 
 
 @contextmanager

@@ -235,8 +235,8 @@ async def test_a_thousand_are_released_in_small_transactions_and_the_later_ones_
         access = StoreAccess(node=store.node, query=store.query, act=store.write, bodies=store.bodies)
         letters = DeadLetterDetails(access, never)
         boxes = DeadLetterCommands(access, letters, lambda targets: None, nothing_shown)
-        told = await boxes.release({"kind": "dead", "all": True, "reason": "the target is mended"})
-        assert told["released"] == 1000
+        reported = await boxes.release({"kind": "dead", "all": True, "reason": "the target is mended"})
+        assert reported["released"] == 1000
         assert (await store.read_backlog())["erp"][0] == 1000
         rows, more = await store.read_due("erp", NOW, 1000)
         assert (len(rows), more) == (500, False), "what is live comes next"

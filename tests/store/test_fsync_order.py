@@ -15,7 +15,7 @@ from support.faulty_bus import running
 from support.ports import free_port
 from support.waiting import until
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "fsync"
@@ -40,7 +40,7 @@ async def post(port: int, body: bytes) -> int:
 @pytest.mark.strace
 async def test_an_fdatasync_lies_between_a_request_and_its_202(tmp_path: Path) -> None:
     port = free_port()
-    (tmp_path / "routes.toml").write_text(TABLE.format(port=port))
+    (tmp_path / "routes.toml").write_text(CONFIG.format(port=port))
     log = tmp_path / "strace.log"
     command = [
         "strace",

@@ -27,14 +27,14 @@ FAST = '[retry.patient]\ntransient = { first = "50ms", cap = "100ms", jitter = "
 async def running(folder: Path, text: str, *, data: str = "var") -> AsyncIterator[tuple[Bus, dict[str, Double]]]:
     """A bus whose `erp` is a double and whose other targets are real."""
     registry = load_plugins()
-    table = load(write_config(folder, BEGIN + text + FAST, {}), registry)
-    doubles = {name: Double(name) for name in table.targets if name == "erp"}
+    config = load(write_config(folder, BEGIN + text + FAST, {}), registry)
+    doubles = {name: Double(name) for name in config.targets if name == "erp"}
     targets = {
-        **table.targets,
-        **with_doubles(replace(table, targets={n: table.targets[n] for n in doubles}), doubles).targets,
+        **config.targets,
+        **with_doubles(replace(config, targets={n: config.targets[n] for n in doubles}), doubles).targets,
     }
-    table = replace(table, targets=targets, bus=replace(table.bus, data=str(folder / data)))
-    async with open_bus(table, registry) as bus:
+    config = replace(config, targets=targets, bus=replace(config.bus, data=str(folder / data)))
+    async with open_bus(config, registry) as bus:
         yield bus, doubles
 
 

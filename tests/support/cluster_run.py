@@ -18,7 +18,7 @@ from support.ports import free_port
 from support.servers.rabbit import Rabbit
 from support.waiting import delay_fault, pace, prolong_fault, until
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "{group}"
@@ -81,7 +81,7 @@ class ClusterRun:
             place = self.folder / name
             place.mkdir(parents=True)
             one, two = (self.peers[peer].address for peer in ("one", "two"))
-            text = TABLE.format(group=group, http=self.ports[name], one=one, two=two)
+            text = CONFIG.format(group=group, http=self.ports[name], one=one, two=two)
             (place / "routes.toml").write_text(text)
             command = [*self.program, "-f", str(place / "routes.toml"), "--broker", self.url]
             self.buses[name] = BusProcess(place, command)

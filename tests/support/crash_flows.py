@@ -29,7 +29,7 @@ MORE: Mapping[str, str] = {
     "lists": 'limit = "200/s"\nbatch = { count = 20, wait = "50ms" }',
 }
 
-TABLE = """
+CONFIG = """
 [target.either]
 any_of = ["north", "south"]
 [target.rivals]
@@ -174,7 +174,7 @@ def table(addresses: Mapping[str, str]) -> str:
         f'[target.{name}]\nhttp = "POST {addresses[peer]}/in"\nid_header = "Idempotency-Key"\n{MORE.get(name, "")}\n'
         for name, peer in TARGETS.items()
     ]
-    return "".join(sections) + TABLE
+    return "".join(sections) + CONFIG
 
 
 def peers_of(target: str) -> set[str]:
@@ -224,8 +224,8 @@ def _to(name: str, *targets: str) -> Callable[[int], Made]:
 
 def _called(number: int) -> Made:
     body = {"id": f"c{number}", "n": -number}
-    told = {**body, "told": {"route:price": {"price": -2 * number}}}
-    return [body], [("oracle", -number), ("clerk", told)]
+    reported = {**body, "told": {"route:price": {"price": -2 * number}}}
+    return [body], [("oracle", -number), ("clerk", reported)]
 
 
 def _bookings(number: int) -> Made:

@@ -60,7 +60,7 @@ class Office(Watch):
                 return answer
 
 
-def _said(value: Any) -> str:
+def _canonical(value: Any) -> str:
     """The same for the same value; the messages of a group come in any order."""
     ordered = sorted(value, key=lambda line: str(line["id"])) if isinstance(value, list) else value
     return json.dumps(ordered, sort_keys=True)
@@ -111,7 +111,7 @@ class Patterns:
                 return
             bodies, wanted = FLOWS[route](number)
             await asyncio.gather(*(self._post(session, route, body) for body in bodies))
-            self.wanted |= {(target, _said(value)) for target, value in wanted}
+            self.wanted |= {(target, _canonical(value)) for target, value in wanted}
             self.sent[route] = number
             await pace(0.02)
 
@@ -147,10 +147,10 @@ class Patterns:
             if whole.startswith("w") and len(body) < PARTS:
                 pieces.setdefault(whole, {})[delivery] = body
             else:
-                arrived.setdefault((target, _said(body)), set()).add(delivery)
+                arrived.setdefault((target, _canonical(body)), set()).add(delivery)
         for parts in pieces.values():
             lines = [line for part in parts.values() for line in part]
-            arrived.setdefault(("south", _said(lines)), set()).add(min(parts))
+            arrived.setdefault(("south", _canonical(lines)), set()).add(min(parts))
         return arrived
 
     @property

@@ -18,7 +18,7 @@ from support.waiting import delay_fault, pace
 
 from esb.store.outbox.rows import HELD_STATES
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "crash"
@@ -113,8 +113,8 @@ class CrashRun:
     async def run(self) -> Verdict:
         """Kills, counts, drains, and checks."""
         one, two = self.peers["one"], self.peers["two"]
-        table = TABLE.format(http=self.port, one=one.address, two=two.address)
-        (self.folder / "routes.toml").write_text(table + self.patterns.table(self.folder))
+        config = CONFIG.format(http=self.port, one=one.address, two=two.address)
+        (self.folder / "routes.toml").write_text(config + self.patterns.table(self.folder))
         async with one.serving(), two.serving(), self.patterns.serving():
             through = asyncio.ensure_future(self.patterns.send())
             senders = [asyncio.ensure_future(self._send(number)) for number in range(8)]

@@ -205,7 +205,7 @@ def books(account: Any, book: str = "messages") -> dict[str, int]:
     return sums
 
 
-def tell(running_bus: BusProcess, number: signal.Signals) -> None:
+def send_signal(running_bus: BusProcess, number: signal.Signals) -> None:
     """A signal to the bus."""
     assert running_bus.process is not None
     running_bus.process.send_signal(number)

@@ -47,10 +47,10 @@ class Node:
         """Another table while it runs."""
         before = self.bus.config
         before.file.write_text(text)
-        table = load(before.file, self.bus.registry)
-        for name in table.targets:
+        config = load(before.file, self.bus.registry)
+        for name in config.targets:
             self.targets.setdefault(name, Double(name))
-        doubled = with_doubles(table, self.targets)
+        doubled = with_doubles(config, self.targets)
         settings = replace(doubled.bus, broker=before.bus.broker, data=before.bus.data)
         await switch_config(self.bus, replace(doubled, bus=settings), self.bus.registry, moved)
 
@@ -124,9 +124,9 @@ async def node(
     """A node whose store is kept from one time to the next."""
     registry = load_plugins()
     (folder / name).mkdir(parents=True, exist_ok=True)
-    table = load(write_config(folder / name, text.format(group=group), {}), registry)
-    doubles = {target: Double(target) for target in table.targets} if doubles is None else doubles
-    doubled = with_doubles(table, doubles)
+    config = load(write_config(folder / name, text.format(group=group), {}), registry)
+    doubles = {target: Double(target) for target in config.targets} if doubles is None else doubles
+    doubled = with_doubles(config, doubles)
     settings = replace(doubled.bus, broker=url, data=str(folder / name / "var"))
     async with open_bus(replace(doubled, bus=settings), registry) as bus:
         yield Node(bus, doubles)

@@ -18,7 +18,7 @@ from esb.store.sqlite import disk_reserve
 disk_reserve.CHECK_INTERVAL_S = 0.01
 
 
-class Heard(logging.Handler):
+class LogLines(logging.Handler):
     """What was logged."""
 
     def __init__(self) -> None:
@@ -30,8 +30,8 @@ class Heard(logging.Handler):
 
 
 async def main(folder: Path, messages: int) -> None:
-    heard = Heard()
-    logging.getLogger().addHandler(heard)
+    log_lines = LogLines()
+    logging.getLogger().addHandler(log_lines)
     clock = SystemClock()
     async with open_store(folder, clock=clock, reserve=100_000) as store:
         for _ in range(messages):
@@ -49,7 +49,7 @@ async def main(folder: Path, messages: int) -> None:
                 output = type(error).__name__
                 await asyncio.sleep(0.02)
             print(json.dumps({"uid": new.uid, "said": output}), flush=True)
-    print(json.dumps({"uid": "", "said": "", "log": heard.said}), flush=True)
+    print(json.dumps({"uid": "", "said": "", "log": log_lines.said}), flush=True)
 
 
 asyncio.run(main(Path(sys.argv[1]), int(sys.argv[2])))

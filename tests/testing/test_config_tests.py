@@ -14,7 +14,7 @@ from esb.cli import esb
 from esb.config.loader import load
 from esb.testing.config_tests import Result, run_tests
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -44,9 +44,9 @@ BIG = """route = "orders"\ngiven = { text = '{"total": 1001.10, "items": [1, 2]}
 
 async def results(folder: Path, *tests: str, **files: str) -> dict[str, Result]:
     """What came of these tests, by name; each is the lines under a `[[test]]`."""
-    text = TABLE + "".join(f'[[test]]\nname = "{number}"\n{lines}\n' for number, lines in enumerate(tests))
-    table = load(written(folder, text, **files), registry(), include_tests=True)
-    return {result.name: result for result in await run_tests(table, registry())}
+    text = CONFIG + "".join(f'[[test]]\nname = "{number}"\n{lines}\n' for number, lines in enumerate(tests))
+    config = load(written(folder, text, **files), registry(), include_tests=True)
+    return {result.name: result for result in await run_tests(config, registry())}
 
 
 PASS = {
@@ -150,16 +150,16 @@ async def test_each_test_gets_a_fresh_bus(tmp_path: Path) -> None:
 async def test_a_target_that_opens_on_monday_is_open_in_a_test(tmp_path: Path) -> None:
     test = "[[test]]\nname = '{}'\nroute = 'a'\ngiven = {{ text = '' }}\nexpect = {{ delivered = {{ wms = 1 }} }}\n"
     route = "[route.a]\nfrom = { memory = 'a' }\nto = ['wms']\n"
-    head = TABLE.replace('memory = "wms"', 'memory = "wms"\npaused = "go-live on Monday"')
-    table = load(written(tmp_path, head + route + test.format(1) + test.format(2)), registry())
-    assert [result.failures for result in await run_tests(table, registry())] == [(), ()]
+    head = CONFIG.replace('memory = "wms"', 'memory = "wms"\npaused = "go-live on Monday"')
+    config = load(written(tmp_path, head + route + test.format(1) + test.format(2)), registry())
+    assert [result.failures for result in await run_tests(config, registry())] == [(), ()]
 
 
 def test_a_file_goes_into_a_route_without_a_bus_and_shows_what_each_target_would_get(tmp_path: Path) -> None:
     def sent(text: str) -> tuple[int, dict[str, Any]]:
         (tmp_path / "order.json").write_text(text)
         words = ["asked" if text == "{}" else "orders", str(tmp_path / "order.json"), "--dry", "--json"]
-        result = CliRunner().invoke(esb, ["send", *words, "-f", str(written(tmp_path, TABLE))])
+        result = CliRunner().invoke(esb, ["send", *words, "-f", str(written(tmp_path, CONFIG))])
         return result.exit_code, json.loads(result.output)
 
     code, answer = sent('{"total": 2000}')
@@ -183,7 +183,7 @@ async def test_tests_stand_in_files_of_their_own_and_their_files_beside_them(tmp
 
 def test_a_file_of_tests_holds_tests_alone_and_each_name_once() -> None:
     test = '[[test]]\nname = "x"\nroute = "orders"\ngiven = { text = "" }\nexpect = { parts = 0 }\n'
-    found = errors(TABLE + test, tests__a=test + "[bus]\nname = 'x'\n")
+    found = errors(CONFIG + test, tests__a=test + "[bus]\nname = 'x'\n")
     assert [line.split(";")[0] for line in found] == [
         'a.toml:2:8 E105 test "x" is defined twice',
         "a.toml:6:2 E190 bus is not allowed in a file of tests, only [[test]]",
@@ -204,5 +204,5 @@ WRONG = {
 
 @pytest.mark.parametrize(("lines", "output"), WRONG.items())
 def test_an_invalid_test_is_reported_before_it_runs(lines: str, output: str) -> None:
-    (line,) = errors(f"{TABLE}[[test]]\nname = 'x'\nroute = 'orders'\ngiven = {{ text = '' }}\n{lines}\n")
+    (line,) = errors(f"{CONFIG}[[test]]\nname = 'x'\nroute = 'orders'\ngiven = {{ text = '' }}\n{lines}\n")
     assert output in line

@@ -13,7 +13,7 @@ from esb.errors import ConfigError
 from esb.testing.config_tests import Coverage, run_tests
 from esb.testing.config_tests.generated_faults import generate_fault_tests
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -42,14 +42,14 @@ CONTRACT = """<xs:schema xmlns:xs="http://www.w3.org/2001/XMLSchema">
 
 
 @pytest.fixture
-def table(tmp_path: Path) -> Path:
+def config_text(tmp_path: Path) -> Path:
     (tmp_path / "contracts").mkdir()
     (tmp_path / "contracts" / "order@1.xsd").write_text(CONTRACT)
-    return written(tmp_path, TABLE)
+    return written(tmp_path, CONFIG)
 
 
-async def test_parts_that_no_test_exercises_are_named(table: Path) -> None:
-    loaded = load(table, registry())
+async def test_parts_that_no_test_exercises_are_named(config_text: Path) -> None:
+    loaded = load(config_text, registry())
     coverage = Coverage(loaded)
     assert coverage.percent == 0
     await run_tests(loaded, registry(), coverage)
@@ -65,8 +65,8 @@ async def test_parts_that_no_test_exercises_are_named(table: Path) -> None:
     assert coverage.percent == pytest.approx(100 * (len(coverage.items) - 7) / len(coverage.items))
 
 
-async def test_generated_tests_cover_the_failures_and_pass(table: Path) -> None:
-    text, count = await generate_fault_tests(load(table, registry()), registry(), "orders", None)
+async def test_generated_tests_cover_the_failures_and_pass(config_text: Path) -> None:
+    text, count = await generate_fault_tests(load(config_text, registry()), registry(), "orders", None)
     found = {test["name"].removeprefix("orders: "): test["expect"] for test in tomllib.loads(text)["test"]}
     assert count == len(found)
     assert found["bank is down for an hour"] == {"state": "done", "delivered": {"bank": 1}}
@@ -77,13 +77,13 @@ async def test_generated_tests_cover_the_failures_and_pass(table: Path) -> None:
         "Order.Total is of another kind",
         "Order.@id is missing",
     }
-    (table.parent / "tests").mkdir()
-    (table.parent / "tests" / "orders-faults.toml").write_text(text)
-    results = await run_tests(load(table, registry(), include_tests=True), registry())
+    (config_text.parent / "tests").mkdir()
+    (config_text.parent / "tests" / "orders-faults.toml").write_text(text)
+    results = await run_tests(load(config_text, registry(), include_tests=True), registry())
     assert [result.failures for result in results] == [()] * (count + 1)
 
 
-async def test_a_message_that_no_target_gets_is_no_basis_for_generated_tests(table: Path) -> None:
+async def test_a_message_that_no_target_gets_is_no_basis_for_generated_tests(config_text: Path) -> None:
     small = b'<Order id="7"><Total>5</Total></Order>'
     with pytest.raises(ConfigError, match="E192"):
-        await generate_fault_tests(load(table, registry()), registry(), "orders", small)
+        await generate_fault_tests(load(config_text, registry()), registry(), "orders", small)

@@ -8,7 +8,7 @@ import pytest
 
 from esb import Invalid
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -31,7 +31,7 @@ to = ["shop"]
 """
 
 
-@pytest.mark.esb(TABLE)
+@pytest.mark.esb(CONFIG)
 def test_a_message_goes_to_a_double_and_minutes_of_retries_take_no_time(
     bus: Any, send: Any, targets: Any, clock: Any
 ) -> None:
@@ -46,7 +46,7 @@ def test_a_message_goes_to_a_double_and_minutes_of_retries_take_no_time(
     assert bus.balanced
 
 
-@pytest.mark.esb(TABLE)
+@pytest.mark.esb(CONFIG)
 def test_a_double_forgets_what_came_before(send: Any, targets: Any) -> None:
     send("all", "first")
     targets["out"].forget()
@@ -54,7 +54,7 @@ def test_a_double_forgets_what_came_before(send: Any, targets: Any) -> None:
     assert targets["out"].bodies == [b"second"]
 
 
-@pytest.mark.esb(TABLE.replace('to = ["out"]', 'do = [{ read = "json", bad = "reply 422" }]\nto = ["out"]'))
+@pytest.mark.esb(CONFIG.replace('to = ["out"]', 'do = [{ read = "json", bad = "reply 422" }]\nto = ["out"]'))
 def test_what_the_bus_refuses_is_raised(send: Any, targets: Any) -> None:
     with pytest.raises(Invalid):
         send("all", "{")
@@ -64,8 +64,8 @@ def test_what_the_bus_refuses_is_raised(send: Any, targets: Any) -> None:
 
 
 def test_a_peer_answers_as_scripted(peer: Any, request: pytest.FixtureRequest) -> None:
-    table = TABLE + SHOP.replace("{peer}", peer.url)
-    request.node.add_marker(pytest.mark.esb(table, real=["shop"]))
+    config = CONFIG + SHOP.replace("{peer}", peer.url)
+    request.node.add_marker(pytest.mark.esb(config, real=["shop"]))
     bus = request.getfixturevalue("bus")
     peer.answer(503)
     accepted = bus.send("shop", "an order")

@@ -21,7 +21,7 @@ from esb.routing.probe_mark import ProbeResult
 from esb.testing.harness import Harness, open_harness
 from esb.testing.scheduled_probes import run_probes
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -55,7 +55,7 @@ expect = { case = "all", state = "done", delivered = { erp = 3, archive = 1 }, h
 @asynccontextmanager
 async def probed(lines: str) -> AsyncIterator[Harness]:
     """A bus that runs the one probe, with these lines."""
-    async with open_harness(TABLE + lines) as harness:
+    async with open_harness(CONFIG + lines) as harness:
         harness.bus.tasks.start(run_probes(harness.bus), name="probes")
         yield harness
 
@@ -117,7 +117,7 @@ async def test_probes_count_in_the_accounts_and_in_no_metric() -> None:
 
 
 async def test_only_the_control_bus_marks_a_message() -> None:
-    async with open_harness(TABLE + WELL) as harness:
+    async with open_harness(CONFIG + WELL) as harness:
         await harness.send(
             "orders", '{"id": 1, "lines": []}', headers={"ESB-Probe": "x", "esb-probe-to": "erp=sandbox"}
         )
@@ -137,7 +137,7 @@ async def test_the_result_of_a_probe_is_shown_and_measured() -> None:
 
 async def test_a_test_is_tried_in_the_running_bus() -> None:
     """R20: what came is what the route made of it, for the targets that the table names."""
-    async with open_harness(TABLE + WELL) as harness:
+    async with open_harness(CONFIG + WELL) as harness:
         control = ControlBus(harness.bus.config, writable_access(harness.bus.store), harness.bus)
         body = base64.b64encode(b'{"id": 1.10, "lines": []}').decode()
         ask = {"name": "a", "route": "orders", "body": body, "given": "{}", "to": {"archive": "sandbox"}}

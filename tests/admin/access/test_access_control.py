@@ -24,7 +24,7 @@ pytestmark = pytest.mark.slow
 
 PLUGIN = SUPPORT / "faulty_plugin.py"
 SECRET = "5ecret-w0rd-of-the-erp"
-TABLE = """
+CONFIG = """
 [secrets]
 erp = "env:ERP_WORD"
 [auth.erp]
@@ -61,9 +61,9 @@ async def target(seen: Seen) -> AsyncIterator[str]:
     async def handle(request: web.BaseRequest) -> web.StreamResponse:
         headers = {name.lower(): value for name, value in request.headers.items()}
         seen.asked.append((request.path, headers, await request.read()))
-        told = f"no: {headers.get('authorization', '')}"
+        reported = f"no: {headers.get('authorization', '')}"
         headers = {"Location": f"http://127.0.0.1:{other}/in"} if 300 <= seen.status < 400 else {}
-        return web.Response(status=seen.status, text=told, headers=headers)
+        return web.Response(status=seen.status, text=reported, headers=headers)
 
     async def stranger(request: web.BaseRequest) -> web.StreamResponse:
         seen.elsewhere += 1
@@ -92,7 +92,7 @@ async def command(folder: Path, *arguments: str) -> subprocess.CompletedProcess[
 async def test_a_redirect_gets_no_login_no_output_has_a_secret_and_a_double_release_sends_once(tmp_path: Path) -> None:
     seen = Seen()
     async with target(seen) as address:
-        port = make(tmp_path, OUT + ORDERS + TABLE.format(erp=address))
+        port = make(tmp_path, OUT + ORDERS + CONFIG.format(erp=address))
         running_bus = BusProcess(tmp_path, env={"ERP_WORD": SECRET})
         async with running(running_bus, port):
             seen.status = 307
@@ -104,16 +104,18 @@ async def test_a_redirect_gets_no_login_no_output_has_a_secret_and_a_double_rele
             await comes_to(running_bus, "deliveries", "dead", 2)
             assert all(headers["authorization"] == f"Bearer {SECRET}" for _, headers, _ in seen.asked)
             assert seen.elsewhere == 0, "a redirect is not followed"
-            told = [
+            reported = [
                 await running_bus.ask(path)
                 for path in ("/status", "/held/dead", "/waiting", "/messages", "/actions", "/")
             ]
             ids = [row["id"] for row in (await running_bus.ask("/held/dead"))[1]["deliveries"]]
-            told.append(await running_bus.ask(f"/messages/{ids[0].partition('.')[0]}?body=1"))
+            reported.append(await running_bus.ask(f"/messages/{ids[0].partition('.')[0]}?body=1"))
             shown = await command(tmp_path, "dead", "show", ids[0])
             told_by_command = await command(tmp_path, "secrets")
             assert shown.returncode == 0, shown.stderr
-            everything = json.dumps(told, default=str) + shown.stdout + told_by_command.stdout + running_bus.tail(500)
+            everything = (
+                json.dumps(reported, default=str) + shown.stdout + told_by_command.stdout + running_bus.tail(500)
+            )
             assert SECRET not in everything
             # A release that is made again, by two people at once, sends nothing twice.
             seen.status = 200
@@ -129,7 +131,7 @@ async def test_a_redirect_gets_no_login_no_output_has_a_secret_and_a_double_rele
 async def test_a_header_of_a_message_stays_one_header_of_the_call(tmp_path: Path) -> None:
     seen = Seen()
     async with target(seen) as address:
-        port = make(tmp_path, OUT + ORDERS + TABLE.format(erp=address))
+        port = make(tmp_path, OUT + ORDERS + CONFIG.format(erp=address))
         running_bus = BusProcess(tmp_path, env={"ERP_WORD": SECRET})
         async with running(running_bus, port), aiohttp.ClientSession() as session:
             values = ["caf\u00e9", "x" * 6000, 'a: b; c="d"', "%0d%0aX-Evil: 1"]

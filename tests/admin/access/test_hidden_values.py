@@ -36,7 +36,7 @@ card = { class = "pci", length = "..30" }
 birth = { class = "phi" }
 amount = { type = "int" }
 """
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 hide = ["salary"]
@@ -81,7 +81,7 @@ async def filled_bus(tmp_path: Path) -> AsyncIterator[tuple[Harness, dict[str, s
     registry = load_plugins()
     (tmp_path / "contracts").mkdir()
     (tmp_path / "contracts" / "order@1.toml").write_text(CONTRACT)
-    (tmp_path / "routes.toml").write_text(TABLE)
+    (tmp_path / "routes.toml").write_text(CONFIG)
     async with open_config_harness(load(tmp_path / "routes.toml", registry), registry, tmp_path) as bus:
         ids = {"done": await sent(bus, {})}
         bus.targets["erp"].answer(f"422 {VALUES[0]} has no card {VALUES[1]}")
@@ -135,9 +135,9 @@ async def test_no_answer_page_or_log_line_has_a_hidden_value(
     while (await show_replay(control, {"name": "again"}))["phase"] == "running":
         await bus.advance(0.1)
     for door in (door for door in ENDPOINTS if door.method == "GET"):
-        table = {item.name: bus.bus.config.hash for item in door.parameters if item.name == "table" and item.required}
+        config = {item.name: bus.bus.config.hash for item in door.parameters if item.name == "table" and item.required}
         for asked in asked_for(door.path, ids):
-            answers[f"{door.path} {asked}"] = json.dumps(await door.handler(control, asked | table), default=str)
+            answers[f"{door.path} {asked}"] = json.dumps(await door.handler(control, asked | config), default=str)
     answers["page"] = await read_page(bus.bus, "/") + await read_page(bus.bus, "/ui/map")
     for page in (*BOXES, *(f"{kind}/replay" for kind in BOXES), f"dead/item/{ids['dead']}.erp"):
         answers[page] = await read_page(bus.bus, f"/ui/held/{page}")
@@ -146,7 +146,7 @@ async def test_no_answer_page_or_log_line_has_a_hidden_value(
     assert "pii:" in answers[f"/messages/{{id}} {{'id': '{ids['done']}', 'body': '1'}}"]
 
 
-def esb_says(folder: Path, line: list[str], **environment: str) -> Result:
+def run_command(folder: Path, line: list[str], **environment: str) -> Result:
     return CliRunner().invoke(esb, [*line, "-f", str(folder / "routes.toml")], env=environment, prog_name="esb")
 
 
@@ -166,7 +166,7 @@ def test_no_command_shows_a_hidden_value(stopped: dict[str, str], tmp_path: Path
     lines += [[kind, *verb, "--all"] for kind in BOXES for verb in (["list"], ["show", "--body"], ["show", "--json"])]
     for name in (stopped["dead"], stopped["csv"]):
         lines += [["messages", "show", name, "--body"], ["explain", name], ["trace", name]]
-    output = {" ".join(line): esb_says(tmp_path, line).output for line in lines}
+    output = {" ".join(line): run_command(tmp_path, line).output for line in lines}
     assert {name: found for name, text in output.items() if (found := seen_in(text))} == {}
     assert "pii:" in output["dead show --body --all"]
     assert "FAILED wrong" in output["test"]
@@ -174,11 +174,13 @@ def test_no_command_shows_a_hidden_value(stopped: dict[str, str], tmp_path: Path
 
 def test_unmasking_needs_a_reason_which_is_recorded(stopped: dict[str, str], tmp_path: Path) -> None:
     show = ["messages", "show", stopped["done"], "--body"]
-    assert esb_says(tmp_path, [*show, "--unmask"]).exit_code == 2
-    assert esb_says(tmp_path, [*show, "--why", "a complaint"]).exit_code == 2
-    seen = esb_says(tmp_path, [*show, "--unmask", "--why", "a complaint"])
+    assert run_command(tmp_path, [*show, "--unmask"]).exit_code == 2
+    assert run_command(tmp_path, [*show, "--why", "a complaint"]).exit_code == 2
+    seen = run_command(tmp_path, [*show, "--unmask", "--why", "a complaint"])
     assert seen_in(seen.output) == list(VALUES)
-    found = json.loads(esb_says(tmp_path, ["explain", stopped["done"], "--unmask", "--why", "again", "--json"]).output)
+    found = json.loads(
+        run_command(tmp_path, ["explain", stopped["done"], "--unmask", "--why", "again", "--json"]).output
+    )
     assert '"Grete Samsa"' in json.dumps(found).replace("\\", "")
     with open_read_access(tmp_path / "var") as access:
         acts = asyncio.run(access.query(message_queries.actions, 10))
@@ -191,14 +193,14 @@ def test_bodies_with_hidden_values_are_exported_whole_or_not_at_all_and_no_pseud
     stopped: dict[str, str], tmp_path: Path
 ) -> None:
     name, place = stopped["bad"], tmp_path / "out.json"
-    refused = esb_says(tmp_path, ["quarantine", "export", name, "-o", str(place)])
+    refused = run_command(tmp_path, ["quarantine", "export", name, "-o", str(place)])
     assert (refused.exit_code, place.exists()) == (1, False)
     assert "--unmask" in refused.output
-    esb_says(tmp_path, ["quarantine", "export", name, "-o", str(place), "--unmask", "--why", "to mend it"])
+    run_command(tmp_path, ["quarantine", "export", name, "-o", str(place), "--unmask", "--why", "to mend it"])
     assert json.loads(place.read_text()) == {**ORDER, "amount": VALUES[2]}
-    shown = json.loads(esb_says(tmp_path, ["quarantine", "show", name, "--body", "--json"]).stdout)
+    shown = json.loads(run_command(tmp_path, ["quarantine", "show", name, "--body", "--json"]).stdout)
     place.write_text(shown["letters"][0]["original"]["text"])
-    refused = esb_says(tmp_path, ["quarantine", "edit", name, str(place)])
+    refused = run_command(tmp_path, ["quarantine", "edit", name, str(place)])
     assert (refused.exit_code, refused.output) == (
         2, "C400 this body contains pseudonyms (pii:7f3a9c01): export it with --unmask, then edit the exported file\n"
     )  # fmt: skip
@@ -207,12 +209,12 @@ def test_bodies_with_hidden_values_are_exported_whole_or_not_at_all_and_no_pseud
 def test_only_the_keys_that_the_configuration_names_may_unmask(stopped: dict[str, str], tmp_path: Path) -> None:
     key, line = new_key("ann")
     (tmp_path / "privacy").write_text(line)
-    named = TABLE.replace('hide = ["salary"]', 'hide = ["salary"]\nunmask = "privacy"')
+    named = CONFIG.replace('hide = ["salary"]', 'hide = ["salary"]\nunmask = "privacy"')
     (tmp_path / "routes.toml").write_text(f'{named}[auth.privacy]\napi-key = "file:privacy"\n')
     show = ["messages", "show", stopped["done"], "--body", "--unmask", "--why", "a complaint"]
-    refused = esb_says(tmp_path, show, ESB_KEY="")
+    refused = run_command(tmp_path, show, ESB_KEY="")
     assert (refused.exit_code, seen_in(refused.output)) == (1, [])
-    assert seen_in(esb_says(tmp_path, show, ESB_KEY=key).output) == list(VALUES)
+    assert seen_in(run_command(tmp_path, show, ESB_KEY=key).output) == list(VALUES)
     with open_read_access(tmp_path / "var") as access:
         acts = asyncio.run(access.query(message_queries.actions, 1))
     assert [(act.actor, act.why) for act in acts] == [(key.partition(".")[0], "a complaint")]
@@ -223,10 +225,10 @@ async def test_one_value_has_one_pseudonym_in_every_message_and_format(
 ) -> None:
     bus, ids = filled
     control = ControlBus(bus.bus.config, writable_access(bus.bus.store), bus.bus)
-    told = [
+    reported = [
         (await control.show_message({"id": ids[name], "body": "1"}))["body"]["text"] for name in ("done", "bad", "csv")
     ]
-    cards = [set(re.findall("pci:[0-9a-f]{8}", text)) for text in told]
+    cards = [set(re.findall("pci:[0-9a-f]{8}", text)) for text in reported]
     assert cards[0] == cards[1] == cards[2] != set()
     key = tmp_path / "var" / "pseudonyms.key"
     assert (stat.S_IMODE(key.stat().st_mode), key.stat().st_size) == (0o600, 32)
@@ -242,8 +244,8 @@ async def test_one_value_has_one_pseudonym_in_every_message_and_format(
     ids=["hl7", "edifact", "x12"],
 )
 async def test_a_body_of_segments_is_withheld_when_fields_are_hidden(body: str) -> None:
-    table = TABLE.partition("[map.short]")[0] + '[route.orders]\nfrom = { memory = "orders" }\nto = ["erp"]\n'
-    async with open_harness(table) as bus:
+    config = CONFIG.partition("[map.short]")[0] + '[route.orders]\nfrom = { memory = "orders" }\nto = ["erp"]\n'
+    async with open_harness(config) as bus:
         bus.targets["erp"].answer(Reply(body=b"Grete Samsa is admitted"))
         asked = {"id": (await bus.send("orders", body)).id, "body": "1"}
         await bus.settled()

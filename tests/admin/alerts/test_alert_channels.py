@@ -24,7 +24,7 @@ from esb.redaction import Secrets
 from esb.testing.harness import write_config
 
 REGISTRY = load_plugins()
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "plant"
@@ -59,7 +59,7 @@ def write(folder: Path, key: str = "s3cr3t-key", **parts: str) -> Path:
         "bus": 'page_url = "https://esb.example.org"', "owner": "Sales <sales@example.org>", "channel": HOOK,
         "alert": f"{WATCH}down = true",
     }  # fmt: skip
-    return write_config(folder, TABLE.format_map(usual | parts), {"key": f"{key}\n"})
+    return write_config(folder, CONFIG.format_map(usual | parts), {"key": f"{key}\n"})
 
 
 def configure(folder: Path, channel: str, key: str = "s3cr3t-key") -> Config:

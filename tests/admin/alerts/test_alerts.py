@@ -26,7 +26,7 @@ from esb.network.server_tls import not_after
 from esb.store.operator import disk_usage
 from esb.testing.harness import RARE_MAINTENANCE_S, Harness, open_harness
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "plant"
@@ -106,7 +106,7 @@ class Watched:
 @asynccontextmanager
 async def watched(alert: str, start: str = "2025-06-16T10:00+02:00", **options: Any) -> AsyncIterator[Watched]:
     async with peer() as hook:
-        text = TABLE.format(url=hook.url(""), alert=alert)
+        text = CONFIG.format(url=hook.url(""), alert=alert)
         async with open_harness(text, clock=VirtualClock(moment(start)), sources=True, **options) as harness:
             harness.bus.maintenance.interval_s = RARE_MAINTENANCE_S * 10_000
             yield Watched(harness, hook)
@@ -167,7 +167,7 @@ async def test_an_alert_without_notify_has_all_channels_but_those_of_its_escalat
     escalation: str, notified: tuple[str, ...]
 ) -> None:
     async with open_harness(
-        TABLE.format(url="http://127.0.0.1:1", alert=f"dead = 1\n[alert.all]\ndead = 1\n{escalation}")
+        CONFIG.format(url="http://127.0.0.1:1", alert=f"dead = 1\n[alert.all]\ndead = 1\n{escalation}")
     ) as bus:
         assert bus.bus.config.alerts["all"].spec.notify == notified
 

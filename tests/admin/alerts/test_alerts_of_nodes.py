@@ -14,7 +14,7 @@ from support.waiting import until
 from esb.admin.alerts.records import read_incidents
 from esb.admin.alerts.watcher import run_alerts
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "{group}"
@@ -43,7 +43,7 @@ async def has_sent_all(node: Node) -> bool:
 
 async def test_two_nodes_notify_once_for_their_sum_and_the_second_resolves(broker: Rabbit, tmp_path: Path) -> None:
     async with peer() as hook, AsyncExitStack() as stack:
-        one, two = await group(stack, tmp_path, broker.url, "a", "b", text=TABLE.replace("HOOK", hook.url()))
+        one, two = await group(stack, tmp_path, broker.url, "a", "b", text=CONFIG.replace("HOOK", hook.url()))
         first = one.bus.tasks.start(run_alerts(one.bus), name="alerts")
         for node in (one, two):
             await node.send("{")

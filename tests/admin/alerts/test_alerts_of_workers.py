@@ -18,7 +18,7 @@ from esb.store.sqlite.locations import worker_folder
 
 pytestmark = pytest.mark.slow
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "ops@example.org"
@@ -45,7 +45,7 @@ def is_notified_in_store_of(worker: int, folder: Path) -> bool:
 
 async def test_workers_notify_once_and_resolve_the_incident_after_a_restart(tmp_path: Path) -> None:
     async with peer() as hook, peer(answer(422)) as erp:
-        bus = CommandBus(tmp_path, TABLE.format(hook=hook.url(), erp=erp.url()))
+        bus = CommandBus(tmp_path, CONFIG.format(hook=hook.url(), erp=erp.url()))
 
         async def call(*words: str) -> Any:
             return await asyncio.to_thread(bus.call, *words)

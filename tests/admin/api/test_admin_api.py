@@ -26,7 +26,7 @@ from esb.runtime.bus import Bus, open_bus
 
 pytestmark = pytest.mark.slow
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "plant-1"
@@ -79,11 +79,11 @@ class Served:
 
 @pytest.fixture
 async def served(tmp_path: Path) -> AsyncIterator[Served]:
-    (tmp_path / "routes.toml").write_text(TABLE)
+    (tmp_path / "routes.toml").write_text(CONFIG)
     registry = load_plugins()
-    table = load(tmp_path / "routes.toml", registry)
+    config = load(tmp_path / "routes.toml", registry)
     metrics = Metrics()
-    async with open_bus(table, registry, counters=metrics, durable=False) as bus:
+    async with open_bus(config, registry, counters=metrics, durable=False) as bus:
         api = AdminApi(bus, metrics, key="k" * 32, hosts=frozenset({"127.0.0.1"}))
         runner = web.AppRunner(api.build_application(), access_log=None, shutdown_timeout=0.5)
         await runner.setup()
@@ -276,10 +276,10 @@ async def test_the_page_is_readable_without_javascript_and_escapes_what_senders_
 def test_only_its_own_user_can_use_the_socket_of_a_running_bus(tmp_path: Path) -> None:
     from support.bus_process import BusProcess
 
-    (tmp_path / "routes.toml").write_text(TABLE)
+    (tmp_path / "routes.toml").write_text(CONFIG)
 
-    async def look() -> int:
+    async def socket_mode() -> int:
         async with BusProcess(tmp_path).running():
             return stat.S_IMODE((tmp_path / "var" / "admin.sock").stat().st_mode)
 
-    assert asyncio.run(look()) == 0o600
+    assert asyncio.run(socket_mode()) == 0o600

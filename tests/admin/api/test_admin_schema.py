@@ -19,7 +19,7 @@ from support.waiting import block_until
 
 pytestmark = pytest.mark.slow
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "schema"
@@ -71,7 +71,7 @@ def run_schemathesis(folder: Path, port: int, examples: int, *options: str) -> N
 
 def test_no_request_that_the_document_allows_causes_a_server_error_with_or_without_rights(tmp_path: Path) -> None:
     port = free_port()
-    (tmp_path / "routes.toml").write_text(TABLE.format(port=port) + USERS)
+    (tmp_path / "routes.toml").write_text(CONFIG.format(port=port) + USERS)
     running_bus = BusProcess(tmp_path, env={"ADMIN_KEY": KEY})
     running_bus.start()
     try:
@@ -91,7 +91,7 @@ def test_no_request_that_the_document_allows_causes_a_server_error_with_or_witho
 
 def test_the_api_on_tcp_without_a_key_is_refused_at_start(tmp_path: Path) -> None:
     port = free_port()
-    text = TABLE.format(port=port).replace('admin_key = "secret:admin"\n', "")
+    text = CONFIG.format(port=port).replace('admin_key = "secret:admin"\n', "")
     (tmp_path / "routes.toml").write_text(text)
     running_bus = BusProcess(tmp_path)
     running_bus.start()
@@ -102,7 +102,7 @@ def test_the_api_on_tcp_without_a_key_is_refused_at_start(tmp_path: Path) -> Non
 
 def test_a_request_without_the_key_is_401(tmp_path: Path) -> None:
     port = free_port()
-    (tmp_path / "routes.toml").write_text(TABLE.format(port=port))
+    (tmp_path / "routes.toml").write_text(CONFIG.format(port=port))
 
     async def ask() -> int:
         import aiohttp

@@ -16,7 +16,7 @@ from esb.cli import esb
 from esb.testing.harness import write_config
 
 EXAMPLES = ROOT / "examples"
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "sales@example.org"
@@ -68,8 +68,8 @@ total = { type = "decimal", range = "0..100000" }
 }
 
 
-def write_catalog(folder: Path, table: str | Path = TABLE) -> Result:
-    return CliRunner().invoke(esb, ["catalog", str(folder / "site"), "-f", str(write_config(folder, table, FILES))])
+def write_catalog(folder: Path, config: str | Path = CONFIG) -> Result:
+    return CliRunner().invoke(esb, ["catalog", str(folder / "site"), "-f", str(write_config(folder, config, FILES))])
 
 
 def words(page: Path) -> str:
@@ -94,7 +94,7 @@ def test_a_route_is_described_with_the_policy_of_each_target_and_without_secrets
 def test_a_new_run_removes_only_its_own_pages(tmp_path: Path):
     write_catalog(tmp_path)
     (tmp_path / "site/route-notes.html").write_text("mine")
-    assert write_catalog(tmp_path, TABLE.replace("copies", "backup")).exit_code == 0
+    assert write_catalog(tmp_path, CONFIG.replace("copies", "backup")).exit_code == 0
     assert {page.stem for page in tmp_path.glob("site/route-*")} == {"route-backup", "route-notes", "route-orders"}
 
 

@@ -14,7 +14,7 @@ from support.waiting import block_until
 
 pytestmark = pytest.mark.slow
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "asking"
@@ -69,7 +69,7 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CommandBus]:
     folder = tmp_path_factory.mktemp("asking")
     (folder / "mine").mkdir()
     (folder / "mine" / "slips.py").write_text(SLIPS)
-    shop = CommandBus(folder, TABLE)
+    shop = CommandBus(folder, CONFIG)
     with shop.running():
         yield shop
 
@@ -97,7 +97,7 @@ def test_an_unknown_name_exits_with_2_and_suggests_the_similar_one(
 
 
 def test_tail_begins_with_the_newest_and_follows_what_comes_until_the_bus_stops(tmp_path: Path) -> None:
-    shop = CommandBus(tmp_path, TABLE.replace('plugins = "mine"\n', "").replace('{ slips = "x" }, ', ""))
+    shop = CommandBus(tmp_path, CONFIG.replace('plugins = "mine"\n', "").replace('{ slips = "x" }, ', ""))
     with shop.running():
         first = [shop.accepted("orders", f'{{"n": {number}}}') for number in range(12)]
         assert [row.split("\t")[1] for row in shop.call("tail", "--count", "2").stdout.splitlines()] == first[-2:]
@@ -108,8 +108,8 @@ def test_tail_begins_with_the_newest_and_follows_what_comes_until_the_bus_stops(
         last = shop.accepted("orders", '{"n": 12}')
         block_until(lambda: last in (tmp_path / "tail").read_text())
     assert following.wait(90) == 3, "a bus that has stopped says nothing any more"
-    told = [json.loads(line)["messages"][0]["id"] for line in (tmp_path / "tail").read_text().splitlines()]
-    assert list(dict.fromkeys(told)) == [*first[-10:], last]
+    reported = [json.loads(line)["messages"][0]["id"] for line in (tmp_path / "tail").read_text().splitlines()]
+    assert list(dict.fromkeys(reported)) == [*first[-10:], last]
 
 
 def test_a_mistake_in_a_step_leaves_its_trace_in_the_log_once(shop: CommandBus) -> None:

@@ -13,7 +13,7 @@ from support.waiting import block_until
 
 pytestmark = pytest.mark.slow
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "waiting"
@@ -56,7 +56,7 @@ class Hall(CommandBus):
     """A bus in a folder, and the command line in front of it."""
 
     def __init__(self, folder: Path) -> None:
-        super().__init__(folder, TABLE.format(port=free_port()))
+        super().__init__(folder, CONFIG.format(port=free_port()))
         (folder / "strict").mkdir()
         (folder / "strict" / "taken").touch()
 

@@ -20,7 +20,7 @@ from esb.errors import Invalid
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -57,10 +57,10 @@ async def send(bus: Harness, *bodies: Mapping[str, Any]) -> list[str]:
 async def test_each_day_counts_accepted_refused_quarantined_repaired_and_repeated_messages(tmp_path: Path) -> None:
     (tmp_path / "contracts").mkdir()
     (tmp_path / "contracts" / "order@1.toml").write_text(CONTRACT)
-    (tmp_path / "routes.toml").write_text(TABLE)
+    (tmp_path / "routes.toml").write_text(CONFIG)
     registry, clock = load_plugins(), VirtualClock()
-    table = load(tmp_path / "routes.toml", registry)
-    async with open_config_harness(table, registry, tmp_path, clock=clock) as bus:
+    config = load(tmp_path / "routes.toml", registry)
+    async with open_config_harness(config, registry, tmp_path, clock=clock) as bus:
         bad = {"id": "3", "total": 500}
         _, _, name, *_ = await send(
             bus, {"id": "1"}, {"id": "1"}, bad, {"id": "4", "total": 500}, {"id": "5", "qty": 0}
@@ -71,15 +71,15 @@ async def test_each_day_counts_accepted_refused_quarantined_repaired_and_repeate
         assert (await control_of(bus).dead_letters.waive(output))["waived"] == 1
         await bus.settled()
     clock.advance(DAY)
-    async with open_config_harness(table, registry, tmp_path, clock=clock) as bus:
+    async with open_config_harness(config, registry, tmp_path, clock=clock) as bus:
         await send(bus, {"id": "6"})
-        [told] = (await score_routes(control_of(bus), {}))["routes"]
-        assert {key: told[key] for key in ("accepted", "refused", "quarantined", "repaired", "duplicates")} == {
+        [reported] = (await score_routes(control_of(bus), {}))["routes"]
+        assert {key: reported[key] for key in ("accepted", "refused", "quarantined", "repaired", "duplicates")} == {
             "accepted": 5, "refused": 1, "quarantined": 2, "repaired": 1, "duplicates": 1,
         }  # fmt: skip
-        assert told["rules"] == [{"name": "body.qty", "count": 1}, {"name": "body.total", "count": 1}]
-        assert [(day["accepted"], day["quarantined"]) for day in told["days"]] == [(4, 2), (1, 0)]
-        assert format_trend(told["days"]).startswith("better (60.0% before, 0.0% on ")
+        assert reported["rules"] == [{"name": "body.qty", "count": 1}, {"name": "body.total", "count": 1}]
+        assert [(day["accepted"], day["quarantined"]) for day in reported["days"]] == [(4, 2), (1, 0)]
+        assert format_trend(reported["days"]).startswith("better (60.0% before, 0.0% on ")
         [today] = (await score_routes(control_of(bus), {"days": 1}))["routes"]
         assert (today["accepted"], today["refused"]) == (1, 0)
         assert (await control_of(bus).check_accounting({}))["balanced"]

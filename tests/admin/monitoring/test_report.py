@@ -22,7 +22,7 @@ from esb.routing.probe_mark import ProbeMark
 from esb.store.operator.period_figures import period_start
 from esb.testing.harness import Harness, open_harness
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -71,7 +71,7 @@ async def fill(bus: Harness) -> None:
 
 
 async def test_the_report_has_volume_causes_by_cost_slow_targets_and_unused_cases(printed: Printer):
-    async with open_harness(TABLE) as bus:
+    async with open_harness(CONFIG) as bus:
         await fill(bus)
         lines = printed(await report(bus))
     assert "orders 4 0 0 0 1 0 1 0 0 50 %" in lines
@@ -87,7 +87,7 @@ async def test_the_report_has_volume_causes_by_cost_slow_targets_and_unused_case
 
 
 async def test_earlier_messages_and_probes_do_not_count():
-    async with open_harness(TABLE.replace('"2h"', '"2d"')) as bus:
+    async with open_harness(CONFIG.replace('"2h"', '"2d"')) as bus:
         await fill(bus)
         await bus.advance(3 * 3600)
         await bus.bus.inbound.inject(
@@ -102,7 +102,7 @@ async def test_earlier_messages_and_probes_do_not_count():
 
 
 async def test_deleted_messages_stay_in_the_counts_and_the_report_says_what_it_cannot_know(printed: Printer):
-    async with open_harness(TABLE) as bus:
+    async with open_harness(CONFIG) as bus:
         await fill(bus)
         await bus.advance(3 * 3600)
         for _ in ("bodies", "journeys"):
@@ -114,7 +114,7 @@ async def test_deleted_messages_stay_in_the_counts_and_the_report_says_what_it_c
 
 
 async def test_the_reports_of_two_nodes_add_up(printed: Printer):
-    async with open_harness(TABLE) as one, open_harness(TABLE) as other:
+    async with open_harness(CONFIG) as one, open_harness(CONFIG) as other:
         await fill(one)
         for body in ('{"total": 500}', '{"total": 9999}'):
             await other.send("orders", body)
@@ -124,10 +124,10 @@ async def test_the_reports_of_two_nodes_add_up(printed: Printer):
 
 
 async def test_an_empty_store_and_a_wrong_time_are_named(printed: Printer):
-    async with open_harness(TABLE) as bus:
+    async with open_harness(CONFIG) as bus:
         assert "! the store has never had a message" in printed(await report(bus, "99999w"))
-        for since, told in (("yesterday", "or a duration such as 24h"), ("2999-01-01", "in the future")):
-            with pytest.raises(BadRequest, match=told):
+        for since, reported in (("yesterday", "or a duration such as 24h"), ("2999-01-01", "in the future")):
+            with pytest.raises(BadRequest, match=reported):
                 await report(bus, since)
 
 

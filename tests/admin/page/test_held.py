@@ -70,7 +70,7 @@ async def open_plant(folder: Path, config: str = CONFIG) -> AsyncIterator[PageBu
         yield bus
 
 
-async def look(tab: Page, name: str) -> None:
+async def check_page(tab: Page, name: str) -> None:
     await check_accessibility(tab)
     await take_screenshots(tab, name)
 
@@ -97,10 +97,10 @@ async def test_a_cause_is_found_tried_replayed_stopped_and_finished(browser: Bro
         await tab.goto("/ui/held/dead")
         await expect(tab.locator(".causes li").first).to_contain_text("field <b>currency</b> is required")
         await expect(tab.locator("#items tbody tr").first).to_contain_text("order 4711")
-        await look(tab, "held")
+        await check_page(tab, "held")
         await tab.get_by_role("link", name="Replay…").first.click()
         await expect(tab.locator(".trials li").first).to_contain_text('{"order":4711,"total":20,"currency":"EUR"}')
-        await look(tab, "held-dry-run")
+        await check_page(tab, "held-dry-run")
         await tab.get_by_label("Highest rate").fill("fast")
         await press(tab, "Start the replay")
         await expect(tab.get_by_role("alert")).to_contain_text('"fast" is not a rate')
@@ -108,7 +108,7 @@ async def test_a_cause_is_found_tried_replayed_stopped_and_finished(browser: Bro
         await tab.get_by_label("Wait for each step").fill("9d")
         await press(tab, "Start the replay")
         await run_until(bus, tab, succeeded=1)
-        await look(tab, "held-replay")
+        await check_page(tab, "held-replay")
         await press(tab, "Stop the replay")
         await expect(tab.locator("#progress")).to_contain_text("3 items stay as they are")
         await tab.get_by_role("link", name="Dry run of the rest").click()
@@ -119,7 +119,7 @@ async def test_a_cause_is_found_tried_replayed_stopped_and_finished(browser: Bro
         assert bus.harness.targets["archive"].bodies == []
         await tab.goto("/ui/replays")
         await expect(tab.locator("tbody .state")).to_have_text(["finished", "stopped"])
-        await look(tab, "held-replays")
+        await check_page(tab, "held-replays")
 
 
 async def test_a_fix_changes_only_what_was_typed_and_hidden_values_stay(browser: Browser, tmp_path: Path) -> None:
@@ -133,7 +133,7 @@ async def test_a_fix_changes_only_what_was_typed_and_hidden_values_stay(browser:
         await press(tab, "Show and edit")
         text = tab.get_by_label("Body (cp1252)")
         await expect(text).to_be_visible()
-        await look(tab, "held-item")
+        await check_page(tab, "held-item")
         await text.fill((await text.input_value()).replace(" x", " Ł"))
         await press(tab, "Save the body")
         await expect(tab.get_by_role("alert")).to_contain_text("line 4 has 'Ł'")

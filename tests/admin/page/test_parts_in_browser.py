@@ -21,7 +21,7 @@ from esb.store.operator.disk_usage import DAY_S, DiskSample, save_samples
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 
-async def look_at(tab: Page, name: str) -> None:
+async def check_page(tab: Page, name: str) -> None:
     await check_accessibility(tab)
     await take_screenshots(tab, name)
 
@@ -48,7 +48,7 @@ async def test_a_route_is_explained_paused_until_a_local_time_and_resumed(browse
         await expect(tab.locator(".case").first).to_contain_text("body.total > 1000")
         await expect(tab.locator("#recent tbody tr").first).to_contain_text("order 4800")
         await expect(tab.locator("#hours")).to_contain_text("27 messages")
-        await look_at(tab, "route")
+        await check_page(tab, "route")
 
         await tab.get_by_label("Reason").fill("stocktaking")
         await tab.get_by_label("Until").fill("2999-01-02T06:00")
@@ -74,7 +74,7 @@ async def test_an_operator_handles_a_failing_target_and_the_audit_shows_it(brows
         await expect(tab.locator("#about")).to_contain_text("One delivery at a time tests the target")
         await expect(tab.locator("#waiting")).to_contain_text("the oldest 10 of 12")
         await expect(tab.locator("#attempts tbody tr").first).to_contain_text("D411 connection refused")
-        await look_at(tab, "target")
+        await check_page(tab, "target")
 
         await tab.get_by_label("Reason").fill("ERP <b>update</b>")
         await press(tab, "Pause", "Target erp is paused until it is resumed")
@@ -89,7 +89,7 @@ async def test_an_operator_handles_a_failing_target_and_the_audit_shows_it(brows
 
         await tab.get_by_role("link", name="Actions on this target").click()
         await expect(tab.get_by_role("row", name="ERP <b>update</b>")).to_contain_text("otto")
-        await look_at(tab, "audit")
+        await check_page(tab, "audit")
         await tab.get_by_label("Action", exact=True).fill("resume")
         await tab.get_by_role("button", name="Filter").click()
         await expect(tab.locator("#journal tbody tr")).to_have_count(1)
@@ -119,7 +119,7 @@ async def test_a_plan_is_read_signed_and_applied_and_the_way_back_works_without_
         await viewer.get_by_role("link", name="Show the plan").click()
         await expect(viewer.locator("#impact")).to_contain_text("5 messages 2 go to other targets, 3 change body")
         await expect(viewer.locator("#apply")).to_contain_text("can be applied when it has 1 signature")
-        await look_at(viewer, "plan")
+        await check_page(viewer, "plan")
 
         await viewer.get_by_label("Your key").fill(key)
         await press(viewer, "Sign", "signed by ann")
@@ -127,10 +127,10 @@ async def test_a_plan_is_read_signed_and_applied_and_the_way_back_works_without_
         await press(viewer, "Apply", "is running")
         assert running.config.hash != first
         await expect(viewer.get_by_role("row", name="amounts in cents")).to_contain_text("running")
-        await look_at(viewer, "config")
+        await check_page(viewer, "config")
         await viewer.get_by_role("link", name=f"Roll back to {first[:12]}").click()
         await expect(viewer.locator("#changes")).to_contain_text("body.total > 1000, was body.total > 500")
-        await look_at(viewer, "rollback")
+        await check_page(viewer, "rollback")
 
         await tab.goto(viewer.url)
         await press(tab, "Roll back", f"Configuration {first[:12]} is running")
@@ -138,7 +138,7 @@ async def test_a_plan_is_read_signed_and_applied_and_the_way_back_works_without_
         await expect(tab.locator("main")).to_contain_text("it was rolled back")
         await viewer.goto("/ui/config/text")
         await expect(viewer.locator("pre")).to_contain_text('bearer = "secret:erp"')
-        await look_at(viewer, "config-text")
+        await check_page(viewer, "config-text")
 
 
 async def test_the_system_shows_when_the_disk_is_full_and_a_masked_log(
@@ -158,7 +158,7 @@ async def test_the_system_shows_when_the_disk_is_full_and_a_masked_log(
         await tab.goto("/ui/system")
         await expect(tab.locator("#stores")).to_contain_text("in 5 days")
         await expect(tab.get_by_role("row", name="steps.map")).to_contain_text("orders")
-        await look_at(tab, "system")
+        await check_page(tab, "system")
 
         running.services.secrets.read("secret:erp")
         logging.getLogger("esb.delivery").warning("target erp: refused %s for customer=%s", SECRET, "Huber")
@@ -166,7 +166,7 @@ async def test_the_system_shows_when_the_disk_is_full_and_a_masked_log(
         await tab.get_by_role("link", name="Log", exact=True).click()
         await expect(tab.get_by_role("row", name="esb.delivery")).to_contain_text("refused *** for customer=")
         await expect(tab.locator("main")).not_to_contain_text("Huber")
-        await look_at(tab, "log")
+        await check_page(tab, "log")
         await tab.get_by_label("Level").select_option("error")
         await tab.get_by_role("button", name="Filter").click()
         await expect(tab.locator("#lines tbody tr")).to_have_count(1)

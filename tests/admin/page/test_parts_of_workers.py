@@ -16,7 +16,7 @@ from support.waiting import block_until
 
 pytestmark = pytest.mark.slow
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "crew"
@@ -44,7 +44,7 @@ def test_the_pages_cover_both_workers(tmp_path: Path) -> None:
     def ask(path: str, **form: Any) -> str:
         return asyncio.run(read(path, **form))
 
-    bus = CommandBus(tmp_path, TABLE)
+    bus = CommandBus(tmp_path, CONFIG)
     with bus.running("--workers", "2"):
         assert "Resume" in ask("/ui/targets/out/pause", reason="moving")
         bus.accepted("orders", '{"id": 7}')

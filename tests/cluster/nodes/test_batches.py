@@ -15,7 +15,7 @@ from support.waiting import until
 from esb.errors import Rejected
 from esb.plugin.interfaces import Delivery
 
-TABLE = PLAIN.replace(
+CONFIG = PLAIN.replace(
     'memory = "erp"\n', 'memory = "erp"\nbatch = {{ count = 20, wait = "200ms" }}\nretry = "quick"\n', 1
 ).replace("[target.erp]", '[retry.quick]\ntransient = {{ first = "50ms", cap = "100ms" }}\n[target.erp]')
 
@@ -37,8 +37,8 @@ async def test_any_node_delivers_a_batch_and_a_lost_answer_repeats_the_same_one_
 ) -> None:
     name = group()
     async with AsyncExitStack() as stack:
-        two = await stack.enter_async_context(node(tmp_path, broker.url, TABLE, name, "b"))
-        one = await stack.enter_async_context(node(tmp_path, broker.url, TABLE, name, "a"))
+        two = await stack.enter_async_context(node(tmp_path, broker.url, CONFIG, name, "b"))
+        one = await stack.enter_async_context(node(tmp_path, broker.url, CONFIG, name, "a"))
         for item in (one, two):
             item.targets["erp"].answer("timeout", "503 Retry-After=0", "timeout")
         for number in range(300):
@@ -61,7 +61,7 @@ async def test_the_delivering_node_finds_the_bad_message_of_a_batch(broker: Rabb
             raise Rejected("status 422")
         return "ok"
 
-    async with node(tmp_path, broker.url, TABLE, group()) as one:
+    async with node(tmp_path, broker.url, CONFIG, group()) as one:
         one.targets["erp"].answer(*[judge] * 40)
         sent = [await one.send(json.dumps({"n": number})) for number in range(20)]
         await over(one)

@@ -17,7 +17,7 @@ from support.waiting import until
 
 from esb.cli import esb
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "{group}"
@@ -34,7 +34,7 @@ to = ["out"]
 
 def running_bus(folder: Path, group: str, broker: Rabbit, *words: str) -> BusProcess:
     folder.mkdir()
-    (folder / "routes.toml").write_text(TABLE.format(group=group))
+    (folder / "routes.toml").write_text(CONFIG.format(group=group))
     command = [*ESB, "run", "-f", str(folder / "routes.toml"), "--broker", broker.url, *words]
     return BusProcess(folder, command, {"ESB_NODE": folder.name})
 
@@ -43,7 +43,7 @@ async def typed(at: BusProcess, *words: str) -> Result:
     return await asyncio.to_thread(CliRunner().invoke, esb, [*words, "-f", str(at.table)], prog_name="esb")
 
 
-async def says(at: BusProcess, true: Any, *words: str) -> Result:
+async def repeat_command(at: BusProcess, true: Any, *words: str) -> Result:
     """Types a command until its answer is so."""
 
     async def matching() -> Result | None:
@@ -64,7 +64,7 @@ async def test_workers_and_nodes_each_answer_once_whichever_is_asked_r19_r27(bro
             stack.callback(item.stop)
         await asyncio.gather(left.ready(), right.ready())
         for item in (left, right):
-            nodes = await says(item, lambda found: found.stdout.count("\n") == 3, "nodes")
+            nodes = await repeat_command(item, lambda found: found.stdout.count("\n") == 3, "nodes")
             assert {line.split("\t")[0] for line in nodes.stdout.splitlines()} == {"left/1", "left/2", "right"}
         (tmp_path / "order").write_text("an order")
         sent = [await typed(item, "send", "orders", str(tmp_path / "order")) for item in (left, right, right)]
@@ -81,10 +81,10 @@ async def test_workers_and_nodes_each_answer_once_whichever_is_asked_r19_r27(bro
         assert "! no reply from node right since" in found.stderr
         assert "worker" not in found.stderr
         right.process.send_signal(signal.SIGCONT)
-        await says(left, lambda found: "no reply" not in found.stderr, "account")
+        await repeat_command(left, lambda found: "no reply" not in found.stderr, "account")
 
         right.kill()
         done = await typed(left, "pause", "target", "out", "--reason", "the disk is changed")
         assert "! no reply from node right since" in done.stderr
         right.start()
-        await says(right, lambda found: "the disk is changed" in found.stdout, "status")
+        await repeat_command(right, lambda found: "the disk is changed" in found.stdout, "status")

@@ -7,7 +7,7 @@ import pytest
 from esb.cluster.rabbitmq.control_messages import Notice
 from esb.testing.harness import Harness, open_harness
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -31,7 +31,7 @@ def reason(harness: Harness) -> str:
 
 
 async def test_a_pause_by_another_node_is_applied_stored_and_ended_here() -> None:
-    async with open_harness(TABLE.format(paused="")) as harness:
+    async with open_harness(CONFIG.format(paused="")) as harness:
         harness.bus.pauses.apply_notice(notice(harness, True, "ann", "maintenance"))
         assert reason(harness) == "maintenance"
         await harness.bus.store.write(lambda transaction: None)
@@ -44,13 +44,13 @@ async def test_a_pause_by_another_node_is_applied_stored_and_ended_here() -> Non
 
 @pytest.mark.parametrize(("after", "holds"), [(-10.0, "not yet"), (10.0, "")], ids=["before this start", "since"])
 async def test_a_configured_pause_is_lifted_only_by_a_resume_since_the_start(after: float, holds: str) -> None:
-    async with open_harness(TABLE.format(paused='paused = "not yet"')) as harness:
+    async with open_harness(CONFIG.format(paused='paused = "not yet"')) as harness:
         harness.bus.pauses.apply_notice(notice(harness, False, "ann", after=after))
         assert reason(harness) == holds
 
 
 async def test_the_pause_of_a_restore_is_lifted_only_by_an_operator_who_knows_of_it_r29() -> None:
-    async with open_harness(TABLE.format(paused="")) as harness:
+    async with open_harness(CONFIG.format(paused="")) as harness:
         await harness.bus.store.set_pause("target", "erp", reason="restored", by="restore")
         await harness.bus.pauses.restore()
         harness.bus.pauses.apply_notice(notice(harness, False, "ann"))

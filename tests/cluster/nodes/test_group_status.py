@@ -91,11 +91,11 @@ async def test_a_dead_node_is_reported_once_and_listed_until_it_is_back(
         figures = Metrics().render(await one.ask("/status")).decode()
         assert 'esb_node_silent{node="b"} 1.0' in figures
         assert 'esb_node_silent{node="a"} 0.0' in figures
-        told = "node b does not respond"
-        await until(lambda: told in caplog.text)
+        is_reported = "node b does not respond"
+        await until(lambda: is_reported in caplog.text)
         speak()
         await until(well)
-        found = [item for item in caplog.records if told in item.getMessage()]
+        found = [item for item in caplog.records if is_reported in item.getMessage()]
         assert [item.levelno for item in found] == [logging.ERROR]
 
 
@@ -182,17 +182,17 @@ async def test_status_reports_which_node_polls_and_which_runs_another_configurat
         two = await stack.enter_async_context(controlled(tmp_path, broker.url, ONCE + "# newer\n", name, "b"))
         tables = {node.bus.config.hash[:12]: node.bus.cluster.membership.member_list.local.name for node in (one, two)}
 
-        async def told() -> bool:
+        async def is_reported() -> bool:
             output = (await two.type("status")).stdout
             return (
                 "the sources of files are polled by" in output
                 and "! the nodes run different configurations: " in output
             )
 
-        await until(told)
+        await until(is_reported)
         output = (await one.type("status")).stdout
         assert "the sources of files are polled by a\n" in output or "the sources of files are polled by b\n" in output
-        assert "; ".join(f"{table} on {node}" for table, node in sorted(tables.items())) in output
+        assert "; ".join(f"{config} on {node}" for config, node in sorted(tables.items())) in output
 
 
 async def test_a_stopped_node_says_that_it_is_one_of_a_group(broker: Rabbit, tmp_path: Path) -> None:

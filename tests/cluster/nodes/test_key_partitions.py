@@ -54,7 +54,7 @@ def nodes(kept: dict[str, str], names: str = "ab") -> dict[str, KeyPartitions]:
     return found
 
 
-async def look(*nodes: KeyPartitions) -> None:
+async def check_all(*nodes: KeyPartitions) -> None:
     for _ in range(2):
         for node in nodes:
             await node._update()
@@ -68,7 +68,7 @@ def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
 
 async def test_each_node_owns_its_partitions_and_all_nodes_agree() -> None:
     one, two = nodes({}).values()
-    await look(one, two)
+    await check_all(one, two)
     assert one.owners == two.owners
     assert set(one.owners) == set(range(PARTITION_COUNT))
     assert set(one.owners.values()) == {"a", "b"}
@@ -76,16 +76,16 @@ async def test_each_node_owns_its_partitions_and_all_nodes_agree() -> None:
 
 async def test_the_partitions_of_a_node_pass_to_others_only_when_it_is_removed() -> None:
     one, two = nodes({}).values()
-    await look(one, two)
+    await check_all(one, two)
     peers: Any = one._membership
     peers.away = "b"
-    await look(one)
+    await check_all(one)
     assert set(one.owners.values()) == {"a", "b"}
     peers.member_list.apply_notice(Notice("node", "b", 1.0, True, "removed", None, "ann"))
-    await look(one)
+    await check_all(one)
     assert set(one.owners.values()) == {"a"}
     two._broker.permanent_locks.connection_count += 1
-    await look(two)
+    await check_all(two)
     assert two.owners == one.owners, "it hears so when it comes back"
 
 
@@ -94,16 +94,16 @@ async def test_all_nodes_agree_again_after_the_broker_lost_its_state() -> None:
     one, two = nodes(kept).values()
     peers: Any = one._membership
     peers.away = "b"
-    await look(one)
+    await check_all(one)
     assert set(one.owners.values()) == {"a"}
     peers.away = ""
-    await look(one, two, one, two)
+    await check_all(one, two, one, two)
     assert set(one.owners.values()) == {"a", "b"}, "who comes later gets its part"
     kept.clear()
     for node in (one, two):
         node._broker.permanent_locks.connection_count += 1
-    await look(two, one, two)
+    await check_all(two, one, two)
     assert one.owners == two.owners
     [new] = nodes(kept, "c").values()
-    await look(new)
+    await check_all(new)
     assert new.owners == one.owners

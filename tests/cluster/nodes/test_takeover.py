@@ -25,7 +25,7 @@ from esb.message.message import Delivery
 
 pytestmark = pytest.mark.slow
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "{group}"
@@ -98,8 +98,8 @@ async def test_the_deliveries_that_a_dead_node_had_under_way_are_parked_and_all_
         buses: dict[str, BusProcess] = {}
         for name, port in ports.items():
             (tmp_path / name).mkdir()
-            table = (TABLE + text).format(group=group, http=port, peer=bank.address, name=name)
-            (tmp_path / name / "routes.toml").write_text(table)
+            config = (CONFIG + text).format(group=group, http=port, peer=bank.address, name=name)
+            (tmp_path / name / "routes.toml").write_text(config)
             command = [*ESB, "run", "-f", str(tmp_path / name / "routes.toml"), "--broker", broker.url]
             buses[name] = BusProcess(tmp_path / name, command, {"ESB_NODE": name})
             await stack.enter_async_context(buses[name].running(port))

@@ -38,19 +38,19 @@ def numbers(bodies: list[bytes]) -> list[bytes]:
 async def bound(broker: Rabbit, word: str) -> None:
     """Returns when a queue of this name, or by this pattern, is bound."""
 
-    async def told() -> bool:
+    async def is_bound() -> bool:
         return word in await asyncio.to_thread(broker.ctl, "list_bindings", "destination_name", "routing_key")
 
-    await until(told)
+    await until(is_bound)
 
 
 async def test_another_bus_gets_each_event_once_and_in_order_also_what_came_while_it_was_away(
     broker: Rabbit, tmp_path: Path
 ) -> None:
     shop, books = f"s{uuid4().hex[:8]}", f"b{uuid4().hex[:8]}"
-    table = f'{BOOKS}{{{{ topic = "order.#", bus = "{shop}", name = "ledger" }}}}\n'
+    config = f'{BOOKS}{{{{ topic = "order.#", bus = "{shop}", name = "ledger" }}}}\n'
     async with node(tmp_path / "shop", broker.url, SHOP, shop) as one:
-        async with node(tmp_path / "books", broker.url, table, books) as other:
+        async with node(tmp_path / "books", broker.url, config, books) as other:
             await bound(broker, "order.#")
             for number in range(20):
                 await one.send(order(number))
@@ -58,7 +58,7 @@ async def test_another_bus_gets_each_event_once_and_in_order_also_what_came_whil
             doubles = other.targets
         for number in range(20, 40):
             await one.send(order(number))
-        async with node(tmp_path / "books", broker.url, table, books, doubles=doubles) as other:
+        async with node(tmp_path / "books", broker.url, config, books, doubles=doubles) as other:
             await until(lambda: len(other.targets["bank"].taken) == 40)
             assert numbers(other.targets["bank"].bodies) == [b"%d" % number for number in range(40)]
             assert await other.balanced()
@@ -70,8 +70,8 @@ async def test_the_queue_of_a_subscription_is_a_quorum_queue_that_loses_nothing_
     broker: Rabbit, tmp_path: Path
 ) -> None:
     shop, books = f"s{uuid4().hex[:8]}", f"b{uuid4().hex[:8]}"
-    table = f'{BOOKS}{{{{ topic = "order.*", bus = "{shop}" }}}}\n'
-    async with node(tmp_path / "books", broker.url, table, books):
+    config = f'{BOOKS}{{{{ topic = "order.*", bus = "{shop}" }}}}\n'
+    async with node(tmp_path / "books", broker.url, config, books):
         await bound(broker, f"{books}.subscription.books")
     async with await aio_pika.connect(broker.url) as connection:
         channel = await connection.channel()
@@ -111,10 +111,10 @@ async def test_the_lag_of_a_paused_subscription_to_another_bus_is_what_waits_at_
 ) -> None:
     monkeypatch.setattr(announcing, "RETRY_DELAY_S", 0.1)
     shop, books = f"s{uuid4().hex[:8]}", f"b{uuid4().hex[:8]}"
-    table = f'{BOOKS}{{{{ topic = "order.#", bus = "{shop}", name = "ledger" }}}}\n'
+    config = f'{BOOKS}{{{{ topic = "order.#", bus = "{shop}", name = "ledger" }}}}\n'
     async with (
         node(tmp_path / "shop", broker.url, SHOP, shop) as one,
-        node(tmp_path / "books", broker.url, table, books) as other,
+        node(tmp_path / "books", broker.url, config, books) as other,
     ):
         control = ControlBus(other.bus.config, writable_access(other.bus.store), other.bus)
         await bound(broker, "order.#")

@@ -12,7 +12,7 @@ from support.servers.tls_rabbit import PASSWORD, QUOTED, Guarded
 from support.waiting import until
 
 
-def table(guarded: Guarded, folder: Path, ca: str = "ca", cert: str = "client") -> str:
+def config_text(guarded: Guarded, folder: Path, ca: str = "ca", cert: str = "client") -> str:
     """The certificates and the password lie beside the table."""
     folder.mkdir()
     for name in (f"{ca}.pem", f"{cert}.pem", f"{cert}.key"):
@@ -30,7 +30,7 @@ async def test_deliveries_go_over_tls_with_a_certificate_of_ours_and_a_virtual_h
     guarded: Guarded, tmp_path: Path
 ) -> None:
     url = f"amqps://127.0.0.1:{guarded.port}/{QUOTED}"
-    async with node(tmp_path, url, table(guarded, tmp_path / "a"), f"g{uuid4().hex[:8]}") as one:
+    async with node(tmp_path, url, config_text(guarded, tmp_path / "a"), f"g{uuid4().hex[:8]}") as one:
         sent = (await one.send("{}")).id
         await until(lambda: one.targets["erp"].taken)
         assert [item.id for item in one.targets["erp"].taken] == [f"{sent}.erp"]
@@ -42,7 +42,7 @@ async def test_without_a_trusted_certificate_deliveries_wait_in_the_outbox(
     ca: str, cert: str, guarded: Guarded, tmp_path: Path
 ) -> None:
     url = f"amqps://127.0.0.1:{guarded.port}/{QUOTED}"
-    async with node(tmp_path, url, table(guarded, tmp_path / "a", ca, cert), f"g{uuid4().hex[:8]}") as one:
+    async with node(tmp_path, url, config_text(guarded, tmp_path / "a", ca, cert), f"g{uuid4().hex[:8]}") as one:
         sent = (await one.send("{}")).id
         await until(lambda: "no response yet" not in one.bus.services.healths["broker"].reason)
         assert one.bus.services.healths["broker"].state == "degraded"

@@ -45,13 +45,13 @@ CANARY = (
 @asynccontextmanager
 async def worker(folder: Path, number: int, double: Double) -> AsyncIterator[Bus]:
     registry = load_plugins()
-    table = worker_config(load(folder / "routes.toml", registry), number, 2)
+    config = worker_config(load(folder / "routes.toml", registry), number, 2)
     crew = WorkerGroup(number, 2, folder / "var")
 
     def placed(found):  # type: ignore[no-untyped-def]
         return with_doubles(worker_config(found, number, 2), {"erp": double})
 
-    async with open_bus(with_doubles(table, {"erp": double}), registry, workers=crew, adapt_config=placed) as bus:
+    async with open_bus(with_doubles(config, {"erp": double}), registry, workers=crew, adapt_config=placed) as bus:
         await canary.start_configured(bus)
         yield bus
 

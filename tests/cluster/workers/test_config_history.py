@@ -9,7 +9,7 @@ from support.command_bus import CommandBus
 
 pytestmark = pytest.mark.slow
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "crew"
@@ -25,10 +25,10 @@ to = ["out"]
 
 
 def test_history_and_rollback_reach_back_before_the_workers(tmp_path: Path) -> None:
-    bus = CommandBus(tmp_path, TABLE % "first")
+    bus = CommandBus(tmp_path, CONFIG % "first")
     with bus.running():
         first = bus.json("status")["hash"]
-    (tmp_path / "routes.toml").write_text(TABLE % "second")
+    (tmp_path / "routes.toml").write_text(CONFIG % "second")
     with bus.running("--workers", "2"):
         assert [item["table"] for item in bus.json("history")["changes"]][1:] == [first]
         assert bus.json("rollback")["table"] == first

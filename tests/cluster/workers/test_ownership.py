@@ -31,7 +31,7 @@ order_by = "{header.b}"
 """
 
 
-def table(folder: Path, text: str) -> Config:
+def config_text(folder: Path, text: str) -> Config:
     return load(written(folder, HEAD + text), registry())
 
 
@@ -39,7 +39,7 @@ def test_routes_that_share_an_ordered_target_are_one_group_and_so_are_the_target
     tmp_path: Path,
 ) -> None:
     found = group_routes(
-        table(
+        config_text(
             tmp_path,
             """
             [route.a]
@@ -63,7 +63,7 @@ def test_routes_that_share_an_ordered_target_are_one_group_and_so_are_the_target
 
 def test_ownership_of_an_ordered_target_includes_routes_that_lead_to_it_through_others_r27(tmp_path: Path) -> None:
     found = group_routes(
-        table(
+        config_text(
             tmp_path,
             """
             [route.a]
@@ -83,7 +83,7 @@ def test_ownership_of_an_ordered_target_includes_routes_that_lead_to_it_through_
 
 def test_the_events_of_a_topic_that_keeps_their_order_are_published_by_one_worker_r27(tmp_path: Path) -> None:
     found = group_routes(
-        table(
+        config_text(
             tmp_path,
             """
             [topic."order.created"]
@@ -105,7 +105,7 @@ def test_the_events_of_a_topic_that_keeps_their_order_are_published_by_one_worke
 
 
 def test_a_store_without_a_worker_still_gives_its_events_to_their_subscribers_r28(tmp_path: Path) -> None:
-    found = table(
+    found = config_text(
         tmp_path,
         """
         [route.a]
@@ -120,7 +120,7 @@ def test_a_store_without_a_worker_still_gives_its_events_to_their_subscribers_r2
 
 def test_routes_that_hand_messages_to_a_route_with_once_share_an_owner_r27(tmp_path: Path) -> None:
     found = group_routes(
-        table(
+        config_text(
             tmp_path,
             """
             [route.a]
@@ -142,7 +142,7 @@ def test_routes_that_hand_messages_to_a_route_with_once_share_an_owner_r27(tmp_p
 
 def test_a_message_has_one_owner_by_its_group_its_key_or_its_claim_r2_r27(tmp_path: Path) -> None:
     owners = Ownership(
-        table(
+        config_text(
             tmp_path,
             """
             [route.line]
@@ -212,7 +212,7 @@ async def test_a_lease_comes_back_to_the_worker_that_it_belongs_to_r28(
 
 def test_messages_that_a_step_gathers_have_one_worker_and_the_parts_of_a_split_need_none_r27(tmp_path: Path) -> None:
     found = group_routes(
-        table(
+        config_text(
             tmp_path,
             """
             [route.a]
@@ -235,7 +235,7 @@ def test_messages_that_a_step_gathers_have_one_worker_and_the_parts_of_a_split_n
 
 def test_answers_that_arrive_as_messages_reach_the_worker_of_the_waiting_request_r27(tmp_path: Path) -> None:
     found = group_routes(
-        table(
+        config_text(
             tmp_path,
             """
             [route.orders]
@@ -256,7 +256,7 @@ def test_answers_that_arrive_as_messages_reach_the_worker_of_the_waiting_request
 
 def test_a_called_route_with_state_is_one_group_with_its_callers_r27(tmp_path: Path) -> None:
     found = group_routes(
-        table(
+        config_text(
             tmp_path,
             """
             [route.orders]

@@ -17,7 +17,7 @@ from esb.plugin.registry import load_plugins
 from esb.runtime.bus import Bus, open_bus
 from esb.testing.harness import Double, with_doubles, write_config
 
-TABLE = (
+CONFIG = (
     BEGIN.format(group="crew") + '[retry.patient]\nauth = { pause = "target", probe = "1s" }\n'
     '[target.erp]\nmemory = "erp"\n[route.orders]\nfrom = { memory = "intercom" }\nto = ["erp"]\n'
 )
@@ -26,9 +26,9 @@ TABLE = (
 @asynccontextmanager
 async def worker(folder: Path, number: int, double: Double) -> AsyncIterator[Bus]:
     registry = load_plugins()
-    table = worker_config(load(write_config(folder, TABLE, {}), registry), number, 2)
+    config = worker_config(load(write_config(folder, CONFIG, {}), registry), number, 2)
     crew = WorkerGroup(number, 2, folder / "var")
-    async with open_bus(with_doubles(table, {"erp": double}), registry, workers=crew) as bus:
+    async with open_bus(with_doubles(config, {"erp": double}), registry, workers=crew) as bus:
         yield bus
 
 

@@ -23,7 +23,7 @@ from support.waiting import be_slow, delay_fault, pace, until
 from esb.errors import StoreLocked
 from esb.store.sqlite.open_checks import lock_folder
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "crew"
@@ -125,7 +125,7 @@ class Crew:
         self.one, self.line, self.narrow, self.locked = Peer(), Peer(), Narrow(), Locked()
         peers = {"one": self.one.address, "line": self.line.address, "narrow": self.narrow.address}
         peers["locked"] = self.locked.address
-        (folder / "routes.toml").write_text(TABLE.format(http=self.port, **peers))
+        (folder / "routes.toml").write_text(CONFIG.format(http=self.port, **peers))
         self.running_bus = BusProcess(
             folder, [*ESB, "run", "-f", str(folder / "routes.toml"), "--workers", str(workers)]
         )
@@ -331,12 +331,12 @@ async def test_a_dead_worker_is_started_again_and_nothing_is_lost_whatever_the_c
                 if status == 202:
                     acknowledged.add(n)
 
-        table = tmp_path / "routes.toml"
-        other = table.read_text().replace("POST /orders", "POST /elsewhere")
+        config = tmp_path / "routes.toml"
+        other = config.read_text().replace("POST /orders", "POST /elsewhere")
 
         async def kill() -> None:
             for worker, text in (("1", "[somebody is writing"), ("2", other), ("1", other)):
-                table.write_text(text)
+                config.write_text(text)
                 await delay_fault(0.3)
                 killed = crew.pids()[worker]
                 os.kill(killed, signal.SIGKILL)
@@ -476,8 +476,8 @@ async def test_workers_end_with_their_supervisor_and_the_next_one_starts_its_own
 
 
 async def test_workers_beside_a_running_bus_are_refused_and_not_started_for_ever(tmp_path: Path) -> None:
-    table = 'esb = 1\n[bus]\ndrain = "1s"\n[defaults]\nowner = "a"\n[target.out]\nfile = "out"\nname = "x"\n'
-    (tmp_path / "routes.toml").write_text(table + '[route.r]\nfrom = { timer = "t", every = "1h" }\nto = ["out"]\n')
+    config = 'esb = 1\n[bus]\ndrain = "1s"\n[defaults]\nowner = "a"\n[target.out]\nfile = "out"\nname = "x"\n'
+    (tmp_path / "routes.toml").write_text(config + '[route.r]\nfrom = { timer = "t", every = "1h" }\nto = ["out"]\n')
     plain = BusProcess(tmp_path)
     plain.start()
     try:
@@ -538,13 +538,13 @@ async def test_the_stores_of_all_workers_are_backed_up_under_load_and_restored_p
         crew.running_bus.start()
         await crew.running_bus.ready()
 
-        async def told() -> bool:
+        async def is_reported() -> bool:
             status, ready = await crew.running_bus.ask("/ready")
             problems = [item for item in ready.get("problems", ()) if item["component"] == "restore"]
             repeating = [int(item["reason"].split(" deliveries wait")[0].split()[-1]) for item in problems]
             return (status, len(repeating), sum(repeating)) == (503, 2, count)
 
-        await until(told)
+        await until(is_reported)
         assert not crew.one.taken
         assert (await typed(tmp_path, "resume", "bus"))[0] == 0
         await until(crew.whole)

@@ -89,8 +89,10 @@ def test_versions_are_compared_by_the_resolution_rules_of_avro(name: str, tmp_pa
     old, new, backward, forward = RULES[name]
     (tmp_path / "a@1.avsc").write_text(json.dumps(old))
     (tmp_path / "a@2.avsc").write_text(json.dumps(new))
-    told = [(way, f"{change.place} {change.message}") for way, change in find_incompatibilities(tmp_path, "a@1", "a@2")]
-    assert told == [("backward", one) for one in backward] + [("forward", one) for one in forward]
+    reported = [
+        (way, f"{change.place} {change.message}") for way, change in find_incompatibilities(tmp_path, "a@1", "a@2")
+    ]
+    assert reported == [("backward", one) for one in backward] + [("forward", one) for one in forward]
 
 
 @pytest.mark.corpus
@@ -98,13 +100,13 @@ def test_the_schemas_of_the_avro_project_are_taken_or_refused_as_they_say(corpor
     cases = [
         json.loads(line) for line in (corpora / "manifest.jsonl").read_text().splitlines() if '"avro-schema"' in line
     ]
-    told = {}
+    reported = {}
     for case in cases:
         (tmp_path / "case@1.avsc").write_bytes((corpora / case["files"][0]).read_bytes())
         try:
             ContractFolder(tmp_path).get("case@1")
-            told[case["id"]] = "accept"
+            reported[case["id"]] = "accept"
         except OptionError:
-            told[case["id"]] = "reject"
-    assert told == {case["id"]: case["expect"] for case in cases}
-    assert len(told) == 21
+            reported[case["id"]] = "reject"
+    assert reported == {case["id"]: case["expect"] for case in cases}
+    assert len(reported) == 21

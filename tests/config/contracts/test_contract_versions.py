@@ -28,10 +28,10 @@ def broken(folder: Path, old: Any, new: Any, suffix: str = "json") -> dict[str, 
     """By the way that is broken, each change as `FIELD WHAT`; with ? where that is not sure."""
     (folder / f"a@1.{suffix}").write_text(text(old))
     (folder / f"a@2.{suffix}").write_text(text(new))
-    told: dict[str, list[str]] = {"backward": [], "forward": []}
+    reported: dict[str, list[str]] = {"backward": [], "forward": []}
     for way, change in find_incompatibilities(folder, "a@1", "a@2"):
-        told[way].append(f"{change.place} {change.message}{'' if change.is_certain else '?'}")
-    return told
+        reported[way].append(f"{change.place} {change.message}{'' if change.is_certain else '?'}")
+    return reported
 
 
 def of(**fields: Any) -> dict[str, Any]:
@@ -134,18 +134,18 @@ def test_versions_are_sorted_by_number_not_as_text() -> None:
 
 def contracts(folder: Path, files: dict[str, Any]) -> list[str]:
     """What is said of these files in contracts/."""
-    table = load(written(folder, BEGIN), registry())
+    config = load(written(folder, BEGIN), registry())
     for name, content in files.items():
         path = folder / "contracts" / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text(content))
-    services = BusServices(table, registry(), SystemClock())
+    services = BusServices(config, registry(), SystemClock())
     found = check_contracts(ContractFolder(folder / "contracts"), lambda name: services.codec(name, {}), TODAY)
     return [str(problem).replace(f"{folder}/contracts/", "") for problem in found]
 
 
 def test_a_good_sample_keeps_its_contract_and_a_bad_one_does_not(tmp_path: Path) -> None:
-    told = contracts(
+    reported = contracts(
         tmp_path,
         {
             "order@1.json": {"required": ["id"]},
@@ -161,14 +161,14 @@ def test_a_good_sample_keeps_its_contract_and_a_bad_one_does_not(tmp_path: Path)
             "x@1.samples/good-2.xml": "<Order/>",
         },
     )
-    assert [line.split(";")[0] for line in told][:4] == [
+    assert [line.split(";")[0] for line in reported][:4] == [
         "order@1.samples/bad-2.json:1:1 E373 this bad sample is valid for contract order@1",
         "order@1.samples/good-2.json:1:1 E373 this good sample breaks contract order@1: body.id: is missing",
         'order@1.samples/good-4.txt:1:1 E372 this sample cannot be read: no codec named "txt"',
         "order@1.samples/other.json:1:1 E372 the name of a sample must say whether it is valid",
     ]
-    assert told[4].startswith("x@1.samples/good-2.xml:1:1 E373 ")
-    assert len(told) == 5
+    assert reported[4].startswith("x@1.samples/good-2.xml:1:1 E373 ")
+    assert len(reported) == 5
 
 
 def test_a_sample_is_no_part_of_the_running_configuration(tmp_path: Path) -> None:
@@ -195,17 +195,17 @@ def test_versions_that_cannot_be_read_are_reported_and_stop_no_check(tmp_path: P
     for broken_file, name in (("no json", "order@2.json"), ("<xs", "order@2.xsd"), ("[field", "order@2.toml")):
         folder = tmp_path / name
         folder.mkdir()
-        told = contracts(folder, {"order@1.json": {}, name: broken_file, "order.toml": 'compat = "full"'})
-        assert told[0].startswith("order.toml:1:10 E376 order@2 cannot be compared with order@1: ")
+        reported = contracts(folder, {"order@1.json": {}, name: broken_file, "order.toml": 'compat = "full"'})
+        assert reported[0].startswith("order.toml:1:10 E376 order@2 cannot be compared with order@1: ")
 
 
 def test_a_version_that_ends_soon_is_reported_before_its_day_and_after_it(tmp_path: Path) -> None:
     files = {"order@1.json": {}, "order@2.json": {}}
     for day, code in (("2027-03-31", ""), ("2027-01-31", "W356"), ("2026-12-17", "W356"), ("2026-12-16", "W357")):
-        told = contracts(tmp_path, {**files, "order.toml": f"[version.1]\nsunset = {day}\n"})
-        assert [line.split()[:2] for line in told] == ([["order.toml:2:10", code]] if code else [])
+        reported = contracts(tmp_path, {**files, "order.toml": f"[version.1]\nsunset = {day}\n"})
+        assert [line.split()[:2] for line in reported] == ([["order.toml:2:10", code]] if code else [])
 
 
 def test_a_promise_about_a_version_that_is_not_there_is_an_error(tmp_path: Path) -> None:
-    (told,) = contracts(tmp_path, {"order@1.json": {}, "order.toml": "[version.2]\nupcast = 'x'\n"})
-    assert told.startswith('order.toml:1:10 E371 there is no contract "order@2"')
+    (reported,) = contracts(tmp_path, {"order@1.json": {}, "order.toml": "[version.2]\nupcast = 'x'\n"})
+    assert reported.startswith('order.toml:1:10 E371 there is no contract "order@2"')

@@ -173,7 +173,7 @@ def test_classified_fields_are_hidden(folder: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("line", "told"),
+    ("line", "reported"),
     [
         ('a = { type = "txt" }', '2:14 E113 "type" cannot be "txt"; did you mean "text"?'),
         ('a = { requird = true }', '2:7 E110 unknown key "requird"; did you mean "required"?'),
@@ -186,12 +186,12 @@ def test_classified_fields_are_hidden(folder: Path) -> None:
         ("[[rule]]\nname = 'x'", '2:1 E111 "holds" is missing; add holds = ...'),
     ],
 )  # fmt: skip
-def test_an_error_in_a_field_table_is_reported_at_its_line(tmp_path: Path, line: str, told: str) -> None:
+def test_an_error_in_a_field_table_is_reported_at_its_line(tmp_path: Path, line: str, reported: str) -> None:
     (tmp_path / "order@1.toml").write_text(f"[field]\n{line}\n")
     with pytest.raises(ConfigError) as refused:
         ContractFolder(tmp_path).get("order@1")
     (problem,) = refused.value.problems
-    assert str(problem).removeprefix(f"{tmp_path}/order@1.toml:").startswith(told)
+    assert str(problem).removeprefix(f"{tmp_path}/order@1.toml:").startswith(reported)
 
 
 def test_expressions_see_the_fields_of_a_field_table(folder: Path) -> None:

@@ -47,8 +47,8 @@ def found(folder: Path, name: str, body: Any) -> dict[str, str]:
 def test_a_schema_of_an_openapi_document_is_a_contract(tmp_path: Path, name: str) -> None:
     folder_with(tmp_path, shop__openapi__yaml=f"openapi: 3.0.3\n{HEAD}{ORDER}")
     assert found(tmp_path, name, GOOD) == {}
-    told = found(tmp_path, name, {"number": "1", "parts": [{"number": "A1", "customer": {}}]})
-    assert set(told) == {"body.number", "body.customer", "body.parts[0].customer.name"}
+    reported = found(tmp_path, name, {"number": "1", "parts": [{"number": "A1", "customer": {}}]})
+    assert set(reported) == {"body.number", "body.customer", "body.parts[0].customer.name"}
 
 
 @pytest.mark.parametrize(
@@ -142,17 +142,17 @@ def test_an_unusable_openapi_schema_is_reported_with_its_reason(
 
 def test_a_write_only_value_is_in_no_finding(tmp_path: Path) -> None:
     folder_with(tmp_path, shop__openapi__yaml=f"openapi: 3.0.3\n{HEAD}{ORDER}")
-    told = found(tmp_path, NAME, {**GOOD, "customer": {"name": "x", "pin": 4711}})
-    assert list(told) == ["body.customer.pin"]
-    assert "4711" not in str(told)
+    reported = found(tmp_path, NAME, {**GOOD, "customer": {"name": "x", "pin": 4711}})
+    assert list(reported) == ["body.customer.pin"]
+    assert "4711" not in str(reported)
 
 
 def test_two_versions_are_compared_by_their_fields(tmp_path: Path) -> None:
     later = ORDER.replace("[id, number, customer]", "[id, number, customer, total]")
     folder_with(tmp_path, shop__openapi__yaml=f"openapi: 3.0.3\n{HEAD}{ORDER}")
     folder_with(tmp_path, shop2__openapi__yaml=f"openapi: 3.0.3\n{HEAD}{later}")
-    told = [
+    reported = [
         (way, change.place, change.message)
         for way, change in find_incompatibilities(tmp_path, NAME, NAME.replace("shop", "shop2"))
     ]
-    assert ("backward", "body.total", "must be there") in told
+    assert ("backward", "body.total", "must be there") in reported

@@ -20,7 +20,7 @@ ERP = {
 ORDER = {"type": "object", "required": ["id"], "properties": {"id": {"type": "string"}, "total": {"type": "number"}}}
 
 
-def told(
+def flow_problems(
     folder: Path, do: str, *, more: str = "", to: str = "erp", bad: str = "quarantine", erp: Any = ERP
 ) -> list[str]:
     """What is told of a route whose `to` stands in line 11."""
@@ -51,7 +51,7 @@ MAP = '{ map = "m" }, { write = "json" }'
 
 
 def test_a_map_that_gives_the_accepted_fields_is_valid(tmp_path: Path) -> None:
-    assert told(tmp_path, MAP, more="[map.m]\nid = 'body.id'\ntotal = 'body.total'\n") == []
+    assert flow_problems(tmp_path, MAP, more="[map.m]\nid = 'body.id'\ntotal = 'body.total'\n") == []
 
 
 @pytest.mark.parametrize(
@@ -65,7 +65,7 @@ def test_a_map_that_gives_the_accepted_fields_is_valid(tmp_path: Path) -> None:
 def test_a_map_whose_field_the_target_does_not_accept_is_reported_with_both_owners(
     tmp_path: Path, fields: str, code: str, output: str
 ) -> None:
-    (line,) = told(tmp_path, MAP, more=f"[map.m]\n{fields}\n")
+    (line,) = flow_problems(tmp_path, MAP, more=f"[map.m]\n{fields}\n")
     assert line.startswith(
         f'11:7 {code} route "a" (tests@example.org): according to map m, {output} for erp-order@3, '
         "which target erp (tests@example.org) accepts;"
@@ -73,7 +73,7 @@ def test_a_map_whose_field_the_target_does_not_accept_is_reported_with_both_owne
 
 
 def test_a_contract_that_lets_more_through_than_the_target_is_reported_with_the_fields(tmp_path: Path) -> None:
-    (line,) = told(tmp_path, '{ check = "order@1" }')
+    (line,) = flow_problems(tmp_path, '{ check = "order@1" }')
     assert line.startswith(
         '11:7 W359 route "a" (tests@example.org): a message that is valid for contract order@1 may break erp-order@3, which target erp '
         "(tests@example.org) accepts: body.total must be there; body.id has 5 characters at most; "
@@ -82,14 +82,14 @@ def test_a_contract_that_lets_more_through_than_the_target_is_reported_with_the_
 
 
 def test_the_contract_of_the_route_after_it_counts_too(tmp_path: Path) -> None:
-    (line,) = told(tmp_path, MAP, more="[map.m]\nid = 'body.id'\n", to="route:b")
+    (line,) = flow_problems(tmp_path, MAP, more="[map.m]\nid = 'body.id'\n", to="route:b")
     assert "E375" in line
     assert "which route b (tests@example.org) accepts" in line
 
 
 def test_an_event_is_held_against_the_contract_of_its_topic(tmp_path: Path) -> None:
     topic = '[topic."order.created"]\ncontract = "erp-order@3"\nowner = "shop@example.org"\n'
-    (line,) = told(tmp_path, MAP, more=f"[map.m]\nid = 'body.id'\n{topic}", to="topic:order.created")
+    (line,) = flow_problems(tmp_path, MAP, more=f"[map.m]\nid = 'body.id'\n{topic}", to="topic:order.created")
     assert line.startswith(
         '11:7 E375 route "a" (tests@example.org): according to map m, body.total is missing for erp-order@3'
     )
@@ -103,6 +103,6 @@ def test_a_topic_that_asks_for_a_field_is_for_routes_that_have_read_it(tmp_path:
 
 
 def test_nothing_is_reported_where_bad_data_goes_on_or_another_step_changed_the_body(tmp_path: Path) -> None:
-    assert told(tmp_path, MAP, more="[map.m]\nid = 'body.id'\n", bad="note") == []
+    assert flow_problems(tmp_path, MAP, more="[map.m]\nid = 'body.id'\n", bad="note") == []
     changed = '{ check = "order@1" }, { set = { "body.total" = \'1\' } }, { write = "json" }'
-    assert told(tmp_path, changed) == []
+    assert flow_problems(tmp_path, changed) == []

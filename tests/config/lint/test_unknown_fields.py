@@ -49,7 +49,7 @@ XSD = """<xs:schema xmlns:xs="http://www.w3.org/2001/XMLSchema" xmlns:o="urn:o" 
 </xs:schema>"""
 
 
-def told(folder: Path, do: str, rest: str, *, contract: Any = ORDER, more: str = "") -> list[str]:
+def field_problems(folder: Path, do: str, rest: str, *, contract: Any = ORDER, more: str = "") -> list[str]:
     """What is told of a route whose steps stand in line 9 and whose rest begins in line 10."""
     (folder / "contracts").mkdir(exist_ok=True)
     (folder / "contracts" / "order@1.json").write_bytes(msgspec.json.encode(contract))
@@ -84,7 +84,7 @@ def when(expression: str) -> str:
 def test_a_field_that_the_contract_does_not_know_is_reported_at_its_name(
     tmp_path: Path, expression: str, expected: str
 ) -> None:
-    (line,) = told(tmp_path, JSON, when(expression))
+    (line,) = field_problems(tmp_path, JSON, when(expression))
     assert line.startswith(expected)
 
 
@@ -101,32 +101,32 @@ def test_a_field_that_the_contract_does_not_know_is_reported_at_its_name(
     ],
 )  # fmt: skip
 def test_fields_that_the_contract_knows_or_leaves_open_are_valid(tmp_path: Path, expression: str) -> None:
-    assert told(tmp_path, JSON, when(expression)) == []
+    assert field_problems(tmp_path, JSON, when(expression)) == []
 
 
 def test_a_noted_or_conditional_check_promises_nothing(tmp_path: Path) -> None:
     for step in ('{ check = "order@1", bad = "note" }', '{ check = "order@1", if = \'header.x == "1"\' }'):
-        assert told(tmp_path, f'{{ read = "json" }}, {step}', when('body.idd == "x"')) == []
+        assert field_problems(tmp_path, f'{{ read = "json" }}, {step}', when('body.idd == "x"')) == []
 
 
 def test_an_open_contract_and_one_that_is_no_schema_say_nothing(tmp_path: Path) -> None:
     contract = {"properties": {"id": {}}, "patternProperties": {"^x": {}}}
-    assert told(tmp_path, JSON, when('body.total == "x"'), contract=contract) == []
-    assert told(tmp_path, JSON, when('body.total == "x"'), contract=True) == []
+    assert field_problems(tmp_path, JSON, when('body.total == "x"'), contract=contract) == []
+    assert field_problems(tmp_path, JSON, when('body.total == "x"'), contract=True) == []
 
 
 def test_what_set_adds_is_known_and_a_split_leads_to_its_part(tmp_path: Path) -> None:
     steps = JSON + ', { set = { "body.extra" = \'1\' } }, { write = "json" }'
-    assert told(tmp_path, steps, when('body.extra == 1 && body.id == ""')) == []
+    assert field_problems(tmp_path, steps, when('body.extra == 1 && body.id == ""')) == []
     parts = JSON + ', { split = "body.lines" }'
-    assert told(tmp_path, parts, when('body.sku == ""')) == []
-    assert [line[:10] for line in told(tmp_path, parts, when('body.id == ""'))] == ["10:25 E216"]
+    assert field_problems(tmp_path, parts, when('body.sku == ""')) == []
+    assert [line[:10] for line in field_problems(tmp_path, parts, when('body.id == ""'))] == ["10:25 E216"]
 
 
 def test_templates_steps_and_maps_are_held_against_the_contract_too(tmp_path: Path) -> None:
     steps = JSON + ', { keep = \'body.idd != ""\', reason = "x" }, { map = "out" }, { write = "json" }'
     more = "[map.out]\nx = 'body.cust.name'\n"
-    found = told(tmp_path, steps, 'to = "erp"\nonce = "{body.idd}-{body.totl}"', more=more)
+    found = field_problems(tmp_path, steps, 'to = "erp"\nonce = "{body.idd}-{body.totl}"', more=more)
     assert [line.split(" route")[0] for line in found] == [
         "9:64 E216", "11:15 E216", "11:26 E216", "13:11 E216"
     ]  # fmt: skip
@@ -137,28 +137,33 @@ def test_after_a_map_its_fields_are_those_of_the_map(tmp_path: Path) -> None:
     more += "[map.line]\nsku = 'item.sku'\n"
     steps = '{ read = "json" }, { map = "out" }, { write = "json" }'
     right = "body.id == 1 && body.sum.net == 1 && body.lines[0].sku == 2 && body.note == 3"
-    assert told(tmp_path, steps, when(right), more=more) == []
+    assert field_problems(tmp_path, steps, when(right), more=more) == []
     for wrong, at in (("body.customer", 25), ("body.sum.gross", 29), ("body.lines[0].qty", 34)):
-        (line,) = told(tmp_path, steps, when(f"{wrong} == 1"), more=more)
+        (line,) = field_problems(tmp_path, steps, when(f"{wrong} == 1"), more=more)
         assert line.startswith(f'10:{at} E216 route "a": map out has no field ')
-    (line,) = told(tmp_path, steps, when("body.note != 1"), more=more)
+    (line,) = field_problems(tmp_path, steps, when("body.note != 1"), more=more)
     assert "W305" in line
 
 
 def test_an_xml_schema_knows_elements_attributes_and_inherited_ones(tmp_path: Path) -> None:
     right = 'body.Order["@id"] == "" && body.Order.Line.all(l, l.Sku == "" && l.Qty == "") && body.Order.Price["#text"] == ""'
-    assert told(tmp_path, XML, when(right)) == []
-    (line,) = told(tmp_path, XML, when('body.Order.Custmer == ""'))
+    assert field_problems(tmp_path, XML, when(right)) == []
+    (line,) = field_problems(tmp_path, XML, when('body.Order.Custmer == ""'))
     assert line.startswith('10:31 E216 route "a": contract xml@1 has no field "Custmer" here; did you mean "Customer"?')
-    (line,) = told(tmp_path, XML, when('body.Order.Note != ""'))
+    (line,) = field_problems(tmp_path, XML, when('body.Order.Note != ""'))
     assert "W305" in line
-    (line,) = told(tmp_path, XML, when('body.Order.Mail != ""'))
+    (line,) = field_problems(tmp_path, XML, when('body.Order.Mail != ""'))
     assert "W305" in line
 
 
 def test_an_xml_schema_before_the_read_counts_after_it_and_prefixes_change_the_names(tmp_path: Path) -> None:
-    assert len(told(tmp_path, '{ check = "xml@1" }, { read = "xml" }', when('body.Ordr == ""'))) == 1
-    assert told(tmp_path, '{ check = "xml@1" }, { read = "xml", prefixes = true }', when('body["o:Order"] == ""')) == []
+    assert len(field_problems(tmp_path, '{ check = "xml@1" }, { read = "xml" }', when('body.Ordr == ""'))) == 1
+    assert (
+        field_problems(
+            tmp_path, '{ check = "xml@1" }, { read = "xml", prefixes = true }', when('body["o:Order"] == ""')
+        )
+        == []
+    )
 
 
 def test_a_schema_that_is_not_wholly_understood_is_open(tmp_path: Path) -> None:
@@ -223,6 +228,6 @@ qty = 'int(item.qty)'
     cases = when(expression).replace('"erp"', '{ target = "erp", do = [{ write = "json" }] }')
     found = [
         line.replace('W366 route "a": according to map m this compares ', "").replace(", which is never true", "")
-        for line in told(tmp_path, '{ read = "json" }, { map = "m" }', cases, more=maps)
+        for line in field_problems(tmp_path, '{ read = "json" }, { map = "m" }', cases, more=maps)
     ]
     assert found == ([expected] if expected else [])

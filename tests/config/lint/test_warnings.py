@@ -196,10 +196,10 @@ def test_two_listeners_in_use_have_two_ports() -> None:
 def test_a_secret_among_constants_is_reported() -> None:
     maps = "[map.m]\npassword = { text = 'abc' }\nuser = { text = 'esb' }\n"
     do = """do = [{ read = "json" }, { map = "m" }, { set = { "header.authorization" = '"Bearer abc"' } }, { write = "json" }]"""
-    table = (
+    config = (
         f"{BEGIN}[var]\napi_key = 'abc'\ntoken_url = 'https://x'\n{maps}[route.a]\nfrom = {{ memory = 'in' }}\n{do}\n"
     )
-    found = output(f"{table}to = 'erp'\n")
+    found = output(f"{config}to = 'erp'\n")
     assert [line.partition(" looks")[0] for line in found] == [
         "W326 api_key",
         'W326 map "m": password',
@@ -237,9 +237,9 @@ WAIVER = "[[waive]]\ncode = 'W302'\nat = '{at}'\nreason = 'they look at the orde
 
 def waived(folder: Path, text: str, today: date) -> tuple[list[str], list[str]]:
     """Codes that are left, and those that are waived."""
-    table, problems = load_with_problems(written(folder, text), registry(), {})
-    assert table is not None
-    found: WaiverResult = apply_waivers(problems, table, today)
+    config, problems = load_with_problems(written(folder, text), registry(), {})
+    assert config is not None
+    found: WaiverResult = apply_waivers(problems, config, today)
     return [item.code for item in found.remaining], [item.code for item in found.waived]
 
 

@@ -17,7 +17,7 @@ from esb.errors import MessageError
 from esb.plugin.registry import load_plugins
 
 REGISTRY = load_plugins()
-TABLE = """esb = 1
+CONFIG = """esb = 1
 [defaults]
 owner = "tests@example.org"
 [target.erp]
@@ -36,7 +36,7 @@ to = ["erp"]
 def written(folder: Path, rows: str) -> Path:
     (folder / "lookups").mkdir()
     (folder / "lookups" / "terms.csv").write_text(f"country,total,discount\n{rows}")
-    (folder / "routes.toml").write_text(TABLE)
+    (folder / "routes.toml").write_text(CONFIG)
     return folder / "routes.toml"
 
 

@@ -16,7 +16,7 @@ from esb.errors import MessageError, MissingField, Problem
 from esb.plugin.registry import load_plugins
 
 REGISTRY = load_plugins()
-TABLE = """esb = 1
+CONFIG = """esb = 1
 [defaults]
 owner = "tests@example.org"
 unmatched = "park"
@@ -33,14 +33,14 @@ cases = [{ name = "known", when = 'lookup("products", "A-1").active', to = ["erp
 PRODUCTS = "sku,name,price,stock,active\nA-1,Bolt,1.10,7,true\n7,Nut,,0,false\n"
 
 
-def written(folder: Path, products: str | bytes = PRODUCTS, table: str = TABLE) -> Path:
+def written(folder: Path, products: str | bytes = PRODUCTS, table: str = CONFIG) -> Path:
     (folder / "lookups").mkdir(exist_ok=True)
     (folder / "lookups" / "products.csv").write_bytes(products if isinstance(products, bytes) else products.encode())
     (folder / "routes.toml").write_text(table)
     return folder / "routes.toml"
 
 
-def table_of(folder: Path, **given: Any) -> Config:
+def config_of(folder: Path, **given: Any) -> Config:
     return load(written(folder, **given), REGISTRY)
 
 
@@ -53,7 +53,7 @@ def output(problems: list[Problem]) -> list[str]:
 
 
 def test_a_row_is_found_by_its_key_with_the_types_of_its_columns(tmp_path: Path) -> None:
-    products = table_of(tmp_path).lookups["products"]
+    products = config_of(tmp_path).lookups["products"]
     bolt = {"sku": "A-1", "name": "Bolt", "price": Decimal("1.10"), "stock": 7, "active": True}
     assert products.find("A-1") == bolt
     assert products.find(7) == {"sku": "7", "name": "Nut", "price": None, "stock": 0, "active": False}
@@ -64,13 +64,13 @@ def test_a_row_is_found_by_its_key_with_the_types_of_its_columns(tmp_path: Path)
 @pytest.mark.parametrize("key", [None, {"sku": "A-1"}, ["A-1"]])
 def test_an_invalid_key_is_not_treated_as_a_missing_row(key: Any, tmp_path: Path) -> None:
     with pytest.raises(MessageError) as error:
-        table_of(tmp_path).lookups["products"].find(key)
+        config_of(tmp_path).lookups["products"].find(key)
     assert error.value.code == "M351"
 
 
 def test_a_key_may_have_several_columns_and_a_row_be_one_value(tmp_path: Path) -> None:
-    table = TABLE.replace('key = "sku"', 'key = ["sku", "name"]\nvalue = "stock"')
-    assert table_of(tmp_path, table=table).lookups["products"].find(["A-1", "Bolt"]) == 7
+    table = CONFIG.replace('key = "sku"', 'key = ["sku", "name"]\nvalue = "stock"')
+    assert config_of(tmp_path, table=table).lookups["products"].find(["A-1", "Bolt"]) == 7
 
 
 @pytest.mark.parametrize(
@@ -99,7 +99,7 @@ def test_a_file_outside_the_folder_gets_a_hint_where_it_belongs(tmp_path: Path) 
 
 
 def test_a_file_named_with_its_folder_gets_the_hint_that_its_name_is_enough(tmp_path: Path) -> None:
-    (problem,) = found(tmp_path, table=TABLE.replace('"products.csv"', '"lookups/products.csv"'))
+    (problem,) = found(tmp_path, table=CONFIG.replace('"products.csv"', '"lookups/products.csv"'))
     assert (problem.code, problem.hint) == ("E350", 'write only its name: "products.csv"')
 
 
@@ -109,19 +109,19 @@ def test_only_the_first_faults_of_a_long_file_are_reported(tmp_path: Path) -> No
 
 
 def test_an_expression_with_an_unknown_lookup_is_reported_at_its_place(tmp_path: Path) -> None:
-    (problem,) = found(tmp_path, table=TABLE.replace('lookup("products"', 'lookup("product"'))
+    (problem,) = found(tmp_path, table=CONFIG.replace('lookup("products"', 'lookup("product"'))
     assert (problem.code, problem.line, problem.hint) == ("E355", 13, 'did you mean "products"?')
 
 
 def test_a_lookup_that_nothing_uses_is_a_warning(tmp_path: Path) -> None:
-    table = TABLE.replace('lookup("products", "A-1").active', "true")
+    table = CONFIG.replace('lookup("products", "A-1").active', "true")
     assert [item.message for item in found(tmp_path, table=table)] == ['nothing uses lookup "products"']
 
 
 def test_changed_rows_change_the_configuration_and_the_plan_names_them(tmp_path: Path) -> None:
-    before = table_of(tmp_path)
-    assert table_of(tmp_path).hash == before.hash
-    after = table_of(tmp_path, products=PRODUCTS.replace("1.10", "1.20").replace("7,Nut", "8,Nut"))
+    before = config_of(tmp_path)
+    assert config_of(tmp_path).hash == before.hash
+    after = config_of(tmp_path, products=PRODUCTS.replace("1.10", "1.20").replace("7,Nut", "8,Nut"))
     assert after.hash != before.hash
     assert [(item.name, item.said) for item in compare_configs(before, after)] == [
         ("products", "rows: 1 new: 8"), ("products", "rows: 1 removed: 7"), ("products", "A-1: price: 1.20, was 1.10")

@@ -13,7 +13,7 @@ from esb.errors import Problem
 from esb.plugin.registry import load_plugins
 
 REGISTRY = load_plugins()
-TABLE = """esb = 1
+CONFIG = """esb = 1
 [defaults]
 owner = "tests@example.org"
 unmatched = "park"
@@ -39,7 +39,7 @@ FILES = {
 }
 
 
-def written(folder: Path, table: str = TABLE, **files: str | bytes) -> Path:
+def written(folder: Path, table: str = CONFIG, **files: str | bytes) -> Path:
     (folder / "lookups").mkdir(exist_ok=True)
     for name, content in {**FILES, **files}.items():
         data = content if isinstance(content, bytes) else content.encode()
@@ -116,7 +116,7 @@ def test_another_encoding_is_reported_with_the_way_out(encoding: str, program: s
     assert f"iconv -f {program} " in problem.hint
 
 
-SEMICOLONS = TABLE.replace('key = "sku"', 'key = "sku"\ndelimiter = ";"').replace(
+SEMICOLONS = CONFIG.replace('key = "sku"', 'key = "sku"\ndelimiter = ";"').replace(
     'csv = "terms.csv"', 'csv = "terms.csv"\ndelimiter = ";"'
 )
 GERMAN = {

@@ -14,7 +14,7 @@ from esb.config.tools.hot_reload_rules import find_restart_problems
 from esb.plugin.registry import load_plugins
 
 REGISTRY = load_plugins()
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "compared"
@@ -58,7 +58,7 @@ every = "5m"
 given = { text = "{}" }
 expect = { state = "done" }
 """
-BIG, MID = [line for line in TABLE.splitlines() if line.startswith('  { name = "') and "when" in line]
+BIG, MID = [line for line in CONFIG.splitlines() if line.startswith('  { name = "') and "when" in line]
 TOLD = {
     ("", "# a word of explanation\n"): [],
     ('every = "5m"', 'every = "1h"'): ["in place probe alive: every: 1h, was 5m"],
@@ -99,12 +99,12 @@ def loaded(folder: Path, text: str) -> Config:
     return load(folder / "routes.toml", REGISTRY)
 
 
-def told(folder: Path, old: str, new: str) -> tuple[list[str], frozenset[str]]:
+def changes_of(folder: Path, old: str, new: str) -> tuple[list[str], frozenset[str]]:
     """The changes, and the routes that may plan otherwise."""
-    tables = loaded(folder, TABLE), loaded(folder, TABLE.replace(old, new, 1))
-    return [f"{item.how} {item.kind} {item.name}: {item.output}" for item in compare_configs(*tables)], affected_routes(
-        *tables
-    )
+    configs = loaded(folder, CONFIG), loaded(folder, CONFIG.replace(old, new, 1))
+    return [
+        f"{item.how} {item.kind} {item.name}: {item.output}" for item in compare_configs(*configs)
+    ], affected_routes(*configs)
 
 
 @pytest.mark.parametrize(
@@ -113,19 +113,19 @@ def told(folder: Path, old: str, new: str) -> tuple[list[str], frozenset[str]]:
 def test_a_change_is_reported_in_the_words_of_the_configuration(
     change: tuple[str, str], output: list[str], tmp_path: Path
 ) -> None:
-    assert told(tmp_path, *change)[0] == output
+    assert changes_of(tmp_path, *change)[0] == output
 
 
 @pytest.mark.parametrize("change", TOLD)
 def test_a_change_that_needs_a_restart_is_labelled_so(change: tuple[str, str], tmp_path: Path) -> None:
-    before, after = loaded(tmp_path, TABLE), loaded(tmp_path, TABLE.replace(*change, 1))
+    before, after = loaded(tmp_path, CONFIG), loaded(tmp_path, CONFIG.replace(*change, 1))
     assert any(item.how == "refuse" for item in compare_configs(before, after)) == bool(
         find_restart_problems(before, after, {})
     )
 
 
 def test_only_routes_that_use_a_changed_part_may_plan_differently_r20(tmp_path: Path) -> None:
-    assert told(tmp_path, '"body.id"', '"body.nr"')[1] == {"orders"}
-    assert told(tmp_path, 'memory = "bank"', 'memory = "bank"\nexpires = "1h"')[1] == {"orders", "others"}
-    assert told(tmp_path, 'cap = "5m"', 'cap = "9m"')[1] == set()
-    assert told(tmp_path, '"1234"', '"9876"')[1] == {"orders", "others"}
+    assert changes_of(tmp_path, '"body.id"', '"body.nr"')[1] == {"orders"}
+    assert changes_of(tmp_path, 'memory = "bank"', 'memory = "bank"\nexpires = "1h"')[1] == {"orders", "others"}
+    assert changes_of(tmp_path, 'cap = "5m"', 'cap = "9m"')[1] == set()
+    assert changes_of(tmp_path, '"1234"', '"9876"')[1] == {"orders", "others"}

@@ -10,7 +10,7 @@ from support.small_configs import HEAD, written
 
 from esb.cli import esb
 
-TABLE = f"""{HEAD}
+CONFIG = f"""{HEAD}
 [target.erp]
 memory = "erp"
 about = 'The "old" one'
@@ -25,9 +25,9 @@ to = "erp"
 """
 
 
-def drawn(folder: Path, *options: str, table: str = TABLE) -> str:
+def drawn(folder: Path, *options: str, config: str = CONFIG) -> str:
     """What the command prints of a table."""
-    result = CliRunner().invoke(esb, ["graph", "-f", str(written(folder, table)), *options])
+    result = CliRunner().invoke(esb, ["graph", "-f", str(written(folder, config)), *options])
     assert result.exit_code == 0, result.output
     return result.output
 
@@ -68,7 +68,7 @@ to = ["erp"]
 
 
 def test_a_topic_joins_those_who_publish_with_those_who_subscribe(tmp_path: Path) -> None:
-    lines = [line.strip() for line in drawn(tmp_path, "--dot", table=TOPICS).splitlines()]
+    lines = [line.strip() for line in drawn(tmp_path, "--dot", config=TOPICS).splitlines()]
     assert '"topic order.created" [shape = cds, label = "topic:order.created\\nAn order was taken"]' in lines
     assert '"route shop" -> "topic order.paid"' in lines
     assert '"topic order.created" -> "route books"' in lines

@@ -177,10 +177,12 @@ def test_business_documents_in_jsonml_lose_nothing_but_what_the_step_allows(corp
 def test_amounts_of_camt_equal_the_json_twin() -> None:
     compared = 0
     for case in cases("camt"):
-        told = [entry["getAmount"] for entry in json.loads(body(case, 1))["getEntries"]]
+        reported = [entry["getAmount"] for entry in json.loads(body(case, 1))["getEntries"]]
         entries = entries_of(xml_codec(arrays=ENTRIES).decode(body(case)).tree["Document"])
-        assert [minor_units(entry) for entry in entries] == [int(amount["getAmount"]) for amount in told], case["id"]
-        assert [entry["Amt"]["@Ccy"] for entry in entries] == [item["getCurrency"]["getCode"] for item in told]
+        assert [minor_units(entry) for entry in entries] == [int(amount["getAmount"]) for amount in reported], case[
+            "id"
+        ]
+        assert [entry["Amt"]["@Ccy"] for entry in entries] == [item["getCurrency"]["getCode"] for item in reported]
         compared += len(entries)
     assert compared >= 12
 

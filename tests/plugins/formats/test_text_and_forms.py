@@ -17,7 +17,7 @@ from support.ports import free_port
 from esb import BadPart, DecodeError, EncodeError
 from esb.testing.harness import open_harness
 
-TABLE = """esb = 1
+CONFIG = """esb = 1
 [bus]
 http = "127.0.0.1:{port}"
 [defaults]
@@ -57,8 +57,8 @@ class Posted:
         """Returns the JSON that the target `out` got, or the status of a refusal. `file` is the content of `ä.txt`."""
         (self.folder / "ä.txt").write_bytes(file)
         port = free_port()
-        table = TABLE.format(port=port, peer=self.peer, steps=steps, target=target, more=more)
-        async with open_harness(table, real=["post", "upload"], sources=True) as bus:
+        config = CONFIG.format(port=port, peer=self.peer, steps=steps, target=target, more=more)
+        async with open_harness(config, real=["post", "upload"], sources=True) as bus:
             fixed = [
                 "-s",
                 "--noproxy",

@@ -9,7 +9,7 @@ from esb.config.loader import load
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import open_config_harness, open_harness, write_config
 
-TABLE = """esb = 1
+CONFIG = """esb = 1
 [defaults]
 owner = "tests@example.org"
 [retry.day]
@@ -28,7 +28,7 @@ to = ["a"]
 
 
 async def test_a_delayed_message_waits_and_its_age_counts_from_when_it_is_due() -> None:
-    async with open_harness(TABLE % '{ delay = "2d" }') as bus:
+    async with open_harness(CONFIG % '{ delay = "2d" }') as bus:
         await bus.send("r", "{}")
         await bus.advance(2 * 86400 - 1)
         assert bus.targets["a"].received == []
@@ -40,7 +40,7 @@ async def test_a_delayed_message_waits_and_its_age_counts_from_when_it_is_due() 
 
 async def test_a_delayed_message_is_sent_at_its_time_though_the_bus_was_away_meanwhile(tmp_path: Path) -> None:
     registry, clock = load_plugins(), VirtualClock()
-    loaded = load(write_config(tmp_path, TABLE % '{ delay = "1h" }', {}), registry)
+    loaded = load(write_config(tmp_path, CONFIG % '{ delay = "1h" }', {}), registry)
     async with open_config_harness(loaded, registry, tmp_path, clock=clock) as bus:
         await bus.send("r", "{}")
         await bus.advance(600)
@@ -55,7 +55,7 @@ async def test_a_delayed_message_is_sent_at_its_time_though_the_bus_was_away_mea
 
 
 async def test_only_what_the_condition_names_expires() -> None:
-    async with open_harness(TABLE % "{ if = 'body.n == 1', expire = \"1m\" }") as bus:
+    async with open_harness(CONFIG % "{ if = 'body.n == 1', expire = \"1m\" }") as bus:
         bus.targets["a"].answer("down", "down")
         sent = [await bus.send("r", f'{{"n": {n}}}') for n in (1, 2)]
         await bus.settled()

@@ -17,7 +17,7 @@ from esb.routing.dry_run.explain import example_message, explain
 from esb.routing.dry_run.replan import open_replanner
 from esb.testing.harness import open_config_harness, open_harness, write_config
 
-TABLE = """esb = 1
+CONFIG = """esb = 1
 [defaults]
 owner = "tests@example.org"
 [target.index]
@@ -43,7 +43,7 @@ SMALL = '{"id": 8}'
 
 @pytest.mark.parametrize("do", ["", '{ read = "json" }, { set = { "body.n" = "1" } }, '])
 async def test_a_reference_travels_and_the_body_comes_back_where_it_is_wanted(do: str) -> None:
-    async with open_harness(TABLE.replace("DO", do)) as bus:
+    async with open_harness(CONFIG.replace("DO", do)) as bus:
         await bus.send("r", LARGE)
         await bus.settled()
         (small,), (whole,) = bus.targets["index"].taken, bus.targets["archive"].taken
@@ -56,7 +56,7 @@ async def test_a_reference_travels_and_the_body_comes_back_where_it_is_wanted(do
 
 
 async def test_a_small_body_travels_itself() -> None:
-    async with open_harness(TABLE.replace("DO", "")) as bus:
+    async with open_harness(CONFIG.replace("DO", "")) as bus:
         await bus.send("r", SMALL)
         await bus.settled()
         assert bus.targets["index"].bodies == bus.targets["archive"].bodies == [SMALL.encode()]
@@ -64,7 +64,7 @@ async def test_a_small_body_travels_itself() -> None:
 
 async def test_a_reference_that_comes_back_from_outside_is_good_after_a_restart(tmp_path: Path) -> None:
     registry, clock = load_plugins(), VirtualClock()
-    loaded = load(write_config(tmp_path, TABLE.replace("DO", ""), {}), registry)
+    loaded = load(write_config(tmp_path, CONFIG.replace("DO", ""), {}), registry)
     async with open_config_harness(loaded, registry, tmp_path, clock=clock) as bus:
         await bus.send("r", LARGE)
         await bus.settled()
@@ -77,7 +77,7 @@ async def test_a_reference_that_comes_back_from_outside_is_good_after_a_restart(
 
 @pytest.mark.parametrize("guess", ["../esb.db", "{uid}", "{uid}.90022.{zeros}"])
 async def test_only_a_holder_of_the_reference_can_load_the_body(guess: str) -> None:
-    async with open_harness(TABLE.replace("DO", "")) as bus:
+    async with open_harness(CONFIG.replace("DO", "")) as bus:
         sent = await bus.send("r", LARGE)
         await bus.settled()
         text = guess.replace("{uid}", sent.id).replace("{zeros}", "0" * 64)
@@ -88,7 +88,7 @@ async def test_only_a_holder_of_the_reference_can_load_the_body(guess: str) -> N
 
 
 async def test_an_expired_body_is_reported_as_gone_r10() -> None:
-    text = TABLE.replace("DO", "").replace("[route.r]", '[route.r]\nretain = { body = "1h", journey = "1d" }')
+    text = CONFIG.replace("DO", "").replace("[route.r]", '[route.r]\nretain = { body = "1h", journey = "1d" }')
     async with open_harness(text) as bus:
         await bus.send("r", LARGE)
         await bus.settled()
@@ -107,7 +107,7 @@ async def test_an_expired_body_is_reported_as_gone_r10() -> None:
 async def test_a_target_that_is_asked_gets_a_valid_reference() -> None:
     asks = '{ read = "json" }, { set = { "body.n" = "1" } }, { ask = ["scan"], into = "body.x" }, '
     scan = '[target.scan]\nmemory = "scan"\ndo = [{ store_body_over = "1kB" }]\n'
-    async with open_harness(TABLE.replace("DO", asks) + scan) as bus:
+    async with open_harness(CONFIG.replace("DO", asks) + scan) as bus:
         bus.targets["scan"].answer(Reply(body=b"{}"))
         await bus.send("r", LARGE)
         await bus.settled()
@@ -118,7 +118,7 @@ async def test_a_target_that_is_asked_gets_a_valid_reference() -> None:
 
 
 async def test_a_stored_body_stays_while_its_message_is_under_way_r10() -> None:
-    async with open_harness(TABLE.replace("DO", '{ read = "json" }, { set = { "body.n" = "1" } }, ')) as bus:
+    async with open_harness(CONFIG.replace("DO", '{ read = "json" }, { set = { "body.n" = "1" } }, ')) as bus:
         await bus.bus.pauses.pause("target", "index", "repairs")
         await bus.send("r", LARGE)
         await bus.settled()
@@ -133,7 +133,7 @@ async def test_a_stored_body_stays_while_its_message_is_under_way_r10() -> None:
 
 
 async def test_explain_follows_a_reference_r20() -> None:
-    async with open_harness(TABLE.replace("DO", "")) as bus:
+    async with open_harness(CONFIG.replace("DO", "")) as bus:
         await bus.send("r", LARGE)
         await bus.settled()
         async with open_replanner(bus.bus.config, bus.bus.registry, bus.clock, bus.bus.watchdog) as rerun:

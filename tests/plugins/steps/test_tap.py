@@ -28,7 +28,7 @@ http = "POST http://127.0.0.1:9/{body.id}"
 """
 
 
-def table(*steps: str, more: str = "", lab: str = "") -> str:
+def config_text(*steps: str, more: str = "", lab: str = "") -> str:
     do = ", ".join(['{ read = "json" }', *steps])
     return f'{HEAD}{lab}[route.r]\nfrom = {{ memory = "in" }}\ndo = [{do}]\nto = ["erp"]\n{more}'
 
@@ -40,7 +40,7 @@ async def books(bus: Harness, name: str) -> Mapping[str, int]:
 
 
 async def test_a_copy_that_fails_keeps_nothing_open_and_is_counted_by_itself_r19() -> None:
-    async with open_harness(table('{ tap = "lab" }')) as bus:
+    async with open_harness(config_text('{ tap = "lab" }')) as bus:
         bus.targets["lab"].answer("422")
         sent = await bus.send("r", '{"id": 7}')
         await bus.settled()
@@ -55,7 +55,7 @@ async def test_a_copy_that_fails_keeps_nothing_open_and_is_counted_by_itself_r19
 
 async def test_a_copy_shows_the_message_as_it_is_there_also_of_one_that_fails_later() -> None:
     late = """{ set = { "body.n" = '1' } }, { tap = "lab" }, { set = { "body.n" = 'body.none' } }"""
-    async with open_harness(table(late)) as bus:
+    async with open_harness(config_text(late)) as bus:
         sent = await bus.send("r", '{"id": 7}')
         await bus.settled()
         state = await bus.bus.store.message_state(sent.id)
@@ -67,7 +67,7 @@ async def test_a_copy_shows_the_message_as_it_is_there_also_of_one_that_fails_la
 
 
 async def test_a_message_that_is_refused_leaves_no_copy() -> None:
-    text = table('{ tap = "lab" }, { set = { "body.n" = \'body.none\' } }', more='bad = "reply 422"')
+    text = config_text('{ tap = "lab" }, { set = { "body.n" = \'body.none\' } }', more='bad = "reply 422"')
     async with open_harness(text) as bus:
         with pytest.raises(Invalid):
             await bus.send("r", '{"id": 7}')
@@ -76,7 +76,7 @@ async def test_a_message_that_is_refused_leaves_no_copy() -> None:
 
 
 async def test_a_copy_that_cannot_be_made_is_noted_and_the_message_goes_on() -> None:
-    async with open_harness(table('{ tap = "lab" }')) as bus:
+    async with open_harness(config_text('{ tap = "lab" }')) as bus:
         sent = await bus.send("r", '{"no": "id"}')
         await bus.settled()
         assert (len(bus.targets["erp"].taken), bus.targets["lab"].received) == (1, [])
@@ -86,7 +86,9 @@ async def test_a_copy_that_cannot_be_made_is_noted_and_the_message_goes_on() -> 
 
 
 async def test_a_full_backlog_drops_copies_and_refuses_nobody_r9() -> None:
-    async with open_harness(table('{ tap = "lab" }', lab="backlog = { rows = 2 }\npaused = 'for the test'\n")) as bus:
+    async with open_harness(
+        config_text('{ tap = "lab" }', lab="backlog = { rows = 2 }\npaused = 'for the test'\n")
+    ) as bus:
         for number in range(4):
             await bus.send("r", f'{{"id": {number}}}')
             await bus.settled()
@@ -96,7 +98,7 @@ async def test_a_full_backlog_drops_copies_and_refuses_nobody_r9() -> None:
 
 
 async def test_a_masked_copy_has_no_secret_in_body_or_header() -> None:
-    async with open_harness(table('{ tap = "lab", mask = true }')) as bus:
+    async with open_harness(config_text('{ tap = "lab", mask = true }')) as bus:
         await bus.send("r", '{"id": 7, "card": "4111", "a": [{"password": "x"}]}', headers={"x-token": "abc"})
         await bus.settled()
         (copy,) = bus.targets["lab"].taken
@@ -106,7 +108,7 @@ async def test_a_masked_copy_has_no_secret_in_body_or_header() -> None:
 
 
 async def test_the_id_of_a_message_decides_whether_it_is_sampled_r20() -> None:
-    text = table('{ tap = "lab", sample = "50%" }', more='once = "{body.id}"')
+    text = config_text('{ tap = "lab", sample = "50%" }', more='once = "{body.id}"')
     seen = []
     for _ in range(2):
         async with open_harness(text) as bus:
@@ -120,7 +122,7 @@ async def test_the_id_of_a_message_decides_whether_it_is_sampled_r20() -> None:
 
 
 async def test_a_sample_lets_a_share_go_on_r20() -> None:
-    async with open_harness(table('{ sample = "50%" }', more='once = "{body.id}"')) as bus:
+    async with open_harness(config_text('{ sample = "50%" }', more='once = "{body.id}"')) as bus:
         for number in range(20):
             await bus.send("r", f'{{"id": {number}}}')
         await bus.settled()
@@ -130,7 +132,7 @@ async def test_a_sample_lets_a_share_go_on_r20() -> None:
 
 
 async def test_a_copy_is_not_routed_again() -> None:
-    async with open_harness(table('{ tap = "lab" }')) as bus:
+    async with open_harness(config_text('{ tap = "lab" }')) as bus:
         bus.targets["lab"].answer("422")
         await bus.send("r", '{"id": 7}')
         await bus.settled()
@@ -146,7 +148,7 @@ async def test_a_copy_is_not_routed_again() -> None:
 async def test_a_message_that_waited_for_an_answer_leaves_a_copy_before_and_one_behind_it() -> None:
     enrich = '{ enrich = "stock", with = "{body.id}", into = "body.left" }'
     stock = '[target.stock]\nhttp = "GET http://127.0.0.1:9/{body}"\n'
-    async with open_harness(table(f'{{ tap = "lab" }}, {enrich}, {{ tap = "lab" }}', lab=stock)) as bus:
+    async with open_harness(config_text(f'{{ tap = "lab" }}, {enrich}, {{ tap = "lab" }}', lab=stock)) as bus:
         bus.targets["stock"].answer(Reply(status=200, body=b"3"))
         await bus.send("r", '{"id": 7}')
         await bus.settled()
@@ -156,7 +158,7 @@ async def test_a_message_that_waited_for_an_answer_leaves_a_copy_before_and_one_
 
 
 async def test_a_message_that_is_released_leaves_no_second_copy() -> None:
-    async with open_harness(table('{ tap = "lab" }, { set = { "body.n" = \'body.none\' } }')) as bus:
+    async with open_harness(config_text('{ tap = "lab" }, { set = { "body.n" = \'body.none\' } }')) as bus:
         sent = await bus.send("r", '{"id": 7}')
         await bus.settled()
         await held_items.release(bus.bus.store, "quarantine", Selection(ids=(sent.id,)), OperatorAction(what="release"))

@@ -32,7 +32,7 @@ BEGIN = 'esb = 1\n[bus]\nname = "rounds"\n[defaults]\nowner = "tests@example.org
 ORDERS = '{ gather = "{body.order}", until = { count = "{body.lines}", idle = "30s", max_age = "1h" }, late = "park" }'
 
 
-def table(*steps: str, more: str = "") -> str:
+def config_text(*steps: str, more: str = "") -> str:
     do = ", ".join(('{ read = "json" }', *steps))
     return f'{BEGIN}[route.r]\nfrom = {{ memory = "r" }}\ndo = [{do}]\nto = ["x"]\n{more}'
 
@@ -54,7 +54,7 @@ async def fate(bus: Harness, uid: str) -> tuple[str, str]:
 
 
 async def test_the_lines_of_an_order_become_one_message_when_all_are_there_r21() -> None:
-    async with open_harness(table(ORDERS)) as bus:
+    async with open_harness(config_text(ORDERS)) as bus:
         lines = [{"order": order, "lines": 2, "n": n} for n in (1, 2) for order in ("a", "b")]
         first, *_ = await send(bus, *lines[:3])
         assert bodies(bus) == [[lines[0], lines[2]]]
@@ -68,7 +68,7 @@ async def test_the_lines_of_an_order_become_one_message_when_all_are_there_r21()
 
 
 async def test_a_group_ends_by_its_time_with_what_it_has() -> None:
-    async with open_harness(table(ORDERS)) as bus:
+    async with open_harness(config_text(ORDERS)) as bus:
         await send(bus, {"order": "a", "lines": 3})
         await bus.advance(20)
         await send(bus, {"order": "a", "lines": 3}, {"order": "b", "lines": 3})
@@ -81,7 +81,7 @@ async def test_a_group_ends_by_its_time_with_what_it_has() -> None:
 
 async def test_the_message_that_a_condition_names_ends_its_group_and_the_next_one_begins_another() -> None:
     step = """{ gather = "all", until = { when = 'body.last' }, into = "merge" }"""
-    async with open_harness(table(step)) as bus:
+    async with open_harness(config_text(step)) as bus:
         await send(bus, {"a": 1, "last": False}, {"b": 2, "last": True}, {"c": 3, "last": True})
         assert bodies(bus) == [{"a": 1, "b": 2, "last": True}, {"c": 3, "last": True}]
         assert len({item.id for item in bus.targets["x"].taken}) == 2
@@ -99,7 +99,7 @@ async def test_the_parts_of_a_split_come_together_again_and_those_that_failed_ar
 [target.y]
 memory = "y"
 """
-    text = table(*SPLIT, '{ gather = "split" }', more=more).replace('to = ["x"]\ncases', "cases")
+    text = config_text(*SPLIT, '{ gather = "split" }', more=more).replace('to = ["x"]\ncases', "cases")
     async with open_harness(text) as bus:
         [whole] = await send(bus, {"id": 7, "lines": [{"n": 1}, {"n": 0}, {"n": 3}]})
         assert bodies(bus) == [[{"n": 1, "double": 2}, {"n": 3, "double": 6}]]
@@ -112,7 +112,7 @@ memory = "y"
 
 async def test_numbered_messages_go_on_in_order_and_no_gap_is_waited_for_for_ever() -> None:
     step = '{ resequence = "{body.n}", key = "{body.k}", gap = "1m" }'
-    async with open_harness(table(step)) as bus:
+    async with open_harness(config_text(step)) as bus:
         sent = await send(bus, *({"k": "a", "n": n} for n in (2, 3, 1, 1, 5, 7)))
         assert [body["n"] for body in bodies(bus)] == [1, 2, 3]
         assert (await fate(bus, sent[3])) == ("dropped", "duplicate: number 1 has gone on")
@@ -152,7 +152,7 @@ async def send_all(bus: Harness) -> None:
 
 
 async def test_a_kill_after_any_commit_gives_the_same_groups_r21(tmp_path: Path) -> None:
-    async with open_harness(table(ORDERS, more=ALL)) as bus:
+    async with open_harness(config_text(ORDERS, more=ALL)) as bus:
         sending = asyncio.ensure_future(send_all(bus))
         left = await deaths(bus, tmp_path, sending, ["x"])
         await bus.advance(31)
@@ -169,14 +169,16 @@ async def test_a_kill_after_any_commit_gives_the_same_groups_r21(tmp_path: Path)
 
 
 async def test_a_group_survives_a_reload_and_is_sent_when_its_step_is_removed_r21() -> None:
-    async with open_harness(table(ORDERS, more='[target.y]\nmemory = "y"\n')) as bus:
+    async with open_harness(config_text(ORDERS, more='[target.y]\nmemory = "y"\n')) as bus:
         await send(bus, {"order": "a", "lines": 2}, {"order": "b", "lines": 2})
         await bus.apply_config(
-            table(ORDERS.replace("30s", "20s"), '{ set = { "body" = "body" } }', more='[target.y]\nmemory = "y"\n')
+            config_text(
+                ORDERS.replace("30s", "20s"), '{ set = { "body" = "body" } }', more='[target.y]\nmemory = "y"\n'
+            )
         )
         await send(bus, {"order": "a", "lines": 2})
         assert [len(body) for body in bodies(bus)] == [2]
-        await bus.apply_config(table(more='[target.y]\nmemory = "y"\n'))
+        await bus.apply_config(config_text(more='[target.y]\nmemory = "y"\n'))
         await bus.settled()
         assert [len(body) for body in bodies(bus)] == [2, 1], "b ends with what it has"
         await send(bus, {"order": "b"})
@@ -185,10 +187,10 @@ async def test_a_group_survives_a_reload_and_is_sent_when_its_step_is_removed_r2
 
 
 async def test_messages_that_wait_for_a_number_go_on_when_the_step_leaves_the_configuration_r21() -> None:
-    async with open_harness(table('{ resequence = "{body.n}", gap = "1h" }')) as bus:
+    async with open_harness(config_text('{ resequence = "{body.n}", gap = "1h" }')) as bus:
         await send(bus, *({"n": n} for n in range(300, 1, -1)))
         assert bodies(bus) == []
-        await bus.apply_config(table())
+        await bus.apply_config(config_text())
         await bus.settled()
         assert [body["n"] for body in bodies(bus)] == list(range(2, 301))
         assert (await bus.bus.store.check_accounting()).balanced
@@ -196,7 +198,7 @@ async def test_messages_that_wait_for_a_number_go_on_when_the_step_leaves_the_co
 
 async def test_a_part_that_is_corrected_after_its_whole_is_gathered_goes_on_by_itself() -> None:
     do = '{ split = "body" }, { set = { "body.half" = "body.n / 2" } }, { gather = "split" }'
-    async with open_harness(table(do)) as bus:
+    async with open_harness(config_text(do)) as bus:
         await send(bus, [{"n": 2}, {"m": 4}])
         assert [len(body) for body in bodies(bus)] == [1]
         store = bus.bus.store
@@ -210,7 +212,7 @@ async def test_a_part_that_is_corrected_after_its_whole_is_gathered_goes_on_by_i
 
 
 async def test_open_groups_are_listed_with_their_start() -> None:
-    async with open_harness(table(ORDERS, more=ALL)) as bus:
+    async with open_harness(config_text(ORDERS, more=ALL)) as bus:
         control = ControlBus(bus.bus.config, writable_access(bus.bus.store), bus.bus)
         assert (await control.status({}))["rounds"] == []
         await send(bus, {"order": "a", "lines": 3})
@@ -225,7 +227,7 @@ async def test_open_groups_are_listed_with_their_start() -> None:
 
 
 async def test_a_message_whose_body_is_gone_holds_up_no_other_r4(caplog: pytest.LogCaptureFixture) -> None:
-    async with open_harness(table(ORDERS)) as bus:
+    async with open_harness(config_text(ORDERS)) as bus:
         store, stored = bus.bus.store, bus.bus.store.on_stored
 
         def lost(message: NewMessage, outcome: Stored) -> None:
@@ -255,7 +257,7 @@ from = { route = true }
 do = [{ read = "json" }, { split = "body" }, { gather = "split" }]
 to = ["x"]
 """
-    text = table(ORDERS, more=more).replace('from = { memory = "r" }', "from = { route = true }")
+    text = config_text(ORDERS, more=more).replace('from = { memory = "r" }', "from = { route = true }")
     async with open_harness(text) as bus:
         for _ in range(2):
             await bus.send("a", '{"order": "a", "lines": 2}')
@@ -282,7 +284,7 @@ async def test_a_step_that_makes_two_messages_of_one_is_refused_in_front_of_a_ga
                 )
             ]  # fmt: skip
 
-    async with open_harness(table("{ twice = 2 }", ORDERS), plugins=[Plugin()]) as bus:
+    async with open_harness(config_text("{ twice = 2 }", ORDERS), plugins=[Plugin()]) as bus:
         [sent] = await send(bus, {"order": "a", "lines": 1})
         state, reason = await fate(bus, sent)
         assert state == "quarantined"
@@ -291,7 +293,7 @@ async def test_a_step_that_makes_two_messages_of_one_is_refused_in_front_of_a_ga
 
 async def test_parts_that_pass_by_a_gather_are_no_empty_message() -> None:
     do = """{ split = "body" }, { gather = "split", if = 'header.whole == "yes"' }"""
-    async with open_harness(table(do)) as bus:
+    async with open_harness(config_text(do)) as bus:
         await bus.send("r", "[1, 2]")
         await bus.send("r", "[3, 4]", headers={"whole": "yes"})
         await bus.settled()
@@ -313,7 +315,7 @@ from = {{ memory = "ordered" }}
 do = [{{ read = "json" }}, {ask}, {{ resequence = "{{body.n}}" }}]
 to = ["x"]
 """
-    async with open_harness(table('{ split = "body" }', ask, '{ gather = "split" }', more=more)) as bus:
+    async with open_harness(config_text('{ split = "body" }', ask, '{ gather = "split" }', more=more)) as bus:
         bus.targets["z"].answer(*[tenfold] * 5)
         [whole] = await send(bus, [{"n": 1}, {"n": 2}, {"n": 3}])
         assert [[part["told"] for part in body] for body in bodies(bus)] == [[10, 30]]
@@ -328,7 +330,7 @@ to = ["x"]
 
 async def test_a_message_that_crashed_the_process_goes_on_when_it_is_released_r15(tmp_path: Path) -> None:
     registry, body = load_plugins(), {"order": "a", "lines": 2, "n": 1}
-    loaded = load(write_config(tmp_path, table(ORDERS, more='once = "{body.n}"\n'), {}), registry)
+    loaded = load(write_config(tmp_path, config_text(ORDERS, more='once = "{body.n}"\n'), {}), registry)
     async with open_config_harness(loaded, registry, tmp_path / "before") as bus:
         (uid,) = await send(bus, body)
     async with open_config_harness(loaded, registry, tmp_path) as bus:

@@ -18,7 +18,7 @@ from support.ports import free_port
 from support.servers.rabbit import Rabbit
 from support.waiting import delay_fault, pace, until
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "rounds"
@@ -147,7 +147,7 @@ async def test_groups_are_made_once_and_whole_and_numbers_keep_their_order_throu
     tmp_path: Path,
 ) -> None:
     groups, moves, port = Peer(0.1, 1), Peer(0.1, 2), free_port()
-    text = TABLE.format(http=port, groups=groups.address, moves=moves.address)
+    text = CONFIG.format(http=port, groups=groups.address, moves=moves.address)
     (tmp_path / "routes.toml").write_text(text)
     running_bus, senders, chance = BusProcess(tmp_path), Senders(port), random.Random(3)
     async with groups.serving(), moves.serving():
@@ -176,7 +176,7 @@ async def test_groups_are_made_once_and_whole_on_two_nodes_that_both_get_lines_o
     buses, chance = {}, random.Random(5)
     for name, port in ports.items():
         (tmp_path / name).mkdir()
-        text = TABLE.format(http=port, groups=groups.address, moves=moves.address)
+        text = CONFIG.format(http=port, groups=groups.address, moves=moves.address)
         (tmp_path / name / "routes.toml").write_text(text)
         command = [*ESB, "run", "-f", str(tmp_path / name / "routes.toml"), "--broker", broker.url]
         buses[name] = BusProcess(tmp_path / name, command, {"ESB_NODE": name})

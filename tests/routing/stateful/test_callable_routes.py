@@ -22,7 +22,7 @@ from esb.store import OperatorAction, Selection
 from esb.testing.config_tests import restrict_to_routes
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
-TABLE = """esb = 1
+CONFIG = """esb = 1
 [defaults]
 owner = "tests@example.org"
 [retry.short]
@@ -48,8 +48,8 @@ ASKING = """do = [{ read = "json" }, { set = { "body.id" = "body.id" } }, { enri
   { reply = "{body.told}" }]"""
 
 
-def table(called: str = PLAIN, more: str = "", step: str = ENRICH) -> str:
-    return TABLE.replace("STEP", step.replace("MORE", more)).replace("CALLED", called)
+def config_text(called: str = PLAIN, more: str = "", step: str = ENRICH) -> str:
+    return CONFIG.replace("STEP", step.replace("MORE", more)).replace("CALLED", called)
 
 
 async def sent(bus: Harness, **body: Any) -> str:
@@ -63,7 +63,7 @@ def got(bus: Harness) -> list[Any]:
 
 
 async def test_a_route_answers_another_one_and_is_in_the_accounts() -> None:
-    async with open_harness(table()) as bus:
+    async with open_harness(config_text()) as bus:
         uid = await sent(bus, customer=7)
         assert got(bus) == [{"customer": {"id": 7, "name": "ACME"}}]
         assert await fate(bus, uid) == ("done", "")
@@ -90,7 +90,7 @@ async def test_a_route_answers_another_one_and_is_in_the_accounts() -> None:
     ],
 )
 async def test_a_route_that_ends_without_a_reply_says_so_at_once(called: str, why: str) -> None:
-    async with open_harness(table(called)) as bus:
+    async with open_harness(config_text(called)) as bus:
         uid = await sent(bus, customer=7)
         state, reason = await fate(bus, uid)
         assert (state, got(bus)) == ("quarantined", [])
@@ -100,7 +100,7 @@ async def test_a_route_that_ends_without_a_reply_says_so_at_once(called: str, wh
 
 
 async def test_a_called_route_asks_others_itself() -> None:
-    async with open_harness(table(ASKING)) as bus:
+    async with open_harness(config_text(ASKING)) as bus:
         bus.targets["crm"].answer("down", Reply(status=200, body=b'{"name": "ACME"}'))
         uid = await sent(bus, customer={"id": 7})
         assert (await fate(bus, uid))[0] == "open"
@@ -111,7 +111,7 @@ async def test_a_called_route_asks_others_itself() -> None:
 
 async def test_a_restart_in_the_middle_of_a_call_loses_neither_request_nor_answer_r1(tmp_path: Path) -> None:
     registry, clock = load_plugins(), VirtualClock()
-    loaded = load(write_config(tmp_path, table(ASKING), {}), registry)
+    loaded = load(write_config(tmp_path, config_text(ASKING), {}), registry)
     async with open_config_harness(loaded, registry, tmp_path, clock=clock) as bus:
         bus.targets["crm"].answer("down for 1h")
         uid = await sent(bus, customer={"id": 7})
@@ -126,7 +126,7 @@ async def test_a_restart_in_the_middle_of_a_call_loses_neither_request_nor_answe
 
 async def test_a_reply_that_comes_too_late_goes_to_nobody_and_its_message_says_so() -> None:
     ask = '{ ask = ["route:customer"], with = "{body.customer}", timeout = "5s", missing = "null", into = "body.told" }'
-    async with open_harness(table(ASKING, step=ask)) as bus:
+    async with open_harness(config_text(ASKING, step=ask)) as bus:
         bus.targets["crm"].answer("down", Reply(status=200, body=b'{"name": "ACME"}'))
         uid = await sent(bus, customer={"id": 7})
         await bus.advance(6)
@@ -145,7 +145,7 @@ async def test_the_reply_of_a_route_is_cached_as_long_as_configured() -> None:
     more = ', cache = "10m", negative = "1m", miss = "null"'
     called = """do = [{ read = "json" }, { reply = "{body}", status = 404, if = "body == 9" }, { reply = "{body}" }]
 to = ["log"]"""
-    async with open_harness(table(called, more)) as bus:
+    async with open_harness(config_text(called, more)) as bus:
         for customer in (7, 9, 7, 9):
             await sent(bus, customer=customer)
         assert [item["customer"] for item in got(bus)] == [7, None, 7, None]
@@ -163,14 +163,14 @@ to = ["route:last"]
 [route.last]
 from = { route = true }
 do = [{ read = "json" }, { reply = "{body.map(item, item.n)}" }]"""
-    async with open_harness(table(called)) as bus:
+    async with open_harness(config_text(called)) as bus:
         uid = await sent(bus, customer=[{"n": 1}, {"n": 2}])
         assert got(bus) == [{"customer": [2, 4]}], await fate(bus, uid)
         assert await balanced(bus)
 
 
 async def test_a_message_that_is_released_calls_again() -> None:
-    async with open_harness(table(ASKING)) as bus:
+    async with open_harness(config_text(ASKING)) as bus:
         bus.targets["crm"].answer(Reply(status=404), Reply(status=200, body=b'{"name": "ACME"}'))
         uid = await sent(bus, customer={"id": 7})
         assert (await fate(bus, uid))[0] == "quarantined"
@@ -181,19 +181,19 @@ async def test_a_message_that_is_released_calls_again() -> None:
 
 
 async def test_explain_shows_the_answer_of_a_called_route_that_makes_no_request_r20() -> None:
-    async with open_harness(table()) as bus:
+    async with open_harness(config_text()) as bus:
         async with open_replanner(bus.bus.config, bus.bus.registry, bus.clock, bus.bus.watchdog) as rerun:
-            told = await explain(rerun, example_message("orders", b'{"customer": 7}', {}, 0.0))
-        assert ("enrich", "route:customer answered") in [(line.name, line.text) for line in told.lines]
-        assert told.state == "open"
-    async with open_harness(table(ASKING)) as bus:
+            reported = await explain(rerun, example_message("orders", b'{"customer": 7}', {}, 0.0))
+        assert ("enrich", "route:customer answered") in [(line.name, line.text) for line in reported.lines]
+        assert reported.state == "open"
+    async with open_harness(config_text(ASKING)) as bus:
         async with open_replanner(bus.bus.config, bus.bus.registry, bus.clock, bus.bus.watchdog) as rerun:
-            told = await explain(rerun, example_message("orders", b'{"customer": {"id": 7}}', {}, 0.0))
-        assert (told.state, told.reason) == ("unknown", "the reply of route:customer")
+            reported = await explain(rerun, example_message("orders", b'{"customer": {"id": 7}}', {}, 0.0))
+        assert (reported.state, reported.reason) == ("unknown", "the reply of route:customer")
 
 
 async def test_a_called_route_is_part_of_the_test_of_its_callers(tmp_path: Path) -> None:
-    whole = load(write_config(tmp_path, table(ASKING), {}), load_plugins())
+    whole = load(write_config(tmp_path, config_text(ASKING), {}), load_plugins())
     part = restrict_to_routes(whole, ["orders"])
     assert (set(part.routes), set(part.targets)) == ({"orders", "customer"}, {"erp", "crm"})
 
@@ -204,7 +204,9 @@ async def test_a_called_route_may_answer_with_what_a_target_says_to_it(hop: str)
 [route.last]
 from = {{ route = true }}
 to = ["crm"]"""
-    text = table(called).replace("from = { route = true }\nto", 'from = { route = true, reply = "from:crm" }\nto', 1)
+    text = config_text(called).replace(
+        "from = { route = true }\nto", 'from = { route = true, reply = "from:crm" }\nto', 1
+    )
     async with open_harness(text) as bus:
         bus.targets["crm"].answer("down", Reply(status=200, body=b'{"name": "ACME"}'), Rejected("status 400"))
         await sent(bus, customer=7)
@@ -225,7 +227,7 @@ async def test_the_answer_to_a_called_route_may_come_later_and_by_itself(tmp_pat
 [route.told]
 from = { http = "POST /told" }
 do = [{ read = "json" }, { answers = "{body.about}", with = "{body.name}" }]"""
-    text = table(called).replace(
+    text = config_text(called).replace(
         "from = { route = true }", 'from = { route = true, reply = { from = "route:told", timeout = "1m" } }'
     )
     registry, clock = load_plugins(), VirtualClock()
@@ -250,7 +252,7 @@ do = [{ read = "json" }, { answers = "{body.about}", with = "{body.name}" }]"""
 
 async def test_calls_go_on_after_a_reload_r11() -> None:
     """The question waits by the configuration of its message; the answer of a target is heard by the new one."""
-    text = table('to = ["crm"]').replace("from = { route = true }", 'from = { route = true, reply = "from:crm" }')
+    text = config_text('to = ["crm"]').replace("from = { route = true }", 'from = { route = true, reply = "from:crm" }')
     async with open_harness(text) as bus:
         bus.targets["crm"].answer("down", Reply(status=200, body=b'{"name": "ACME"}'))
         await sent(bus, customer=7)
@@ -272,7 +274,7 @@ async def test_a_caller_waits_while_one_part_of_its_request_may_still_be_answere
 from = { route = true }
 do = [{ read = "json" }, { split = "body" }, { write = "json" }]
 to = ["log"]"""
-    text = table(called).replace(
+    text = config_text(called).replace(
         "[route.customer]\nfrom = { route = true }", '[route.customer]\nfrom = { route = true, reply = "from:log" }'
     )
     async with open_harness(text) as bus:

@@ -10,7 +10,7 @@ from support.waiting import block_until
 
 pytestmark = pytest.mark.slow
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -45,7 +45,7 @@ def test_a_corrected_part_keeps_the_contract_that_its_neighbours_keep(
 ) -> None:
     (tmp_path / "contracts").mkdir()
     (tmp_path / "contracts" / "row@1.toml").write_text(CONTRACT)
-    bus = CommandBus(tmp_path, TABLE.replace("FORMAT", format).replace("PATH", path).replace("WRITE", write) + keys)
+    bus = CommandBus(tmp_path, CONFIG.replace("FORMAT", format).replace("PATH", path).replace("WRITE", write) + keys)
     (tmp_path / "mended").write_text(mended)
     with bus.running():
         bus.accepted("rows", came)

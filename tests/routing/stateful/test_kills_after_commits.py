@@ -46,12 +46,12 @@ DO = {
 TO = {"claim": '"route:rest"', "branch": '"x", { target = "y", do = [{ set = { "body.half" = "body.n / body.by" } }] }'}
 
 
-def table(name: str) -> str:
+def config_text(name: str) -> str:
     do, to = DO[name], TO.get(name, '"x"')
     return f'{HEAD}[route.r]\nfrom = {{ memory = "r" }}\ndo = [{{ read = "json" }}, {do}]\nto = [{to}]\n{PRICE}{ENTER}'
 
 
-async def says(delivery: Delivery) -> Answer:
+async def answer_request(delivery: Delivery) -> Answer:
     """Whoever is asked tells which question of its message it was. Nobody sells the second one."""
     body: Any = json.loads(await delivery.body())
     if delivery.target == "bank" and isinstance(body, dict) and body["n"] == 2:
@@ -63,7 +63,7 @@ async def says(delivery: Delivery) -> Answer:
 async def come(bus: Harness) -> None:
     """Three messages, each with a claim: a source that had no answer reads its message again (R2)."""
     for name in ("crm", "bank"):
-        bus.targets[name].answer(*[says] * 100)
+        bus.targets[name].answer(*[answer_request] * 100)
     for n in (1, 2, 3):
         await bus.send("r", json.dumps({"n": n, "by": n % 3}), claim=str(n))
     await bus.advance(900)
@@ -71,7 +71,7 @@ async def come(bus: Harness) -> None:
 
 @pytest.mark.parametrize("name", DO)
 async def test_after_a_kill_at_any_commit_every_system_gets_the_same_requests_once(name: str, tmp_path: Path) -> None:
-    async with open_harness(table(name)) as bus:
+    async with open_harness(config_text(name)) as bus:
         left = await deaths(bus, tmp_path, asyncio.ensure_future(come(bus)), NAMES)
         made, end = taken(bus, NAMES), bus.clock.now()
         assert len({item for item in made if item.endswith((".x", ".unstock.2002"))}) == 3

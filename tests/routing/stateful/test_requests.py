@@ -27,7 +27,7 @@ from esb.store.outbox.engine_queries import stored_messages
 from esb.store.outbox.step_requests import RequestTurn
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
-TABLE = """esb = 1
+CONFIG = """esb = 1
 [defaults]
 owner = "tests@example.org"
 [retry.short]
@@ -49,8 +49,8 @@ ENRICH = '{ enrich = "catalogue", with = "{body.sku}", into = "body.product"MORE
 ASK = '{ ask = ["catalogue", "wms"], with = "{body.sku}", into = "body.told"MORE }'
 
 
-def table(step: str, more: str = "") -> str:
-    return TABLE.replace("STEP", step.replace("MORE", more))
+def config_text(step: str, more: str = "") -> str:
+    return CONFIG.replace("STEP", step.replace("MORE", more))
 
 
 def output(**tree: Any) -> Reply:
@@ -72,7 +72,7 @@ def got(bus: Harness) -> list[Any]:
 
 
 async def test_a_message_goes_on_with_what_another_system_has_answered_r20() -> None:
-    async with open_harness(table(ENRICH)) as bus:
+    async with open_harness(config_text(ENRICH)) as bus:
         bus.targets["catalogue"].answer(output(name="Bolt"))
         uid = await sent(bus, sku="A-1")
         assert got(bus) == [{"sku": "A-1", "product": {"name": "Bolt"}}]
@@ -89,7 +89,7 @@ async def test_a_message_goes_on_with_what_another_system_has_answered_r20() -> 
 
 
 async def test_a_system_that_is_down_is_asked_again_by_its_retry_policy() -> None:
-    async with open_harness(table(ENRICH)) as bus:
+    async with open_harness(config_text(ENRICH)) as bus:
         bus.targets["catalogue"].answer("down", "down", output(name="Bolt"))
         uid = await sent(bus, sku="A-1")
         assert await fate(bus, uid) == ("open", "")
@@ -112,7 +112,7 @@ async def test_a_system_that_is_down_is_asked_again_by_its_retry_policy() -> Non
 async def test_a_failed_request_ends_and_leaves_nothing_waiting(
     answers: list[Any], more: str, state: str, bodies: list[Any]
 ) -> None:
-    async with open_harness(table(ENRICH, more)) as bus:
+    async with open_harness(config_text(ENRICH, more)) as bus:
         bus.targets["catalogue"].answer(*answers)
         uid = await sent(bus, sku="A-1")
         await bus.advance(600)
@@ -123,14 +123,14 @@ async def test_a_failed_request_ends_and_leaves_nothing_waiting(
 
 
 async def test_an_answer_that_is_no_text_is_bad_data() -> None:
-    async with open_harness(table(ENRICH)) as bus:
+    async with open_harness(config_text(ENRICH)) as bus:
         bus.targets["catalogue"].answer(Reply(status=200, body=b"\xff\xd8", media_type="image/jpeg"))
         uid = await sent(bus, sku="A-1")
         assert await fate(bus, uid) == ("quarantined", "a response of type image/jpeg is not a text")
 
 
 async def test_a_message_that_is_released_asks_again() -> None:
-    async with open_harness(table(ENRICH)) as bus:
+    async with open_harness(config_text(ENRICH)) as bus:
         bus.targets["catalogue"].answer(Reply(status=404), output(name="Bolt"))
         uid = await sent(bus, sku="A-1")
         assert (await fate(bus, uid))[0] == "quarantined"
@@ -146,7 +146,7 @@ async def test_a_message_that_is_released_asks_again() -> None:
 
 async def test_an_answer_is_cached_as_long_as_configured() -> None:
     more = ', cache = "10m", negative = "1m", miss = "null"'
-    async with open_harness(table(ENRICH, more)) as bus:
+    async with open_harness(config_text(ENRICH, more)) as bus:
         catalogue = bus.targets["catalogue"]
         catalogue.answer(output(n=1), Reply(status=404), output(n=2), output(n=3))
         for sku in ("A", "B", "A", "B"):
@@ -162,7 +162,7 @@ async def test_an_answer_is_cached_as_long_as_configured() -> None:
 
 async def test_a_cached_answer_is_dropped_when_its_target_changes() -> None:
     """A wrong address was mended: what the wrong system has said is not worth an hour more."""
-    text = table(ENRICH.replace("catalogue", "wms"), ', cache = "1h"')
+    text = config_text(ENRICH.replace("catalogue", "wms"), ', cache = "1h"')
     async with open_harness(text) as bus:
         bus.targets["wms"].answer(output(n=1))
         await sent(bus, sku="A")
@@ -175,7 +175,7 @@ async def test_a_cached_answer_is_dropped_when_its_target_changes() -> None:
 
 
 async def test_all_targets_are_asked_at_once_and_their_answers_are_joined() -> None:
-    async with open_harness(table(ASK)) as bus:
+    async with open_harness(config_text(ASK)) as bus:
         bus.targets["catalogue"].answer(output(a=1))
         bus.targets["wms"].answer("down", output(b=2))
         await sent(bus, sku="A-1")
@@ -187,7 +187,7 @@ async def test_all_targets_are_asked_at_once_and_their_answers_are_joined() -> N
 
 
 async def test_the_first_answer_is_enough_where_the_configuration_says_so() -> None:
-    async with open_harness(table(ASK, ', need = "first"')) as bus:
+    async with open_harness(config_text(ASK, ', need = "first"')) as bus:
         bus.targets["catalogue"].answer("down for 1h")
         bus.targets["wms"].answer(output(b=2))
         await sent(bus, sku="A-1")
@@ -196,25 +196,25 @@ async def test_the_first_answer_is_enough_where_the_configuration_says_so() -> N
 
 
 @pytest.mark.parametrize(
-    ("missing", "state", "told"),
+    ("missing", "state", "reported"),
     [("error", "quarantined", []), ("null", "done", [{"catalogue": None, "wms": {"b": 2}}])],
 )
 async def test_a_target_that_does_not_answer_in_time_is_no_longer_waited_for(
-    missing: str, state: str, told: Any
+    missing: str, state: str, reported: Any
 ) -> None:
-    async with open_harness(table(ASK, f', timeout = "5s", missing = "{missing}"')) as bus:
+    async with open_harness(config_text(ASK, f', timeout = "5s", missing = "{missing}"')) as bus:
         bus.targets["catalogue"].answer("down for 1h")
         bus.targets["wms"].answer(output(b=2))
         uid = await sent(bus, sku="A-1")
         assert (await fate(bus, uid))[0] == "open"
         await bus.advance(5.1)
-        assert ((await fate(bus, uid))[0], [item["told"] for item in got(bus)]) == (state, told)
+        assert ((await fate(bus, uid))[0], [item["told"] for item in got(bus)]) == (state, reported)
         assert await balanced(bus)
 
 
 async def test_a_second_request_may_use_the_first_answer() -> None:
     second = '{ enrich = "wms", with = "{body.product.place}", into = "body.left" }'
-    async with open_harness(table(f"{ENRICH.replace('MORE', '')}, {second}")) as bus:
+    async with open_harness(config_text(f"{ENRICH.replace('MORE', '')}, {second}")) as bus:
         bus.targets["catalogue"].answer(output(place="B7"))
         bus.targets["wms"].answer(Reply(status=200, body=b"12", media_type="text/plain"))
         await sent(bus, sku="A-1")
@@ -223,7 +223,7 @@ async def test_a_second_request_may_use_the_first_answer() -> None:
 
 
 async def test_parts_of_a_split_ask_each_for_itself() -> None:
-    async with open_harness(table(f'{{ split = "body" }}, {ENRICH.replace("MORE", "")}')) as bus:
+    async with open_harness(config_text(f'{{ split = "body" }}, {ENRICH.replace("MORE", "")}')) as bus:
 
         def answer(delivery: Delivery) -> Reply:
             return output(of=next(iter(delivery.values.values()))[-1])
@@ -236,7 +236,7 @@ async def test_parts_of_a_split_ask_each_for_itself() -> None:
 
 @pytest.mark.parametrize(("to", "asked"), [({"catalogue": "catalogue"}, 1), ({"catalogue": "wms"}, 0), ({}, 0)])
 async def test_a_probe_sends_real_requests_to_the_targets_that_it_names(to: dict[str, str], asked: int) -> None:
-    async with open_harness(table(ENRICH, ', miss = "null"')) as bus:
+    async with open_harness(config_text(ENRICH, ', miss = "null"')) as bus:
         bus.targets["catalogue"].answer(output(name="Bolt"))
         mark = ProbeMark(name="alive", to={**to, "erp": "erp"})
         await bus.settled()  # nothing is left that a start looks for
@@ -250,7 +250,7 @@ async def test_a_probe_sends_real_requests_to_the_targets_that_it_names(to: dict
 
 
 async def test_a_request_is_skipped_when_its_if_is_false() -> None:
-    async with open_harness(table(ENRICH, ", if = 'body.ask'")) as bus:
+    async with open_harness(config_text(ENRICH, ", if = 'body.ask'")) as bus:
         await sent(bus, sku="A-1", ask=False)
         assert got(bus) == [{"sku": "A-1", "ask": False}]
         assert bus.targets["catalogue"].received == []
@@ -258,7 +258,7 @@ async def test_a_request_is_skipped_when_its_if_is_false() -> None:
 
 async def test_an_answer_that_came_before_the_bus_ended_is_not_asked_for_again_r20(tmp_path: Path) -> None:
     registry, clock = load_plugins(), VirtualClock()
-    loaded = load(write_config(tmp_path, table(ASK), {}), registry)
+    loaded = load(write_config(tmp_path, config_text(ASK), {}), registry)
     async with open_config_harness(loaded, registry, tmp_path, clock=clock) as bus:
         bus.targets["catalogue"].answer(output(a=1))
         bus.targets["wms"].answer("down for 1h")
@@ -273,15 +273,15 @@ async def test_an_answer_that_came_before_the_bus_ended_is_not_asked_for_again_r
 
 
 async def test_explain_goes_by_the_answers_that_a_message_has_had_and_says_where_there_are_none_r20() -> None:
-    async with open_harness(table(ENRICH)) as bus:
+    async with open_harness(config_text(ENRICH)) as bus:
         bus.targets["catalogue"].answer(output(name="Bolt"))
         uid = await sent(bus, sku="A-1")
         store = bus.bus.store
         row = await store.query(lambda db: db.execute("SELECT id FROM message WHERE uid = ?", (uid,)).fetchone()[0])
         [message] = await store.read(stored_messages, [row], store.bodies.path)
         async with open_replanner(bus.bus.config, bus.bus.registry, bus.clock, bus.bus.watchdog) as rerun:
-            told = await explain(rerun, message)
-            assert ("enrich", "catalogue answered") in [(line.name, line.text) for line in told.lines]
+            reported = await explain(rerun, message)
+            assert ("enrich", "catalogue answered") in [(line.name, line.text) for line in reported.lines]
             assert rerun.plan(message).deliveries[0].body.data == b'{"sku":"A-1","product":{"name":"Bolt"}}'  # type: ignore[union-attr]
             other = await explain(rerun, example_message("r", b'{"sku": "B"}', {}, 0.0))
             assert (other.state, other.reason) == ("unknown", "the reply of catalogue")
@@ -294,7 +294,7 @@ async def test_explain_goes_by_the_answers_that_a_message_has_had_and_says_where
 async def test_a_sender_gets_the_outcome_of_its_message_after_the_requests_r6(
     answer: Reply, status: int, body: Any
 ) -> None:
-    text = table(ENRICH).replace('"POST /r"', '"POST /r", reply = "from:erp"')
+    text = config_text(ENRICH).replace('"POST /r"', '"POST /r", reply = "from:erp"')
     async with open_harness(text) as bus:
         bus.targets["catalogue"].answer("down", answer)
         bus.targets["erp"].answer(output(order=7))
@@ -306,7 +306,7 @@ async def test_a_sender_gets_the_outcome_of_its_message_after_the_requests_r6(
 
 
 async def test_a_message_with_its_answer_goes_on_though_new_ones_keep_coming() -> None:
-    async with open_harness(table(ENRICH)) as bus:
+    async with open_harness(config_text(ENRICH)) as bus:
         bus.targets["catalogue"].answer(*[output(name="Bolt")] * MANY)
         sent = 0
         while not bus.targets["erp"].received and sent < MANY:
@@ -323,7 +323,7 @@ async def test_one_message_that_cannot_be_committed_holds_up_no_other(
 ) -> None:
     """Neither one whose body is gone from the disk, nor one that SQLite cannot take."""
     monkeypatch.setattr("esb.routing.stateful.request_reply.PAGE_MESSAGES", page)
-    async with open_harness(table(ENRICH)) as bus:
+    async with open_harness(config_text(ENRICH)) as bus:
         bus.targets["catalogue"].answer(*[output(name="Bolt")] * 3)
         real = bus.bus.store.save_requests
 
@@ -345,7 +345,7 @@ async def test_one_message_that_cannot_be_committed_holds_up_no_other(
 
 async def test_an_answer_is_not_forgotten_because_the_store_failed_just_then(monkeypatch: pytest.MonkeyPatch) -> None:
     """The other question may wait for ever."""
-    async with open_harness(table(ASK, ', need = "first"')) as bus:
+    async with open_harness(config_text(ASK, ', need = "first"')) as bus:
         bus.targets["wms"].answer("down", "down")
         bus.targets["catalogue"].answer(output(n=1))
         real, failed = bus.bus.store.save_requests, []

@@ -21,7 +21,7 @@ from esb.store import OperatorAction, Selection
 from esb.store.outbox.engine_queries import stored_messages
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
-TABLE = """esb = 1
+CONFIG = """esb = 1
 [defaults]
 owner = "tests@example.org"
 [retry.short]
@@ -61,8 +61,8 @@ ORDER = '{"id": 7, "sum": 100}'
 NAMES = ("stock", "bank", "carrier", "unstock", "refund")
 
 
-def table(more: str = "", reply: str = "", behind: str = "") -> str:
-    return TABLE.replace("MORE", more).replace("REPLY", reply).replace("BEHIND", behind)
+def config_text(more: str = "", reply: str = "", behind: str = "") -> str:
+    return CONFIG.replace("MORE", more).replace("REPLY", reply).replace("BEHIND", behind)
 
 
 def output(**tree: Any) -> Reply:
@@ -81,7 +81,7 @@ def took(bus: Harness) -> dict[str, int]:
 
 
 async def test_systems_are_asked_in_turn_and_each_request_sees_the_earlier_answers() -> None:
-    async with open_harness(table()) as bus:
+    async with open_harness(config_text()) as bus:
         bus.targets["stock"].answer("down", output(id="S1"))
         uid = await sent(bus)
         assert took(bus) == {}, "nobody is asked before the stock has answered"
@@ -100,7 +100,7 @@ async def test_systems_are_asked_in_turn_and_each_request_sees_the_earlier_answe
 
 
 async def test_finished_steps_are_undone_in_reverse_when_one_system_refuses() -> None:
-    text = table().replace("/stock/{", "/stock/{body.booked.stock.id}/{")
+    text = config_text().replace("/stock/{", "/stock/{body.booked.stock.id}/{")
     async with open_harness(text) as bus:
         undone: list[str] = []
         bus.targets["refund"].answer(lambda delivery: undone.append("refund") or output())
@@ -120,7 +120,7 @@ async def test_finished_steps_are_undone_in_reverse_when_one_system_refuses() ->
 
 
 async def test_a_step_with_an_unknown_outcome_is_undone_too() -> None:
-    async with open_harness(table()) as bus:
+    async with open_harness(config_text()) as bus:
         bus.targets["bank"].answer("timeout", "timeout", "timeout")
         uid = await sent(bus)
         await bus.advance(600)
@@ -130,7 +130,7 @@ async def test_a_step_with_an_unknown_outcome_is_undone_too() -> None:
 
 
 async def test_an_undo_that_fails_is_a_dead_letter_that_holds_up_no_other_and_can_be_sent_again() -> None:
-    async with open_harness(table()) as bus:
+    async with open_harness(config_text()) as bus:
         bus.targets["carrier"].answer("409")
         bus.targets["refund"].answer("400")
         uid = await sent(bus)
@@ -150,7 +150,7 @@ async def test_an_undo_that_fails_is_a_dead_letter_that_holds_up_no_other_and_ca
 
 
 async def test_an_undo_that_cannot_be_made_is_reported_with_its_reason() -> None:
-    async with open_harness(table().replace("/stock/{", "/stock/{body.booked.stock.id}/{")) as bus:
+    async with open_harness(config_text().replace("/stock/{", "/stock/{body.booked.stock.id}/{")) as bus:
         bus.targets["bank"].answer("409")
         uid = await sent(bus)
         state, reason = await fate(bus, uid)
@@ -159,7 +159,7 @@ async def test_an_undo_that_cannot_be_made_is_reported_with_its_reason() -> None
 
 
 async def test_an_undo_is_retried_by_its_policy_after_the_requests_have_timed_out() -> None:
-    async with open_harness(table(', timeout = "5s"')) as bus:
+    async with open_harness(config_text(', timeout = "5s"')) as bus:
         bus.targets["bank"].answer("409")
         bus.targets["unstock"].answer("down for 15s")
         uid = await sent(bus)
@@ -170,7 +170,7 @@ async def test_an_undo_is_retried_by_its_policy_after_the_requests_have_timed_ou
 
 
 async def test_a_target_that_does_not_answer_in_time_is_no_longer_waited_for() -> None:
-    async with open_harness(table(', timeout = "5s"')) as bus:
+    async with open_harness(config_text(', timeout = "5s"')) as bus:
         bus.targets["bank"].answer("down for 1h")
         uid = await sent(bus)
         await bus.advance(12)
@@ -185,7 +185,7 @@ async def test_a_saga_goes_on_where_it_was_after_a_restart_and_does_nothing_twic
 ) -> None:
     """The bus ends while a system is away; all others have been asked once, before or after."""
     registry, clock = load_plugins(), VirtualClock()
-    loaded = load(write_config(tmp_path, table(), {}), registry)
+    loaded = load(write_config(tmp_path, config_text(), {}), registry)
     async with open_config_harness(loaded, registry, tmp_path, clock=clock) as bus:
         bus.targets[dies_at].answer("down for 1h")
         bus.targets["carrier"].answer("409")
@@ -204,7 +204,7 @@ async def test_a_saga_goes_on_where_it_was_after_a_restart_and_does_nothing_twic
 
 
 async def test_a_message_that_was_undone_and_is_released_begins_again_with_new_ids() -> None:
-    async with open_harness(table()) as bus:
+    async with open_harness(config_text()) as bus:
         bus.targets["bank"].answer("409", output(paid=True))
         uid = await sent(bus)
         assert (await fate(bus, uid))[0] == "quarantined"
@@ -218,7 +218,7 @@ async def test_a_message_that_was_undone_and_is_released_begins_again_with_new_i
 
 
 async def test_finished_steps_are_not_repeated_when_a_later_one_fails_and_the_message_is_released() -> None:
-    async with open_harness(table(behind="{ set = { \"body.x\" = 'body.missing' } },")) as bus:
+    async with open_harness(config_text(behind="{ set = { \"body.x\" = 'body.missing' } },")) as bus:
         bus.targets["stock"].answer(output(id="S1"))
         uid = await sent(bus)
         assert (await fate(bus, uid))[0] == "quarantined"
@@ -232,7 +232,7 @@ async def test_finished_steps_are_not_repeated_when_a_later_one_fails_and_the_me
 
 
 async def test_a_sender_that_waits_learns_that_its_order_was_undone_r6() -> None:
-    async with open_harness(table(reply=', reply = "200 after delivered"')) as bus:
+    async with open_harness(config_text(reply=', reply = "200 after delivered"')) as bus:
         bus.targets["bank"].answer("409")
         accepted = await bus.send("r", ORDER)
         assert accepted.reply is not None
@@ -242,7 +242,7 @@ async def test_a_sender_that_waits_learns_that_its_order_was_undone_r6() -> None
 
 
 async def test_explain_shows_a_saga_by_its_stored_answers_r20() -> None:
-    async with open_harness(table()) as bus:
+    async with open_harness(config_text()) as bus:
         bus.targets["stock"].answer(output(id="S1"))
         bus.targets["carrier"].answer("409")
         uid = await sent(bus)
@@ -250,8 +250,8 @@ async def test_explain_shows_a_saga_by_its_stored_answers_r20() -> None:
         row = await store.query(lambda db: db.execute("SELECT id FROM message WHERE uid = ?", (uid,)).fetchone()[0])
         [message] = await store.read(stored_messages, [row], store.bodies.path)
         async with open_replanner(bus.bus.config, bus.bus.registry, bus.clock, bus.bus.watchdog) as rerun:
-            told = await explain(rerun, message)
-            assert (told.state, told.code, told.reason) == (
+            reported = await explain(rerun, message)
+            assert (reported.state, reported.code, reported.reason) == (
                 "quarantined",
                 "M660",
                 "undone: carrier failed: status 409",

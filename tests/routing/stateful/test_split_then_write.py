@@ -6,7 +6,7 @@ import pytest
 
 from esb.testing.harness import open_harness
 
-TABLE = """esb = 1
+CONFIG = """esb = 1
 [defaults]
 owner = "a@example.org"
 [route.r]
@@ -36,7 +36,7 @@ async def test_an_unchanged_part_is_written_in_the_format_of_the_write(
 ) -> None:
     write = f'{{ write = "{format}" }}'
     steps = {"route": f", {write}", "target": ""} if place == "route" else {"route": "", "target": write}
-    async with open_harness(TABLE.format(format=format, path=path, **steps)) as bus:
+    async with open_harness(CONFIG.format(format=format, path=path, **steps)) as bus:
         await bus.send("r", body)
         await bus.advance(1)
         [sent] = bus.targets["out"].bodies

@@ -15,7 +15,7 @@ from support.servers.rabbit import Rabbit
 from support.waiting import delay_fault, until
 
 COUNT = 3000
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -32,7 +32,7 @@ to = ["out"]
 @pytest.mark.timeout(600)
 async def test_ten_kills_between_two_queues_lose_nothing_and_keep_the_ids(broker: Rabbit, tmp_path: Path) -> None:
     await fill(broker)
-    (tmp_path / "routes.toml").write_text(TABLE.format(port=broker.port))
+    (tmp_path / "routes.toml").write_text(CONFIG.format(port=broker.port))
     running_bus = BusProcess(tmp_path)
     found: dict[bytes, set[str]] = defaultdict(set)
     try:

@@ -14,7 +14,7 @@ from esb.plugin.interfaces import Incoming
 from esb.runtime.bus import Bus
 
 
-def table(guarded: Guarded, folder: Path, *, ca: str = "ca", cert: str = "client", vhost: str = QUOTED) -> str:
+def config_text(guarded: Guarded, folder: Path, *, ca: str = "ca", cert: str = "client", vhost: str = QUOTED) -> str:
     """A target and a source over TLS; the certificates and the password lie beside the table."""
     for name in ("ca.pem", "stranger.pem", "client.pem", "client.key", "unknown.pem", "unknown.key"):
         shutil.copy(guarded.folder / name, folder / name)
@@ -43,7 +43,7 @@ async def send(bus: Bus) -> str:
 async def test_both_ways_over_tls_with_a_certificate_of_ours_and_a_virtual_host(
     guarded: Guarded, tmp_path: Path
 ) -> None:
-    async with running(tmp_path, table(guarded, tmp_path)) as (bus, doubles):
+    async with running(tmp_path, config_text(guarded, tmp_path)) as (bus, doubles):
         sent = await send(bus)
         await until(lambda: doubles["erp"].bodies == [b"hello"])
 
@@ -64,7 +64,7 @@ REFUSED = {
 @pytest.mark.parametrize("case", REFUSED)
 async def test_without_a_trusted_certificate_nothing_is_sent(case: str, guarded: Guarded, tmp_path: Path) -> None:
     change, code = REFUSED[case]
-    async with running(tmp_path, table(guarded, tmp_path, **change)) as (bus, doubles):
+    async with running(tmp_path, config_text(guarded, tmp_path, **change)) as (bus, doubles):
         sent = await send(bus)
 
         async def tried() -> bool:
@@ -79,7 +79,7 @@ async def test_without_a_trusted_certificate_nothing_is_sent(case: str, guarded:
 async def test_a_wrong_password_is_reported_without_its_value_and_a_new_one_counts_at_once(
     guarded: Guarded, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    text = table(guarded, tmp_path)
+    text = config_text(guarded, tmp_path)
     secret(tmp_path, "wrong-word")
     async with running(tmp_path, text) as (bus, doubles):
         sent = await send(bus)

@@ -70,7 +70,7 @@ async def test_an_exit_code_drops_refuses_or_is_tried_again(tmp_path: Path) -> N
 
 
 async def test_a_program_answers_the_sender_as_a_target() -> None:
-    table = (
+    config = (
         HEAD
         + """
 [target.legacy]
@@ -82,7 +82,7 @@ do = [{ read = "json" }]
 to = ["legacy"]
 """
     )
-    async with open_harness(table, real=["legacy"]) as bus:
+    async with open_harness(config, real=["legacy"]) as bus:
         accepted = await bus.send("orders", '{"name":"Ada"}')
         assert accepted.reply is not None
         assert accepted.reply.body == b'{"name":"Ada"} for Ada'
@@ -117,8 +117,8 @@ def pricing(threads: list[int]) -> ModuleType:
 async def test_a_function_of_ones_own_is_a_step_and_runs_off_the_loop_where_it_says_that_it_blocks() -> None:
     threads: list[int] = []
     for name in ("discount", "slow"):
-        table = route('{ read = "json" }', f'{{ python = "pricing:{name}" }}', '{ write = "json" }')
-        async with open_harness(table, plugins=[pricing(threads)]) as bus:
+        config = route('{ read = "json" }', f'{{ python = "pricing:{name}" }}', '{ write = "json" }')
+        async with open_harness(config, plugins=[pricing(threads)]) as bus:
             assert await outcome(bus, '{"total": 5}') == "done"
             assert await outcome(bus, '{"total": -5}') == "quarantined less than nothing"
             assert bus.targets["erp"].bodies == [b'{"total":4}']
@@ -126,12 +126,12 @@ async def test_a_function_of_ones_own_is_a_step_and_runs_off_the_loop_where_it_s
 
 
 async def test_a_function_may_make_several_messages_but_not_change_one_in_place() -> None:
-    table = route('{ read = "json" }', '{ python = "pricing:each" }', '{ write = "json" }')
-    async with open_harness(table, plugins=[pricing([])]) as bus:
+    config = route('{ read = "json" }', '{ python = "pricing:each" }', '{ write = "json" }')
+    async with open_harness(config, plugins=[pricing([])]) as bus:
         assert await outcome(bus, '{"lines": [1, 2]}') == "done"
         assert bus.targets["erp"].bodies == [b"1", b"2"]
-    table = route('{ read = "json" }', '{ python = "pricing:changes" }', '{ write = "json" }')
-    async with open_harness(table, plugins=[pricing([])]) as bus:
+    config = route('{ read = "json" }', '{ python = "pricing:changes" }', '{ write = "json" }')
+    async with open_harness(config, plugins=[pricing([])]) as bus:
         assert "changed the body in place" in await outcome(bus, '{"total": 5}')
 
 

@@ -24,7 +24,7 @@ from esb.errors import OptionError
 from esb.runtime.bus import Bus
 from esb.store.operator.dead_letter_queries import read_dead_letters
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -37,10 +37,10 @@ from = { file = "drop", match = "*.csv", settled = "50ms", every = "20ms", done 
 do = [{ read = "csv" }, { split = "rows" }, { keep = 'body.n != "skip"', reason = "skipped" }, { write = "json" }]
 to = ["out"]
 """
-WHOLE = TABLE.replace('{ split = "rows" }, { keep = \'body.n != "skip"\', reason = "skipped" }, ', "")
+WHOLE = CONFIG.replace('{ split = "rows" }, { keep = \'body.n != "skip"\', reason = "skipped" }, ', "")
 
 
-def running(folder: Path, text: str = TABLE) -> AbstractAsyncContextManager[Bus]:
+def running(folder: Path, text: str = CONFIG) -> AbstractAsyncContextManager[Bus]:
     return file_bus(folder, text)
 
 
@@ -83,7 +83,7 @@ to = ["out"]
 async def test_several_routes_share_a_folder_and_each_file_is_taken_by_one_of_them(tmp_path: Path, match: str) -> None:
     """What one has claimed and not put away yet is no left-over for the others."""
     names = [f"{number}.csv" for number in range(5)]
-    async with running(tmp_path, TABLE + SHARED.replace("MATCH", match)) as bus:
+    async with running(tmp_path, CONFIG + SHARED.replace("MATCH", match)) as bus:
         (tmp_path / "drop" / "a.xml").write_text("<a/>")
         for name in names:
             (tmp_path / "drop" / name).write_text("id,n\n" + "1,x\n" * 300)
@@ -98,7 +98,7 @@ async def test_a_claimed_file_that_no_route_takes_any_more_is_reported(tmp_path:
     work = tmp_path / "drop" / "work"
     work.mkdir(parents=True)
     (work / f"{'a' * 32}.order.txt").write_text("x")
-    async with running(tmp_path, TABLE + SHARED.replace("MATCH", "*.xml")) as bus:
+    async with running(tmp_path, CONFIG + SHARED.replace("MATCH", "*.xml")) as bus:
         await until(lambda: "order.txt waits in work: no route takes" in str(bus.services.healths))
         assert list(work.iterdir())
 
@@ -233,7 +233,7 @@ async def test_strange_names_go_through_and_the_same_name_again_gets_a_number(tm
 
 
 async def test_the_same_content_twice_changes_nothing_with_once_r3(tmp_path: Path) -> None:
-    once = TABLE.replace("do = [", 'once = "{source.sha256}"\ndo = [')
+    once = CONFIG.replace("do = [", 'once = "{source.sha256}"\ndo = [')
     async with running(tmp_path, once) as bus:
         for name in ("a.csv", "b.csv"):
             (tmp_path / "drop" / name).write_text("id,n\n1,x\n")
@@ -269,7 +269,7 @@ async def test_one_file_that_cannot_be_read_stops_no_other_and_is_taken_when_it_
 
 @pytest.mark.parametrize("done", ["drop/done", "done", "drop/{today}/done"])
 async def test_a_recursive_source_takes_what_lies_below_and_never_its_own_output(tmp_path: Path, done: str) -> None:
-    text = TABLE.replace('done = "drop/done", bad = "drop/bad"', f'recursive = true, done = "{done}", bad = "bad"')
+    text = CONFIG.replace('done = "drop/done", bad = "drop/bad"', f'recursive = true, done = "{done}", bad = "bad"')
     (tmp_path / "drop" / "branch").mkdir(parents=True)
     (tmp_path / "drop" / "branch" / "b.csv").write_text("id,n\n1,x\n")
     (tmp_path / "drop" / "a.csv").write_text("id,n\n1,x\nbad\n")
@@ -297,7 +297,7 @@ async def test_files_are_accepted_in_the_order_of_their_names(tmp_path: Path) ->
     for number in range(40):
         data = "id,n\n" + "1,x\n" * (40_000 if number % 8 == 0 else 1)
         (tmp_path / "drop" / f"{number:03}.csv").write_text(data)
-    text = TABLE.replace('{ split = "rows" }, { keep = \'body.n != "skip"\', reason = "skipped" }, ', "")
+    text = CONFIG.replace('{ split = "rows" }, { keep = \'body.n != "skip"\', reason = "skipped" }, ', "")
     async with running(tmp_path, text.replace("do = [", 'keys = { file = "{source.name}" }\ndo = [')) as bus:
         await until(lambda: len(list((tmp_path / "drop" / "done").glob("*.csv"))) == 40)
         rows = await bus.store.messages(limit=100)
@@ -316,7 +316,7 @@ async def test_a_busy_folder_is_looked_at_once_a_round(tmp_path: Path, monkeypat
     for number in range(640):
         (tmp_path / "drop" / f"{number:04}.csv").write_text("id,n\n")
     monkeypatch.setattr(claimed_files, "scan_folder", counted)
-    text = TABLE.replace('every = "20ms"', 'every = "500ms"').replace('"50ms"', '"0s"')
+    text = CONFIG.replace('every = "20ms"', 'every = "500ms"').replace('"50ms"', '"0s"')
     async with running(tmp_path, text):
         await until(lambda: len(list((tmp_path / "drop" / "done").glob("*.csv"))) == 640)
     assert looks < 10
@@ -326,7 +326,7 @@ async def test_a_name_of_255_bytes_keeps_every_byte(tmp_path: Path) -> None:
     name = "x" * 251 + ".csv"
     (tmp_path / "drop").mkdir()
     (tmp_path / "drop" / name).write_text("id,n\n")
-    async with running(tmp_path, TABLE.replace("{source.name}.out", "{message.id}")):
+    async with running(tmp_path, CONFIG.replace("{source.name}.out", "{message.id}")):
         await until((tmp_path / "drop" / "done" / name).exists)
         await until(lambda: not list((tmp_path / "drop" / "work").iterdir()))
 

@@ -24,7 +24,7 @@ from support.waiting import until
 from esb import Accept, MessageError, Size
 from esb.runtime.bus import Bus
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -38,7 +38,7 @@ to = ["out"]
 """
 
 
-def running(folder: Path, text: str = TABLE) -> AbstractAsyncContextManager[Bus]:
+def running(folder: Path, text: str = CONFIG) -> AbstractAsyncContextManager[Bus]:
     return file_bus(folder, text)
 
 
@@ -98,7 +98,7 @@ async def test_each_member_is_a_message_in_the_archives_order_and_the_archive_go
 
 
 async def test_a_gz_is_one_member_and_a_plain_file_beside_it_goes_as_it_is(tmp_path: Path) -> None:
-    text = TABLE.replace("{source.archive}-{source.member.replace('/', '_')}", "{source.name}").replace(
+    text = CONFIG.replace("{source.archive}-{source.member.replace('/', '_')}", "{source.name}").replace(
         'keys = { member = "{source.member}" }', ""
     )
     async with running(tmp_path, text):
@@ -111,7 +111,7 @@ async def test_a_gz_is_one_member_and_a_plain_file_beside_it_goes_as_it_is(tmp_p
 
 async def test_headers_and_source_name_archive_and_member(tmp_path: Path) -> None:
     names = "{header['x-archive-name']} {header['x-archive-member'].replace('/', ':')} {header['x-file-name']}"
-    text = TABLE.replace("{source.archive}-{source.member.replace('/', '_')}", names).replace(
+    text = CONFIG.replace("{source.archive}-{source.member.replace('/', '_')}", names).replace(
         "{source.member}", "{source.archive_sha256}/{source.sha256}"
     )
     data = zipped({"sub/a.txt": b"a"})
@@ -155,12 +155,12 @@ async def test_a_crash_in_the_middle_of_an_archive_gives_no_second_message_r2(
 
 async def test_the_same_archive_again_is_new_messages_unless_once_says_otherwise_r3(tmp_path: Path) -> None:
     data = zipped({"a": b"1"})
-    async with running(tmp_path, TABLE.replace("-{source.member", "{message.id}-{source.member")) as bus:
+    async with running(tmp_path, CONFIG.replace("-{source.member", "{message.id}-{source.member")) as bus:
         for name in ("day.zip", "day-2.zip"):
             drop(tmp_path, "day.zip", data)
             await until((tmp_path / "drop" / "done" / name).exists)
         assert await accepted(bus) == 2
-    once = TABLE.replace("keys =", 'once = "{source.archive_sha256}/{source.member}"\nkeys =')
+    once = CONFIG.replace("keys =", 'once = "{source.archive_sha256}/{source.member}"\nkeys =')
     (tmp_path / "once").mkdir()
     async with running(tmp_path / "once", once) as bus:
         for name in ("day.zip", "day-2.zip"):
@@ -310,7 +310,7 @@ def test_a_tar_whose_member_has_a_negative_size_comes_to_an_end(tmp_path: Path, 
         archives.unpack(tmp_path / "a.tar", "a.tar", tmp_path / "scratch", Unpack())
 
 
-CSV = TABLE.replace('to = ["out"]', 'do = [{ read = "csv" }, { write = "json" }]\nto = ["out"]')
+CSV = CONFIG.replace('to = ["out"]', 'do = [{ read = "csv" }, { write = "json" }]\nto = ["out"]')
 
 
 async def test_a_member_that_cannot_be_read_comes_back_by_itself_and_the_others_go_out(tmp_path: Path) -> None:
@@ -325,7 +325,7 @@ async def test_a_member_that_cannot_be_read_comes_back_by_itself_and_the_others_
 
 
 async def test_rejected_rows_of_a_member_come_back_under_its_name_r5(tmp_path: Path) -> None:
-    text = TABLE.replace(
+    text = CONFIG.replace(
         'to = ["out"]', 'do = [{ read = "csv" }, { split = "rows" }, { write = "json" }]\nto = ["out"]'
     )
     async with running(tmp_path, text):

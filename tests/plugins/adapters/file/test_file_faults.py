@@ -18,7 +18,7 @@ from support.waiting import delay_fault, until
 
 from esb.runtime.bus import Bus
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -31,8 +31,8 @@ to = ["out"]
 """
 
 
-def running(folder: Path, done: str = "", table: str = TABLE) -> AbstractAsyncContextManager[Bus]:
-    return file_bus(folder, table.replace("DONE", f', done = "{done}"' if done else ""))
+def running(folder: Path, done: str = "", config: str = CONFIG) -> AbstractAsyncContextManager[Bus]:
+    return file_bus(folder, config.replace("DONE", f', done = "{done}"' if done else ""))
 
 
 def delivered(folder: Path) -> list[bytes]:
@@ -175,7 +175,7 @@ async def test_a_folder_of_very_many_files_costs_little_memory_and_does_not_hold
 
     monkeypatch.setattr(claimed_files, "scan_folder", noting)
     before = resident(os.getpid())
-    async with running(tmp_path, table=TABLE.replace('"50ms"', '"1h"').replace('"20ms"', '"10ms"')) as bus:
+    async with running(tmp_path, config=CONFIG.replace('"50ms"', '"1h"').replace('"20ms"', '"10ms"')) as bus:
         await until(lambda: len(readers) >= 3)
         assert threading.current_thread() not in readers, "the loop stands still while a folder is read"
         assert resident(os.getpid()) - before < 50_000_000 + many * 1000

@@ -260,7 +260,7 @@ def test_a_writer_that_is_killed_again_and_again_writes_each_line_once_across_it
     assert all(row[1] == "x" * 3000 for rows in files for row in rows[1:])
 
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -280,7 +280,7 @@ to = ["out"]
 
 
 def running(folder: Path, roll: str = "") -> AbstractAsyncContextManager[Bus]:
-    return file_bus(folder, TABLE.replace("ROLL", roll))
+    return file_bus(folder, CONFIG.replace("ROLL", roll))
 
 
 def drop(folder: Path, name: str, text: str) -> None:
@@ -337,26 +337,26 @@ async def test_a_message_with_another_header_is_dead_and_goes_out_when_the_file_
 
 
 WRONG = {
-    "whole files": (TABLE.replace("append = true", ""), "not out"),
+    "whole files": (CONFIG.replace("append = true", ""), "not out"),
     "another kind of target": (
-        TABLE.replace('file = "out"\nname = "all.csv"\nappend = true', 'memory = "out"'),
+        CONFIG.replace('file = "out"\nname = "all.csv"\nappend = true', 'memory = "out"'),
         "not out",
     ),
     "another route": (
-        TABLE.replace('to = ["out"]', 'to = ["route:more"]') + '[route.more]\nfrom = { route = true }\nto = ["out"]\n',
+        CONFIG.replace('to = ["out"]', 'to = ["route:more"]') + '[route.more]\nfrom = { route = true }\nto = ["out"]\n',
         "not route more",
     ),
     "under a condition": (
-        TABLE.replace("append = true", "").replace('header = "once"', "header = \"once\", if = 'true'"),
+        CONFIG.replace("append = true", "").replace('header = "once"', "header = \"once\", if = 'true'"),
         "not out",
     ),
     "a target's own steps": (
-        TABLE.replace("append = true", 'do = [{ write = "csv", header = "once" }]').replace(
+        CONFIG.replace("append = true", 'do = [{ write = "csv", header = "once" }]').replace(
             ', { write = "csv", header = "once", newline = "\\n" }', ""
         ),
         "not out",
     ),
-    "reading": (TABLE.replace('{ read = "json" }', '{ read = "csv", header = "once" }'), "is only for write"),
+    "reading": (CONFIG.replace('{ read = "json" }', '{ read = "csv", header = "once" }'), "is only for write"),
 }
 
 
@@ -370,7 +370,7 @@ def test_the_check_refuses_a_header_once_where_no_file_would_have_it_once(tmp_pa
 
 
 def test_the_check_accepts_a_header_once_for_an_appended_file(tmp_path: Path) -> None:
-    (tmp_path / "routes.toml").write_text(TABLE.replace("ROLL", 'roll = { every = "1d" }'))
+    (tmp_path / "routes.toml").write_text(CONFIG.replace("ROLL", 'roll = { every = "1d" }'))
     _, problems = load_with_problems(tmp_path / "routes.toml", load_plugins(), {})
     assert not [problem for problem in problems if problem.severity == "error"]
 

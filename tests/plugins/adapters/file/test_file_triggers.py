@@ -17,7 +17,7 @@ from support.waiting import until
 from esb.errors import OptionError
 from esb.runtime.bus import Bus
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -29,10 +29,10 @@ exists = "number"
 from = { file = "drop", settled = "50ms", every = "20ms", trigger = "NAME.ok" }
 to = ["out"]
 """
-ALL = TABLE.replace("NAME.ok", "all.ok")
+ALL = CONFIG.replace("NAME.ok", "all.ok")
 
 
-def running(folder: Path, text: str = TABLE) -> AbstractAsyncContextManager[Bus]:
+def running(folder: Path, text: str = CONFIG) -> AbstractAsyncContextManager[Bus]:
     return file_bus(folder, text)
 
 

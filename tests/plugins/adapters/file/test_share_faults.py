@@ -18,7 +18,7 @@ from support.waiting import until
 
 from esb.runtime.bus import Bus
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -46,13 +46,13 @@ async def test_a_share_that_cannot_be_read_is_away_and_not_empty(
 ) -> None:
     real, away = claimed_files.scan_folder, True
 
-    def look(folder: Path, match: str, *more: Any) -> list[durable_files.FileState]:
+    def faulty_scan(folder: Path, match: str, *more: Any) -> list[durable_files.FileState]:
         if away:
             raise OSError(fault, os.strerror(fault))
         return real(folder, match, *more)
 
-    monkeypatch.setattr(claimed_files, "scan_folder", look)
-    async with file_bus(tmp_path, TABLE) as bus:
+    monkeypatch.setattr(claimed_files, "scan_folder", faulty_scan)
+    async with file_bus(tmp_path, CONFIG) as bus:
         (tmp_path / "drop" / "a.xml").write_text("a")
         await until(lambda: state(bus) == "down")
         assert "folder away" in bus.services.healths["route.files"].reason
@@ -65,7 +65,7 @@ async def test_a_share_that_cannot_be_read_is_away_and_not_empty(
 async def test_a_share_that_is_no_longer_mounted_is_away_though_its_folder_is_there(tmp_path: Path) -> None:
     """The empty folder that the mount lay over is of the bus's own disk: what somebody puts there is not of the share."""
     drop = tmp_path / "drop"
-    async with file_bus(tmp_path, TABLE) as bus:
+    async with file_bus(tmp_path, CONFIG) as bus:
         await until(lambda: state(bus) == "up", "a bus may start before its share is mounted")
         with small_disk(drop, "1m"):
             (drop / "a.xml").write_text("a")
@@ -100,7 +100,7 @@ async def test_a_change_that_succeeded_but_reported_failure_is_checked_before_it
             raise OSError(fault, os.strerror(fault))
         return result
 
-    async with file_bus(tmp_path, TABLE) as bus:
+    async with file_bus(tmp_path, CONFIG) as bus:
         monkeypatch.setattr(Path, call, lying)
         (tmp_path / "drop" / "a.xml").write_text("a")
         await until((tmp_path / "drop" / "done" / "a.xml").exists)
@@ -115,7 +115,7 @@ async def test_a_change_that_succeeded_but_reported_failure_is_checked_before_it
 
 async def test_a_file_that_another_program_locks_holds_nobody_up(tmp_path: Path) -> None:
     """Locks of this system bind only who asks for them: a file is whole when it no longer changes, or has its marker."""
-    async with file_bus(tmp_path, TABLE):
+    async with file_bus(tmp_path, CONFIG):
         with (tmp_path / "drop" / "a.xml").open("w") as file:
             fcntl.flock(file, fcntl.LOCK_EX)
             file.write("a")
@@ -141,7 +141,7 @@ async def test_a_very_large_file_goes_through_in_constant_memory(tmp_path: Path,
     watcher = threading.Thread(target=watch)
     watcher.start()
     try:
-        async with file_bus(tmp_path, TABLE):
+        async with file_bus(tmp_path, CONFIG):
             (tmp_path / "large").rename(tmp_path / "drop" / "a.xml")
             await until(lambda: any((tmp_path / "out").glob("[!.]*")), seconds=90 + size / 20_000_000)
             (made,) = (tmp_path / "out").glob("[!.]*")

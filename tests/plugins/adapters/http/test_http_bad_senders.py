@@ -15,7 +15,7 @@ from support.plugin_context import FakeAccept, FakeServices, make_context, make_
 from support.waiting import pace, until
 
 
-class Door:
+class OpenSource:
     """A listening route, and raw connections to it."""
 
     def __init__(self, port: int, accept: FakeAccept, server: Any) -> None:
@@ -67,14 +67,14 @@ async def _all(reader: asyncio.StreamReader) -> bytes:
 
 
 @asynccontextmanager
-async def door(options: dict[str, Any] | None = None, **listener: Any) -> AsyncIterator[Door]:
+async def open_source(options: dict[str, Any] | None = None, **listener: Any) -> AsyncIterator[OpenSource]:
     services = FakeServices(listeners={"default": make_listener(**listener)})
     accept = FakeAccept()
     made = options_of(SOURCE, http="POST /orders", **(options or {}))
     async with services, SOURCE.open(made, make_context(services)) as source, running(source, accept):
         shared = await services.shared(("http", "default"), lambda: None)
         await until(lambda: shared.port)
-        yield Door(shared.port, accept, shared._server)
+        yield OpenSource(shared.port, accept, shared._server)
 
 
 HEAD = b"POST /orders HTTP/1.1\r\nHost: x\r\n"
@@ -106,7 +106,7 @@ MALFORMED = {
 
 @pytest.mark.parametrize("name", MALFORMED)
 async def test_a_request_that_is_not_well_formed_is_400_and_never_a_message(name: str) -> None:
-    async with door(header_timeout="300ms", body_timeout="300ms") as there:
+    async with open_source(header_timeout="300ms", body_timeout="300ms") as there:
         output = await there.say(MALFORMED[name])
         assert status(output) in (400, 408), output
         assert b"Server: esb\r\n" in output
@@ -117,7 +117,7 @@ async def test_a_request_that_is_not_well_formed_is_400_and_never_a_message(name
 
 
 async def test_a_broken_chunk_after_good_ones_is_400_at_once() -> None:
-    async with door() as there:
+    async with open_source() as there:
         begun = HEAD + b"Transfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n"
         output = await there.say(begun, b"xyz\r\n", pause=0.05)
         head, _, body = output.partition(b"\r\n\r\n")
@@ -127,7 +127,7 @@ async def test_a_broken_chunk_after_good_ones_is_400_at_once() -> None:
 
 
 async def test_a_chunk_that_breaks_in_a_large_body_stores_nothing() -> None:
-    async with door() as there:
+    async with open_source() as there:
         big = b"20000\r\n" + b"x" * 0x20000 + b"\r\n"
         output = await there.say(HEAD + b"Transfer-Encoding: chunked\r\n\r\n" + big, b"xyz\r\n", pause=0.05)
         assert output.startswith(b"HTTP/1.1 400")
@@ -136,7 +136,7 @@ async def test_a_chunk_that_breaks_in_a_large_body_stores_nothing() -> None:
 
 @pytest.mark.parametrize("pieces", [1, 7])
 async def test_a_head_over_the_limit_is_431(pieces: int) -> None:
-    async with door(max_header="16KiB") as there:
+    async with open_source(max_header="16KiB") as there:
         head = HEAD + b"".join(b"X-%d: %s\r\n" % (n, b"y" * 900) for n in range(70))
         step = len(head) // pieces + 1
         output = await there.say(*(head[at : at + step] for at in range(0, len(head), step)), b"\r\n")
@@ -145,7 +145,7 @@ async def test_a_head_over_the_limit_is_431(pieces: int) -> None:
 
 
 async def test_ten_thousand_headers_are_431() -> None:
-    async with door(max_header="1MB") as there:
+    async with open_source(max_header="1MB") as there:
         output = await there.say(HEAD + b"".join(b"X-%d: y\r\n" % n for n in range(10_000)) + b"\r\n")
         assert status(output) == 431
         assert await there.serves()
@@ -153,7 +153,7 @@ async def test_ten_thousand_headers_are_431() -> None:
 
 async def test_a_head_that_comes_a_byte_at_a_time_is_cut_off() -> None:
     """Slowloris: the time counts from the first byte, whatever still trickles in."""
-    async with door(header_timeout="1s", max_header="1MB") as there:
+    async with open_source(header_timeout="1s", max_header="1MB") as there:
         reader, writer = await there.open(HEAD + b"X-Endless: ")
         closed = asyncio.ensure_future(_all(reader))
         while not closed.done():
@@ -167,18 +167,18 @@ async def test_a_head_that_comes_a_byte_at_a_time_is_cut_off() -> None:
 
 
 async def test_a_connection_that_says_nothing_is_closed() -> None:
-    async with door(header_timeout="100ms") as there:
+    async with open_source(header_timeout="100ms") as there:
         assert await there.say() == b""
 
 
 async def test_a_connection_that_goes_idle_after_a_request_is_closed() -> None:
-    async with door(idle_timeout="100ms") as there:
+    async with open_source(idle_timeout="100ms") as there:
         output = await there.say(HEAD + b"Content-Length: 2\r\n\r\nok")
         assert output.startswith(b"HTTP/1.1 202")
 
 
 async def test_the_second_head_on_a_connection_has_its_time_too() -> None:
-    async with door(header_timeout="300ms") as there:
+    async with open_source(header_timeout="300ms") as there:
         reader, writer = await there.open(HEAD + b"Content-Length: 2\r\n\r\nok")
         with closing(writer):
             assert (await reader.readuntil(b"}")).startswith(b"HTTP/1.1 202")
@@ -187,7 +187,7 @@ async def test_the_second_head_on_a_connection_has_its_time_too() -> None:
 
 
 async def test_a_body_that_trickles_is_408() -> None:
-    async with door(body_timeout="200ms") as there:
+    async with open_source(body_timeout="200ms") as there:
         head = HEAD + b"Content-Length: 1000\r\n\r\n"
         output = await there.say(head, *([b"x"] * 15), pause=0.03)
         assert output.startswith(b"HTTP/1.1 408")
@@ -196,7 +196,7 @@ async def test_a_body_that_trickles_is_408() -> None:
 
 
 async def test_a_sender_that_leaves_in_the_middle_of_its_body_leaves_nothing() -> None:
-    async with door() as there:
+    async with open_source() as there:
         _, writer = await there.open()
         writer.write(HEAD + b"Content-Length: 1000000\r\n\r\n" + b"x" * 200_000)
         await writer.drain()
@@ -208,7 +208,7 @@ async def test_a_sender_that_leaves_in_the_middle_of_its_body_leaves_nothing() -
 
 async def test_expect_continue_is_answered_only_when_the_body_would_be_taken() -> None:
     expect = b"Expect: 100-continue\r\nConnection: close\r\n"
-    async with door({"max_body": "10B"}) as there:
+    async with open_source({"max_body": "10B"}) as there:
         output = await there.say(HEAD + expect + b"Content-Length: 2\r\n\r\n", b"ok", pause=0.05)
         assert output.startswith(b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 202")
         output = await there.say(HEAD + expect + b"Content-Length: 11\r\n\r\n")
@@ -220,7 +220,7 @@ async def test_expect_continue_is_answered_only_when_the_body_would_be_taken() -
 
 
 async def test_pipelined_requests_are_answered_in_their_order() -> None:
-    async with door() as there:
+    async with open_source() as there:
         one = HEAD + b"Content-Length: 1\r\n\r\n"
         output = await there.say(one + b"1" + one + b"2" + HEAD + b"Connection: close\r\nContent-Length: 1\r\n\r\n3")
         assert output.count(b"HTTP/1.1 202") == 3
@@ -231,14 +231,14 @@ async def test_pipelined_requests_are_answered_in_their_order() -> None:
 async def test_bytes_after_a_smuggled_length_are_never_a_second_request() -> None:
     inner = b"POST /orders HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\nevil!"
     sent = HEAD + b"Content-Length: 4\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n" + inner
-    async with door() as there:
+    async with open_source() as there:
         output = await there.say(sent)
         assert status(output) == 400
         assert there.accept.taken == []
 
 
 async def test_one_connection_too_many_gets_503_and_is_closed() -> None:
-    async with door(max_connections=3) as there:
+    async with open_source(max_connections=3) as there:
         idle = [await there.open() for _ in range(3)]
         await until(lambda: len(there.server.connections) == 3)
         output = await there.say()
@@ -252,14 +252,14 @@ async def test_one_connection_too_many_gets_503_and_is_closed() -> None:
 
 
 async def test_header_bytes_outside_utf8_reach_the_message_as_latin1() -> None:
-    async with door() as there:
+    async with open_source() as there:
         output = await there.say(HEAD + b"X-Name: J\xfcrgen\r\nConnection: close\r\nContent-Length: 2\r\n\r\nok")
         assert output.startswith(b"HTTP/1.1 202")
         assert there.accept.taken[0].incoming.headers["x-name"] == "Jürgen"
 
 
 async def test_a_path_that_is_not_utf8_is_400() -> None:
-    async with door() as there:
+    async with open_source() as there:
         output = await there.say(b"POST /%FF HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 0\r\n\r\n")
         assert output.startswith(b"HTTP/1.1 400")
         output = await there.say(b"POST /\xff HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 0\r\n\r\n")
@@ -267,13 +267,13 @@ async def test_a_path_that_is_not_utf8_is_400() -> None:
 
 
 async def test_an_absolute_target_is_routed_by_its_path() -> None:
-    async with door() as there:
+    async with open_source() as there:
         sent = HEAD.replace(b"/orders", b"http://x/orders") + b"Connection: close\r\nContent-Length: 2\r\n\r\nok"
         assert (await there.say(sent)).startswith(b"HTTP/1.1 202")
 
 
 async def test_an_upgrade_is_not_taken() -> None:
-    async with door() as there:
+    async with open_source() as there:
         upgrade = b"Connection: upgrade, close\r\nUpgrade: websocket\r\nContent-Length: 2\r\n\r\nok"
         output = await there.say(HEAD + upgrade)
         assert output.startswith(b"HTTP/1.1 202")

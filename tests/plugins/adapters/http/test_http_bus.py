@@ -21,7 +21,7 @@ from esb.config.loader import load
 from esb.plugin.registry import Registry, load_plugins
 from esb.runtime.bus import Bus, open_bus
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 http = "127.0.0.1:{port}"
@@ -66,11 +66,11 @@ def registry() -> Registry:
 
 
 @asynccontextmanager
-async def opened(folder: Path, registry: Registry, *script: Any, table: str = TABLE) -> AsyncIterator[BusProcess]:
+async def opened(folder: Path, registry: Registry, *script: Any, config: str = CONFIG) -> AsyncIterator[BusProcess]:
     port = free_port()
     async with peer(*script) as there, aiohttp.ClientSession() as client:
         file = folder / "routes.toml"
-        file.write_text(table.format(port=port, sink=there.url("")))
+        file.write_text(config.format(port=port, sink=there.url("")))
         async with open_bus(load(file, registry), registry) as bus:
             await until(lambda: any(name.startswith("route.") for name in bus.services.healths))
             await until(lambda: _listens(port))
@@ -113,7 +113,7 @@ from = {{ http = "POST /once/{{id}}", once = "{{body.id}}" }}
 do = [{{ read = "json" }}]
 to = ["erp"]
 """
-    async with opened(tmp_path, registry, table=TABLE + once) as running_bus:
+    async with opened(tmp_path, registry, config=CONFIG + once) as running_bus:
         _, first = await running_bus.post("/once/1", b'{"id": 1}', Idempotency_Key="k")
         status, again = await running_bus.post("/once/1", b'{"id": 1}', Idempotency_Key="k")
         assert (status, again) == (202, {"id": first["id"], "duplicate": True})
@@ -135,7 +135,7 @@ do = [{{ read = "json", bad = "reply 422" }}, {{ set = {{ "body.seen" = 'true' }
 to = ["erp"]
 """
     bodies, large = tmp_path / "var" / "bodies", "x" * 100_000
-    async with opened(tmp_path, registry, table=TABLE + checked) as running_bus:
+    async with opened(tmp_path, registry, config=CONFIG + checked) as running_bus:
         for _ in range(3):
             status, _ = await running_bus.post("/checked/1", large)
             assert status == 422
@@ -163,7 +163,7 @@ from = {{ http = "POST /json/{{id}}" }}
 do = [{{ read = "json" }}]
 to = ["erp"]
 """
-    async with opened(tmp_path, registry, table=TABLE + reading) as running_bus:
+    async with opened(tmp_path, registry, config=CONFIG + reading) as running_bus:
         output, _ = await running_bus.post(f"/{path}/1", b'["1"]', Content_Type=f"text/x; charset={charset}")
         assert output == status
 
@@ -178,7 +178,7 @@ to = ["erp"]
     async def chunked() -> AsyncIterator[bytes]:
         yield b"x" * 4096
 
-    async with opened(tmp_path, registry, table=TABLE + small) as running_bus:
+    async with opened(tmp_path, registry, config=CONFIG + small) as running_bus:
         status, output = await running_bus.post("/small/1", chunked())
         assert (status, output["code"]) == (413, "A313")
 
@@ -264,7 +264,7 @@ async def test_keys_admit_senders_and_a_401_of_the_target_fetches_a_new_token(
     key, line = new_key("acme")
     (tmp_path / "partners.keys").write_text(line + "\n")
     script = [token("one"), answer(200), answer(401), token("two"), answer(200)]
-    async with opened(tmp_path, registry, *script, table=LOGINS) as running_bus:
+    async with opened(tmp_path, registry, *script, config=LOGINS) as running_bus:
         status, output = await running_bus.post("/orders", b"1")
         assert (status, output["code"]) == (401, "A312")
         status, _ = await running_bus.post("/orders", b"1", X_API_Key=key)
@@ -288,7 +288,7 @@ async def test_a_missing_secret_costs_no_attempt_at_the_target_and_counts_once_i
     monkeypatch.setenv("ESB_TEST_ERP_ID", "client")
     key, line = new_key("acme")
     (tmp_path / "partners.keys").write_text(line + "\n")
-    async with opened(tmp_path, registry, token("one"), table=LOGINS) as running_bus:
+    async with opened(tmp_path, registry, token("one"), config=LOGINS) as running_bus:
         status, _ = await running_bus.post("/orders", b"1", X_API_Key=key)
         assert status == 202
         await until(lambda: "erp.key" in running_bus.bus.services.healths["target.erp"].reason, seconds=9)

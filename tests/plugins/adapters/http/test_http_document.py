@@ -24,7 +24,7 @@ from esb.plugin.registry import Registry, load_plugins
 from esb.runtime.bus import Bus, open_bus
 from esb.runtime.reload import switch_config
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 http = "127.0.0.1:{port}"
@@ -80,7 +80,7 @@ def registry() -> Registry:
     return load_plugins()
 
 
-class Door:
+class OpenSource:
     """A running bus, and what it says of itself."""
 
     def __init__(self, bus: Bus, port: int, key: str) -> None:
@@ -95,7 +95,7 @@ class Door:
 
 
 @asynccontextmanager
-async def opened(folder: Path, registry: Registry, more: str = "") -> AsyncIterator[Door]:
+async def opened(folder: Path, registry: Registry, more: str = "") -> AsyncIterator[OpenSource]:
     port = free_port()
     contracts = folder / "contracts"
     contracts.mkdir()
@@ -107,12 +107,12 @@ async def opened(folder: Path, registry: Registry, more: str = "") -> AsyncItera
     key, line = new_key("acme")
     (folder / "partners.keys").write_text(line)
     file = folder / "routes.toml"
-    file.write_text(TABLE.format(port=port) + more)
+    file.write_text(CONFIG.format(port=port) + more)
     async with open_bus(load(file, registry), registry) as bus:
         routes = len(bus.inbound.sources)
         await until(lambda: sum(one.startswith("route.") for one in bus.services.healths) == routes)
         await until(lambda: _listens(port))
-        yield Door(bus, port, key)
+        yield OpenSource(bus, port, key)
 
 
 def _listens(port: int) -> bool:

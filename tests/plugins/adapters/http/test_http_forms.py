@@ -15,7 +15,7 @@ from support.waiting import connect_when_open, until
 
 from esb import DecodeError
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 http = "127.0.0.1:PORT"
@@ -54,7 +54,7 @@ SHEET = b"sku,name\r\nA-1,Bolt\r\nB-2,Nut\r\n"
 async def posted(folder: Path, path: str, data: Any, media: str = "", *, files: int = 0) -> tuple[int, str, list[Any]]:
     """The status, the detail of a refusal, and what came out."""
     port = free_port()
-    async with file_bus(folder, TABLE.replace("PORT", str(port))), aiohttp.ClientSession() as client:
+    async with file_bus(folder, CONFIG.replace("PORT", str(port))), aiohttp.ClientSession() as client:
         headers = {"Content-Type": media} if media else {}
         (await connect_when_open(port))[1].close()
         async with client.post(f"http://127.0.0.1:{port}{path}", data=data, headers=headers) as output:

@@ -15,7 +15,7 @@ from support.waiting import until
 
 from esb import Rejected
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -37,8 +37,8 @@ def page(*items: Any, status: int = 200, headers: Mapping[str, str] | None = Non
     return answer(status, json.dumps({"data": items, **more}), **given)
 
 
-def table(there: Peer, more: str, path: str = "/orders?since={{state.since}}") -> str:
-    return TABLE.format(url=there.url(path.replace("{{", "{").replace("}}", "}")), more=more)
+def config_text(there: Peer, more: str, path: str = "/orders?since={{state.since}}") -> str:
+    return CONFIG.format(url=there.url(path.replace("{{", "{").replace("}}", "}")), more=more)
 
 
 def taken(folder: Path) -> list[Any]:
@@ -53,13 +53,13 @@ def asked(there: Peer) -> list[str]:
 async def test_pages_follow_one_another_and_the_state_is_kept_with_the_last_item_r2(tmp_path: Path) -> None:
     first = page({"n": 1, "at": 3}, {"n": 2, "at": 5}, next="/more?cursor=a%2Fb")
     async with peer(first, page({"n": 3, "at": 9}), *[page()] * 1000) as there:
-        async with file_bus(tmp_path, table(there, PAGED)) as bus:
+        async with file_bus(tmp_path, config_text(there, PAGED)) as bus:
             await until(lambda: len(there.seen) > 3 and len(taken(tmp_path)) == 3)
             assert (await bus.store.check_accounting()).balanced
         assert asked(there)[:4] == ["/orders?since=0", "/more?cursor=a%2Fb", "/orders?since=9", "/orders?since=9"]
         assert there.seen[2].headers["x-since"] == "9"
         before = len(there.seen)
-        async with file_bus(tmp_path, table(there, PAGED)):
+        async with file_bus(tmp_path, config_text(there, PAGED)):
             await until(lambda: len(there.seen) > before)
         assert asked(there)[before] == "/orders?since=9", "a new start goes on where the last one stood"
     assert [item["n"] for item in taken(tmp_path)] == [1, 2, 3]
@@ -69,7 +69,7 @@ async def test_a_page_that_breaks_off_is_asked_for_again_and_no_item_comes_twice
     one, two = {"n": 1, "at": 1}, {"n": 2, "at": 2}
     refused = answer(404, "the cursor has expired")
     script = [page(one, one, next="/more"), answer(503), refused, page(one, one, next="/more"), page(two)]
-    async with peer(*script, *[page()] * 1000) as there, file_bus(tmp_path, table(there, PAGED)):
+    async with peer(*script, *[page()] * 1000) as there, file_bus(tmp_path, config_text(there, PAGED)):
         await until(lambda: len(there.seen) > 5 and len(taken(tmp_path)) == 3)
     assert asked(there)[:5] == ["/orders?since=0", "/more", "/more", "/orders?since=0", "/more"]
     assert [item["n"] for item in taken(tmp_path)] == [1, 1, 2], "two items that are alike are two"
@@ -78,7 +78,7 @@ async def test_a_page_that_breaks_off_is_asked_for_again_and_no_item_comes_twice
 async def test_pages_are_counted_until_one_is_empty(tmp_path: Path) -> None:
     more = 'items = "body.data", page = "p"'
     script = [page({"n": 1}), page({"n": 2}), *[page()] * 1000]
-    async with peer(*script) as there, file_bus(tmp_path, table(there, more, "/orders?size=1")):
+    async with peer(*script) as there, file_bus(tmp_path, config_text(there, more, "/orders?size=1")):
         await until(lambda: len(there.seen) > 3 and len(taken(tmp_path)) == 2)
     assert asked(there)[:4] == ["/orders?size=1", "/orders?size=1&p=1", "/orders?size=1&p=2", "/orders?size=1"]
 
@@ -86,7 +86,7 @@ async def test_pages_are_counted_until_one_is_empty(tmp_path: Path) -> None:
 async def test_an_unchanged_response_is_no_message(tmp_path: Path) -> None:
     """RFC 9110, 13.1.2: the tag of the last answer is shown, and 304 ends the round."""
     tagged = answer(200, '{"n": 1}', Content_Type="application/json", ETag='"v1"')
-    async with peer(tagged, *[answer(304)] * 1000) as there, file_bus(tmp_path, table(there, "", "/orders")):
+    async with peer(tagged, *[answer(304)] * 1000) as there, file_bus(tmp_path, config_text(there, "", "/orders")):
         await until(lambda: len(there.seen) > 3 and len(taken(tmp_path)) == 1)
     assert {seen.headers.get("if-none-match") for seen in there.seen[1:]} == {'"v1"'}
 
@@ -94,10 +94,10 @@ async def test_an_unchanged_response_is_no_message(tmp_path: Path) -> None:
 async def test_an_unchanged_response_is_no_message_after_a_restart_either(tmp_path: Path) -> None:
     tagged = answer(200, '{"n": 1}', Content_Type="application/json", ETag='"v1"')
     async with peer(tagged, *[answer(304)] * 1000) as there:
-        async with file_bus(tmp_path, table(there, "", "/orders")):
+        async with file_bus(tmp_path, config_text(there, "", "/orders")):
             await until(lambda: len(there.seen) > 1 and len(taken(tmp_path)) == 1)
         before = len(there.seen)
-        async with file_bus(tmp_path, table(there, "", "/orders")):
+        async with file_bus(tmp_path, config_text(there, "", "/orders")):
             await until(lambda: len(there.seen) > before)
     assert there.seen[before].headers.get("if-none-match") == '"v1"'
 
@@ -108,7 +108,7 @@ async def test_the_validator_of_a_page_counts_only_for_that_page_and_only_after_
     first = page({"n": 1, "at": 1}, next="/more", headers=tag)
     script = [page(7, headers=tag), first, answer(404), first, page({"n": 2, "at": 1}), first, page({"n": 3, "at": 1})]
     more = 'items = "body.data", next = "body.next", state = { since = "item.at" }'
-    async with peer(*script, *[page()] * 1000) as there, file_bus(tmp_path, table(there, more, "/orders")):
+    async with peer(*script, *[page()] * 1000) as there, file_bus(tmp_path, config_text(there, more, "/orders")):
         await until(lambda: len(there.seen) > len(script))
     assert not [seen.line for seen in there.seen[: len(script)] if "if-none-match" in seen.headers]
 
@@ -125,7 +125,7 @@ async def test_the_validator_of_a_page_counts_only_for_that_page_and_only_after_
 async def test_a_page_that_cannot_be_taken_is_reported_and_taken_when_it_can_be(
     output: bytes, reason: str, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async with peer(output, page({"n": 7, "at": 1})) as there, file_bus(tmp_path, table(there, PAGED)):
+    async with peer(output, page({"n": 7, "at": 1})) as there, file_bus(tmp_path, config_text(there, PAGED)):
         await until(lambda: len(taken(tmp_path)) == 1)
     assert f"route.orders is down: {reason}" in caplog.text
     assert [item["n"] for item in taken(tmp_path)] == [7]

@@ -22,7 +22,7 @@ from esb.expressions.environment import Environment
 pytestmark = pytest.mark.slow
 
 ORDERS = [{"no": n, "at": f"2026-05-0{n}T10:00:00Z"} for n in range(1, 7)]
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -82,8 +82,8 @@ def got(folder: Path) -> list[int]:
 async def polled(folder: Path, habit: Habit, path: str, more: str, *, requests: int = 12) -> list[str]:
     """Polls until the API was asked so often. Returns what was asked."""
     async with api(habit) as there:
-        table = TABLE.format(url=f"http://127.0.0.1:{there.port}{path}", more=more)
-        async with file_bus(folder, table):
+        config = CONFIG.format(url=f"http://127.0.0.1:{there.port}{path}", more=more)
+        async with file_bus(folder, config):
             await until(lambda: len(there.asked) >= requests, "the API is not asked")
             await until(lambda: bool(got(folder)), "nothing comes")
     return there.asked
@@ -155,8 +155,8 @@ async def test_each_page_is_asked_for_once_wherever_the_api_begins_to_count(
     habit: Habit, path: str, more: str, tmp_path: Path
 ) -> None:
     async with api(habit) as there:
-        table = TABLE.format(url=f"http://127.0.0.1:{there.port}{path}", more=more).replace("20ms", "1h")
-        async with file_bus(tmp_path, table) as bus:
+        config = CONFIG.format(url=f"http://127.0.0.1:{there.port}{path}", more=more).replace("20ms", "1h")
+        async with file_bus(tmp_path, config) as bus:
             await until(lambda: len(got(tmp_path)) >= 6, f"only {got(tmp_path)} of {there.asked}")
             await until(lambda: "route.orders" in bus.services.healths)
     assert there.asked[0] == path + ("?page=" + more[-1] if "first" in more else "")
@@ -166,8 +166,8 @@ async def test_each_page_is_asked_for_once_wherever_the_api_begins_to_count(
 async def test_a_parameter_that_counts_items_is_reported(tmp_path: Path) -> None:
     async with api(by_offset) as there:
         more = PAGES.replace('"page"', '"from"')
-        table = TABLE.format(url=f"http://127.0.0.1:{there.port}/orders?limit=4", more=more)
-        async with file_bus(tmp_path, table) as bus:
+        config = CONFIG.format(url=f"http://127.0.0.1:{there.port}/orders?limit=4", more=more)
+        async with file_bus(tmp_path, config) as bus:
             healths = bus.services.healths
             await until(lambda: 'write step = "items"' in getattr(healths.get("route.orders"), "reason", ""))
     assert got(tmp_path) == [1, 2, 3, 4]
@@ -182,7 +182,7 @@ async def test_a_parameter_that_counts_items_is_reported(tmp_path: Path) -> None
     ],
 )
 def test_numbers_that_cannot_count_are_refused(path: str, more: str, output: str) -> None:
-    assert any(output in line for line in errors(TABLE.format(url=f"http://127.0.0.1:9{path}", more=more)))
+    assert any(output in line for line in errors(CONFIG.format(url=f"http://127.0.0.1:9{path}", more=more)))
 
 
 def since(request: web.Request, items: list[Any] = ORDERS, *, inclusive: bool = False) -> list[Any]:
@@ -270,8 +270,8 @@ async def test_a_page_without_a_list_ends_the_round_and_the_next_one_goes_on(
 ) -> None:
     more = 'next = "body.next"\n' + SINCE
     async with api(in_rounds(last)) as there:
-        table = TABLE.format(url=f"http://127.0.0.1:{there.port}/orders?since={{state.since}}", more=more)
-        async with file_bus(tmp_path, table) as bus:
+        config = CONFIG.format(url=f"http://127.0.0.1:{there.port}/orders?since={{state.since}}", more=more)
+        async with file_bus(tmp_path, config) as bus:
             await until(lambda: got(tmp_path) == [1, 2, 3, 4, 5, 6], f"only {got(tmp_path)}")
             asked = len(there.asked)
             await until(lambda: len(there.asked) > asked + 2)
@@ -280,8 +280,8 @@ async def test_a_page_without_a_list_ends_the_round_and_the_next_one_goes_on(
 
 async def test_a_list_that_is_never_there_is_reported(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async with api(lambda request: rows(ORDERS)) as there:
-        table = TABLE.format(url=f"http://127.0.0.1:{there.port}/orders", more='items = "body.dta"')
-        async with file_bus(tmp_path, table):
+        config = CONFIG.format(url=f"http://127.0.0.1:{there.port}/orders", more='items = "body.dta"')
+        async with file_bus(tmp_path, config):
             await until(lambda: len(there.asked) > 2)
     assert len([line for line in caplog.messages if "body.dta is missing" in line]) == 1
 
@@ -299,8 +299,8 @@ async def test_a_refused_page_behind_the_last_one_ends_the_round(status: int, tm
         return rows(found) if found or page == 1 else rows([], status)
 
     async with api(habit) as there:
-        table = TABLE.format(url=f"http://127.0.0.1:{there.port}/orders?since={{state.since}}", more=PAGES + STATE)
-        async with file_bus(tmp_path, table) as bus:
+        config = CONFIG.format(url=f"http://127.0.0.1:{there.port}/orders?since={{state.since}}", more=PAGES + STATE)
+        async with file_bus(tmp_path, config) as bus:
             await until(lambda: got(tmp_path) == [1, 2, 3, 4, 5, 6], f"only {got(tmp_path)}")
             await until(lambda: there.asked[-1] == "/orders?since=2026-05-06T10%3A00%3A00Z", str(there.asked))
             assert bus.services.healths["route.orders"].state == "up"
@@ -309,8 +309,8 @@ async def test_a_refused_page_behind_the_last_one_ends_the_round(status: int, tm
 
 async def test_a_refused_first_page_is_reported(tmp_path: Path) -> None:
     async with api(lambda request: rows([], 404)) as there:
-        table = TABLE.format(url=f"http://127.0.0.1:{there.port}/orders", more=PAGES)
-        async with file_bus(tmp_path, table) as bus:
+        config = CONFIG.format(url=f"http://127.0.0.1:{there.port}/orders", more=PAGES)
+        async with file_bus(tmp_path, config) as bus:
             healths = bus.services.healths
             await until(lambda: "answered 404" in getattr(healths.get("route.orders"), "reason", ""))
 
@@ -326,8 +326,8 @@ async def test_a_next_page_behind_a_proxy_is_asked_for_where_the_first_one_was(s
 
         async with api(habit) as there:
             more = 'items = "body.data"\nnext = "body.next"'
-            table = TABLE.format(url=f"http://127.0.0.1:{there.port}/orders", more=more).replace("20ms", "1h")
-            async with file_bus(tmp_path, table):
+            config = CONFIG.format(url=f"http://127.0.0.1:{there.port}/orders", more=more).replace("20ms", "1h")
+            async with file_bus(tmp_path, config):
                 await until(lambda: got(tmp_path) == [1, 2, 3, 4, 5, 6], f"only {got(tmp_path)}")
     assert inner.asked == []
 
@@ -344,8 +344,8 @@ async def test_a_page_is_taken_once_though_the_next_one_is_on_another_host(tmp_p
 
         async with api(habit) as there:
             more = 'items = "body.data"\nnext = "body.next"\n' + STATE
-            table = TABLE.format(url=f"http://127.0.0.1:{there.port}/orders?since={{state.since}}", more=more)
-            async with file_bus(tmp_path, table) as bus:
+            config = CONFIG.format(url=f"http://127.0.0.1:{there.port}/orders?since={{state.since}}", more=more)
+            async with file_bus(tmp_path, config) as bus:
                 healths = bus.services.healths
                 await until(lambda: "another host than" in getattr(healths.get("route.orders"), "reason", ""))
                 await until(lambda: len(got(tmp_path)) >= 6, f"only {got(tmp_path)}")
@@ -374,8 +374,8 @@ async def test_a_single_item_is_one_message_and_an_empty_answer_is_none(
     output: Callable[[], web.Response], items: str, count: int, tmp_path: Path
 ) -> None:
     async with api(lambda request: output()) as there:
-        table = TABLE.format(url=f"http://127.0.0.1:{there.port}/orders", more=f'items = "{items}"')
-        async with file_bus(tmp_path, table.replace("20ms", "1s")) as bus:
+        config = CONFIG.format(url=f"http://127.0.0.1:{there.port}/orders", more=f'items = "{items}"')
+        async with file_bus(tmp_path, config.replace("20ms", "1s")) as bus:
             await until(lambda: bool(there.asked))
             await until(lambda: len(list((tmp_path / "out").glob("*.json"))) == count)
             await until(lambda: "route.orders" in bus.services.healths)
@@ -385,8 +385,8 @@ async def test_a_single_item_is_one_message_and_an_empty_answer_is_none(
 @pytest.mark.parametrize("items", ["body", "body.result"])
 async def test_an_object_around_the_list_is_reported(items: str, tmp_path: Path) -> None:
     async with api(lambda request: web.json_response({"result": {"orders": ORDERS}})) as there:
-        table = TABLE.format(url=f"http://127.0.0.1:{there.port}/orders", more=f'items = "{items}"')
-        async with file_bus(tmp_path, table) as bus:
+        config = CONFIG.format(url=f"http://127.0.0.1:{there.port}/orders", more=f'items = "{items}"')
+        async with file_bus(tmp_path, config) as bus:
             healths = bus.services.healths
             await until(lambda: "is no list" in getattr(healths.get("route.orders"), "reason", ""))
 
@@ -399,11 +399,11 @@ async def test_a_last_page_that_fills_up_while_the_bus_is_stopped_is_read_again(
         return rows(since(request, orders)[2 * page - 2 : 2 * page])
 
     async with api(habit) as there:
-        table = TABLE.format(url=f"http://127.0.0.1:{there.port}/o?page=1&since={{state.since}}", more=PAGES + STATE)
-        async with file_bus(tmp_path, table):
+        config = CONFIG.format(url=f"http://127.0.0.1:{there.port}/o?page=1&since={{state.since}}", more=PAGES + STATE)
+        async with file_bus(tmp_path, config):
             await until(lambda: got(tmp_path) == [1, 2, 3])
         orders += ORDERS[3:]
-        async with file_bus(tmp_path, table):
+        async with file_bus(tmp_path, config):
             await until(lambda: got(tmp_path) == [1, 2, 3, 4, 5, 6])
 
 
@@ -416,10 +416,10 @@ async def test_a_link_behind_the_last_page_is_reported_and_ends_the_round_by_an_
 
     async with api(habit) as there:
         url = f"http://127.0.0.1:{there.port}/o?since={{state.since}}"
-        table = TABLE.format(url=url, more='next = "body.next"\n' + SINCE)
-        async with file_bus(tmp_path, table) as bus:
+        config = CONFIG.format(url=url, more='next = "body.next"\n' + SINCE)
+        async with file_bus(tmp_path, config) as bus:
             await until(lambda: f"end = [{status}]" in getattr(bus.services.healths.get("route.orders"), "reason", ""))
-        async with file_bus(tmp_path, f"{table}end = [{status}]"):
+        async with file_bus(tmp_path, f"{config}end = [{status}]"):
             await until(lambda: any("2026-05-06" in line for line in there.asked) and len(got(tmp_path)) >= 6)
     assert got(tmp_path) == [1, 2, 3, 4, 5, 6]
 
@@ -446,5 +446,5 @@ async def test_an_operator_sees_and_resets_where_a_source_stands(workers: str, t
         assert "since = 2026-05-05" in bus.call("sources").output
 
     async with api(inclusive) as there:
-        table = TABLE.format(url=f"http://127.0.0.1:{there.port}/o?since={{state.since}}", more=SINCE)
-        await asyncio.to_thread(operate, CommandBus(tmp_path, table.replace("20ms", "1h").replace("01-01", "05-05")))
+        config = CONFIG.format(url=f"http://127.0.0.1:{there.port}/o?since={{state.since}}", more=SINCE)
+        await asyncio.to_thread(operate, CommandBus(tmp_path, config.replace("20ms", "1h").replace("01-01", "05-05")))

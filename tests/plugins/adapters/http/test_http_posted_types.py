@@ -12,7 +12,7 @@ from support.file_bus import file_bus
 from support.http_peer import answer, peer
 from support.waiting import until
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -43,8 +43,8 @@ async def test_a_posted_file_has_its_type(
     body: bytes, steps: str, more: str, media: str | None, tmp_path: Path
 ) -> None:
     async with peer(answer()) as there:
-        table = TABLE.replace("URL", there.url()).replace("STEPS", steps).replace("MORE", more)
-        async with file_bus(tmp_path, table):
+        config = CONFIG.replace("URL", there.url()).replace("STEPS", steps).replace("MORE", more)
+        async with file_bus(tmp_path, config):
             (tmp_path / "drop" / "one").write_bytes(body)
             await until(lambda: bool(there.seen), "nothing is sent")
     assert there.seen[0].headers.get("content-type") == media

@@ -187,7 +187,7 @@ async def test_all_findings_are_listed_with_their_paths(running_bus: BusProcess)
     ]
 
 
-class Door:
+class OpenSource:
     """An auth that knows one key."""
 
     def caller(self, headers: Any, /) -> str:
@@ -197,7 +197,7 @@ class Door:
 
 
 async def test_a_key_is_asked_for_before_the_body_and_names_the_caller(running_bus: BusProcess) -> None:
-    accept = await running_bus.route("POST /orders", context={"auth": Door()})
+    accept = await running_bus.route("POST /orders", context={"auth": OpenSource()})
     status, output, headers = await running_bus.call("POST", "/orders", data=b"1")
     assert (status, output["code"], headers["WWW-Authenticate"]) == (401, "A312", "Bearer")
     status, _, _ = await running_bus.call("POST", "/orders", data=b"1", headers={"X-API-Key": "acme.good"})

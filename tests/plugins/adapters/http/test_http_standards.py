@@ -150,7 +150,7 @@ async def test_a_value_does_not_lead_to_another_path(value: str, is_sent: bool) 
     assert bool(there.seen) == is_sent
 
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 http = "127.0.0.1:PORT"
@@ -176,20 +176,20 @@ def port(monkeypatch: pytest.MonkeyPatch) -> int:
 
 
 async def test_a_sender_finds_its_message_at_the_location_of_a_202(port: int, tmp_path: Path) -> None:
-    async with file_bus(tmp_path, TABLE.replace("PORT", str(port))):
+    async with file_bus(tmp_path, CONFIG.replace("PORT", str(port))):
         status, headers, body = await ask(port, "POST /orders", b"1")
         _, _, found = await ask(port, f"GET {headers['location']}")
     assert (status, json.loads(found)["id"]) == (202, json.loads(body)["id"])
 
 
 async def test_an_idempotency_key_with_another_body_is_answered_with_422(port: int, tmp_path: Path) -> None:
-    async with file_bus(tmp_path, TABLE.replace("PORT", str(port))):
+    async with file_bus(tmp_path, CONFIG.replace("PORT", str(port))):
         output = [await ask(port, "POST /orders", body, idempotency_key="k") for body in (b"1", b"1", b"2")]
     assert [status for status, _, _ in output] == [202, 202, 422]
 
 
 async def test_a_wrong_signature_is_answered_with_a_challenge(port: int, tmp_path: Path) -> None:
-    async with file_bus(tmp_path, TABLE.replace("PORT", str(port))):
+    async with file_bus(tmp_path, CONFIG.replace("PORT", str(port))):
         status, headers, _ = await ask(port, "POST /hook", b"1")
     assert (status, headers["www-authenticate"]) == (401, "Signature")
 
@@ -197,7 +197,7 @@ async def test_a_wrong_signature_is_answered_with_a_challenge(port: int, tmp_pat
 @pytest.mark.parametrize(("coding", "status"), [("gzip, chunked", 501), ("Chunked", 202)])
 async def test_another_transfer_coding_is_refused(coding: str, status: int, port: int, tmp_path: Path) -> None:
     packed = gzip.compress(b"1")
-    async with file_bus(tmp_path, TABLE.replace("PORT", str(port))):
+    async with file_bus(tmp_path, CONFIG.replace("PORT", str(port))):
         output = await ask(
             port, "POST /orders", b"%x\r\n%b\r\n0\r\n\r\n" % (len(packed), packed), transfer_encoding=coding
         )

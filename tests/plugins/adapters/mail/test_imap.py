@@ -110,9 +110,9 @@ async def test_a_route_quarantines_one_attachment_and_delivers_the_other(
     user = imap_server.new_user()
     imap_server.put(user, mail_with({"a.json": b"wrong", "b.json": b'{"id": 1}'}))
     monkeypatch.setenv("MAIL_PASSWORD", PASSWORD)
-    table = IMAP_SOURCE.example.replace("imaps://mail.example.org", f"imap://127.0.0.1:{imap_server.port}")
-    table = table.replace('"orders"', f'"{user}"').replace(".csv", ".json") + 'do = [{ read = "json" }]'
-    async with open_harness(table, sources=True) as bus:
+    config = IMAP_SOURCE.example.replace("imaps://mail.example.org", f"imap://127.0.0.1:{imap_server.port}")
+    config = config.replace('"orders"', f'"{user}"').replace(".csv", ".json") + 'do = [{ read = "json" }]'
+    async with open_harness(config, sources=True) as bus:
         await until(lambda: asyncio.to_thread(imap_server.mails, user, "esb-done"), pause=0.05)
         await bus.settled()
         assert bus.targets["out"].bodies == [b'{"id": 1}']

@@ -38,7 +38,7 @@ async def sending(url: str, folder: Path = Path(), secret: str = "right", **give
 
 async def test_a_route_sends_text_html_and_its_body_as_an_attachment() -> None:
     async with smtp_server() as box:
-        table = f"""esb = 1
+        config = f"""esb = 1
 [defaults]
 owner = "a@example.org"
 [target.customer]
@@ -56,7 +56,7 @@ do = [{{ read = "json" }}]
 to = ["customer"]
 """
         body = '{"id": 7, "name": "Müller, <b>Jo</b>", "email": "jo@bücher.example"}'.encode()
-        async with open_harness(table, real=["customer"]) as bus:
+        async with open_harness(config, real=["customer"]) as bus:
             await bus.send("orders", body)
             await bus.settled()
     mail = box.mail()

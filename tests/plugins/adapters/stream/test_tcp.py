@@ -48,7 +48,7 @@ def bodies(accept):
     return [item.body for item in accept.taken]
 
 
-def table(port, options, route="", target='memory = "erp"'):
+def config_text(port, options, route="", target='memory = "erp"'):
     return (
         f'esb = 1\n[target.erp]\n{target}\n[route.scale]\nowner = "a"\nto = ["erp"]\n{route}\n'
         f'from = {{ tcp = "127.0.0.1:{port}", {options} }}\n'
@@ -132,7 +132,7 @@ async def test_a_sender_that_cannot_repeat_loses_nothing_to_a_busy_bus():
 @pytest.mark.socat
 async def test_an_invalid_message_of_such_a_sender_is_quarantined():
     port = free_port()
-    async with open_harness(table(port, 'frame = "lf"', 'do = [{ read = "json" }]'), sources=True) as bus:
+    async with open_harness(config_text(port, 'frame = "lf"', 'do = [{ read = "json" }]'), sources=True) as bus:
         async with socat("-", client(port)) as peer:
             await peer.communicate(b'{"kg": 1}\n{"kg\n{"kg": 2}\n')
         await until(lambda: len(bus.targets["erp"].bodies) == 2)
@@ -143,7 +143,7 @@ async def test_an_invalid_message_of_such_a_sender_is_quarantined():
 @pytest.mark.socat
 async def test_messages_that_wait_for_a_full_backlog_are_stored_when_the_bus_stops():
     port = free_port()
-    text = table(port, 'frame = "lf"', target='memory = "erp"\npaused = "repair"\nbacklog = { rows = 1 }')
+    text = config_text(port, 'frame = "lf"', target='memory = "erp"\npaused = "repair"\nbacklog = { rows = 1 }')
     async with open_harness(text, sources=True) as bus, socat("-", client(port)) as peer:
         await bus.send("scale", "0")
         peer.stdin.write(b"1\n2\n")
@@ -155,7 +155,7 @@ async def test_messages_that_wait_for_a_full_backlog_are_stored_when_the_bus_sto
 @pytest.mark.socat
 async def test_a_sender_gets_the_reply_of_a_tcp_host():
     port, host = free_port(), free_port()
-    text = table(
+    text = config_text(
         port, 'frame = "stx-etx", reply = "from:erp"', target=f'tcp = "127.0.0.1:{host}"\nframe = "lf"\nanswer = true'
     )
     async with (
@@ -170,7 +170,7 @@ async def test_a_sender_gets_the_reply_of_a_tcp_host():
 @pytest.mark.socat
 async def test_a_waiting_sender_gets_one_answer_also_for_an_invalid_message():
     port = free_port()
-    text = table(port, 'frame = "lf", reply = "from:erp"', 'do = [{ read = "json" }]')
+    text = config_text(port, 'frame = "lf", reply = "from:erp"', 'do = [{ read = "json" }]')
     async with open_harness(text, sources=True) as bus, socat("-", client(port)) as peer:
         bus.targets["erp"].answer(Reply(body=b"fine"))
         refusal, reply = (await peer.communicate(b"{\n{}\n"))[0].splitlines()

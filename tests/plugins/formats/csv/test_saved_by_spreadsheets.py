@@ -6,7 +6,7 @@ import pytest
 
 from esb.testing.harness import open_harness
 
-TABLE = """
+CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -38,7 +38,7 @@ SAVED = "id,total\r\n1,1500\r\n2,15\r\n"
     ],
 )
 async def test_each_row_reaches_its_target(saved: str) -> None:
-    async with open_harness(TABLE) as bus:
+    async with open_harness(CONFIG) as bus:
         await bus.send("orders", saved)
         await bus.settled()
         assert bus.targets["big"].bodies == [b'{"id":"1","total":"1500"}']

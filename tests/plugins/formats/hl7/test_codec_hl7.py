@@ -246,7 +246,7 @@ def test_the_function_does_not_take_a_mistake_for_an_empty_field() -> None:
 
 
 async def test_a_route_splits_a_batch_reads_fields_by_number_and_joins_a_batch() -> None:
-    table = """esb = 1
+    config = """esb = 1
 [defaults]
 owner = "a@example.org"
 [route.results]
@@ -265,7 +265,7 @@ http = "POST http://127.0.0.1:1/copy"
 do = [{ write = "hl7" }]
 batch = { as = "hl7", count = 3 }
 """
-    async with open_harness(table) as bus:
+    async with open_harness(config) as bus:
         await bus.send("results", BATCH)
         await bus.advance(5)
         values = {"numbers": ["7", "8", "77", "A", "-"], "codes": ["A", "B"], "present": [True, False]}

@@ -102,7 +102,7 @@ async def deliver(body: bytes, answer: bytes | None, seen: list[bytes] | None = 
 
 @asynccontextmanager
 async def bus_at(port: int, source: str = "", steps: str = "", lab: str = "") -> AsyncIterator[Harness]:
-    table = f"""esb = 1
+    config = f"""esb = 1
 [defaults]
 owner = "a@example.org"
 [route.adt]
@@ -112,7 +112,7 @@ to = ["lab"]
 [target.lab]
 mllp = "{lab or "127.0.0.1:1"}"
 """
-    async with open_harness(table, sources=True, real=["lab"] if lab else []) as bus:
+    async with open_harness(config, sources=True, real=["lab"] if lab else []) as bus:
         yield bus
 
 
