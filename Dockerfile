@@ -1,20 +1,22 @@
-# esb in a container: no root, no build tools, nothing written but /bus/var and the folders of the table.
+# esb with all extras: no root, no build tools, nothing written but /bus/var and the folders of the configuration.
 FROM python:3.11-slim AS build
 WORKDIR /src
 RUN python -m venv /opt/esb
-COPY .ci/requirements.lock .ci/requirements.lock
-RUN /opt/esb/bin/pip install --no-cache-dir --disable-pip-version-check --require-hashes -r .ci/requirements.lock
+COPY .ci/requirements-extras.lock .ci/requirements-extras.lock
+RUN /opt/esb/bin/pip install --no-cache-dir --disable-pip-version-check --require-hashes -r .ci/requirements-extras.lock
 COPY pyproject.toml README.md LICENSE ./
 COPY esb esb
 COPY plugins plugins
 COPY docs docs
 COPY examples/templates examples/templates
 RUN /opt/esb/bin/pip wheel --no-cache-dir --disable-pip-version-check --no-deps --no-build-isolation --wheel-dir /wheels .
-RUN /opt/esb/bin/pip install --no-cache-dir --disable-pip-version-check --no-deps --no-index --find-links /wheels esb
+RUN /opt/esb/bin/pip install --no-cache-dir --disable-pip-version-check --no-deps --no-index /wheels/esb-*.whl
 RUN /opt/esb/bin/pip uninstall --yes setuptools pip
 RUN /opt/esb/bin/esb --version
 
 FROM python:3.11-slim
+# The wheel of pyodbc needs the driver manager. Every other library is in the wheels.
+RUN apt-get update && apt-get install --yes --no-install-recommends unixodbc && rm -rf /var/lib/apt/lists/*
 RUN useradd --no-create-home --home-dir /bus --uid 10001 --user-group esb
 RUN install -d -o esb -g esb -m 0700 /bus/var
 COPY --from=build /opt/esb /opt/esb

@@ -97,11 +97,12 @@ wheel: $(DEV)
 	$(PY) -m build --no-isolation --wheel --outdir dist . --quiet
 
 # Everything that an installation without a network needs: docs/tasks/install-offline.md.
+wheelhouse: LOCK := .ci/requirements-extras.lock
 wheelhouse: $(RUN)
 	rm -rf dist/wheelhouse
-	$(PY) -m pip download --disable-pip-version-check --only-binary :all: --require-hashes -r .ci/requirements.lock -d dist/wheelhouse
+	$(PY) -m pip download --disable-pip-version-check --only-binary :all: --require-hashes -r $(LOCK) -d dist/wheelhouse
 	$(PY) -m pip wheel --disable-pip-version-check --no-deps --no-build-isolation -w dist/wheelhouse .
-	cp .ci/requirements.lock dist/wheelhouse/
+	cp $(LOCK) dist/wheelhouse/requirements.lock
 	tar -c --exclude deploy/secrets README.md CHANGELOG.md LICENSE docker-compose.yml deploy docs | tar -x -C dist/wheelhouse
 
 lock: $(DEV)

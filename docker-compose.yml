@@ -1,9 +1,9 @@
-# esb on RabbitMQ and the demo's two targets: `docker compose up --build`. docs/tasks/deployment.md tells what it needs first.
+# esb on RabbitMQ and the demo's two targets: `docker compose up --build`. docs/tasks/deployment.md says what it needs first.
 # More by profile: embedded (a bus without a broker), rabbit-cluster (a bus on three RabbitMQ nodes), prometheus (with our
 # alerts).
 x-bus: &bus
-  build: .
   image: esb:local
+  pull_policy: never
   restart: unless-stopped
   read_only: true
   tmpfs: ["/tmp:size=64m,mode=1777"]
@@ -18,8 +18,8 @@ x-bus: &bus
   stop_grace_period: 40s
 
 x-target: &target
-  build: .
   image: esb:local
+  pull_policy: never
   restart: unless-stopped
   read_only: true
   cap_drop: [ALL]
@@ -69,6 +69,8 @@ services:
     ports: ["127.0.0.1:8080:8080"]
   shop:
     <<: *target
+    # Builds the image of all services: Compose fails when several build one name at the same time.
+    build: .
     command: ["python", "/bus/targets.py", "9001", "0", "0.0.0.0"]
     healthcheck: &target-health
       test: ["CMD", "python", "-c", "import urllib.request as r; r.urlopen('http://127.0.0.1:9001/taken', timeout=3)"]

@@ -33,6 +33,7 @@ from esb.admin.alerts.gauges import Details
 from esb.admin.monitoring.metrics import Metrics
 from esb.cli import esb
 from esb.config.loader import load
+from esb.plugin.extras import EXTRAS
 from esb.plugin.option_types import Duration
 from esb.plugin.registry import load_plugins
 
@@ -42,14 +43,9 @@ BUSES = [name for name, service in SERVICES.items() if service.get("command", ["
 OURS = [name for name, service in SERVICES.items() if service["image"] == "esb:local"]
 RABBITS = [name for name, service in SERVICES.items() if service["image"].startswith("rabbitmq:")]
 COMPOSE_CONFIG = load(ROOT / "deploy" / "compose" / "routes.toml", load_plugins())
-NOT_RUN = (
-    "useradd ",
-    "install -d -o esb ",
-    "/opt/esb/bin/pip install --no-cache-dir --disable-pip-version-check --require",
-)
-"""Steps of the Dockerfile that this machine is not asked for: its users, and the locked packages that are here."""
+EXTRAS_LOCK = ".ci/requirements-extras.lock"
 TOOLS = ("pip", "setuptools", "_distutils_hack", "distutils-precedence")
-LOCKED = "/opt/esb/bin/pip install --no-cache-dir --disable-pip-version-check --require-hashes -r .ci/requirements.lock"
+LOCKED = f"/opt/esb/bin/pip install --no-cache-dir --disable-pip-version-check --require-hashes -r {EXTRAS_LOCK}"
 
 
 def instructions() -> list[tuple[str, str]]:
@@ -93,6 +89,22 @@ def test_the_image_runs_as_an_unprivileged_user_and_has_no_build_tools() -> None
     assert [step for step in steps if "http" in step or "index-url" in step] == []
 
 
+def pins(lock: str) -> set[tuple[str, str]]:
+    return set(re.findall(r"^([\w-]+)==(\S+)", (ROOT / lock).read_text(), re.MULTILINE))
+
+
+def test_the_image_and_the_wheelhouse_have_every_extra_in_the_tested_version() -> None:
+    libraries = {item.partition(">")[0] for items in EXTRAS.values() for item in items}
+    needed = libraries | dict(pins(".ci/requirements.lock")).keys()
+    assert needed <= dict(pins(EXTRAS_LOCK)).keys()
+    assert pins(EXTRAS_LOCK) <= pins(".ci/requirements-dev.lock")
+
+
+def test_the_final_stage_of_the_image_has_the_system_library_of_pyodbc() -> None:
+    final_stage = (ROOT / "Dockerfile").read_text().rpartition("\nFROM ")[2]
+    assert re.search(r"^RUN .*apt-get install [^&]*\bunixodbc\b", final_stage.partition("\nUSER ")[0], re.MULTILINE)
+
+
 def test_the_files_that_the_image_copies_exist_and_are_in_the_build_context() -> None:
     kept = [line[1:] for line in (ROOT / ".dockerignore").read_text().splitlines() if line.startswith("!")]
     copied = [
@@ -119,10 +131,10 @@ def test_every_step_of_the_image_runs(tmp_path: Path) -> None:
             *names, target = rest.split()
             for name in names:
                 _copied(ROOT / name, source / target / (Path(name).name if target == "./" else ""))
-        if word == "RUN" and not rest.startswith((*NOT_RUN, "python -m venv")):
+        if word == "RUN" and not rest.startswith((LOCKED, "python -m venv")):
             step = rest.replace("/opt/esb", str(room)).replace("/wheels", str(tmp_path / "wheels"))
             done = subprocess.run(
-                shlex.split(step), cwd=source, capture_output=True, text=True, check=False, env=_bare()
+                step, shell=True, cwd=source, capture_output=True, text=True, check=False, env=_bare()
             )
             assert done.returncode == 0, f"{step}\n{done.stdout}{done.stderr}"
             ran += 1
@@ -175,8 +187,17 @@ def test_the_commands_of_the_image_exist() -> None:
 # The compose file
 
 
+def test_one_service_builds_the_image_and_every_documented_start_includes_it() -> None:
+    """Compose builds services at the same time, and fails when two write one name."""
+    (builder,) = [name for name in SERVICES if "build" in SERVICES[name]]
+    assert "profiles" not in SERVICES[builder]
+    assert {SERVICES[name]["pull_policy"] for name in OURS} == {"never"}
+    starts = re.findall(r"^docker compose up --build(.*)", (ROOT / "docs/tasks/deployment.md").read_text(), re.M)
+    assert starts and all(builder in names.split() for names in starts if names)
+
+
 def test_no_service_builds_from_anything_but_the_dockerfile() -> None:
-    assert {SERVICES[name].get("build") for name in OURS} == {"."}
+    assert {SERVICES[name]["build"] for name in OURS if "build" in SERVICES[name]} == {"."}
     assert "dockerfile_inline" not in (ROOT / "docker-compose.yml").read_text()
     assert [name for name in SERVICES if name not in OURS and "build" in SERVICES[name]] == []
 
@@ -456,14 +477,21 @@ def test_a_problem_that_is_over_leaves_the_metrics() -> None:
 # systemd
 
 
-def unit() -> dict[str, list[str]]:
+def unit(file: str = "esb.service") -> dict[str, list[str]]:
     """The directives of the unit, each with what it is set to."""
     found: dict[str, list[str]] = {}
-    for line in (ROOT / "deploy" / "esb.service").read_text().splitlines():
+    for line in (ROOT / "deploy" / file).read_text().splitlines():
         if "=" in line and not line.startswith("#"):
             name, _, value = line.partition("=")
             found.setdefault(name, []).append(value)
     return found
+
+
+def test_devices_are_hidden_until_the_drop_in_allows_serial_lines() -> None:
+    serial = unit("esb-serial.conf")
+    assert (unit()["PrivateDevices"], serial["PrivateDevices"]) == (["yes"], ["no"])
+    assert serial["DeviceAllow"] == ["char-ttyS rw", "char-ttyUSB rw", "char-ttyACM rw"]
+    assert serial["SupplementaryGroups"] == ["dialout"]
 
 
 def test_the_nightly_unit_runs_commands_that_exist() -> None:
@@ -488,8 +516,9 @@ def test_the_unit_starts_what_the_command_line_knows_and_waits_longer_than_the_b
     assert reported["SystemCallFilter"][0] == "@system-service"
 
 
-@pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd is not here")
-def test_the_unit_has_no_fault_that_systemd_sees(tmp_path: Path) -> None:
+@pytest.mark.systemd
+@pytest.mark.parametrize("has_serial", [False, True])
+def test_the_unit_has_no_fault_that_systemd_sees(tmp_path: Path, has_serial: bool) -> None:
     """Its program is put where this machine has one."""
     text = (
         (ROOT / "deploy" / "esb.service")
@@ -497,6 +526,8 @@ def test_the_unit_has_no_fault_that_systemd_sees(tmp_path: Path) -> None:
         .replace("/opt/esb/bin/esb", str(Path(sys.executable).parent / "esb"))
     )
     (tmp_path / "esb.service").write_text(text)
+    if has_serial:
+        _copied(ROOT / "deploy" / "esb-serial.conf", tmp_path / "esb.service.d" / "serial.conf")
     done = subprocess.run(
         ["systemd-analyze", "verify", "--man=no", str(tmp_path / "esb.service")],
         capture_output=True,
@@ -562,11 +593,9 @@ def test_the_wheelhouse_is_made_and_installed_as_the_page_says(tmp_path: Path) -
     )
     clean, download, wheel, lock, papers = done.stdout.splitlines()
     assert clean == "rm -rf dist/wheelhouse"
-    assert {"download", "--require-hashes", ":all:", ".ci/requirements.lock", "dist/wheelhouse"} <= set(
-        download.split()
-    )
+    assert {"download", "--require-hashes", ":all:", EXTRAS_LOCK, "dist/wheelhouse"} <= set(download.split())
     assert {"wheel", "--no-deps", "dist/wheelhouse"} <= set(wheel.split())
-    assert lock == "cp .ci/requirements.lock dist/wheelhouse/"
+    assert lock == f"cp {EXTRAS_LOCK} dist/wheelhouse/requirements.lock"
     for name in ("deploy", "docs"):
         shutil.copytree(ROOT / name, tmp_path / name, ignore=shutil.ignore_patterns("secrets"))
     for name in ("README.md", "CHANGELOG.md", "LICENSE", "docker-compose.yml"):
@@ -594,5 +623,6 @@ def test_the_wheelhouse_is_made_and_installed_as_the_page_says(tmp_path: Path) -
 
 def test_no_file_that_deploys_names_a_package_index() -> None:
     names = ["Dockerfile", "docker-compose.yml", "Makefile", ".ci/venv", "docs/tasks/install-offline.md"]
+    names += [f".ci/{lock.name}" for lock in ROOT.glob(".ci/*.lock")]
     output = "".join((ROOT / name).read_text() for name in names)
     assert re.findall(r"index-url|https:", output) == []

@@ -1,0 +1,36 @@
+"""The libraries of esb's extras, and the hint for a missing one.
+
+A hint names the libraries and never esb with an extra: on PyPI the name `esb` belongs to another project.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from typing import Final
+
+EXTRAS: Final = {
+    "avro": ("cramjam>=2.11", "fastavro>=1.12"),
+    "ftp": ("aioftp>=0.26",),
+    "mail": ("aiosmtpd>=1.4.3", "aiosmtplib>=4"),
+    "mariadb": ("asyncmy>=0.3",),
+    "odbc": ("pyodbc>=5.2",),
+    "otel": (
+        "opentelemetry-exporter-otlp-proto-http>=1.38", "opentelemetry-sdk>=1.38", "requests>=2.32.2", "urllib3>=2",
+    ),
+    "postgres": ("asyncpg>=0.30",),
+    "serial": ("pyserial-asyncio-fast>=0.16",),
+    "sftp": ("asyncssh>=2.21", "bcrypt>=4"),
+    "soap": ("xmlsec>=1.3.16",),
+    "yaml": ("pyyaml>=6",),
+}  # fmt: skip
+"""The same as in pyproject.toml."""
+_REQUIREMENT: Final = re.compile(r"(?!esb[^\w.-])\w[\w.-]*(\[[\w,.-]+\])? ?[<>=~!]=?[\w.*,<>=~! ]+", re.IGNORECASE)
+
+
+def install_hint(package: str, module: str = "") -> str:
+    """Returns the command that installs an extra of esb, or a requirement with a version such as `faxmodem>=2`.
+    Another word may be the name of a stranger's package: then the hint names only the missing `module`."""
+    if package not in EXTRAS and not _REQUIREMENT.fullmatch(package):
+        return f"install the package that has the module {module or package}"
+    return f"pip install {shlex.join(EXTRAS.get(package, (package,)))}"

@@ -1,0 +1,39 @@
+"""The hint for a missing library names that library, and never a package that somebody else may own."""
+
+from __future__ import annotations
+
+import tomllib
+
+import pytest
+from support.paths import ROOT
+
+from esb.plugin.extras import EXTRAS, install_hint
+from esb.plugin.registry import load_plugins
+
+
+def test_the_hints_have_the_libraries_and_bounds_of_pyproject() -> None:
+    declared = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
+    for_developers = {"build", "test", "site", "dev"}
+    assert {name: tuple(items) for name, items in declared.items() if name not in for_developers} == EXTRAS
+
+
+def test_every_shipped_component_needs_only_extras() -> None:
+    needed = {extra for component in load_plugins().components.values() for extra in component.needs.values()}
+    assert {"sftp", "yaml"} <= needed <= EXTRAS.keys()
+
+
+@pytest.mark.parametrize(
+    ("package", "hint"),
+    [
+        ("avro", "pip install 'cramjam>=2.11' 'fastavro>=1.12'"),
+        ("fax-modem[usb]>=2,<3", "pip install 'fax-modem[usb]>=2,<3'"),
+        ("esb-fax==1.0", "pip install esb-fax==1.0"),
+    ],
+)
+def test_an_extra_or_a_requirement_with_a_version_gives_a_command(package: str, hint: str) -> None:
+    assert install_hint(package, "faxmodem") == hint
+
+
+@pytest.mark.parametrize("package", ["fax", "", "esb", "esb[fax]", "ESB[fax]>=0.3", "esb >=0.3", "fax>=2 --pre"])
+def test_no_name_is_guessed_for_any_other_word(package: str) -> None:
+    assert install_hint(package, "faxmodem") == "install the package that has the module faxmodem"
