@@ -1,2 +1,2 @@
-"""The kit for adapters of framed protocols. Begin with `frames.py`; `serving.py` makes a source of it, `pool.py` the
-connections of a target."""
+"""The kit for adapters of framed protocols. Begin with `frames.py`; `serving.py` has the sources, and `pool.py`
+the connections of a target."""

@@ -1,4 +1,4 @@
-"""Addresses as they stand in the configuration: `HOST:PORT`."""
+"""Parses the addresses of the configuration: `HOST:PORT`."""
 
 from __future__ import annotations
 

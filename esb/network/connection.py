@@ -12,7 +12,7 @@ from typing import Any, Final
 from esb.network.frames import BrokenFrame, FrameBuffer, Frames
 
 READ_AHEAD_BYTES: Final = 256 * 1024
-"""Bytes that are read while nobody waits for a message. Then the sender has to wait."""
+"""Bytes that are buffered while no task waits for a message. Beyond them, reading pauses."""
 LAST_READ_S: Final = 0.002
 """After a pause the loop reads once more: it may have been too busy to see the bytes that came."""
 KEEPALIVE_S: Final = 60
@@ -21,7 +21,7 @@ KEEPALIVE_S: Final = 60
 
 class Connection(asyncio.Protocol):
     """Sends and receives whole messages. `peer` is the other side's address. `on_open` is called when the connection
-    stands, `on_send` before each message is written."""
+    is open, `on_send` before each message is written."""
 
     read_ahead = READ_AHEAD_BYTES
 
@@ -49,12 +49,12 @@ class Connection(asyncio.Protocol):
 
     @property
     def is_stale(self) -> bool:
-        """Whether bytes or the end have arrived that nobody asked for. They would be taken for the next answer."""
+        """Whether the connection has ended, or has unrequested bytes that would be read as the next answer."""
         return not self.is_open or not self._buffer.is_empty or bool(self._found)
 
     @property
     def is_stopped(self) -> bool:
-        """Whether the source is ending, so that what has arrived must be stored now."""
+        """Whether the source is ending, so that the messages that have arrived must be stored now."""
         return self._is_stopped
 
     @property
@@ -68,7 +68,7 @@ class Connection(asyncio.Protocol):
         return count
 
     def detail(self, name: str) -> Any:
-        """What the transport knows: `"peername"`, `"peercert"` and the other names of asyncio."""
+        """Returns a value of the transport's `get_extra_info`, such as `"peername"` or `"peercert"`."""
         return self._transport.get_extra_info(name)
 
     async def receive(self, seconds: float | None = None) -> bytes:
@@ -102,8 +102,8 @@ class Connection(asyncio.Protocol):
         return messages
 
     async def receive_mark(self, marks: Sequence[bytes]) -> bytes:
-        """The one of these marks that arrives next without a frame, such as an ACK. Raises BrokenFrame for other
-        bytes, and ConnectionError."""
+        """Returns the next unframed mark, such as an ACK. Raises BrokenFrame for bytes that are none of
+        `marks`, and ConnectionError."""
         while (mark := self._buffer.next_mark(marks)) is None:
             if self._end is not None:
                 raise self._end
@@ -111,7 +111,7 @@ class Connection(asyncio.Protocol):
         return mark
 
     async def wait_for_end(self) -> None:
-        """Discards what arrives until the peer closes the connection. Raises ConnectionError when it is cut off."""
+        """Discards all input until the peer closes the connection. Raises ConnectionError when it is cut off."""
         while self._end is None:
             self._buffer = FrameBuffer(self._frames)
             await self._wait_for_bytes(None)
@@ -127,11 +127,11 @@ class Connection(asyncio.Protocol):
         return found
 
     def _frame_deadline(self) -> float | None:
-        """When the begun frame is given up. With `quiet`, the timer of the pause ends it."""
+        """The time at which an incomplete frame is dropped. With `quiet`, the timer of the pause ends it."""
         return None if self._frames.quiet else asyncio.get_running_loop().time() + self._frames.patience
 
     def _time_pause(self, *, is_last_read: bool = False) -> None:
-        """Pauses are timed as the bytes come, so that they separate messages also while nobody receives."""
+        """Pauses are timed as the bytes come, so that they separate messages also while no task receives."""
         if self._pause_timer is not None:
             self._pause_timer.cancel()
         if self._frames.quiet is None or self._is_paused or self._end is not None:
@@ -204,7 +204,7 @@ class Connection(asyncio.Protocol):
             self._transport.write(self._frames.wrap(message))
 
     async def flush(self) -> None:
-        """Returns when the operating system has what was posted, or the connection has ended."""
+        """Returns when the operating system has the posted bytes, or the connection has ended."""
         await self._writable.wait()
 
     async def request(self, message: bytes, seconds: float | None = None) -> bytes:
@@ -227,7 +227,7 @@ class Connection(asyncio.Protocol):
             self._set_end(ConnectionAbortedError("the source stopped"), is_cut_off=True)
 
     def close(self) -> None:
-        """Closes the connection after what was sent."""
+        """Closes the connection after the buffered bytes are written."""
         self._set_end(ConnectionAbortedError("the connection was closed"), is_cut_off=True)
         self._transport.close()
 

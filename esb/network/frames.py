@@ -1,4 +1,4 @@
-"""How a protocol marks its messages in a stream of bytes, and the buffer that finds them. Nothing here waits."""
+"""The framing of messages in a stream of bytes, and the buffer that finds them. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ class Frames(Struct, frozen=True, kw_only=True):
     `length` may be the number of bytes of a big-endian prefix. `size` is for messages of one fixed length. Without
     `end`, `length` and `size`, a message ends with the connection, or after `quiet` seconds without a byte. `limit` is
     the size of the largest message. `patience` is the time in seconds for which a begun frame may get no byte.
-    `keep_rest`: a frame without a length that breaks off is a message all the same, as the last page of a printer is.
+    `keep_rest`: a frame without a length that breaks off still counts as a message, such as a printer's last page.
     """
 
     start: bytes = b""
@@ -88,7 +88,7 @@ class Frames(Struct, frozen=True, kw_only=True):
 
     @property
     def is_open_ended(self) -> bool:
-        """Whether no byte tells where a message ends."""
+        """Whether the framing has no end mark, length or size."""
         return not self.end and self.length is None and self.size is None
 
     def wrap(self, message: bytes) -> bytes:
@@ -135,7 +135,7 @@ class FrameBuffer:
         self._bytes += data
 
     def next(self) -> bytes | None:
-        """The next message; None when it is not complete yet. Raises BrokenFrame, and goes on behind that frame."""
+        """The next message; None when it is not complete yet. Raises BrokenFrame, and skips that frame."""
         if not self._is_inside and not self._find_start():
             return None
         if self._prefix is not None or self._frames.size is not None:
@@ -162,7 +162,7 @@ class FrameBuffer:
         raise self.abandon(cause)
 
     def next_mark(self, marks: Sequence[bytes]) -> bytes | None:
-        """The mark that stands next, outside of a frame; None when it is not complete yet. Blanks before it are
+        """The next mark outside of a frame; None when it is not complete yet. Blanks before it are
         skipped. Raises BrokenFrame for other bytes."""
         while self._bytes:
             for mark in marks:

@@ -64,7 +64,7 @@ class PortOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
         return self.dial
 
     def refusal(self, host: str, open_count: int) -> str:
-        """Why a connection from this IP address is refused while `open_count` others are open; "" when it is not."""
+        """The reason to refuse a connection from this IP address while `open_count` others are open, or ""."""
         if self.allow:
             address = ipaddress.ip_address(host)
             address = getattr(address, "ipv4_mapped", None) or address

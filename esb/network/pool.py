@@ -1,4 +1,4 @@
-"""The connections of a target: each carries one message at a time, and is used again while it is sound."""
+"""The connections of a target: each carries one message at a time, and is reused until it fails."""
 
 from __future__ import annotations
 
@@ -164,7 +164,7 @@ class ConnectionPool:
 
 
 class _Attempt:
-    """Knows whether a byte of the deliveries was sent."""
+    """Records whether a byte of the deliveries was sent."""
 
     def __init__(self, deliveries: Sequence[Delivery]) -> None:
         self._deliveries = deliveries

@@ -21,7 +21,7 @@ Refuse = Callable[[BrokenFrame, Connection], Awaitable[None]]
 
 class Receiver:
     """Serves connections. A frame that was not accepted makes the source degraded, until the next one is accepted;
-    `lasting_problem` returns what is wrong with the source apart from that."""
+    `lasting_problem` returns any other problem of the source."""
 
     def __init__(self, context: Context, handle: Handler, refuse: Refuse | None, idle: float | None) -> None:
         self.lasting_problem: Callable[[], str] = str

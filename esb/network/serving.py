@@ -141,7 +141,7 @@ class DialingSource:
 
 
 async def _end_gracefully(connections: Collection[Connection], tasks: Collection[asyncio.Task[None]]) -> None:
-    """Lets the tasks answer what has arrived, then ends them and their connections."""
+    """Lets the tasks answer the messages that have arrived, then ends them and their connections."""
     for connection in connections:
         connection.stop_reading()
     try:
