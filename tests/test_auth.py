@@ -158,7 +158,7 @@ async def test_the_client_for_the_token_endpoint_may_be_set_later() -> None:
 
 
 class Keys:
-    """A key file and the door that reads it."""
+    """A key file and the check that reads it."""
 
     def __init__(self, folder: Path) -> None:
         self.file = folder / "partners.keys"

@@ -41,10 +41,10 @@ to = ["old"]
 
 
 class Shop(CommandBus):
-    """Its table is changed on disk first, and taken then."""
+    """Its configuration is changed on disk first, and taken then."""
 
     def write(self, text: str) -> str:
-        """The hash of the table that is on disk now."""
+        """The hash of the configuration that is on disk now."""
         (self.folder / "routes.toml").write_text(text)
         return load(self.folder / "routes.toml", load_plugins()).hash
 
@@ -54,7 +54,7 @@ class Shop(CommandBus):
         return plan_hash(self.json("status")["hash"], wanted, moved)
 
     def came(self, folder: str = "out") -> list[str]:
-        """What is there under its name: a file that is being written begins with a dot."""
+        """The finished files. A file that is being written begins with a dot."""
         return sorted(path.read_text() for path in (self.folder / folder).glob("[!.]*"))
 
     def order(self) -> None:

@@ -59,7 +59,7 @@ def test_a_restart_resumes_neither_an_undone_nor_a_promoted_canary(tmp_path: Pat
         assert shop.json("status")["hash"] == tried
         assert shop.json("status")["problems"] == []
         output = shop.call("rollback")
-        assert output.exit_code == 0, "though the file is gone that the table before wanted to try"
+        assert output.exit_code == 0, "though the file is gone that the configuration before wanted to try"
         assert shop.json("status")["hash"] == before
         assert shop.json("canary", "status")["state"] == "none"
 
@@ -88,7 +88,7 @@ def test_a_killed_bus_resumes_its_canary_with_all_its_evidence(tmp_path: Path) -
 
 
 def _records(folder: Path) -> list[TrialRecord]:
-    """What each worker would know if it were killed now."""
+    """The records that each worker would have if it were killed now."""
     found = []
     for store in find_stores(folder / "var").values():
         with open_reader(store) as reader:
@@ -97,7 +97,7 @@ def _records(folder: Path) -> list[TrialRecord]:
 
 
 def signed(text: str) -> str:
-    """The same table, with a key that signs and messages that belong to one of the workers."""
+    """The same configuration, with a key that signs and messages that belong to one of the workers."""
     login = '[auth.ops]\napi-key = "file:keys"\n'
     once = text.replace("[route.r]", '[route.r]\nonce = "{body.n}"')
     return once.replace("[bus]", f'{login}[bus]\napprove = 1\napprovers = "ops"').replace("0.1%", "50%")
@@ -130,7 +130,7 @@ def test_workers_report_undo_and_promote_a_canary_together(tmp_path: Path, monke
 
 
 def _running(folder: Path) -> list[str]:
-    """The table of each worker."""
+    """The configuration of each worker."""
     found = []
     for store in find_stores(folder / "var").values():
         with open_reader(store) as reader:

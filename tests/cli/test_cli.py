@@ -36,7 +36,7 @@ def call(*words: str, text: str | None = None) -> Result:
 
 @pytest.fixture
 def shop(tmp_path: Path) -> str:
-    """The table of a fresh starter project."""
+    """The configuration of a fresh starter project."""
     assert call("init", str(tmp_path / "shop")).exit_code == 0
     return str(tmp_path / "shop" / "routes.toml")
 

@@ -65,7 +65,7 @@ class Shop(CommandBus):
         block_until(lambda: sum(item["delivered"] for item in self.json("status")["targets"]) == 6)
 
     def plan(self, *changes: tuple[str, str], words: tuple[str, ...] = ()) -> Any:
-        """What `esb plan` says of the table with these texts in place of others."""
+        """The output of `esb plan` for the configuration with these replacements."""
         self.change(*changes)
         return self.json("plan", *words)
 

@@ -55,7 +55,7 @@ class Shop(CommandBus):
         return [f"{self.accepted('orders', '{}', '-H', f'name={name}')}.erp" for name in names]
 
     def output_lines(self, *words: str) -> list[str]:
-        """What a command prints for a person, line by line."""
+        """The text output of a command, line by line."""
         output = self.call(*words)
         return [*output.stdout.splitlines(), *output.stderr.splitlines()]
 

@@ -1,4 +1,4 @@
-"""Files, settings and names of a table: every fault at once, each at its place."""
+"""Files, settings and names of a configuration: every fault at once, each at its place."""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ STRANGE = ['{', '}', '[', ']', '=', ',', 'true', '5', '-1', '1.5', 'nan', 'inf',
 
 
 def configs() -> list[str]:
-    """The shipped tables, and those of the error pages."""
+    """The shipped configurations, and those of the error pages."""
     found = [(ROOT / "routes.toml").read_text(), (ROOT / "esb" / "config" / "starter" / "routes.toml").read_text()]
     for page in sorted((ROOT / "docs" / "reference" / "errors").glob("*.md")):
         found += [f"esb = 1\n{block}" for block in re.findall(r"```toml\n(.*?)```", page.read_text(), re.DOTALL)]
@@ -30,7 +30,7 @@ WORDS = sorted({token for config in CONFIGS for token in TOKEN.findall(config) i
 
 
 def mutated(chance: random.Random) -> str:
-    """A table with one to three of its words gone, replaced, added, swapped or cut."""
+    """A configuration with one to three of its words gone, replaced, added, swapped or cut."""
     tokens = TOKEN.findall(chance.choice(CONFIGS))
     for _ in range(chance.choice((1, 1, 2, 3))):
         at = chance.randrange(len(tokens))
@@ -54,7 +54,7 @@ def mutated(chance: random.Random) -> str:
 
 
 def problems_of(file: Path) -> list[Problem]:
-    """What `esb check` says of a table."""
+    """The problems that `esb check` finds."""
     try:
         return check_config(file, registry())[1]
     except ConfigError as error:

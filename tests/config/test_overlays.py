@@ -1,5 +1,4 @@
-"""The file of an environment changes single values of the configuration, by the same names, and each fault is told at
-its line."""
+"""The file of an environment overrides single values of the configuration. Each fault is reported at its line."""
 
 from __future__ import annotations
 

@@ -119,7 +119,7 @@ def test_a_plugin_that_was_left_out_is_named_with_its_reason() -> None:
 
 
 def test_a_component_named_like_an_option_of_another_breaks_no_configuration() -> None:
-    """Installing a plugin whose target is called `headers` must not break a table that has the option."""
+    """Installing a plugin whose target is called `headers` must not break a configuration that has the option."""
     headers = Component(kind="target", name="headers", about="", options=Nothing, main="name", open=_open, example="")
     text = BEGIN + '[target.x]\nhttp = "POST http://x/"\nid_header = "I"\nheaders = { a = "1" }\n'
     assert loaded(text, plugins=with_component(headers)).targets["x"].component.name == "http"
@@ -428,7 +428,7 @@ def test_a_map_keeps_the_order_of_the_file() -> None:
     assert list(config.maps["order"].fields) == ["z", "a", "m"]
 
 
-# --- tests of the table -------------------------------------------------------------------------------------------
+# --- tests of the configuration -------------------------------------------------------------------------------------------
 
 
 def test_the_names_in_a_test_are_looked_up() -> None:

@@ -17,7 +17,7 @@ OPEN = '[route.a]\nfrom = { http = "POST /a" }\n'
 
 
 async def opened(folder: Path, text: str, **files: str) -> list[str]:
-    """What opening tells of a table that is right otherwise."""
+    """The problems that opening the steps finds in an otherwise valid configuration."""
     config = load(written(folder, text, **files), registry())
     return [
         f"{Path(problem.file or '').name}:{problem.line}:{problem.column} {problem.code} {problem.message}"

@@ -1,4 +1,4 @@
-"""A route made of a template is the route that would have been written by hand; what is wrong is told with both places."""
+"""A route of a template equals one written by hand. An error is reported with both places."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def test_every_value_says_whether_the_route_or_its_template_has_it(tmp_path: Pat
 
 
 def output(text: str) -> list[str]:
-    """Errors without the folder of the table."""
+    """Errors without the folder of the configuration."""
     return [re.sub(r"\S+/routes.toml", "routes.toml", line) for line in errors(BEGIN + text)]
 
 

@@ -1,4 +1,4 @@
-"""A target with `batch`: several deliveries go out as one, and each has its own outcome in the books."""
+"""A target with `batch`: several deliveries go out in one call, and each has its own outcome."""
 
 from __future__ import annotations
 

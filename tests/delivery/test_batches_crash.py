@@ -83,7 +83,7 @@ async def kill(running_bus: BusProcess, erp: Peer, *, before_an_answer: bool) ->
 
 
 async def killed_again_and_again(folder: Path, broker: str) -> tuple[Peer, set[str]]:
-    """What the target has got, and what was acknowledged, after eight kills under load."""
+    """The target and the acknowledged messages after eight kills under load."""
     erp, port = Peer(0.1, 1), free_port()
     name = f"b{uuid4().hex[:8]}"
     (folder / "routes.toml").write_text(CONFIG.format(name=name, http=port, erp=erp.address))

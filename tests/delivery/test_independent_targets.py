@@ -26,7 +26,7 @@ def config_text(to: str, do: str = "", more: str = "", reply: str = "") -> str:
 
 
 def got(bus: Harness) -> dict[str, list[Any]]:
-    """What each target has; those that have nothing are left out."""
+    """The deliveries of each target that has any."""
     return {name: [json.loads(body) for body in item.bodies] for name, item in bus.targets.items() if item.bodies}
 
 
@@ -37,7 +37,7 @@ async def sent(bus: Harness, **body: Any) -> str:
 
 
 async def mended(bus: Harness, uid: str, **body: Any) -> None:
-    """What a person does with a message that is held: other bytes, then release."""
+    """Edits a held message and releases it, as an operator would."""
     await held_items.edit(bus.bus.store, uid, json.dumps(body).encode(), OperatorAction(what="edit"))
     await held_items.release(bus.bus.store, "quarantine", Selection(ids=(uid,)), OperatorAction(what="release"))
     bus.bus.outbound.wake()

@@ -73,7 +73,7 @@ async def all_are(bus: Bus, state: str) -> None:
 
 @pytest.fixture
 def attempts(monkeypatch: pytest.MonkeyPatch) -> list[Delivery]:
-    """What the adapter was given."""
+    """The deliveries that the adapter was given."""
     given: list[Delivery] = []
     alone, together = AmqpPublisher.deliver, AmqpPublisher.deliver_pipelined
 
@@ -250,7 +250,7 @@ def attempted(count: int) -> tuple[list[StoredDelivery], list[Any]]:
 
 
 async def outcomes_in_groups(folder: Path, size: int) -> tuple[list[Settlement], Any, Any, int]:
-    """What is written and counted for the same deliveries in groups of this size, and the number of writes."""
+    """The rows and counts for the same deliveries in groups of this size, and the number of writes."""
     writes: list[list[Settlement]] = []
 
     def write(settlements: list[Settlement], result: Any) -> asyncio.Future[Any]:

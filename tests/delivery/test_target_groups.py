@@ -162,7 +162,7 @@ async def test_a_delivery_cut_off_by_a_stop_goes_to_the_same_member_after_the_st
 
 
 async def killed_unwritten(folder: Path, loaded: Config, name: str) -> Path:
-    """What a process leaves that is killed between the answer of a target and the commit of the outcome."""
+    """The store of a process that is killed between the answer of a target and the commit of the outcome."""
     written, left = threading.Event(), folder / "left"
     async with open_config_harness(loaded, REGISTRY, folder) as bus:
         store = bus.bus.store
@@ -183,7 +183,7 @@ async def killed_unwritten(folder: Path, loaded: Config, name: str) -> Path:
 
 
 def leave(folder: Path, left: Path) -> None:
-    """What stands on disk and in the page cache now, as a process that is killed leaves it."""
+    """Copies the store as a kill would leave it now."""
     shutil.copytree(folder, left / "var", ignore=shutil.ignore_patterns("*-shm", "lock"))
     save_file_numbers(left / "var")
 
@@ -233,7 +233,7 @@ async def test_an_unrepeatable_delivery_is_parked_when_its_outcome_failed_to_com
 async def test_an_unrepeatable_delivery_is_parked_when_its_outcome_failed_to_commit_before_a_stop_r16(
     tmp_path: Path,
 ) -> None:
-    """Whoever finds the disk full may well make room and start the bus anew."""
+    """An operator who finds the disk full may well make room and restart the bus."""
     loaded = load(write_config(tmp_path, SINGLE, {}), REGISTRY)
     async with open_config_harness(loaded, REGISTRY, tmp_path) as bus:
         await bus.bus.store.write(lambda transaction: bool(transaction.db.execute(NO_ROOM)))

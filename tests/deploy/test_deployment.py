@@ -265,7 +265,7 @@ def test_the_targets_of_the_configuration_are_services_of_the_file() -> None:
 
 
 def broker_of(name: str) -> str:
-    """The broker of a bus: the table's, or what its command says instead."""
+    """The broker of a bus: the configuration's, or what its command says instead."""
     return str(parsed(SERVICES[name]["command"]).params["broker"] or COMPOSE_CONFIG.bus.broker)
 
 
@@ -344,7 +344,7 @@ def test_rabbitmq_starts_with_the_password_of_the_file_or_not_at_all(
 
 
 def moved(folder: Path, port: int, shop: str) -> None:
-    """The table of the compose file, at this machine's addresses, with its secrets in a folder of the test."""
+    """The configuration of the compose file, at this machine's addresses, with its secrets in a folder of the test."""
     text = (ROOT / "deploy" / "compose" / "routes.toml").read_text()
     for old, new in {
         "0.0.0.0:8080": f"127.0.0.1:{port}",

@@ -1,4 +1,4 @@
-"""The example tables that bring tests pass them, and leave nothing for `esb check` to say."""
+"""The example configurations that bring tests pass them, and leave nothing for `esb check` to say."""
 
 from __future__ import annotations
 

@@ -31,7 +31,7 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Explode:
-    """A step that raises whatever it is told."""
+    """A step that raises the exception that it is given."""
 
     error: BaseException = SystemExit(3)
 

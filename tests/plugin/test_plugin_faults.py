@@ -42,7 +42,7 @@ SOURCE = "\n".join(f'[route.from-{word.lower()}]\nfrom = {{ faulty = "{word}" }}
 
 
 def make_faulty(folder: Path, text: str, bus: str = "") -> int:
-    """A table with the plugin beside it."""
+    """A configuration with the plugin beside it."""
     (folder / "adapters").mkdir()
     shutil.copy(PLUGIN, folder / "adapters" / "faulty.py")
     (folder / "adapters" / "faulty.py").chmod(0o600)

@@ -108,7 +108,7 @@ class Spins:
 
 
 class BlockingSource:
-    """Reads a queue that blocks; ends when it is told to."""
+    """Reads a blocking queue until it is stopped."""
 
     accepted: list[str] = []
     thread = ""

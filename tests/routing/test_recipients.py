@@ -1,4 +1,4 @@
-"""How a message finds its targets: those that the table names, and those that it names itself."""
+"""How a message finds its targets: those that the configuration names, and those that it names itself."""
 
 from __future__ import annotations
 

@@ -44,7 +44,7 @@ key = "sku"
 
 
 class Signed(CommandBus):
-    """A bus whose table needs two keys."""
+    """A bus whose configuration needs two keys."""
 
     def __init__(self, folder: Path, patch: pytest.MonkeyPatch, config: str = CONFIG) -> None:
         super().__init__(folder, config)
@@ -54,7 +54,7 @@ class Signed(CommandBus):
         self._keys = {name: self.call("key", "new", "approvers", name).stdout.strip() for name in ("ann", "bob")}
 
     def plan(self, number: int) -> str:
-        """For another table on disk."""
+        """For another configuration on disk."""
         (self.folder / "routes.toml").write_text(self._table + f"[var]\nx = {number}\n")
         return str(self.json("plan")["hash"])
 
@@ -105,13 +105,15 @@ def test_one_signature_of_two_opens_no_way_around_by_a_restart(tmp_path: Path, m
     with bus.running():
         running = bus.json("status")["hash"]
         assert bus.sign(bus.plan(1), "ann").exit_code == 0
-        assert [item["what"] for item in bus.json("history")["changes"]] == ["start"], "a signature changes no table"
+        assert [item["what"] for item in bus.json("history")["changes"]] == ["start"], (
+            "a signature changes no configuration"
+        )
     with bus.running():
         assert bus.json("status")["hash"] == running
 
 
 async def begins(store: Path) -> None:
-    """A worker has made its store, and knows of no table yet."""
+    """A worker has made its store, and knows of no configuration yet."""
     async with open_store(store, clock=SystemClock()):
         pass
 

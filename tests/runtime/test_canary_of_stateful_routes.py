@@ -42,7 +42,7 @@ GATHER = '{ gather = "{body.order}", until = { count = "3", idle = "1h" } }, { m
 
 @asynccontextmanager
 async def trying(steps: str, more: str, tried: str = "", word: str = "TWO") -> AsyncIterator[Harness]:
-    """The running table sets ONE, the one that is tried another word, or has other steps."""
+    """The running configuration sets ONE, the one that is tried another word, or has other steps."""
     text = CONFIG.replace("CANARY", f'canary = {{ table = "next.toml", {more} }}').replace("STEPS", steps)
     following = CONFIG.replace("CANARY", "").replace("STEPS", tried or steps).replace("ONE", word)
     async with open_harness(text, files={"next.toml": following}) as bus:
@@ -162,5 +162,5 @@ async def test_a_step_that_only_the_tried_configuration_has_keeps_its_state_unti
         assert bus.bus.canary.trial is not None
         await bus.bus.canary.trial.undo(OperatorAction(what="canary undo", why="in a test"))
         await bus.advance(10)
-        assert [len(body["lines"]) for body in bodies(bus)] == [3, 3, 2], "the running table has no such step"
+        assert [len(body["lines"]) for body in bodies(bus)] == [3, 3, 2], "the running configuration has no such step"
         assert (await bus.bus.store.check_accounting()).balanced

@@ -24,7 +24,7 @@ APPLY, BACK = OperatorAction(what="apply", actor="ann"), OperatorAction(what="ro
 
 
 def write(bus: Harness, text: str, **moved: str) -> str:
-    """This table is on disk; gives the plan that leads to it."""
+    """This configuration is on disk; gives the plan that leads to it."""
     file = bus.bus.config.file
     file.write_text(text)
     return Plan(bus.bus.config.hash, load(file, bus.bus.registry).hash, moved).hash
@@ -74,7 +74,7 @@ async def test_a_bus_that_dies_during_a_rollback_starts_with_the_restored_config
         seen = []
 
         def dies(*_: object) -> None:
-            """What the next start would find at the moment of the swap."""
+            """Copies the store as the next start would find it at the moment of the swap."""
             data = bus.bus.config.data_folder
             seen.append(((data / "rolled-back").is_file(), (data / "last-good" / "routes.toml").read_text()))
 

@@ -34,7 +34,7 @@ to = ["out"]
 
 
 class Shop(CommandBus):
-    """A bus whose only http route may be paused in the table."""
+    """A bus whose only http route may be paused in the configuration."""
 
     def __init__(self, folder: Path, more: str = "") -> None:
         self.port = free_port()

@@ -257,7 +257,7 @@ async def test_a_crash_at_an_fdatasync_loses_nothing_that_was_acknowledged(tmp_p
 
 
 def asked(folder: Path, *words: str) -> subprocess.CompletedProcess[str]:
-    """What a command says in this folder."""
+    """The output of a command in this folder."""
     return subprocess.run([*ESB, *words], cwd=folder, capture_output=True, text=True, timeout=60, check=False)
 
 

@@ -112,7 +112,7 @@ async def test_waiting_and_new_deliveries_of_a_removed_target_are_parked_r11() -
             await bus.advance(5)
             if (fate := await fates(bus, begun.id)) != [("erp", "due", "")]:
                 break
-        assert fate == [("erp", "parked", "no-target")], "it is planned wholly by the table it met"
+        assert fate == [("erp", "parked", "no-target")], "it is planned wholly by the configuration it met"
         assert await balanced(bus)
 
 

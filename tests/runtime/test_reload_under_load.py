@@ -90,7 +90,7 @@ def listens(port: int) -> bool:
 
 
 def taken(*names: str) -> list[tuple[str, bytes]]:
-    """What these targets took: delivery ids and bodies."""
+    """The delivery ids and bodies that these targets took."""
     return [item for name in names for item in delivered.get(f"live-{name}", ())]
 
 
@@ -142,7 +142,7 @@ async def test_a_reload_starts_the_new_folder_and_stops_the_old_one(tmp_path: Pa
 
 
 def version(number: int) -> str:
-    """Tables that change by turns: a step, a target's lane, where messages go, which targets there are."""
+    """Configurations that change by turns: a step, a target's lane, where messages go, which targets there are."""
     to = "xyz"[number // 3 % 3]
     others = {name: TARGET.format(name) for name in "xyz" if name == to or number % 2}
     if number % 5 == 0:
@@ -157,11 +157,11 @@ BROKEN = (
     ("[route.", "[route"),
     ("'", "+"),
 )
-"""What an invalid table has instead."""
+"""What an invalid configuration has instead."""
 
 
 async def reloads(folder: Path, count: int, lines: int = 8) -> None:
-    """So many tables in a row, every third of them invalid, while messages come on all lines."""
+    """So many configurations in a row, every third of them invalid, while messages come on all lines."""
     for name in "xyz":
         delivered.pop(f"live-{name}", None)
     async with live(folder, version(0), lines) as running_bus:
@@ -199,7 +199,7 @@ async def reloads(folder: Path, count: int, lines: int = 8) -> None:
         for uid in sent:
             journey = await running_bus.bus.store.journey(uid)
             assert journey is not None
-            assert came[uid] == str(tables[journey.config_hash]), "it was planned by the table that it names"
+            assert came[uid] == str(tables[journey.config_hash]), "it was planned by the configuration that it names"
         assert (await running_bus.bus.store.check_accounting()).balanced
         assert len(set(came.values())) > count // 3
 

@@ -50,7 +50,7 @@ HOUR = 3600.0
 
 
 async def received_digests(bus: Harness) -> list[Any]:
-    """What the desk has received by now."""
+    """The digests that the desk has received by now."""
     await bus.bus.sender_digests.send_due(bus.bus.config)
     await bus.settled()
     return [json.loads(item.body) for item in bus.targets["desk"].received]

@@ -1,4 +1,4 @@
-"""A lookup from a database is read on its schedule; what was read is part of the table that a message was planned by."""
+"""A lookup from a database is read on its schedule; what was read is part of the configuration that a message was planned by."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ REGISTRY = load_plugins()
 
 
 def sells(folder: Path, *rows: Sequence[Any]) -> None:
-    """What the shop's database has from now on."""
+    """Sets the products in the database of the shop."""
     with closing(sqlite3.connect(folder / "shop.db")) as db:
         db.execute("CREATE TABLE IF NOT EXISTS product (sku, name, price)")
         db.execute("DELETE FROM product")
@@ -78,13 +78,13 @@ async def running(folder: Path) -> AsyncIterator[Bus]:
 
 
 def lookup_problem(bus: Bus) -> str:
-    """What status says is wrong with the lookup."""
+    """The problem of the lookup in the status."""
     health = bus.services.healths.get("lookup.products")
     return "" if health is None else health.reason
 
 
 async def made_of(folder: Path, sku: str, number: int) -> Any:
-    """What the product of the order is, as it comes out."""
+    """The product of the order as it is delivered."""
     there = set((folder / "out").glob("*")) if (folder / "out").is_dir() else set()
     (folder / "in" / f"{number}.part").write_text(json.dumps({"sku": sku}))
     (folder / "in" / f"{number}.part").rename(folder / "in" / f"{number}.json")

@@ -21,8 +21,10 @@ SCRIPT = SUPPORT / "store_on_a_bad_disk.py"
 
 
 def run(folder: Path, fault: str, messages: int = 40) -> list[dict[str, Any]]:
-    """What each message came to in a process whose calls fail so; the store is there before. (strace counts the calls
-    of each thread for itself: it is the writer's that reach these numbers.)"""
+    """The outcome of each message in a process with these failing calls. The store exists before.
+
+    strace counts the calls of each thread separately: those of the writer reach these numbers.
+    """
     command = ["strace", "-f", "-o", str(folder / "strace.log"), "-e", "trace=fdatasync,fsync,pwrite64"]
     command += ["-e", f"inject={fault}", sys.executable, str(SCRIPT), str(folder / "var"), str(messages)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60)

@@ -22,7 +22,7 @@ DAY = 86400.0
 
 
 class Retain:
-    """A route's policy, as the table gives it."""
+    """A route's policy, as the configuration gives it."""
 
     def __init__(
         self, body: float = 7 * DAY, journey: float = 90 * DAY, dead: float | None = None, space: int | None = None

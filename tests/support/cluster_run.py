@@ -181,7 +181,7 @@ class ClusterRun:
             )
 
     async def _let_go_on(self) -> None:
-        """What three deaths have found under way waits for a person (R15), who lets it go on."""
+        """Releases the deliveries that were parked after three crashes (R15)."""
         for running_bus in self.buses.values():
             _, status = await running_bus.ask("/status")
             parked = sum(target["parked"] for target in status["targets"])

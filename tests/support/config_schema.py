@@ -13,5 +13,5 @@ _VALIDATOR = jsonschema_rs.validator_for(build_schema(registry()))
 
 
 def fits(text: str) -> bool:
-    """Whether an editor finds a table right; dates are texts to a schema."""
+    """Whether an editor finds a configuration right; dates are texts to a schema."""
     return bool(_VALIDATOR.is_valid(msgspec.json.decode(msgspec.json.encode(tomli.loads(text)))))

@@ -169,7 +169,7 @@ PARTS = 3
 
 
 def table(addresses: Mapping[str, str]) -> str:
-    """The part of the table, with the addresses of the peers."""
+    """The part of the configuration, with the addresses of the peers."""
     sections = [
         f'[target.{name}]\nhttp = "POST {addresses[peer]}/in"\nid_header = "Idempotency-Key"\n{MORE.get(name, "")}\n'
         for name, peer in TARGETS.items()
@@ -178,7 +178,7 @@ def table(addresses: Mapping[str, str]) -> str:
 
 
 def peers_of(target: str) -> set[str]:
-    """Who may take what is for a target."""
+    """The peers that may take the deliveries of a target."""
     return GROUPS.get(target) or {TARGETS[target]}
 
 

@@ -81,7 +81,7 @@ class Patterns:
         self.peers["office"] = Office(0.15, seed + 9)
 
     def table(self, folder: Path) -> str:
-        """The part of the table, with its files in the folder."""
+        """The part of the configuration, with its files in the folder."""
         for name, text in FILES.items():
             (folder / name).parent.mkdir(exist_ok=True)
             (folder / name).write_text(text)
@@ -138,8 +138,11 @@ class Patterns:
                     yield from ((delivery, target, item) for item in (body if target == "lists" else [body]))
 
     def _arrived(self) -> dict[tuple[str, str], set[str]]:
-        """What came to each target, with the delivery ids that it came under. A part that three deaths have found under
-        way waits for a person (R15) and follows its whole then, as a message of its own: such pieces count together."""
+        """The arrivals at each target, with their delivery ids.
+
+        A part that was held after three crashes (R15) follows its whole as a message of its own. Such pieces count
+        together.
+        """
         arrived: dict[tuple[str, str], set[str]] = {}
         pieces: dict[str, dict[str, list[Any]]] = {}
         for delivery, target, body in self._bodies():

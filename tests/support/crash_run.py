@@ -61,7 +61,7 @@ to = ["one"]
 
 @dataclass
 class Tally:
-    """What the senders know: acknowledged for good, refused for good, and (for keyed ones) sent again until known."""
+    """The messages by what their senders know: acknowledged, refused, or sent again until the outcome is known."""
 
     acknowledged: set[str] = field(default_factory=set)
     refused: set[str] = field(default_factory=set)

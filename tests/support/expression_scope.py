@@ -40,12 +40,12 @@ ENVIRONMENT: Final = Environment()
 
 
 def value(text: str, **more: Any) -> Any:
-    """What the expression gives."""
+    """The value of the expression."""
     return ENVIRONMENT.compile(text).evaluate({**SCOPE, **more})
 
 
 def error(text: str, **more: Any) -> ExpressionError:
-    """What the expression raises when it is evaluated."""
+    """The error that evaluating the expression raises."""
     program = ENVIRONMENT.compile(text)
     try:
         found = program.evaluate({**SCOPE, **more})
@@ -55,7 +55,7 @@ def error(text: str, **more: Any) -> ExpressionError:
 
 
 def findings(text: str) -> tuple[Finding, ...]:
-    """What is wrong with a text before any message."""
+    """The findings of the check of an expression."""
     try:
         ENVIRONMENT.compile(text)
     except ExpressionProblems as problems:

@@ -88,7 +88,7 @@ main()
 
 
 def make(folder: Path, text: str = OUT + ORDERS, bus: str = "") -> int:
-    """Writes a table for a folder; gives the port of its HTTP sources."""
+    """Writes a configuration for a folder; gives the port of its HTTP sources."""
     port = free_port()
     (folder / "routes.toml").write_text(HEAD.format(port=port, bus=bus) + text)
     return port
@@ -192,7 +192,7 @@ async def drained(running_bus: BusProcess, seconds: float = 90.0) -> None:
 
 
 def taken(folder: Path, name: str = "out") -> list[bytes]:
-    """What the file target holds, sorted; not what a death left half-written."""
+    """The files of the target, sorted, without those that a crash left half written."""
     return sorted(path.read_bytes() for path in (folder / name).glob("[!.]*"))
 
 
@@ -212,7 +212,7 @@ def send_signal(running_bus: BusProcess, number: signal.Signals) -> None:
 
 
 def cpu_seconds(pid: int) -> float:
-    """What a process has computed so far."""
+    """The processor time of a process so far."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 

@@ -54,7 +54,7 @@ DEEDS = {"spin": spin, "sleep": lambda: time.sleep(60), "hold": hold, "die": die
 
 
 def do(output: str) -> None:
-    """What the first word of a body says; nothing for any other body."""
+    """Causes the fault that the first word of a body names. Does nothing for any other body."""
     word = output.partition(" ")[0]
     if word in ERRORS:
         raise ERRORS[word]("said so")

@@ -1,4 +1,4 @@
-"""A scripted HTTP peer on a raw socket: it reads requests as they are and answers with the bytes it was told."""
+"""A scripted HTTP peer on a raw socket: it reads requests as they are and answers with the given bytes."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def answer(status: int = 200, body: bytes | str = b"", **headers: str) -> bytes:
 
 
 class Peer:
-    """What it saw, and what it will say: each item of `script` answers one request; after the last it says 200."""
+    """Records requests. Each item of `script` answers one request; after the last it answers 200."""
 
     def __init__(self, script: Sequence[Any], *, early: bool) -> None:
         self.script = list(script)

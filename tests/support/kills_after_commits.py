@@ -15,14 +15,14 @@ from esb.testing.harness import Harness
 
 
 def taken(bus: Harness, targets: Sequence[str]) -> dict[str, bytes]:
-    """What these targets have, by delivery."""
+    """The bodies that these targets have, by delivery."""
     return {item.id: item.body for name in targets for item in bus.targets[name].taken}
 
 
 async def deaths(
     bus: Harness, folder: Path, sending: asyncio.Future[None], targets: Sequence[str]
 ) -> list[tuple[Path, dict[str, bytes]]]:
-    """What a process leaves that is killed after a commit, for each one; and what its targets had by then."""
+    """The store after each commit as a kill would leave it, and the deliveries of the targets by then."""
     store, left = bus.bus.store, []
     on_counted = store.on_counted
 

@@ -44,7 +44,7 @@ class Node:
         return await self.bus.inbound.inject(route, Incoming(body=body.encode()))
 
     async def take(self, text: str, moved: Mapping[str, str] = {}) -> None:
-        """Another table while it runs."""
+        """Another configuration while it runs."""
         before = self.bus.config
         before.file.write_text(text)
         config = load(before.file, self.bus.registry)
@@ -82,7 +82,7 @@ class Node:
         return (await self.bus.store.check_accounting()).balanced
 
     async def ask(self, path: str, **body: Any) -> Any:
-        """What its control bus says to a GET, or to a POST where there is a body. Raises for a refusal."""
+        """The response of its admin API to a GET, or to a POST where there is a body. Raises for a refusal."""
         connector = aiohttp.UnixConnector(path=str(self.bus.config.data_folder / "admin.sock"))
         async with aiohttp.ClientSession(connector=connector, raise_for_status=True) as session:
             asked = session.post(f"http://esb{path}", json=body) if body else session.get(f"http://esb{path}")

@@ -1,4 +1,4 @@
-"""Codecs for tests, made from options as a table gives them."""
+"""Codecs for tests, made from options as a configuration gives them."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def csv_codec(**options: Any) -> csv.CsvCodec:
 
 
 def xml_codec(known: Mapping[str, str] | None = None, **options: Any) -> XmlCodec:
-    """`known` are the table's `[namespaces]`."""
+    """`known` are the configuration's `[namespaces]`."""
     return XmlCodec(msgspec.convert(options, xml.Options, dec_hook=decode_option), known or {})
 
 
@@ -45,7 +45,7 @@ def mistaken(body: bytes, encoding: str) -> bool:
 
 
 def opened(component: Component[Any], folder: Path = Path(), **options: Any) -> Any:
-    """Any codec, with its files in a folder; `when` is compiled as a table's expressions are."""
+    """Any codec, with its files in a folder; `when` is compiled as a configuration's expressions are."""
     services = FakeServices(folder=folder)
     services.expression = Environment().compile  # type: ignore[method-assign, assignment]
     with component.open(options_of(component, **options), make_context(services)) as codec:  # type: ignore[attr-defined]

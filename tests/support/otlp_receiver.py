@@ -47,7 +47,7 @@ class Receiver(ThreadingHTTPServer):
         self.refused = 0
 
     def spans(self, name: str = "") -> list[Span]:
-        """Those whose name begins so, in the order in which they came."""
+        """The spans whose name begins so, in the order in which they came."""
         return [span for request in list(self.requests) for span in decode(request.body) if span.name.startswith(name)]
 
 

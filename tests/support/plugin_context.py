@@ -28,8 +28,10 @@ class FakeProgram:
 
 
 class FakeServices:
-    """What a bus does for its components, as plain as can be. `expressions` maps a text to the function it stands for;
-    `codecs` and `resources` hold ready things by name."""
+    """Minimal services of a bus for its components.
+
+    `expressions` maps a text to its function. `codecs` and `resources` hold ready objects by name.
+    """
 
     def __init__(
         self,
@@ -138,7 +140,7 @@ def make_context(services: FakeServices, name: str = "route.orders", **fields: A
 
 
 def options_of(component: Component[Any], **given: Any) -> Any:
-    """The component's options as the table's loader makes them."""
+    """The component's options as the configuration's loader makes them."""
     return msgspec.convert(given, component.options, dec_hook=decode_option)
 
 
@@ -193,5 +195,5 @@ async def running(source: Source, accept: Any) -> AsyncIterator[asyncio.Task[Non
 
 
 def make_listener(bind: str = "127.0.0.1:0", **fields: Any) -> Listener:
-    """`[listener.NAME]` as the loader makes it; on a port the system picks unless told."""
+    """`[listener.NAME]` as the loader makes it. By default the system picks the port."""
     return msgspec.convert({"bind": bind, **fields}, Listener, dec_hook=decode_option)

@@ -1,4 +1,4 @@
-"""Small tables for tests of the loader: what is wrong with them, each problem as `line:column CODE message; hint`."""
+"""Small configurations for tests of the loader: what is wrong with them, each problem as `line:column CODE message; hint`."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def registry() -> Registry:
 
 
 def written(folder: Path, text: str, **files: str) -> Path:
-    """The table's file in a folder, beside others (`routes_d__a="..."` is routes.d/a.toml)."""
+    """The configuration's file in a folder, beside others (`routes_d__a="..."` is routes.d/a.toml)."""
     for name, content in files.items():
         path = folder / (name.replace("__", "/").replace("_d/", ".d/") + ".toml")
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -36,13 +36,13 @@ def written(folder: Path, text: str, **files: str) -> Path:
 
 
 def found(text: str, *, plugins: Registry | None = None, **files: str) -> list[Problem]:
-    """All problems of a table."""
+    """All problems of a configuration."""
     with TemporaryDirectory() as folder:
         return find_problems(written(Path(folder), text, **files), plugins or registry())
 
 
 WHOLE = ("W321", "W322")
-"""What is said of a whole table, and not of the small parts of one that tests look at: cases without a rest, what
+"""What is said of a whole configuration, and not of the small parts of one that tests look at: cases without a rest, what
 nothing uses."""
 
 
@@ -68,6 +68,6 @@ def errors(text: str, *, plugins: Registry | None = None, **files: str) -> list[
 
 
 def loaded(text: str, *, plugins: Registry | None = None, **files: str) -> Config:
-    """The table of a text; raises ConfigError."""
+    """The configuration of a text; raises ConfigError."""
     with TemporaryDirectory() as folder:
         return load(written(Path(folder), text, **files), plugins or registry())

@@ -19,7 +19,7 @@ disk_reserve.CHECK_INTERVAL_S = 0.01
 
 
 class LogLines(logging.Handler):
-    """What was logged."""
+    """Collects log lines."""
 
     def __init__(self) -> None:
         super().__init__()

@@ -43,7 +43,7 @@ BIG = """route = "orders"\ngiven = { text = '{"total": 1001.10, "items": [1, 2]}
 
 
 async def results(folder: Path, *tests: str, **files: str) -> dict[str, Result]:
-    """What came of these tests, by name; each is the lines under a `[[test]]`."""
+    """The results of these tests, by name. Each test is given as the lines under a `[[test]]`."""
     text = CONFIG + "".join(f'[[test]]\nname = "{number}"\n{lines}\n' for number, lines in enumerate(tests))
     config = load(written(folder, text, **files), registry(), include_tests=True)
     return {result.name: result for result in await run_tests(config, registry())}

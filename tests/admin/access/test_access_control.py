@@ -45,7 +45,7 @@ to = ["erp"]
 
 
 class Seen:
-    """What the target and the host it points to were asked."""
+    """The requests to the target and to the host that it redirects to."""
 
     def __init__(self) -> None:
         self.asked: list[tuple[str, dict[str, str], bytes]] = []
@@ -55,7 +55,7 @@ class Seen:
 
 @asynccontextmanager
 async def target(seen: Seen) -> AsyncIterator[str]:
-    """A target that answers as told; a redirect leads to another port."""
+    """A target that answers with the scripted status. A redirect leads to another port."""
     port, other = free_port(), free_port()
 
     async def handle(request: web.BaseRequest) -> web.StreamResponse:

@@ -35,7 +35,7 @@ async def test_a_new_field_is_reported_when_all_messages_come_at_once(tmp_path):
 
 
 def office_news(last_hour, silent_from):
-    """What is reported of a feed that sends from Monday to Friday, 8 to 17 o'clock."""
+    """The drift reports of a feed that sends from Monday to Friday, 8 to 17 o'clock."""
     counts, baseline = {}, Baseline(hour=MONDAY - 1)
     for hour in range(last_hour + 1):
         if hour // 24 % 7 < 5 and 8 <= hour % 24 < 17 and hour < silent_from:

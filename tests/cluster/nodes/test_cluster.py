@@ -134,7 +134,7 @@ async def test_the_keys_of_a_target_are_dealt_to_partitions_with_one_consumer_ea
 async def test_a_node_that_stops_leaves_nothing_half_done_to_the_others(
     order: str, broker: Rabbit, tmp_path: Path
 ) -> None:
-    """What it had not begun goes to the other node, what it had delivered does not go out again."""
+    """Deliveries that it had not begun go to the other node. Those that it had delivered do not go out again."""
     name = group()
     text = PLAIN.replace('memory = "erp"', f'memory = "erp"\n{order}', 1)
     async with node(tmp_path, broker.url, text, name, "a") as one:
@@ -447,7 +447,7 @@ async def test_queues_have_exact_arguments_and_a_frame_outlives_thirty_consumers
 
 
 async def _there_again(channel: AbstractChannel, queue: str) -> AbstractIncomingMessage:
-    """What a closed channel had goes back a moment later (4.3, tried)."""
+    """The frames of a closed channel return to the queue a moment later (RabbitMQ 4.3)."""
     known = await channel.get_queue(queue)
     return await until(lambda: known.get(fail=False))
 

@@ -80,7 +80,7 @@ async def test_messages_of_one_key_meet_whichever_node_accepted_them_r27(
         await together(one, two)
         for line in range(4):
             if line == 2:
-                for item in (one, two):  # another table goes on with the groups, wherever they are
+                for item in (one, two):  # another configuration goes on with the groups, wherever they are
                     await item.take(GATHER.format(group=name).replace("[route.lines]", '[route.lines]\nabout = "new"'))
             for order in range(30):
                 at = (one, two)[(line + order) % 2]

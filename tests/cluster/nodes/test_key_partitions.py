@@ -14,7 +14,7 @@ from esb.cluster.rabbitmq.topology import Topology
 
 
 class Locks:
-    """What a broker remembers, for all nodes; `life` counts the connections of one."""
+    """The locks of a broker, for all nodes. `life` counts the connections of one."""
 
     def __init__(self, kept: dict[str, str]) -> None:
         self.connection_count = 1

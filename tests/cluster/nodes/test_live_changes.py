@@ -1,4 +1,4 @@
-"""A node of a group takes another table while it runs."""
+"""A node of a group takes another configuration while it runs."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ async def test_deliveries_of_a_paused_target_go_to_the_changed_target_once_r11(b
 async def test_a_delivery_to_a_target_that_was_just_added_goes_out_once_r23(
     broker: Rabbit, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Its queue may be there: another node has taken the table before."""
+    """Its queue may be there: another node has taken the configuration before."""
     group = f"g{uuid4().hex[:8]}"
     text = PLAIN.format(group=group)
     more = text.replace("[route.orders]", '[target.wms]\nmemory = "wms"\n[route.orders]').replace('"erp"]', '"wms"]')
@@ -140,7 +140,7 @@ async def group(folder: Path, broker: Rabbit, text: str, *targets: str) -> Async
 async def test_deliveries_of_a_removed_target_move_as_the_change_of_each_node_says_r11_r14(
     order: str, broker: Rabbit, tmp_path: Path
 ) -> None:
-    """The second node goes on with the table before, and delivers by it meanwhile."""
+    """The second node goes on with the configuration before, and delivers by it meanwhile."""
     erp = PLAIN.replace('memory = "erp"', f'memory = "erp"\n{order}', 1)
     async with group(tmp_path, broker, erp, "erp", "wms") as (both, text):
         one, two = both.nodes

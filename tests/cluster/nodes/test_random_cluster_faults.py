@@ -104,7 +104,7 @@ SLOW = [0, 0.01, 0.05]
 
 
 class Pair:
-    """Two nodes that die, pause, lose frames and are told to reclaim, and a target that refuses some for good."""
+    """Two nodes that die, pause, lose frames and reclaim deliveries, and a target that refuses some for good."""
 
     def __init__(self, folder: Path, text: str, cluster: Cluster, chance: random.Random) -> None:
         self.taken: list[str] = []
@@ -284,7 +284,7 @@ async def test_nothing_is_lost_when_target_and_broker_change_with_each_start(
 async def test_nothing_is_lost_when_a_running_group_changes_its_queues(
     order: str, seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """R25: a line keeps its order over other partitions, whichever nodes have the table already."""
+    """R25: a line keeps its order over other partitions, whichever nodes have the configuration already."""
     cluster, chance = Cluster(seed), random.Random(seed)
     monkeypatch.setattr("esb.cluster.nodes.group_node.RabbitMQBroker", cluster.node)
     for place in (
@@ -328,7 +328,7 @@ async def test_nothing_is_lost_when_a_running_group_changes_its_queues(
 
 
 def led_to(target: str, kind: str) -> str:
-    """A table with this target alone."""
+    """A configuration with this target alone."""
     return PLAIN.replace("erp", target).replace(f'memory = "{target}"', f'memory = "{target}"\n{kind}', 1) + FAST
 
 
@@ -337,8 +337,7 @@ def led_to(target: str, kind: str) -> str:
 async def test_nothing_is_lost_when_a_running_group_adds_and_removes_targets_r11(
     kind: str, seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What waits for one goes to the other: each message arrives, and once where the broker does what it should (for
-    half of the seeds)."""
+    """Waiting deliveries move to the other target. Each arrives, and only once where the broker has no faults."""
     cluster, chance = Cluster(seed), random.Random(seed)
     cluster.calm = calm = seed % 2 == 0
     monkeypatch.setattr("esb.cluster.nodes.group_node.RabbitMQBroker", cluster.node)

@@ -59,7 +59,7 @@ UNDER_WAY = 8
 
 
 class Bank(Peer):
-    """Answers nobody until it is `open`. `asked` are the ids of deliveries by the door that they came to."""
+    """Answers no request until it is `open`. `asked` has the ids of deliveries by the path that they came to."""
 
     def __init__(self) -> None:
         super().__init__()

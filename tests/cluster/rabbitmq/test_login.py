@@ -13,7 +13,7 @@ from support.waiting import until
 
 
 def config_text(guarded: Guarded, folder: Path, ca: str = "ca", cert: str = "client") -> str:
-    """The certificates and the password lie beside the table."""
+    """The certificates and the password lie beside the configuration."""
     folder.mkdir()
     for name in (f"{ca}.pem", f"{cert}.pem", f"{cert}.key"):
         shutil.copy(guarded.folder / name, folder / name)

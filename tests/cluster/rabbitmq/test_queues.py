@@ -25,7 +25,7 @@ def group() -> str:
 
 
 async def transport(one: Node) -> RabbitMQBroker:
-    """That of a node, connected."""
+    """The broker connection of a node, once it is up."""
     assert one.bus.cluster.node is not None
     await one.is_up()
     return one.bus.cluster.node.broker

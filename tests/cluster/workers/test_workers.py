@@ -154,7 +154,7 @@ class Crew:
             return answer.status, await answer.json()
 
     async def at(self, worker: str, method: str, path: str, **body: Any) -> Any:
-        """What one worker answers."""
+        """The response of one worker."""
         connector = aiohttp.UnixConnector(path=str(self.folder / "var" / "workers" / worker / "admin.sock"))
         async with (
             aiohttp.ClientSession(connector=connector) as session,
@@ -181,7 +181,7 @@ def arrived(peer: Peer) -> list[Any]:
 
 
 def accepted(place: Path, route: str) -> int:
-    """What a stopped worker's store holds of a route."""
+    """The messages of a route in the store of a stopped worker."""
     with closing(sqlite3.connect(place / "esb.db")) as store:
         found: int = store.execute("SELECT count(*) FROM message WHERE route = ?", (route,)).fetchone()[0]
         return found

@@ -133,7 +133,7 @@ def test_versions_are_sorted_by_number_not_as_text() -> None:
 
 
 def contracts(folder: Path, files: dict[str, Any]) -> list[str]:
-    """What is said of these files in contracts/."""
+    """The problems of these files in contracts/."""
     config = load(written(folder, BEGIN), registry())
     for name, content in files.items():
         path = folder / "contracts" / name

@@ -14,7 +14,7 @@ OPEN = "[map.erp]\nid = 'body.id'\n[route.a]\nfrom = { http = \"POST /a\" }\n"
 
 
 def flow(do: str, rest: str = 'to = "erp"', *, warnings: bool = False) -> list[str]:
-    """What is told of a route with these steps."""
+    """The problems of a route with these steps."""
     text = BEGIN + OPEN + f"do = [{do}]\n{rest}\n"
     return lint_messages(text) if warnings else errors(text)
 

@@ -23,7 +23,7 @@ ORDER = {"type": "object", "required": ["id"], "properties": {"id": {"type": "st
 def flow_problems(
     folder: Path, do: str, *, more: str = "", to: str = "erp", bad: str = "quarantine", erp: Any = ERP
 ) -> list[str]:
-    """What is told of a route whose `to` stands in line 11."""
+    """The problems of a route whose `to` stands in line 11."""
     for name, content in (("erp-order@3", erp), ("order@1", ORDER)):
         (folder / "contracts").mkdir(exist_ok=True)
         (folder / "contracts" / f"{name}.json").write_text(json.dumps(content))

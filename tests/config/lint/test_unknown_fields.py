@@ -50,7 +50,7 @@ XSD = """<xs:schema xmlns:xs="http://www.w3.org/2001/XMLSchema" xmlns:o="urn:o" 
 
 
 def field_problems(folder: Path, do: str, rest: str, *, contract: Any = ORDER, more: str = "") -> list[str]:
-    """What is told of a route whose steps stand in line 9 and whose rest begins in line 10."""
+    """The problems of a route whose steps stand in line 9 and whose rest begins in line 10."""
     (folder / "contracts").mkdir(exist_ok=True)
     (folder / "contracts" / "order@1.json").write_bytes(msgspec.json.encode(contract))
     (folder / "contracts" / "xml@1.xsd").write_text(XSD)

@@ -1,4 +1,4 @@
-"""When a target's circuit opens, and how the table says it."""
+"""When a target's circuit opens, and how the configuration says it."""
 
 from __future__ import annotations
 

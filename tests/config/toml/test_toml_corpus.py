@@ -33,7 +33,7 @@ def test_every_invalid_file_is_refused_with_a_line(corpora: Path) -> None:
 
 
 def test_no_valid_file_makes_the_loader_fail(corpora: Path) -> None:
-    """They are TOML and no routing tables: unknown keys are told, nothing crashes."""
+    """They are valid TOML but no configurations: unknown keys are reported, nothing crashes."""
     files = cases(corpora, "valid")
     for file in files:
         assert find_problems(file, registry()), file

@@ -1,4 +1,4 @@
-"""`esb graph`: the table as systems, routes, contracts and owners."""
+"""`esb graph`: the configuration as systems, routes, contracts and owners."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ to = "erp"
 
 
 def drawn(folder: Path, *options: str, config: str = CONFIG) -> str:
-    """What the command prints of a table."""
+    """The output of `esb graph`."""
     result = CliRunner().invoke(esb, ["graph", "-f", str(written(folder, config)), *options])
     assert result.exit_code == 0, result.output
     return result.output

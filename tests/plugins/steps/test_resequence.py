@@ -20,7 +20,7 @@ class Number:
 
 
 class Stream:
-    """What the bus does with the step's answers: those that wait are kept until they are freed."""
+    """Treats the results of the step as the bus does: waiting messages are kept until they are freed."""
 
     def __init__(self, **options: Any) -> None:
         self.step = Resequence(ResequenceOptions(number=Template("{body}"), **options), Number(), Number())

@@ -110,7 +110,7 @@ class Senders:
 
 
 def made(peer: Peer) -> list[Any]:
-    """What came, by its first arrival; a repeat has the same id and the same bytes."""
+    """The messages by their first arrival. A repeat has the same id and the same bytes."""
     assert all(len(set(bodies)) == 1 for bodies in peer.bodies.values())
     return [json.loads(bodies[0]) for bodies in peer.bodies.values()]
 

@@ -52,7 +52,7 @@ def config_text(name: str) -> str:
 
 
 async def answer_request(delivery: Delivery) -> Answer:
-    """Whoever is asked tells which question of its message it was. Nobody sells the second one."""
+    """Answers with the number of the request within its message. No system sells the second one."""
     body: Any = json.loads(await delivery.body())
     if delivery.target == "bank" and isinstance(body, dict) and body["n"] == 2:
         return "409"

@@ -112,7 +112,7 @@ async def test_finished_steps_are_undone_in_reverse_when_one_system_refuses() ->
         assert await fate(bus, uid) == ("quarantined", "undone: carrier failed: status 409")
         (undo,) = bus.targets["unstock"].taken
         assert list(undo.values.values()) == [f"DELETE http://127.0.0.1:1/stock/S1/{uid}.stock.2000"], (
-            "it is told which delivery it undoes"
+            "an undo names the delivery that it undoes"
         )
         assert bus.targets["erp"].received == []
         assert await held_items.found(bus.bus.store, "dead") == [], "the message itself waits for a person"

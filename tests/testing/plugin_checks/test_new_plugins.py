@@ -44,7 +44,7 @@ def test_a_new_plugin_keeps_every_rule(tmp_path: Path, kind: str) -> None:
 
 
 def test_the_tests_of_new_plugins_pass(tmp_path: Path) -> None:
-    """That of the source rotates and replaces its file."""
+    """The test of the source rotates and replaces its file."""
     for kind in PLUGIN_KINDS:
         create(tmp_path, kind, f"my_{kind}")
     result = subprocess.run([sys.executable, "-m", "pytest", "-q"], cwd=tmp_path, capture_output=True, text=True)

@@ -1,4 +1,4 @@
-"""`esb plugin check` reaches the system in a plugin's example only when it is told to."""
+"""`esb plugin check` reaches the system in a plugin's example only on request."""
 
 from __future__ import annotations
 

@@ -31,7 +31,7 @@ def strict(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Rabbit]:
 
 
 def through(proxy: Proxy, text: str, broker: Rabbit) -> str:
-    """The same table, over the proxy."""
+    """The same configuration, over the proxy."""
     return text.replace(f":{broker.port}/", f":{proxy.port}/?heartbeat=1")
 
 

@@ -15,7 +15,7 @@ from esb.runtime.bus import Bus
 
 
 def config_text(guarded: Guarded, folder: Path, *, ca: str = "ca", cert: str = "client", vhost: str = QUOTED) -> str:
-    """A target and a source over TLS; the certificates and the password lie beside the table."""
+    """A target and a source over TLS; the certificates and the password lie beside the configuration."""
     for name in ("ca.pem", "stranger.pem", "client.pem", "client.key", "unknown.pem", "unknown.key"):
         shutil.copy(guarded.folder / name, folder / name)
     secret(folder, PASSWORD)

@@ -57,7 +57,7 @@ async def test_the_clock_of_a_test_stands_still_while_a_program_runs() -> None:
 
 
 async def test_an_exit_code_drops_refuses_or_is_tried_again(tmp_path: Path) -> None:
-    """What it was told stands in a file: its own folder is new each time."""
+    """The program counts its runs in a file, because its own folder is new each time."""
     count = tmp_path / "count"
     script = f"echo >> {count}; echo said >&2; read code; test $code = 3 && test $(wc -l < {count}) -gt 2 && exit 0; exit $code"
     step = f'{{ run = ["/bin/sh", "-c", "{script}"], env = {{ PATH = "/usr/bin:/bin" }}, exit = {{ 3 = "transient", 4 = "drop" }} }}'

@@ -81,7 +81,7 @@ to = ["out"]
 
 @pytest.mark.parametrize("match", ["*.xml", "*"])
 async def test_several_routes_share_a_folder_and_each_file_is_taken_by_one_of_them(tmp_path: Path, match: str) -> None:
-    """What one has claimed and not put away yet is no left-over for the others."""
+    """A file that one route has claimed and not moved yet is no leftover for the others."""
     names = [f"{number}.csv" for number in range(5)]
     async with running(tmp_path, CONFIG + SHARED.replace("MATCH", match)) as bus:
         (tmp_path / "drop" / "a.xml").write_text("<a/>")
@@ -94,7 +94,7 @@ async def test_several_routes_share_a_folder_and_each_file_is_taken_by_one_of_th
 
 
 async def test_a_claimed_file_that_no_route_takes_any_more_is_reported(tmp_path: Path) -> None:
-    """A crash left it, and the table came back with another `match`."""
+    """A crash left it, and the configuration came back with another `match`."""
     work = tmp_path / "drop" / "work"
     work.mkdir(parents=True)
     (work / f"{'a' * 32}.order.txt").write_text("x")

@@ -44,7 +44,7 @@ from = { poll = "GET URL", every = "1h", items = "body.data" }
 
 
 async def comes_out(folder: Path, config: str, output: bytes) -> object:
-    """What the first file in `out` says, after the system has given this answer."""
+    """The content of the first file in `out`, after the system has given this answer."""
     async with peer(output) as there, file_bus(folder, HEAD + config.replace("URL", there.url())):
         (folder / "drop" / "one.json").write_text('{"sku": "A"}')
         await until(lambda: any((folder / "out").glob("*.json")), "nothing comes out")

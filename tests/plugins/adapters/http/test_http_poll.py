@@ -42,7 +42,7 @@ def config_text(there: Peer, more: str, path: str = "/orders?since={{state.since
 
 
 def taken(folder: Path) -> list[Any]:
-    """What has come out, by what it says."""
+    """The delivered files, by their content."""
     return sorted((json.loads(file.read_bytes()) for file in (folder / "out").glob("*.json")), key=repr)
 
 

@@ -43,7 +43,7 @@ Habit = Callable[[web.Request], web.Response]
 
 
 class Api:
-    """What was asked, and the port."""
+    """The requests that came, and the port."""
 
     def __init__(self) -> None:
         self.asked: list[str] = []

@@ -186,7 +186,7 @@ async def test_letters_outside_ascii_in_a_header_are_utf8() -> None:
 
 
 async def test_a_header_stands_once_whoever_gives_it() -> None:
-    """The login before the table, the delivery id before the table, the table before the media type."""
+    """The login before the configuration, the delivery id before the configuration, the configuration before the media type."""
     given = {"AUTHORIZATION": "mine", "idempotency-key": "mine", "content-type": "text/x-order", "X-A": "a"}
     async with peer() as there, target(there.url(), headers=given, auth=Login()) as made:
         await made.deliver(delivery())

@@ -155,7 +155,7 @@ def test_a_header_read_with_the_wrong_delimiter_names_the_right_one() -> None:
     assert csv_codec(delimiter=";").decode(b"id\n1,50\n").tree == {"rows": [{"id": "1,50"}]}
     tree = {"rows": [{"id;total": "1"}]}
     assert csv_codec().decode(csv_codec().encode(tree)).tree == tree, "a single column may be called so, in quotes"
-    assert csv_codec(columns=["id;total"]).decode(b"id;total\n1\n").tree == tree, "or where the table says so"
+    assert csv_codec(columns=["id;total"]).decode(b"id;total\n1\n").tree == tree, "or where the configuration says so"
 
 
 def test_blank_lines_may_be_errors() -> None:

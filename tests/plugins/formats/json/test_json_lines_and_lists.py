@@ -43,7 +43,7 @@ CODECS = {"json": json_codec(), "yaml": opened(yaml.esb_codecs()[0]), "msgpack":
 
 
 async def run(steps: str, *bodies: bytes) -> tuple[list[Any], list[str]]:
-    """What the target gets, and the reasons of what is quarantined."""
+    """The bodies that the target gets, and the reasons of the quarantined messages."""
     async with open_harness(CONFIG.replace("STEPS", steps)) as bus:
         for body in bodies:
             await bus.send("carts", body)

@@ -55,7 +55,7 @@ def simple_reader(depth: int = 100, max_attributes: int = 256) -> SimpleReader:
 def outcomes(
     body: bytes, depth: int = 100, max_attributes: int = 256, short: SimpleReader | None = None
 ) -> tuple[str | None, str]:
-    """What the short way reads (None: it leaves the document), and what the whole parser reads. Keys keep their order."""
+    """The trees of the fast path (None: it declines) and of the full parser. Keys keep their order."""
     parser = Parser(max_attributes=max_attributes)
     try:
         reader = Reader(path_tree=ARRAYS, depth=depth, max_attributes=max_attributes)
