@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime
@@ -13,8 +12,6 @@ from cronsim import CronSim, CronSimError
 from msgspec import Struct
 
 from esb import Accept, Busy, Component, Context, Incoming, MessageError, OptionError, StoreError, hook
-
-log = logging.getLogger("esb.timer")
 
 RETRY_DELAY_S = 1.0
 """Wait before a refused tick is submitted again."""
@@ -95,12 +92,8 @@ class Timer:
                 await accept(message)
                 return
             except MessageError as error:
-                log.warning(
-                    "timer %s: its route refused the tick of %s: %s",
-                    name,
-                    scheduled.isoformat(),
-                    error.code,
-                    extra={"component": self._context.name},
+                self._context.logger("timer").warning(
+                    "timer %s: its route refused the tick of %s: %s", name, scheduled.isoformat(), error.code
                 )
                 return
             except (Busy, StoreError):

@@ -180,6 +180,15 @@ def test_loggers_are_named_by_subject():
     assert [name.id for name in named if isinstance(name, ast.Name) and name.id == "__name__"] == []
 
 
+def test_no_adapter_names_its_component_in_a_log_line_by_hand():
+    """`context.logger` does that."""
+    adapters = {name: tree for name, tree in TREES.items() if name.startswith("esb_plugins.adapters")}
+    extras = [
+        (name, node) for name, tree in adapters.items() for node in ast.walk(tree) if isinstance(node, ast.keyword)
+    ]
+    assert [name for name, node in extras if node.arg == "extra" and "component" in ast.unparse(node)] == []
+
+
 def test_the_rules_find_what_they_forbid():
     tree = ast.parse("import esb\nfrom esb.runtime.bus import Bus\ndef f():\n    from esb.store import Store\n")
     assert len(upward("esb.config.retry", tree)) == 3

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import random
 import sys
 from collections import deque
@@ -36,8 +35,6 @@ from esb import (
     StoreError,
     lazy_peer,
 )
-
-log = logging.getLogger("esb.amqp")
 
 Refused = tuple[list[ReceivedMessage], float]
 """Messages to submit again, and the seconds to wait before."""
@@ -185,11 +182,8 @@ class AmqpConsumer:
         while not client.ended.done():
             pending, wait = await self._store_until_refused(client, buffer, accept)
             while pending and not client.ended.done():
-                log.info(
-                    "%d messages of queue %s wait for room",
-                    len(pending),
-                    self._options.queue,
-                    extra={"component": self._context.name},
+                self._context.logger("amqp").info(
+                    "%d messages of queue %s wait for room", len(pending), self._options.queue
                 )
                 await self._context.clock.sleep(wait)
                 if not client.ended.done():
@@ -291,7 +285,7 @@ class AmqpConsumer:
     def _refuse(self, client: Client, message: ReceivedMessage, reason: str) -> None:
         queue = f"queue {self._options.queue}"
         if self._options.refused == "reject":
-            log.warning("a message of %s is rejected: %s", queue, reason, extra={"component": self._context.name})
+            self._context.logger("amqp").warning("a message of %s is rejected: %s", queue, reason)
             client.reject(message.tag)
             return
         self._refused_tags.append(message.tag)

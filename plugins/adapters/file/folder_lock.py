@@ -7,15 +7,12 @@ from __future__ import annotations
 
 import asyncio
 import fcntl
-import logging
 import os
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
 
 from esb import Context
-
-log = logging.getLogger("esb.file")
 
 REPORT_AFTER_S = 60.0
 """Time without the lock after which the source reports that it waits."""
@@ -58,11 +55,8 @@ class FolderLock:
             return False
         except OSError as error:
             if not self._has_warned:
-                log.warning(
-                    "%s cannot be locked, so that two nodes may read one file: %s",
-                    self._path,
-                    error.strerror,
-                    extra={"component": self._context.name},
+                self._context.logger("file").warning(
+                    "%s cannot be locked, so that two nodes may read one file: %s", self._path, error.strerror
                 )
             self._has_warned = True
         return True

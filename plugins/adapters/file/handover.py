@@ -4,7 +4,6 @@ reason."""
 from __future__ import annotations
 
 import asyncio
-import logging
 import os
 import shutil
 from collections.abc import Iterator, Sequence
@@ -21,8 +20,6 @@ from esb_plugins.adapters.file.trace_context import read_context
 from msgspec import Struct
 
 from esb import Accept, Accepted, Busy, Closing, Context, Incoming, MessageError, StoreError
-
-log = logging.getLogger("esb.file")
 
 MAX_BATCH_FILES = 64
 """Number of files that are submitted together, in one commit."""
@@ -143,7 +140,7 @@ class Handover:
             except MessageError as error:
                 return await self._on_refused(item, f"{error.code} {error}")
             except (Busy, StoreError) as error:
-                log.info("%s waits: %s", display_name(item.name), error, extra={"component": self._context.name})
+                self._context.logger("file").info("%s waits: %s", display_name(item.name), error)
                 await self._context.clock.sleep(getattr(error, "retry_after", RETRY_DELAY_S))
             except Closing:
                 await asyncio.Event().wait()
@@ -222,7 +219,7 @@ class Handover:
         await self._context.thread(self.early_files.refresh, self._bad.path_at(folder, now))
         for file, size in await self._context.thread(find_grown, self.early_files.take_due(now)):
             reason = describe_grown(file, size)
-            log.warning("%s: %s", display_name(file.name), reason, extra={"component": self._context.name})
+            self._context.logger("file").warning("%s: %s", display_name(file.name), reason)
             place = await self._move_to_bad(file.path, file.name, file.folder, reason)
             if place is not None:
                 self.early_files.in_bad[place] = reason
@@ -231,7 +228,7 @@ class Handover:
         """Records why a file stays in `work`. The other files are not affected."""
         reason = error.strerror if isinstance(error, OSError) and error.strerror else f"{type(error).__name__}: {error}"
         self.stuck_files[display_name(name or claimed_files.split_claimed(path)[1])] = reason
-        log.warning("%s waits in work: %s", display_name(path.name), reason, extra={"component": self._context.name})
+        self._context.logger("file").warning("%s waits in work: %s", display_name(path.name), reason)
 
 
 class FileMover:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from itertools import chain
@@ -20,8 +19,6 @@ from esb_plugins.adapters.http.router import Pattern, Router, Shape
 from esb_plugins.adapters.http.server import ConnectionLimits, Server
 
 from esb import Clock, Closing, EsbError, ServerTls, Size
-
-log = logging.getLogger("esb.http")
 
 _json: Final = msgspec.json.Encoder(decimal_format="number").encode
 CLOSE_TIMEOUT_S: Final = 10.0

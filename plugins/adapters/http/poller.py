@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Mapping, Sequence
 from decimal import Decimal
 from typing import Any, Final
@@ -42,8 +41,6 @@ from esb import (
     StoreError,
     Throttled,
 )
-
-log = logging.getLogger("esb.http")
 
 RETRY_DELAY_S: Final = 1.0
 """Wait before items that were refused temporarily are submitted again."""
@@ -112,11 +109,8 @@ class HttpPoller:
             page = self._read_page(url, response, scope)
             next_url = page.next_url
             if next_url in seen:
-                log.warning(
-                    "%s: a page leads back to one of this round: %s",
-                    self._context.name,
-                    next_url[:200],
-                    extra={"component": self._context.name},
+                self._context.logger("http").warning(
+                    "%s: a page leads back to one of this round: %s", self._context.name, next_url[:200]
                 )
                 next_url = ""
             # The ETag of a first page does not cover the following pages.
@@ -139,11 +133,8 @@ class HttpPoller:
                 return
             seen.add(next_url)
             url = next_url
-        log.warning(
-            "%s: more than %d pages; the next round goes on",
-            self._context.name,
-            self._options.pages,
-            extra={"component": self._context.name},
+        self._context.logger("http").warning(
+            "%s: more than %d pages; the next round goes on", self._context.name, self._options.pages
         )
 
     def _begin_poll(self) -> int:
@@ -160,11 +151,8 @@ class HttpPoller:
     def _warn_of_going_back(self, progress: Progress) -> None:
         if not self._has_gone_back and (names := went_back(progress.state, progress.begun)):
             self._has_gone_back = True
-            log.warning(
-                "%s: state.%s went back: the API gave only older items",
-                self._context.name,
-                names[0],
-                extra={"component": self._context.name},
+            self._context.logger("http").warning(
+                "%s: state.%s went back: the API gave only older items", self._context.name, names[0]
             )
 
     async def _fetch_page(self, url: str, scope: Mapping[str, Any]) -> Response | None:
@@ -201,12 +189,8 @@ class HttpPoller:
         if response.status == 304:
             return None
         if self._progress.url and response.status in self._end:
-            log.info(
-                "%s: answered %d behind the last page: %s",
-                self._context.name,
-                response.status,
-                url[:200],
-                extra={"component": self._context.name},
+            self._context.logger("http").info(
+                "%s: answered %d behind the last page: %s", self._context.name, response.status, url[:200]
             )
             return None
         if self._progress.url and response.status in END_STATUSES:
@@ -278,9 +262,7 @@ class HttpPoller:
         """Logs once that a page has no list, if no page had one before: `items` may be misspelt."""
         if not self._progress.count and not self._has_warned:
             self._has_warned = True
-            log.warning(
-                "%s: the answer has no items: %s", self._context.name, error, extra={"component": self._context.name}
-            )
+            self._context.logger("http").warning("%s: the answer has no items: %s", self._context.name, error)
 
     def _next_url(self, url: str, scope: Mapping[str, Any]) -> str:
         if self._next is None or scope["body"] is None:
@@ -332,12 +314,8 @@ class HttpPoller:
     def _is_retryable(self, error: Exception) -> bool:
         """Whether an item is to be submitted again. Raises an error that is neither a temporary nor a final refusal."""
         if isinstance(error, MessageError):
-            log.warning(
-                "%s: its route refused an item: %s %s",
-                self._context.name,
-                error.code,
-                error,
-                extra={"component": self._context.name},
+            self._context.logger("http").warning(
+                "%s: its route refused an item: %s %s", self._context.name, error.code, error
             )
             return False
         if isinstance(error, (Busy, StoreError)):

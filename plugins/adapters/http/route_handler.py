@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing, suppress
 from typing import Any, Final, cast
@@ -42,8 +41,6 @@ from esb import (
     Incoming,
     Unauthorized,
 )
-
-log = logging.getLogger("esb.http")
 
 BIND_RETRY_DELAY_S: Final = 5.0
 """Wait before a port that is not available is tried again."""
@@ -105,7 +102,7 @@ class RouteHandler:
         except Exception as error:
             response = error_response(error, has_key="Idempotency-Key" in request.headers)
             if response.status == 500:
-                log.exception("accepting a request failed", extra={"component": self._context.name})
+                self._context.logger("http").exception("accepting a request failed")
         if self._accept is None or not request.content.is_eof():
             response.force_close()
         return response
@@ -132,10 +129,8 @@ class RouteHandler:
         if reply is not None:
             if is_writable(reply):
                 return build_response(reply.status, reply.body, reply.media_type, reply.headers)
-            log.error(
-                "the reply of %s cannot be written over HTTP",
-                accepted.id,
-                extra={"component": self._context.name, "message_id": accepted.id},
+            self._context.logger("http").error(
+                "the reply of %s cannot be written over HTTP", accepted.id, extra={"message_id": accepted.id}
             )
         return acknowledge(request, self._success_status, accepted)
 

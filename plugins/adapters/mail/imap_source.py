@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import logging
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
@@ -29,8 +28,6 @@ from esb import (
     Unavailable,
     describe,
 )
-
-log = logging.getLogger("esb.mail")
 
 EVERY_S: Final = 30.0
 LOGIN_PAUSE_S: Final = 300.0
@@ -199,14 +196,8 @@ class FolderReader:
             self._problems[uid] = f"{error.code} {error}, and {refusal}"
         else:
             self._last_bad = f"; the last one: {error.code} {error}"
-            log.warning(
-                '%s: mail %d is moved to "%s": %s %s',
-                self._context.name,
-                uid,
-                self._options.bad,
-                error.code,
-                error,
-                extra={"component": self._context.name},
+            self._context.logger("mail").warning(
+                '%s: mail %d is moved to "%s": %s %s', self._context.name, uid, self._options.bad, error.code, error
             )
 
 

@@ -20,7 +20,6 @@ from msgspec.structs import replace
 
 from esb import Accept, Context, EsbError, Incoming, MessageError, ServerTls, describe, one_line, split_address
 
-log = logging.getLogger("esb.mail")
 # The library logs each line that it reads, with texts and logins in it.
 logging.getLogger("mail.log").setLevel(logging.CRITICAL)
 
@@ -157,9 +156,7 @@ class MailPort:
             code = error.code if isinstance(error, EsbError) else "E900"
             self.report(f"a mail of {_host(session)} was not accepted: {code} {describe(error)}")
             if not isinstance(error, EsbError):
-                log.error(
-                    "%s: error in its code", self._context.name, exc_info=error, extra={"component": self._context.name}
-                )
+                self._context.logger("mail").error("%s: error in its code", self._context.name, exc_info=error)
             return (
                 f"550 5.6.0 {code} {error}" if isinstance(error, MessageError) else f"451 4.3.0 {code} Try again later"
             )

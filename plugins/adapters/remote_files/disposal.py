@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import re
 from collections import deque
 from collections.abc import Sequence
@@ -22,8 +21,6 @@ from esb_plugins.adapters.remote_files.session import Refused, Session, chunks_o
 from msgspec import Struct
 
 from esb import Context
-
-log = logging.getLogger("esb.remote_files")
 
 MAX_NUMBER = 100_000
 MAX_KEPT = 10_000
@@ -45,7 +42,7 @@ class Disposal:
 
     def __init__(self, options: SourceOptions, context: Context) -> None:
         self._options = options
-        self._name = context.name
+        self._log = context.logger("remote_files")
         self._clock = context.clock
         self._zone = ZoneInfo(context.time_zone)
         self._moved: deque[Moved] = deque()
@@ -124,7 +121,7 @@ class Disposal:
             f"the upload was not finished: {message} has only {file.size} of {size} bytes;"
             " raise settled, or use trigger"
         )
-        log.warning("%s: %s", display_name(path), reason, extra={"component": self._name})
+        self._log.warning("%s: %s", display_name(path), reason)
         self.grown[path] = reason
         new_path = await self.refuse(session, file, reason, path)
         self.grown[new_path] = self.grown.pop(path)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import ExitStack, asynccontextmanager, contextmanager, nullcontext
@@ -31,8 +30,6 @@ from esb import (
     Unauthorized,
     describe,
 )
-
-log = logging.getLogger("esb.remote_files")
 
 POLL_INTERVAL_S: Final = 30.0
 MIN_INTERVAL_S: Final = 0.05
@@ -84,7 +81,7 @@ class RemoteSource:
             async with self._sessions.session() as session:
                 is_settling = await self._poll(session, accept)
         except (Refusal, StoreError) as error:
-            log.info("the files in %s wait: %s", self._address, error, extra={"component": self._context.name})
+            self._context.logger("remote_files").info("the files in %s wait: %s", self._address, error)
             return min(interval, getattr(error, "retry_after", interval))
         except DeliveryError as error:
             self._context.health("down", f"{error.code} {error}")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final
@@ -32,8 +31,6 @@ from esb_plugins.formats.xml.parser import Element
 from lxml import etree
 
 from esb import Accepted, Busy, ContentType, Context, EsbError, Incoming, Invalid, MessageError, OptionError, Reply
-
-log = logging.getLogger("esb.soap")
 
 MEDIA_TYPE: Final = "application/xml"
 MAX_MESSAGE_ID_CHARS: Final = 255
@@ -93,12 +90,7 @@ class SoapRoute:
         self._check_understood(envelope, operation.request)
         caller, trusted = self._authenticate(envelope)
         if not (operation.response is None or self._waits_for_target or operation.response.tag in self._fixed):
-            log.error(
-                "%s: %s; %s",
-                self.context.name,
-                *self._lack_of_response(operation.name),
-                extra={"component": self.context.name},
-            )
+            self.context.logger("soap").error("%s: %s; %s", self.context.name, *self._lack_of_response(operation.name))
             raise Fault("Receiver", self._lack_of_response(operation.name)[0])
         payload = detach(envelope.content)
         message_id = envelope.addressing("MessageID")
@@ -144,7 +136,7 @@ class SoapRoute:
                 now = self.context.clock.now()
                 caller = self._tokens.check(read_security(envelope, now, float(self.options.tolerance)), now)
         except EsbError as error:
-            log.error("%s cannot check a login: %s", self.context.name, error, extra={"component": self.context.name})
+            self.context.logger("soap").error("%s cannot check a login: %s", self.context.name, error)
             raise Busy("logins cannot be checked now") from error
         return caller, trusted
 
@@ -178,12 +170,12 @@ class SoapRoute:
         try:
             self.service.schemas.check(payload, shape)
         except Invalid as error:
-            log.error(
+            self.context.logger("soap").error(
                 "the reply of %s is not the response of %s: %s",
                 accepted.id,
                 operation.name,
                 error,
-                extra={"component": self.context.name, "message_id": accepted.id},
+                extra={"message_id": accepted.id},
             )
             raise stored_fault(NO_RESPONSE, accepted.id, f"in the reply {error}") from error
         return payload

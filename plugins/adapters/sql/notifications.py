@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from typing import Final
 from uuid import uuid4
 
@@ -10,9 +9,7 @@ from esb_plugins.adapters.sql.database import Database
 from esb_plugins.adapters.sql.handover import hand_over
 from esb_plugins.adapters.sql.pages import in_time
 
-from esb import Accept, Incoming
-
-log = logging.getLogger("esb.sql")
+from esb import Accept, Context, Incoming
 
 MAX_WAITING: Final = 10_000
 """Notifications that wait for the bus. Each has less than 8 kB."""
@@ -21,8 +18,8 @@ MAX_WAITING: Final = 10_000
 class Notifications:
     """PostgreSQL does not keep a notification, and cannot be asked to wait. So each possible loss is reported."""
 
-    def __init__(self, source: str, channel: str) -> None:
-        self._source = source
+    def __init__(self, context: Context, channel: str) -> None:
+        self._context = context
         self._about = {"channel": channel}
         self._waiting: list[Incoming] = []
         self._lost = 0
@@ -39,10 +36,9 @@ class Notifications:
     def disconnected(self) -> None:
         if self._is_listening:
             self._is_listening = False
-            log.warning(
+            self._context.logger("sql").warning(
                 "%s: the connection has ended; notifications are lost until there is a new one",
-                self._source,
-                extra={"component": self._source},
+                self._context.name,
             )
 
     async def read(self, database: Database, accept: Accept, *, is_poll: bool) -> str:

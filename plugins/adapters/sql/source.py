@@ -40,7 +40,7 @@ class RowSource:
         self._context = context
         self._every = context.every or DEFAULT_EVERY_S
         self._notified = asyncio.Event()
-        self._notifications = Notifications(context.name, options.listen or "")
+        self._notifications = Notifications(context, options.listen or "")
 
     async def run(self, accept: Accept) -> None:
         reader = await self._open_reader()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Sequence
 from typing import Final
 
@@ -25,8 +24,6 @@ from esb import (
     StoreError,
     describe,
 )
-
-log = logging.getLogger("esb.network")
 
 RETRY_DELAY_S: Final = 0.2
 """Wait before a message that the bus could not take is offered again."""
@@ -53,9 +50,7 @@ async def store_patiently(
                 await asyncio.sleep(RETRY_DELAY_S)
     except asyncio.CancelledError:
         text = "%s ends: %d messages and %d further bytes of %s may not be stored"
-        log.error(
-            text, context.name, len(messages), connection.unread, connection.peer, extra={"component": context.name}
-        )
+        context.logger("network").error(text, context.name, len(messages), connection.unread, connection.peer)
         raise
     if has_waited:
         context.health("up")
@@ -85,13 +80,8 @@ class Intake:
             try:
                 accepted = await accept(Incoming(body=message, about={"peer": connection.peer}))
             except (MessageError, Refusal, StoreError) as error:
-                log.warning(
-                    "%s: %s gets nak: %s %s",
-                    self._context.name,
-                    connection.peer,
-                    error.code,
-                    describe(error),
-                    extra={"component": self._context.name},
+                self._context.logger("network").warning(
+                    "%s: %s gets nak: %s %s", self._context.name, connection.peer, error.code, describe(error)
                 )
                 await connection.send_raw(self._dialect.nak)
             else:
