@@ -184,9 +184,9 @@ class HttpCaller:
             if outcome == "auth" and auth is not None:
                 auth.invalidate_token()
             raise delivery_error(response, outcome, self._context.clock.now())
-        said = f"{root[0]} takes connections, and answered {response.status} to {method}"
+        summary = f"{root[0]} takes connections, and answered {response.status} to {method}"
         is_proof = outcome == "delivered" and method == "HEAD"
-        return is_proof, said if is_proof else f"{said}, which does not test the login"
+        return is_proof, summary if is_proof else f"{summary}, which does not test the login"
 
 
 def split_call(text: str) -> tuple[str, str]:

@@ -1,4 +1,5 @@
-"""The source `imap`: fetches the mails of a folder, and puts a mail away only when all its messages are stored."""
+"""The source `imap`: fetches the mails of a folder, and moves, flags or deletes a mail only when all its messages are
+stored."""
 
 from __future__ import annotations
 
@@ -160,7 +161,8 @@ class FolderReader:
         return found
 
     def _messages(self, validity: str, uid: int, raw: bytes) -> list[Incoming]:
-        """The hash in the source message id is for servers that give a UID twice, for example after a restore."""
+        """The messages of a mail. Their source message ids have a hash, for servers that give a UID twice, for example
+        after a restore."""
         if len(raw) > self._options.max_body:
             raise self._too_large()
         mail = f"{self._place}/{validity}/{uid}/{hashlib.sha256(raw).hexdigest()[:16]}"
@@ -178,7 +180,8 @@ class FolderReader:
         return DecodeError(f"the mail has over {self._options.max_body} (option max_body)", code="M215")
 
     async def _store(self, session: Session, mails: Mapping[int, Sequence[Incoming]], accept: Accept) -> None:
-        """Puts the mails away whose messages are all on disk. Raises Refusal when the bus takes no more now."""
+        """Moves, flags or deletes the mails whose messages are all on disk. Raises Refusal when the bus takes no more
+        now."""
         owners = [uid for uid, messages in mails.items() for _ in messages]
         results = await accept.many([message for messages in mails.values() for message in messages]) if mails else []
         for uid, result in zip(owners, results, strict=True):

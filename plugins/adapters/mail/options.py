@@ -46,7 +46,7 @@ class Server(Struct, frozen=True):
 
 
 class ClientOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """How esb connects to a mail server. Without `starttls` it is required, except on this machine."""
+    """The connection to a mail server. Without the option `starttls`, TLS is required, except on this machine."""
 
     user: str | None = None
     password: Secret | None = None
@@ -124,7 +124,8 @@ class SmtpTarget(ClientOptions, frozen=True, forbid_unknown_fields=True, kw_only
 
 
 class MailContent(Struct, frozen=True):
-    """What becomes a message: each attachment whose name fits one of the `patterns`, the text, or the whole mail."""
+    """Selects the content of messages: each attachment whose name fits one of the `patterns`, the text, or the whole
+    mail."""
 
     take: Literal["attachments", "text", "mail"]
     patterns: tuple[str, ...]
@@ -208,7 +209,7 @@ class ImapSource(ClientOptions, frozen=True, forbid_unknown_fields=True, kw_only
         return self.server().path or "INBOX"
 
     def exclusive_names(self) -> list[str]:
-        """Two sources would take each other's mails, unless each has a search of its own."""
+        """The folder and search, which only one source may use: two would take each other's mails."""
         search = re.sub(r"[*?]", "_", self.search)
         return [f"the mails of {self.user} in {self.server()}/{self.folder} {search}".strip()]
 

@@ -28,7 +28,7 @@ THREAD_BYTES: Final = 20_000
 MAX_RECIPIENTS: Final = 100
 MAX_LOGINS: Final = 5
 EXCESS_BYTES: Final = 1_000_000
-"""What is read beyond `max_body` before the connection is closed."""
+"""Bytes that are read beyond `max_body` before the connection is closed."""
 GRACE_S: Final = 2.0
 CERTIFICATE_CHECK_S: Final = 3600.0
 
@@ -74,7 +74,7 @@ class MailPort:
         )
 
     async def _end_connections(self) -> None:
-        """Mails that are being stored still get their answer."""
+        """Closes the port. Mails that are being stored still get their response."""
         try:
             if self._storing:
                 await asyncio.wait(self._storing, timeout=GRACE_S)
@@ -145,7 +145,7 @@ class MailPort:
         return one_line(answer, 400).encode("ascii", "replace").decode()
 
     async def handle_exception(self, error: Exception) -> str:
-        """The library's own answer is 500, after which the sender would give the mail up."""
+        """Answers an unexpected error. The library's own response is 500, after which the sender would not retry."""
         self.report(f"a mail was not received: {describe(error.__cause__ or error)}")
         return "451 4.3.0 Local error; try again later"
 
@@ -165,7 +165,7 @@ class MailPort:
         return f"250 2.0.0 Stored as {' '.join(ids[:5])}"
 
     async def _store(self, session: Session, envelope: Envelope) -> list[str]:
-        """A mail of one message can be refused. Of several the invalid ones are quarantined, as the others stay."""
+        """Stores the messages of a mail. A single invalid message refuses the mail; among several it is quarantined."""
         raw = envelope.original_content or b""
         is_small = len(raw) <= THREAD_BYTES
         found = extract(raw, self._content) if is_small else await self._context.thread(extract, raw, self._content)

@@ -29,7 +29,8 @@ class ServerOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tru
 
 
 class SourceOptions(ServerOptions, frozen=True, kw_only=True):
-    """`after`: what happens to a file that is stored. `rename`: a file gets a name of esb's own before it is read."""
+    """`after` decides about a file whose message is stored. `rename`: a file gets a name of esb's own before it is
+    read."""
 
     match: str | tuple[str, ...] = "*"
     settled: Duration = Duration(10)

@@ -85,8 +85,8 @@ class SoapRoute:
     # --- requests -------------------------------------------------------------------------------------------------
 
     def incoming(self, envelope: Envelope, operation: Operation, request: Incoming) -> Incoming:
-        """Adds the content of the envelope to what HTTP says of the request. Raises Fault, and Busy when a password or
-        a certificate cannot be read."""
+        """Adds the content of the envelope to the message that HTTP has made of the request. Raises Fault, and Busy
+        when a password or a certificate cannot be read."""
         self._check_understood(envelope, operation.request)
         caller, trusted = self._authenticate(envelope)
         if not (operation.response is None or self._waits_for_target or operation.response.tag in self._fixed):
@@ -182,7 +182,8 @@ class SoapRoute:
 
 
 def _read_reply(reply: Reply, operation: Operation) -> Payload | None:
-    """The element of a reply in XML, which may be in an envelope. Raises the Fault that it is or stands for."""
+    """The element of a reply in XML, which may be in an envelope. Raises Fault when the reply is a fault or an
+    error."""
     media = ContentType.parse(reply.media_type)
     envelope: Envelope | None
     if not reply.body.strip() or (media.format != "xml" and media.name != MULTIPART):

@@ -73,13 +73,13 @@ async def open_source(options: SoapSource, context: Context) -> AsyncIterator[So
 
 
 async def answer_closed(options: SoapSource, context: Context) -> None:
-    """Tells the senders of a paused route to come again. Raises OSError when the port is not available."""
+    """Answers the senders of a paused route with 503. Raises OSError when the port is not available."""
     listener, _ = await _reserve(options, context)
     await listener.start()
 
 
 async def remove_route(options: SoapSource, context: Context) -> None:
-    """Forgets a route that is not configured any more. The path goes with its last route."""
+    """Forgets a route that is not configured any more. The path is removed with its last route."""
     listener, endpoint = await _endpoint(options, context)
     endpoint.stopped.discard(options.operation)
     if not endpoint.stopped:

@@ -29,7 +29,7 @@ class Row(Struct, frozen=True, gc=False):
     place: Values
 
     def digest(self, *, with_content: bool) -> bytes:
-        """Tells this row from all others; `with_content` also from its other versions."""
+        """A digest that identifies this row; `with_content` also its version."""
         values = self.values if with_content else self.place
         if Raw in map(type, values):
             values = [bytes(value) if isinstance(value, Raw) else value for value in values]
