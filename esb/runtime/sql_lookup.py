@@ -10,7 +10,6 @@ from collections.abc import Iterable, Sequence
 from contextlib import closing
 from datetime import date, time
 from decimal import Decimal
-from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
 from uuid import UUID
@@ -68,7 +67,8 @@ def _sqlite(file: Path, sql: str) -> tuple[Sequence[str], list[Sequence[Any]]]:
 
 
 async def _postgres(url: str, sql: str, password: str | None) -> tuple[Sequence[str], list[Sequence[Any]]]:
-    asyncpg = import_module("asyncpg")
+    import asyncpg
+
     try:
         async with asyncio.timeout(QUERY_TIMEOUT_S):
             db = await asyncpg.connect(url, password=password, timeout=10.0, command_timeout=QUERY_TIMEOUT_S)

@@ -15,6 +15,7 @@ from esb_plugins.adapters.amqp.client import Client, ConnectionEnded, ReceivedMe
 from esb_plugins.adapters.amqp.connection import check_address, check_short_strings, open_client, translate_setup_errors
 from esb_plugins.adapters.amqp.incoming import to_incoming
 from esb_plugins.adapters.amqp.methods import BindQueue, Consume, DeclareQueue
+from esb_plugins.adapters.amqp.peers import source_peer
 from esb_plugins.adapters.amqp.redelivery import UnacknowledgedMessages, is_at_risk
 from msgspec import Struct
 from pamqp import commands
@@ -33,7 +34,6 @@ from esb import (
     Sample,
     Secret,
     StoreError,
-    lazy_peer,
 )
 
 Refused = tuple[list[ReceivedMessage], float]
@@ -364,7 +364,7 @@ SOURCE = Component(
         body=b'{"id":"A-1"}',
         other=b'{"id":"A-2"}',
         media_type="application/json",
-        source_peer=lazy_peer("esb_plugins.adapters.amqp.peers:source_peer"),
+        source_peer=source_peer,
     ),
     example='from = { amqp = "amqp://mq.example.org:5672/shop", queue = "orders" }',
 )

@@ -24,6 +24,7 @@ from esb_plugins.adapters.amqp.connection import (
     translate_setup_errors,
 )
 from esb_plugins.adapters.amqp.methods import DeclareExchange
+from esb_plugins.adapters.amqp.peers import target_peer
 from esb_plugins.adapters.amqp.properties import HeaderPattern, Properties, TooLong, encode_short_string
 from msgspec import Struct
 from pamqp import commands
@@ -43,7 +44,6 @@ from esb import (
     Secret,
     Template,
     Unavailable,
-    lazy_peer,
 )
 
 MAX_EXPIRATION_S: Final = 315_360_000.0
@@ -290,7 +290,7 @@ TARGET = Component(
         body=b'{"id":"A-1"}',
         other=b'{"id":"A-2"}',
         media_type="application/json",
-        target_peer=lazy_peer("esb_plugins.adapters.amqp.peers:target_peer"),
+        target_peer=target_peer,
     ),
     example='[target.events]\namqp = "amqp://mq.example.org/shop"\nexchange = "events"\nrouting_key = "order.created"',
     idempotent="yes",

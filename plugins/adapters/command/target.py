@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Final, Literal
 
+from esb_plugins.adapters.command.peers import target_peer
 from esb_plugins.adapters.command.process import (
     ProgramKilled,
     ProgramLimits,
@@ -33,7 +34,6 @@ from esb import (
     Throttled,
     Unauthorized,
     Unavailable,
-    lazy_peer,
 )
 
 OutcomeClass = Literal["delivered", "transient", "throttled", "auth", "permanent", "unknown"]
@@ -131,7 +131,7 @@ TARGET: Final = Component(
         body=b'{"id":"A-1"}',
         other=b'{"id":"A-2"}',
         media_type="application/json",
-        target_peer=lazy_peer("esb_plugins.adapters.command.peers:target_peer"),
+        target_peer=target_peer,
         moves=("yes", "no", "later", "silence", "close"),
     ),
     example='[target.legacy]\nrun = ["/usr/bin/legacy", "--in"]\ntimeout = "10s"\nexit = { 3 = "transient" }',

@@ -18,11 +18,12 @@ from esb_plugins.adapters.file.durable_files import FileState
 from esb_plugins.adapters.file.folder_lock import FolderLock
 from esb_plugins.adapters.file.handover import Handover, display_name, split_batches
 from esb_plugins.adapters.file.outcome_folders import TODAY_PLACEHOLDER, OutcomeFolder
+from esb_plugins.adapters.file.peers import source_peer
 from esb_plugins.adapters.file.triggers import Trigger, claim_release, finish_releases, is_marker_name
 from esb_plugins.adapters.file.unread_files import Unread
 from msgspec import Struct
 
-from esb import Accept, Component, Context, Duration, OptionError, Sample, lazy_peer
+from esb import Accept, Component, Context, Duration, OptionError, Sample
 
 RECHECK_FACTOR = 30
 """An accepted file is checked for growth after this many times `settled`: its sender may still be writing."""
@@ -383,7 +384,7 @@ SOURCE = Component(
         body=b'{"id":"A-1"}',
         other=b'{"id":"A-2"}',
         media_type="application/json",
-        source_peer=lazy_peer("esb_plugins.adapters.file.peers:source_peer"),
+        source_peer=source_peer,
     ),
     example='from = { file = "drop", match = "*.xml", settled = "2s" }',
     placement="one node",

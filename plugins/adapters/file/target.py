@@ -16,6 +16,7 @@ from zoneinfo import ZoneInfo
 from esb_plugins.adapters.file import durable_files
 from esb_plugins.adapters.file.byte_order_marks import line_end, mark_length
 from esb_plugins.adapters.file.journal import HeadMismatch, Journal, journal_name
+from esb_plugins.adapters.file.peers import target_peer
 from esb_plugins.adapters.file.rolling import Roll, RolledNames, check_roll
 from esb_plugins.adapters.file.trace_context import write_context
 from msgspec import Struct
@@ -30,7 +31,6 @@ from esb import (
     Rejected,
     Sample,
     Unavailable,
-    lazy_peer,
 )
 
 _MAX_INLINE_BYTES: Final = 1_000_000
@@ -212,7 +212,7 @@ TARGET = Component(
         body=b'{"id":"A-1"}',
         other=b'{"id":"A-2"}',
         media_type="application/json",
-        target_peer=lazy_peer("esb_plugins.adapters.file.peers:target_peer"),
+        target_peer=target_peer,
         moves=("yes",),
     ),
     example='[target.archive]\nfile = "archive"\nname = "{message.id}.json"',

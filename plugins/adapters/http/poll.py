@@ -9,9 +9,10 @@ from contextlib import asynccontextmanager
 from functools import partial
 from typing import Final
 
+from esb_plugins.adapters.http.peers import poll_peer
 from esb_plugins.adapters.http.poll_options import HttpPoll, check_options
 
-from esb import Component, Context, Sample, Source, lazy_peer
+from esb import Component, Context, Sample, Source
 
 
 @asynccontextmanager
@@ -51,7 +52,7 @@ POLL: Final = Component(
         body=b'{"id":"A-1"}',
         other=b'{"id":"A-2"}',
         media_type="application/json",
-        source_peer=lazy_peer("esb_plugins.adapters.http.peers:poll_peer"),
+        source_peer=poll_peer,
     ),
     example="""
 esb = 1

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
-from importlib import import_module
 from typing import Any, Final
 
 from esb_plugins.adapters.http.openapi_document import RouteDescription
 from esb_plugins.adapters.http.options import HttpSource
+from esb_plugins.adapters.http.peers import source_peer
 from esb_plugins.adapters.http.router import parse_pattern
 
-from esb import Component, Context, OptionError, Sample, Source, lazy_peer
+from esb import Component, Context, OptionError, Sample, Source
 
 
 def check_options(options: HttpSource) -> None:
@@ -32,10 +32,12 @@ def exclusive_names(options: HttpSource) -> list[str]:
 
 @asynccontextmanager
 async def open_source(options: HttpSource, context: Context) -> AsyncIterator[Source]:
+    from esb_plugins.adapters.http.route_handler import RouteHandler
+
     check_options(options)
     pattern = parse_pattern(options.http)
     listener = await shared_listener(options.listener, context)
-    route = import_module("esb_plugins.adapters.http.route_handler").RouteHandler(options, context, listener)
+    route = RouteHandler(options, context, listener)
     listener.add(pattern, route.handle)
     listener.status_handlers[context.name] = route.message_status
     listener.describe(RouteDescription(options, pattern, context))
@@ -50,8 +52,9 @@ async def shared_listener(name: str, context: Context) -> Any:
     configured."""
     settings = context.listener(name)
     # Imported only when a listener is opened, so that checking a configuration does not load the server.
-    module = import_module("esb_plugins.adapters.http.listener")
-    opener = partial(module.open_listener, settings, context.folder, context.clock)
+    from esb_plugins.adapters.http.listener import open_listener
+
+    opener = partial(open_listener, settings, context.folder, context.clock)
     return await context.shared(("http", name), opener)
 
 
@@ -84,7 +87,7 @@ SOURCE: Final = Component(
         body=b'{"id":"A-1"}',
         other=b'{"id":"A-2"}',
         media_type="application/json",
-        source_peer=lazy_peer("esb_plugins.adapters.http.peers:source_peer"),
+        source_peer=source_peer,
     ),
     example="""
 esb = 1

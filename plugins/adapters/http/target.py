@@ -14,6 +14,7 @@ from esb_plugins.adapters.http.body import MAX_INLINE_BYTES, peek
 from esb_plugins.adapters.http.client import Client, ClientSettings, post_form
 from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.outcome import OutcomeClass, OutcomeClassifier, classify, delivery_error
+from esb_plugins.adapters.http.peers import target_peer
 from esb_plugins.adapters.http.request_type import type_of_body
 from esb_plugins.adapters.http.upload import Upload, as_form
 from msgspec import Struct
@@ -33,7 +34,6 @@ from esb import (
     Secret,
     Size,
     UrlTemplate,
-    lazy_peer,
 )
 
 MAX_IN_PROGRESS_ATTEMPTS: Final = 8
@@ -304,7 +304,7 @@ TARGET: Final = Component(
         body=b'{"id":"A-1"}',
         other=b'{"id":"A-2"}',
         media_type="application/json",
-        target_peer=lazy_peer("esb_plugins.adapters.http.peers:target_peer"),
+        target_peer=target_peer,
         moves=("yes", "no", "later", "silence", "close", "late"),
     ),
     example="""

@@ -1,23 +1,36 @@
 """E-mail: the target `smtp`, and the sources `smtp` and `imap`.
 
 options.py has the options of all three. compose.py makes a mail of a delivery, and smtp_target.py sends it. extract.py
-makes messages of a mail, for smtp_source.py and imap_source.py. These modules are imported when a component is opened.
+makes messages of a mail, for smtp_source.py and imap_source.py. The modules for SMTP need an extra, and load late.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from importlib import import_module
+from contextlib import AbstractAsyncContextManager
 from typing import Any, Final
 
+from esb_plugins.adapters.mail import imap_source, peers
 from esb_plugins.adapters.mail.options import ImapSource, SmtpSource, SmtpTarget
 
-from esb import Component, Sample, hook
+from esb import Component, Context, Sample, Source, Target, hook
 
 
-def _deferred(module: str, function: str) -> Callable[..., Any]:
-    """A function of this package whose module is imported at the first call."""
-    return lambda *arguments: getattr(import_module(f"{__name__}.{module}"), function)(*arguments)
+def open_smtp_target(options: SmtpTarget, context: Context) -> AbstractAsyncContextManager[Target]:
+    from esb_plugins.adapters.mail import smtp_target
+
+    return smtp_target.open_target(options, context)
+
+
+async def probe_smtp_target(options: SmtpTarget, context: Context) -> str:
+    from esb_plugins.adapters.mail import smtp_target
+
+    return await smtp_target.probe(options, context)
+
+
+def open_smtp_source(options: SmtpSource, context: Context) -> AbstractAsyncContextManager[Source]:
+    from esb_plugins.adapters.mail import smtp_source
+
+    return smtp_source.open_source(options, context)
 
 
 _SAMPLE_BODY: Final = b"order 4711"
@@ -28,14 +41,14 @@ SMTP_TARGET: Final = Component(
     about="Sends each delivery as an e-mail",
     options=SmtpTarget,
     main="smtp",
-    open=_deferred("smtp_target", "open_target"),
+    open=open_smtp_target,
     check=SmtpTarget.check,
-    probe=_deferred("smtp_target", "probe"),
+    probe=probe_smtp_target,
     needs={"aiosmtplib": "mail"},
     sample=Sample(
         body=_SAMPLE_BODY,
         media_type="text/plain",
-        target_peer=_deferred("stand_ins", "smtp_server"),
+        target_peer=peers.smtp_server,
         moves=("yes", "no", "later", "silence", "close", "late"),
     ),
     example='[target.sales]\nsmtp = "smtp://mail.example.org:587"\nfrom = "esb@example.org"\n'
@@ -48,11 +61,11 @@ SMTP_SOURCE: Final = Component(
     about="Receives e-mail on a port, and confirms a mail when it is stored",
     options=SmtpSource,
     main="smtp",
-    open=_deferred("smtp_source", "open_source"),
+    open=open_smtp_source,
     check=SmtpSource.check,
     exclusive_names=lambda options: options.port().exclusive_names(),
     needs={"aiosmtpd": "mail"},
-    sample=Sample(body=_SAMPLE_BODY, source_peer=_deferred("stand_ins", "smtp_client")),
+    sample=Sample(body=_SAMPLE_BODY, source_peer=peers.smtp_client),
     example='from = { smtp = "127.0.0.1:2525", recipients = ["orders@example.org"], match = "*.csv" }',
 )
 
@@ -62,12 +75,12 @@ IMAP_SOURCE: Final = Component(
     about="Fetches e-mail from a mailbox, and puts a mail away when it is stored",
     options=ImapSource,
     main="imap",
-    open=_deferred("imap_source", "open_source"),
+    open=imap_source.open_source,
     check=ImapSource.check,
     exclusive_names=ImapSource.exclusive_names,
-    probe=_deferred("imap_source", "probe"),
+    probe=imap_source.probe,
     placement="one node",
-    sample=Sample(body=_SAMPLE_BODY, source_peer=_deferred("stand_ins", "imap_server")),
+    sample=Sample(body=_SAMPLE_BODY, source_peer=peers.imap_server),
     example="""
 esb = 1
 

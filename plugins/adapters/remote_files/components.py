@@ -1,15 +1,16 @@
-"""Declares the sources and targets. The libraries and the logic are imported when one of them is opened."""
+"""Declares the sources and targets. The library of a protocol is imported at the first login."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, asynccontextmanager
 from functools import partial
-from importlib import import_module
 from typing import Any, Final
 
+from esb_plugins.adapters.remote_files import peers, source, target
 from esb_plugins.adapters.remote_files.address import resolve
 from esb_plugins.adapters.remote_files.options import (
+    FtpOptions,
     FtpSourceOptions,
     FtpTargetOptions,
     ServerOptions,
@@ -26,15 +27,23 @@ from esb_plugins.adapters.remote_files.session import Refused, Session, Sessions
 
 from esb import Component, Context, Sample, Source, Target, Unavailable, describe
 
-PACKAGE: Final = "esb_plugins.adapters.remote_files"
-
 
 async def log_in(options: ServerOptions, context: Context) -> Session:
     """Raises Unavailable or Unauthorized."""
-    name = "sftp" if isinstance(options, SftpOptions) else "ftp"
-    protocol = await context.thread(import_module, f"{PACKAGE}.{name}")  # the import would block the event loop
-    session: Session = await protocol.log_in(options, context)
+    protocol_login = await context.thread(_import_login, options, context)  # the import would block the event loop
+    session: Session = await protocol_login()
     return session
+
+
+def _import_login(options: ServerOptions, context: Context) -> Callable[[], Awaitable[Session]]:
+    if isinstance(options, SftpOptions):
+        from esb_plugins.adapters.remote_files import sftp
+
+        return partial(sftp.log_in, options, context)
+    from esb_plugins.adapters.remote_files import ftp
+
+    assert isinstance(options, FtpOptions)
+    return partial(ftp.log_in, options, context)
 
 
 @asynccontextmanager
@@ -42,16 +51,16 @@ async def open_source(options: SourceOptions, context: Context) -> AsyncIterator
     check_options(options)
     async with (
         aclosing(Sessions(partial(log_in, options, context), 1, context)) as sessions,
-        import_module(f"{PACKAGE}.source").open_source(options, sessions, context) as source,
+        source.open_source(options, sessions, context) as opened,
     ):
-        yield source
+        yield opened
 
 
 @asynccontextmanager
 async def open_target(options: TargetOptions, context: Context) -> AsyncIterator[Target]:
     check_options(options)
     async with aclosing(Sessions(partial(log_in, options, context), options.connections, context)) as sessions:
-        yield import_module(f"{PACKAGE}.target").RemoteTarget(options, sessions, context)
+        yield target.RemoteTarget(options, sessions, context)
 
 
 async def probe(options: ServerOptions, context: Context) -> str:
@@ -75,9 +84,9 @@ def _sample(protocol: str) -> Sample:
     return Sample(
         body=b"UNH+1+ORDERS:D:96A:UN'UNT+2+1'",
         other=b"UNH+2+ORDERS:D:96A:UN'UNT+2+2'",
-        target_peer=lambda script: import_module(f"{PACKAGE}.peers").target_peer(protocol, script),
+        target_peer=partial(peers.target_peer, protocol),
         moves=("yes", "later", "silence", "close"),
-        source_peer=lambda folder: import_module(f"{PACKAGE}.peers").source_peer(protocol, folder),
+        source_peer=partial(peers.source_peer, protocol),
     )
 
 

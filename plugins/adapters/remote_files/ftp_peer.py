@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
 import aioftp
-from esb_plugins.adapters.remote_files.peers import OnRename
+
+from esb import Move
 
 
 @asynccontextmanager
-async def serve(root: Path, on_rename: OnRename) -> AsyncIterator[Mapping[str, Any]]:
+async def serve(root: Path, on_rename: Callable[[Path], Move]) -> AsyncIterator[Mapping[str, Any]]:
     server: Any = aioftp.Server([aioftp.User(base_path=root)])
 
     async def rename_to(connection: Any, name: str) -> bool:

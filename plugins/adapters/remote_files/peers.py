@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from importlib import import_module
 from itertools import count
 from pathlib import Path
 from typing import Any, Final
@@ -21,9 +20,13 @@ OnRename = Callable[[Path], Move]
 def _server(protocol: str, folder: Path, on_rename: OnRename) -> AbstractAsyncContextManager[Mapping[str, Any]]:
     """Serves the subfolder `server`, and yields the options that lead to it."""
     (folder / "server").mkdir()
-    module = import_module(f"esb_plugins.adapters.remote_files.{protocol}_peer")
-    server: AbstractAsyncContextManager[Mapping[str, Any]] = module.serve(folder / "server", on_rename)
-    return server
+    if protocol == "sftp":
+        from esb_plugins.adapters.remote_files import sftp_peer
+
+        return sftp_peer.serve(folder / "server", on_rename)
+    from esb_plugins.adapters.remote_files import ftp_peer
+
+    return ftp_peer.serve(folder / "server", on_rename)
 
 
 def target_peer(protocol: str, script: Script) -> AbstractAsyncContextManager[Mapping[str, Any]]:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import os
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
 import asyncssh
-from esb_plugins.adapters.remote_files.peers import OnRename
+
+from esb import Move
 
 
 class _AnyPassword(asyncssh.SSHServer):
@@ -21,7 +22,7 @@ class _AnyPassword(asyncssh.SSHServer):
 
 
 @asynccontextmanager
-async def serve(root: Path, on_rename: OnRename) -> AsyncIterator[Mapping[str, Any]]:
+async def serve(root: Path, on_rename: Callable[[Path], Move]) -> AsyncIterator[Mapping[str, Any]]:
     class Files(asyncssh.SFTPServer):
         def __init__(self, channel: asyncssh.SSHServerChannel[bytes]) -> None:
             super().__init__(channel, chroot=os.fsencode(root))

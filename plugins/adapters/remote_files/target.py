@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import logging
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
 from functools import partial
@@ -18,6 +19,8 @@ from esb_plugins.adapters.remote_files.session import CHUNK_BYTES, Refused, Sess
 from msgspec import Struct
 
 from esb import Context, Delivery, MaybeSent, Receipt, Rejected, Unavailable, describe
+
+log = logging.getLogger("esb.remote_files")
 
 RECEIPT_ENDING: Final = ".esb-receipt"
 RECEIPT_LIFETIME_S: Final = 7 * 86400.0
@@ -160,9 +163,7 @@ async def _upload_part(session: Session, upload: Upload, begun: int) -> None:
             if await session.size(upload.part) == upload.size:
                 return
         except Refused as error:
-            self._context.logger("remote_files").info(
-                "the upload of %s cannot be resumed, and begins again: %s", upload.name, error
-            )
+            log.info("the upload of %s cannot be resumed, and begins again: %s", upload.name, error)
     await _in_folder(session, upload.folder, lambda: session.upload(upload.part, _chunks_from(upload.delivery, 0)))
     if (size := await session.size(upload.part)) != upload.size:
         found = "does not show the temporary file" if size is None else f"has {size} of {upload.size} bytes"

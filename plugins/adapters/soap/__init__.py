@@ -1,23 +1,22 @@
 """The source and the target `soap`: SOAP 1.1 and 1.2 over HTTP, described by a WSDL 1.1.
 
 Begin with target.py or source.py. service.py reads the WSDL; wire.py packs envelopes, with mtom.py, security.py and
-signature.py. They are imported only when a component is used.
+signature.py.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from importlib import import_module
+from collections.abc import Iterable
 from typing import Any, Final
 
 from esb_plugins.adapters.soap.options import SoapSource, SoapTarget, check_source, check_target
-from esb_plugins.adapters.soap.sample import BODY, OTHER_BODY, WSDL
+from esb_plugins.adapters.soap.peers import source_peer, target_peer
+from esb_plugins.adapters.soap.route import SoapRoute
+from esb_plugins.adapters.soap.sample import BODY, OTHER_BODY, SECRET, WSDL
+from esb_plugins.adapters.soap.source import answer_closed, open_source, remove_route
+from esb_plugins.adapters.soap.target import open_target, prepare
 
 from esb import Component, Context, Sample, hook
-
-
-def _lazy(module: str, name: str) -> Callable[..., Any]:
-    return lambda *arguments: getattr(import_module(f"{__name__}.{module}"), name)(*arguments)
 
 
 async def probe(options: SoapTarget, context: Context) -> str:
@@ -34,10 +33,11 @@ def exclusive_names(options: SoapSource) -> list[str]:
 SAMPLE: Final = Sample(
     body=BODY,
     other=OTHER_BODY,
+    secret=SECRET,
     media_type="application/xml",
     files={"contracts/orders.wsdl": WSDL},
-    target_peer=_lazy("stand_ins", "service"),
-    source_peer=_lazy("stand_ins", "client"),
+    target_peer=target_peer,
+    source_peer=source_peer,
 )
 
 SOURCE: Final = Component(
@@ -46,13 +46,13 @@ SOURCE: Final = Component(
     about="Serves the operations of a WSDL, and checks each request by its schema",
     options=SoapSource,
     main="soap",
-    open=_lazy("source", "open_source"),
+    open=open_source,
     check=check_source,
-    check_files=_lazy("route", "SoapRoute"),
+    check_files=SoapRoute,
     exclusive_names=exclusive_names,
     answers=True,
-    on_closed=_lazy("source", "answer_closed"),
-    on_removed=_lazy("source", "remove_route"),
+    on_closed=answer_closed,
+    on_removed=remove_route,
     sample=SAMPLE,
     example="""
 esb = 1
@@ -75,11 +75,11 @@ TARGET: Final[Component[SoapTarget]] = Component(
     about="Calls an operation of a WSDL with each delivery",
     options=SoapTarget,
     main="soap",
-    open=_lazy("target", "open_target"),
+    open=open_target,
     idempotent="by id",
     probe=probe,
     check=check_target,
-    check_files=_lazy("target", "prepare"),
+    check_files=prepare,
     sample=SAMPLE,
     example="""
 esb = 1

@@ -6,6 +6,7 @@ from typing import Final
 
 BODY: Final = b'<PlaceOrder xmlns="urn:orders">A-1</PlaceOrder>'
 OTHER_BODY: Final = b'<PlaceOrder xmlns="urn:orders">A-2</PlaceOrder>'
+SECRET: Final = "sample-secret-7Qx2"
 WSDL: Final = """\
 <definitions xmlns="http://schemas.xmlsoap.org/wsdl/" xmlns:soap="http://schemas.xmlsoap.org/wsdl/soap/"
     xmlns:xs="http://www.w3.org/2001/XMLSchema" xmlns:o="urn:orders" targetNamespace="urn:orders">

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from importlib import import_module
 from pathlib import Path
 from typing import Any, Final, TypeVar, cast
 
@@ -57,13 +56,15 @@ class Wire:
         self._context = context
         self._trusted = [context.folder / name for name in options.trust]
         if options.sign is not None or options.trust:
-            self._signatures = _import_signatures("trust" if options.trust else "sign")
+            _require_xmlsec("trust" if options.trust else "sign")
 
     def check_files(self) -> None:
         """Raises OptionError unless the certificates can be read, and the key belongs to ours."""
         try:
             for file in self._trusted:
-                self._signatures.read_certificate(file)
+                from esb_plugins.adapters.soap import signature
+
+                signature.read_certificate(file)
         except Unavailable as error:
             raise OptionError("trust", str(error)) from error
         if (sign := self._options.sign) is not None:
@@ -90,7 +91,9 @@ class Wire:
             attachments = find_attachments(envelope.body, options.mtom)
             if options.sign is not None:
                 password = "" if options.sign.password is None else context.secret(options.sign.password)
-                self._signatures.sign(envelope, options.sign, context.folder, password)
+                from esb_plugins.adapters.soap import signature
+
+                signature.sign(envelope, options.sign, context.folder, password)
             if options.mtom:
                 body, content_type = join_parts(envelope.root, attachments, version.media_type + named)
                 return body, content_type + named
@@ -106,13 +109,15 @@ class Wire:
 
     def _verify(self, envelope: Envelope, files: Sequence[Path], *, allow_sha1: bool) -> tuple[str, Sequence[Element]]:
         security = read_security(envelope, self._context.clock.now(), float(self._options.tolerance))
-        file, signed = self._signatures.verify(envelope, security, files, allow_sha1=allow_sha1)
+        from esb_plugins.adapters.soap import signature
+
+        file, signed = signature.verify(envelope, security, files, allow_sha1=allow_sha1)
         return file.stem, signed
 
 
-def _import_signatures(option: str) -> Any:
+def _require_xmlsec(option: str) -> None:
     try:
-        return import_module("esb_plugins.adapters.soap.signature")
+        import xmlsec  # noqa: F401
     except ImportError as error:
         message = f"signatures need the package xmlsec: {error}"
         raise OptionError(option, message, "pip install 'esb[soap]'", code="E204") from error

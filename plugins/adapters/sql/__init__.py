@@ -49,13 +49,13 @@ def position(options: SqlSource, checkpoint: bytes | None, reset: bytes | None) 
 
 
 def source_peer(folder: Path) -> AbstractAsyncContextManager[SourcePeer]:
-    from esb_plugins.adapters.sql.stand_ins import outbox_table
+    from esb_plugins.adapters.sql.peers import outbox_table
 
     return outbox_table(folder)
 
 
 def target_peer(script: Script) -> AbstractAsyncContextManager[Mapping[str, Any]]:
-    from esb_plugins.adapters.sql.stand_ins import scripted_server
+    from esb_plugins.adapters.sql.peers import scripted_server
 
     return scripted_server(script)
 

@@ -12,8 +12,8 @@ from typing import Any, Final
 
 from aiohttp import web
 from esb_plugins.adapters.http.client import Client
-from esb_plugins.adapters.soap import SAMPLE
 from esb_plugins.adapters.soap.envelope import SOAP_1_1, Fault, addressing_blocks, detach, write_envelope, write_fault
+from esb_plugins.adapters.soap.sample import SECRET
 from esb_plugins.adapters.soap.security import write_security, write_token
 from esb_plugins.adapters.soap.wire import unpack
 
@@ -39,7 +39,7 @@ async def _play(script: Script, request: web.BaseRequest) -> web.Response:
 
 
 @asynccontextmanager
-async def service(script: Script) -> AsyncIterator[Mapping[str, Any]]:
+async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
     runner = web.ServerRunner(web.Server(partial(_play, script), access_log=None), shutdown_timeout=0.01)
     await runner.setup()
     try:
@@ -51,11 +51,11 @@ async def service(script: Script) -> AsyncIterator[Mapping[str, Any]]:
 
 
 @asynccontextmanager
-async def client(folder: Path) -> AsyncIterator[SourcePeer]:
+async def source_peer(folder: Path) -> AsyncIterator[SourcePeer]:
     with socket.create_server((LOOPBACK, 0)) as probe:
         address = f"{LOOPBACK}:{probe.getsockname()[1]}"
     answers: list[bytes] = []
-    login = write_security(write_token("shop", SAMPLE.secret, 0, digest=False))
+    login = write_security(write_token("shop", SECRET, 0, digest=False))
 
     async def send(message: bytes) -> Verdict:
         body = write_envelope(SOAP_1_1, [login], message)
