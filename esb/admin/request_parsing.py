@@ -9,6 +9,7 @@ from typing import Any
 
 import msgspec
 
+from esb.admin.request_types import Action, ActionWithReason, HeldDetailsRequest, Limited, SelectingAll
 from esb.config.toml.diagnostics import suggest_word
 from esb.errors import EsbError
 from esb.message.scalar_format import read_moment
@@ -69,7 +70,7 @@ def parse_kind(request: Mapping[str, Any]) -> HeldQueue:
 
 
 def check_name(kind: str, name: Any, known: Iterable[str]) -> str:
-    """Gives the name back. Raises UnknownName, with the most similar known name."""
+    """Returns the name. Raises UnknownName, with the most similar known name."""
     names = list(known)
     if name not in names:
         raise UnknownName(f"there is no {kind} {name!r:.60}; {suggest_word(name, names) if names else 'there is none'}")
@@ -88,7 +89,7 @@ def parse_selection(request: Mapping[str, Any]) -> Selection:
     )
 
 
-def parse_required_selection(request: Mapping[str, Any]) -> Selection:
+def parse_required_selection(request: SelectingAll) -> Selection:
     """The selection for a command that changes something. Raises BadRequest when everything is selected without
     `all`."""
     selection = parse_selection(request)
@@ -98,35 +99,27 @@ def parse_required_selection(request: Mapping[str, Any]) -> Selection:
     return selection
 
 
-def parse_action(request: Mapping[str, Any], name: str) -> OperatorAction:
+def parse_action(request: Action | ActionWithReason, name: str) -> OperatorAction:
     """The action with the person and the reason, for the journal."""
-    return OperatorAction(what=name, actor=str(request.get("actor") or ""), why=str(request.get("reason") or ""))
+    return OperatorAction(what=name, actor=request.get("actor", ""), why=request.get("reason", ""))
 
 
-def parse_integer(value: Any) -> int | None:
+def parse_integer(value: str | None) -> int | None:
     """A whole number; None when it is missing."""
     try:
-        return None if value in (None, "") else int(value)
-    except (TypeError, ValueError):
+        return int(value) if value else None
+    except ValueError:
         raise BadRequest(f"{value!r:.40} is not a whole number") from None
 
 
-def parse_limit(request: Mapping[str, Any], default: int) -> int:
+def parse_limit(request: Limited, default: int) -> int:
     """The limit of a list. Raises BadRequest."""
-    limit = parse_integer(request.get("limit"))
-    if limit is None:
+    if "limit" not in request:
         return default
+    limit = request["limit"]
     if not 1 <= limit <= 10_000:
         raise BadRequest("limit must be 1 to 10000")
     return limit
-
-
-def parse_cut(request: Mapping[str, Any]) -> int | None:
-    """The number of characters after which bodies are cut; None for whole bodies. Raises BadRequest."""
-    cut = parse_integer(request.get("cut"))
-    if cut is not None and cut < 1:
-        raise BadRequest("cut must be at least 1")
-    return cut
 
 
 def check_unicode(request: Mapping[str, Any]) -> None:
@@ -157,7 +150,7 @@ def parse_time(value: Any) -> float | None:
         ) from None
 
 
-def parse_cursor(request: Mapping[str, Any], node: str) -> tuple[int, int] | None:
+def parse_cursor(request: HeldDetailsRequest, node: str) -> tuple[int, int] | None:
     """The last delivery row and the last message row of the previous page. A cursor has them for each node with more
     rows (`NODE:12-7,...`); None when this node has no more."""
     text = str(request.get("after") or "")

@@ -6,7 +6,7 @@ from __future__ import annotations
 import base64
 from collections.abc import Mapping
 from datetime import UTC, datetime
-from typing import Any, Protocol
+from typing import Any, NotRequired, Protocol, TypedDict
 
 import msgspec
 
@@ -25,12 +25,130 @@ class TextRedactor(Protocol):
     def redact_keys(self, route: str, keys: Mapping[str, str], /) -> Mapping[str, str]: ...
 
 
+class WithNext(TypedDict):
+    """A response with the command that a person would type next."""
+
+    next: str
+
+
+class Forgotten(WithNext):
+    forgotten: str
+
+
+class TargetWaiting(TypedDict):
+    target: str
+    waiting: int
+
+
+class NamedCount(TypedDict):
+    name: str
+    count: int
+
+
+class NamedTime(TypedDict):
+    name: str
+    first: str
+
+
+class ProblemJson(TypedDict):
+    component: str
+    state: str
+    reason: str
+
+
+class BodyJson(TypedDict):
+    """Either `text` or `base64`. `size` is that of the whole body; `cut` marks a body with only its beginning."""
+
+    text: NotRequired[str]
+    base64: NotRequired[str]
+    size: int
+    media: NotRequired[str]
+    cut: NotRequired[bool]
+    masked: NotRequired[bool]
+    withheld: NotRequired[bool]
+
+
+class Contacts(TypedDict):
+    owner: NotRequired[str]
+    contact: NotRequired[str]
+    runbook: NotRequired[str]
+
+
+class GroupJson(Contacts):
+    count: int
+    group: str
+    route: str
+    target: str
+    reason: str
+    first: str
+    last: str
+    example: str
+    rule: str
+    answer: NotRequired[str]
+
+
+class HeldItemJson(Contacts):
+    id: str
+    message: str
+    route: str
+    target: str
+    state: str
+    reason: str
+    attempts: int
+    accepted: str
+    ended: str | None
+    size: int
+    group: str
+    answer: NotRequired[str]
+
+
+class DeadLetterJson(HeldItemJson):
+    edited: bool
+
+
+class MessageJson(TypedDict):
+    id: str
+    route: str
+    state: str
+    reason: str
+    made: str
+    accepted: str
+    closed: str | None
+    size: int
+    keys: Mapping[str, str]
+    part: int | None
+    stage: str
+
+
+AttemptJson = TypedDict(
+    "AttemptJson",
+    {"n": int, "at": str, "class": str, "code": str, "place": str, "ms": float, "node": str, "said": dict[str, str]},
+)
+
+
+class DeliveryJson(TypedDict):
+    id: str
+    message: str
+    route: str
+    target: str
+    state: str
+    reason: str
+    attempts: int
+    due: str | None
+    accepted: str
+    ended: str | None
+    group: str
+    node: str | None
+    note: str
+    history: list[AttemptJson]
+
+
 def format_time(seconds: float) -> str:
     """A stored time with its offset."""
     return datetime.fromtimestamp(seconds, UTC).isoformat(timespec="milliseconds")
 
 
-def group_json(item: dead_letter_queries.DeadLetterGroup, redactor: TextRedactor) -> dict[str, Any]:
+def group_json(item: dead_letter_queries.DeadLetterGroup, redactor: TextRedactor) -> GroupJson:
     return {
         "count": item.count, "group": item.fingerprint, "route": item.route, "target": item.target,
         "reason": redactor.redact_text(item.reason), "first": format_time(item.first), "last": format_time(item.last),
@@ -38,7 +156,7 @@ def group_json(item: dead_letter_queries.DeadLetterGroup, redactor: TextRedactor
     }  # fmt: skip
 
 
-def dead_letter_json(item: dead_letter_queries.DeadLetter, redactor: TextRedactor) -> dict[str, Any]:
+def dead_letter_json(item: dead_letter_queries.DeadLetter, redactor: TextRedactor) -> DeadLetterJson:
     return {
         "id": item.id, "message": item.uid, "route": item.route, "target": item.target, "state": item.state,
         "reason": redactor.redact_text(item.reason), "attempts": item.attempts,
@@ -48,7 +166,7 @@ def dead_letter_json(item: dead_letter_queries.DeadLetter, redactor: TextRedacto
     }  # fmt: skip
 
 
-def message_json(row: message_queries.MessageRow, redactor: TextRedactor) -> dict[str, Any]:
+def message_json(row: message_queries.MessageRow, redactor: TextRedactor) -> MessageJson:
     return {
         "id": row.uid, "route": row.route, "state": row.state, "reason": redactor.redact_text(row.reason),
         "made": row.made, "accepted": format_time(row.accepted_at),
@@ -57,7 +175,7 @@ def message_json(row: message_queries.MessageRow, redactor: TextRedactor) -> dic
     }  # fmt: skip
 
 
-def delivery_json(row: message_queries.DeliveryRow, redactor: TextRedactor) -> dict[str, Any]:
+def delivery_json(row: message_queries.DeliveryRow, redactor: TextRedactor) -> DeliveryJson:
     return {
         "id": row.id, "message": row.uid, "route": row.route, "target": row.target, "state": row.state,
         "reason": redactor.redact_text(row.reason), "attempts": _count_attempts(row),
@@ -75,7 +193,7 @@ def _count_attempts(row: message_queries.DeliveryRow) -> int:
     return max(row.attempts, last + 1) if row.state == "delivered" else row.attempts
 
 
-def attempt_json(item: message_queries.AttemptRow, redactor: TextRedactor) -> dict[str, Any]:
+def attempt_json(item: message_queries.AttemptRow, redactor: TextRedactor) -> AttemptJson:
     return {
         "n": item.n, "at": format_time(item.at), "class": item.kind, "code": item.code, "place": item.place,
         "ms": round(item.ms, 1), "node": item.node,
@@ -86,7 +204,7 @@ def attempt_json(item: message_queries.AttemptRow, redactor: TextRedactor) -> di
     }  # fmt: skip
 
 
-def decode_decision(trace: bytes) -> dict[str, Any]:
+def decode_decision(trace: bytes) -> dict[str, object]:
     """The stored routing decisions, without the bits of the conditions, which are shown elsewhere."""
     fields = msgspec.msgpack.decode(trace) if trace else {}
     return {name: to_plain(value) for name, value in fields.items() if name != "leaves"}
@@ -96,21 +214,28 @@ def to_text(value: Any) -> str:
     return value.decode("utf-8", "replace") if isinstance(value, bytes) else str(value)
 
 
-def body_json(body: bytes | None, media: str = "", cut: int | None = None) -> dict[str, Any] | None:
-    """Bytes in JSON: as text where they are UTF-8, else as base64. `size` is the size of the whole body; `cut` says
-    that only its beginning is included."""
+def body_json(body: bytes | None, media: str = "", cut: int | None = None) -> BodyJson | None:
+    """Bytes in JSON: as text where they are UTF-8, else as base64."""
     if body is None:
         return None
     head = body if cut is None else body[:cut]
-    about = {"size": len(body), **({"media": media} if media else {}), **({"cut": True} if head != body else {})}
+    view: BodyJson
     try:
         body.decode("utf-8")
     except UnicodeDecodeError:
-        return {"base64": base64.b64encode(head).decode(), **about}
-    return {"text": head.decode("utf-8", "ignore"), **about}
+        view = {"base64": base64.b64encode(head).decode(), "size": len(body)}
+    else:
+        view = {"text": head.decode("utf-8", "ignore"), "size": len(body)}
+    view = with_media(view, media)
+    return view if head == body else {**view, "cut": True}
 
 
-def with_whole_size(view: dict[str, Any] | None, size: int) -> dict[str, Any] | None:
+def with_media(view: BodyJson, media: str) -> BodyJson:
+    """A body in JSON with its media type, where that is known."""
+    return {**view, "media": media} if media else view
+
+
+def with_whole_size(view: BodyJson | None, size: int) -> BodyJson | None:
     """A body in JSON that was made of the beginning of a body of this size."""
     return view if view is None or view["size"] >= size else {**view, "size": size, "cut": True}
 

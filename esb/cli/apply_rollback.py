@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from esb.admin.held.dead_letter_commands import release_command
+from esb.admin.messages.next_steps import release_command
 from esb.cli.client import call_api
 from esb.cli.local_time import with_local_times
 from esb.cli.options import config_option, json_option, table_options

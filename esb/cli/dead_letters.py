@@ -10,9 +10,9 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from esb.admin.held.dead_letter_commands import next_list_command
 from esb.admin.held.replay_trials import selection_command
 from esb.admin.messages.message_words import format_failure
+from esb.admin.messages.next_steps import next_list_command
 from esb.cli.client import call_api
 from esb.cli.export_edit import body_text, edit_command, export_command
 from esb.cli.options import config_option, json_option, table_options, unmask_option

@@ -11,8 +11,7 @@ from typing import Any
 import click
 import msgspec
 
-from esb.admin.held.body_editing import readable_text
-from esb.admin.held.dead_letter_details import release_body
+from esb.admin.held.body_editing import readable_text, release_body
 from esb.admin.serializers import body_bytes
 from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option, unmask_option

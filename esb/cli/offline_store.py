@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from esb.admin.api.merge_responses import merge_values
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import ENDPOINTS
-from esb.admin.operation.backup import back_up_workers, describe_backup, parse_folder
+from esb.admin.operation.backup import BackedUp, back_up_workers, describe_backup, parse_folder
 from esb.admin.request_parsing import NotFound
 from esb.admin.store_access import open_read_access, writable_access
 from esb.clock import SystemClock
@@ -86,7 +86,7 @@ def _is_older(data: Path) -> bool:
         return reader.query(migrations.needs_migration)
 
 
-def _back_up_unchanged(data: Path, place: Path) -> dict[str, Any]:
+def _back_up_unchanged(data: Path, place: Path) -> BackedUp:
     """Opening the store would migrate it, and the esb that wrote it could then restore neither it nor the copy."""
     with lock_folder(data):
         back_up(data, place, SystemClock().now())

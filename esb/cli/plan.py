@@ -65,8 +65,7 @@ def plan(last: int, moves: tuple[str, ...], file: Path | None, as_json: bool) ->
         raise CommandError(str(error), 2) from error
     except (BadMove, StoreError) as error:
         raise CommandError(f"{error.code} {error}", 2 if isinstance(error, BadMove) else 3) from error
-    response["others"] = read_other_nodes(config.data_folder)
-    print_response(response, as_json, _print_plan)
+    print_response({**response, "others": read_other_nodes(config.data_folder)}, as_json, _print_plan)
     print_next(response)
 
 

@@ -12,6 +12,7 @@ from support.waiting import until
 
 from esb import Incoming
 from esb.admin.control_bus import ControlBus
+from esb.admin.operation.targets import probe_target
 from esb.admin.store_access import writable_access
 from esb.cli.doctor import merge_findings
 
@@ -36,7 +37,9 @@ async def probed(folder: Path, *script: Any, config: str = CONFIG) -> tuple[Any,
         if len(script) > 1:
             await bus.inbound.inject("r", Incoming(body=b"1"))
             await until(lambda: bool(there.seen) and bus.outbound.lanes["api"].is_idle)
-        return await ControlBus(bus.config, writable_access(bus.store), bus).probe({"target": "api"}), there.seen
+        return await probe_target(
+            ControlBus(bus.config, writable_access(bus.store), bus), {"target": "api"}
+        ), there.seen
 
 
 @pytest.mark.parametrize(("status", "ok"), [(200, True), (405, True), (501, True), (401, False), (500, False)])

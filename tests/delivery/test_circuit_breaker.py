@@ -9,6 +9,7 @@ from typing import Any
 from support.three_targets import with_three_targets
 
 from esb.admin.control_bus import ControlBus
+from esb.admin.monitoring.status import read_status
 from esb.admin.store_access import writable_access
 from esb.config.loader import load, load_with_problems
 from esb.plugin.registry import load_plugins
@@ -33,7 +34,7 @@ to = ["erp"]
 
 async def halt(bus: Harness) -> Mapping[str, Any] | None:
     """What `esb status` says of the target."""
-    answer = await ControlBus(bus.bus.config, writable_access(bus.bus.store), bus.bus).status({})
+    answer = await read_status(ControlBus(bus.bus.config, writable_access(bus.bus.store), bus.bus), {})
     found: Mapping[str, Any] | None = answer["targets"][0]["halt"]
     return found
 

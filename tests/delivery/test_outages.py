@@ -9,6 +9,7 @@ from support.three_targets import state_of, with_three_targets
 
 from esb import Delivery
 from esb.admin.control_bus import ControlBus
+from esb.admin.monitoring.status import read_status
 from esb.admin.store_access import writable_access
 from esb.config.loader import load
 from esb.plugin.registry import load_plugins
@@ -32,7 +33,7 @@ to = ["erp"]
 
 
 async def failing(bus: Harness) -> str:
-    status = await ControlBus(bus.bus.config, writable_access(bus.bus.store), bus.bus).status({})
+    status = await read_status(ControlBus(bus.bus.config, writable_access(bus.bus.store), bus.bus), {})
     return str(status["targets"][0]["failing"])
 
 

@@ -14,6 +14,7 @@ from support.waiting import until
 from esb.admin.api.http_api import create_control_bus
 from esb.admin.messages.message_trace import trace_message
 from esb.admin.monitoring.metrics import Metrics
+from esb.admin.monitoring.status import read_status
 from esb.admin.operation.topics import list_topics, replay_subscription
 from esb.admin.request_parsing import UnknownName
 from esb.clock import VirtualClock
@@ -136,7 +137,7 @@ async def test_status_and_metrics_say_what_a_subscriber_has_yet_to_get() -> None
         for number in range(3):
             await bus.send("orders", str(number))
         await bus.settled()
-        status = await create_control_bus(bus.bus).status({})
+        status = await read_status(create_control_bus(bus.bus), {})
         assert {item["name"]: item["lag"] for item in status["subscriptions"]} == {"billing": 3, "shipping": 0}
         assert b'esb_subscription_lag{subscription="billing"} 3.0' in Metrics().render(status)
         reported = await list_topics(create_control_bus(bus.bus), {})
@@ -190,7 +191,7 @@ async def test_status_says_for_whom_events_stay_beyond_their_time() -> None:
         await bus.settled()
         for days, output in ((29, []), (2, ["subscription.billing"])):
             bus.clock.advance(days * 86400)
-            problems = (await create_control_bus(bus.bus).status({}))["problems"]
+            problems = (await read_status(create_control_bus(bus.bus), {}))["problems"]
             assert [item["component"] for item in problems if item["component"].startswith("subscription")] == output
 
 

@@ -16,6 +16,7 @@ from support.servers.socat import is_listening
 from support.waiting import block_until
 
 from esb.admin.api.http_api import create_control_bus
+from esb.admin.messages.message_view import show_message
 from esb.admin.monitoring.metrics import Metrics
 from esb.cli import esb
 from esb.cli.config_files import load_config
@@ -235,7 +236,7 @@ async def test_the_note_of_a_plugin_shows_neither_a_secret_nor_a_hidden_value(tm
         uid = (await bus.send("r", '{"customer": "Samsa"}')).id
         await bus.settled()
         control = create_control_bus(bus.bus)
-        shown, unmasked = [await control.show_message({"id": uid, **more}) for more in ({}, {"unmask": "a test"})]
+        shown, unmasked = [await show_message(control, {"id": uid, **more}) for more in ({}, {"unmask": "a test"})]
     assert "sent for" in shown["deliveries"][0]["note"]
     assert "Samsa" not in str(shown)
     assert unmasked["deliveries"][0]["note"] == "sent for Samsa with ***"

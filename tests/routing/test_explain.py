@@ -12,6 +12,7 @@ import pytest
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.message_trace import explain_message, trace_message
+from esb.admin.messages.message_view import list_messages
 from esb.admin.messages.past_configs import ConfigUnavailable
 from esb.admin.store_access import writable_access
 from esb.testing.harness import Harness, open_harness
@@ -87,7 +88,7 @@ async def test_a_message_that_was_handed_over_and_a_part_are_explained_by_themse
         "never used": "body.customer, body.more.a.b, body.more.a.c", "never set": "body.size",
     }  # fmt: skip
     whole, one, two = (
-        await trace_message(control, {"id": (await control.list_messages({"route": "lines"}))["messages"][-1]["id"]})
+        await trace_message(control, {"id": (await list_messages(control, {"route": "lines"}))["messages"][-1]["id"]})
     )["journeys"]
     assert (whole["parts"], one["part"], two["part"]) == ({"done": 2}, 1, 2)
     parts = [await explain_message(control, {"id": item["id"]}) for item in (one, two)]

@@ -12,6 +12,7 @@ from esb import Reply
 from esb.admin.changes import shadow_comparison as comparing
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.metrics import Metrics
+from esb.admin.monitoring.status import read_status
 from esb.admin.request_parsing import UnknownName
 from esb.admin.store_access import writable_access
 from esb.config.loader import load, load_with_problems
@@ -156,7 +157,7 @@ async def test_status_metrics_and_command_show_the_comparison_and_it_can_be_rese
         bus.targets["new"].answer("ok", answer(total=1))
         await send(bus, 1, 2)
         await count_differences(bus)
-        status = await control.status({})
+        status = await read_status(control, {})
         assert status["compared"] == [{"name": "erp", "alike": 1, "differ": 1, "missed": 0}]
         assert b'esb_compared{outcome="differ",target="erp"} 1.0' in Metrics().render(status)
         (only,) = (await comparing.list_comparisons(control, {}))["targets"]

@@ -15,6 +15,7 @@ from esb.admin.api.http_api import create_control_bus
 from esb.admin.changes import config_versions as tables
 from esb.admin.changes.canary import canary_status
 from esb.admin.monitoring.metrics import Metrics
+from esb.admin.monitoring.status import read_status
 from esb.auth import new_key
 from esb.clock import VirtualClock
 from esb.config.loader import load
@@ -109,7 +110,7 @@ async def test_a_wrong_output_undoes_the_canary_and_later_messages_are_planned_a
         assert trial is not None
         assert trial.state == "undone"
         assert trial.why == "output differs > 0.1%: 1 of 1 messages have a different result"
-        figures = Metrics().render(await create_control_bus(bus.bus).status({})).decode()
+        figures = Metrics().render(await read_status(create_control_bus(bus.bus), {})).decode()
         assert 'esb_canary{state="undone"} 1.0' in figures
         assert 'esb_canary_messages{outcome="differ"} 1.0' in figures
         assert 'esb_problem{component="canary"} 1.0' in figures

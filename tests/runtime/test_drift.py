@@ -10,6 +10,8 @@ import pytest
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.data_quality import accept_drift, score_routes
+from esb.admin.monitoring.journal import list_actions
+from esb.admin.monitoring.status import read_status
 from esb.admin.store_access import writable_access
 from esb.clock import VirtualClock
 from esb.config.loader import load
@@ -101,7 +103,7 @@ async def test_drift_is_in_status_until_an_operator_agrees_also_after_a_restart_
         control = control_of(bus)
         [reported] = (await score_routes(control, {}))["drift"]
         assert (reported["name"], [new["name"] for new in reported["news"]]) == ("orders", ["body.colour is new"])
-        problems = (await control.status({}))["problems"]
+        problems = (await read_status(control, {}))["problems"]
         assert ("drift.orders", "body.colour is new: esb quality") in [
             (item["component"], item["reason"]) for item in problems
         ]
@@ -111,4 +113,4 @@ async def test_drift_is_in_status_until_an_operator_agrees_also_after_a_restart_
         assert (await accept_drift(control, {"route": "orders", "actor": "ann"}))["agreed"] == 1
         await send(bus, order(31, colour="blue"))
         assert (await score_routes(control, {}))["drift"] == []
-        assert [act["what"] for act in (await control.list_actions({}))["actions"]] == ["agree"]
+        assert [act["what"] for act in (await list_actions(control, {}))["actions"]] == ["agree"]

@@ -14,6 +14,7 @@ from support.waiting import record_calls, until, until_called
 
 from esb import Component, Decoded, hook
 from esb.admin.api.http_api import create_control_bus
+from esb.admin.monitoring.status import read_status
 from esb.config.loader import load
 from esb.errors import StoreError
 from esb.plugin.registry import load_plugins
@@ -96,7 +97,7 @@ async def test_status_shows_a_failing_maintenance_job_for_as_long_as_it_fails(mo
 
     async def problems(bus: Harness) -> list[str]:
         await rounds(bus)
-        found = (await create_control_bus(bus.bus).status({}))["problems"]
+        found = (await read_status(create_control_bus(bus.bus), {}))["problems"]
         return [item["reason"] for item in found if item["component"] == "upkeep"]
 
     async with open_harness(CONFIG, plugins=[Plugin()]) as bus:
@@ -115,7 +116,7 @@ async def test_status_says_that_the_clock_of_the_machine_was_set_since_the_start
     async def clock_problems() -> list[str]:
         return [
             item["reason"]
-            for item in (await create_control_bus(bus).status({}))["problems"]
+            for item in (await read_status(create_control_bus(bus), {}))["problems"]
             if "clock" in item["reason"]
         ]
 

@@ -18,6 +18,8 @@ import pytest
 from support.page_client import read_page
 
 from esb.admin.api.http_api import create_control_bus
+from esb.admin.held.dead_letter_commands import show_held
+from esb.admin.monitoring.status import read_status
 from esb.config.loader import load
 from esb.plugin.registry import load_plugins
 from esb.store import reader
@@ -72,12 +74,11 @@ async def test_costs_do_not_grow_with_dead_parked_and_quarantined_messages(
 ) -> None:
     async with open_bus(tmp_path) as bus:
         control = create_control_bus(bus.bus)
-        show = control.dead_letters.show
         works: dict[str, Callable[[], Awaitable[object]]] = {
             "page": lambda: read_page(bus.bus, "/"),
-            "dead show": lambda: show({"kind": "dead", "limit": 3}),
-            "parked show": lambda: show({"kind": "parked", "limit": 3}),
-            "quarantine show": lambda: show({"kind": "quarantine", "limit": 3}),
+            "dead show": lambda: show_held(control, {"kind": "dead", "limit": 3}),
+            "parked show": lambda: show_held(control, {"kind": "parked", "limit": 3}),
+            "quarantine show": lambda: show_held(control, {"kind": "quarantine", "limit": 3}),
             "new dead letters": lambda: fill(bus, 1),
             "pruning": lambda: bus.bus.store.run_maintenance({"orders": bus.bus.config.defaults.retain}),
             "backlog": bus.bus.store.read_backlog,
@@ -87,7 +88,7 @@ async def test_costs_do_not_grow_with_dead_parked_and_quarantined_messages(
             await fill(bus, rounds)
             await works["pruning"]()
             costs.append({name: await count_steps(bus, work, monkeypatch) for name, work in works.items()})
-        status = await control.status({})
+        status = await read_status(control, {})
     assert status["targets"][0]["dead"] == 520
     assert status["held"] == [{"name": "orders", "parked": 520, "quarantine": 520}]
     small, large = costs

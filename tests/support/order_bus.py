@@ -13,6 +13,7 @@ import pytest
 from click.testing import CliRunner
 
 from esb.admin.api.http_api import create_control_bus
+from esb.admin.messages.message_view import show_message
 from esb.cli import esb
 from esb.config.loader import load
 from esb.config.sections.topics import retention_by_name
@@ -61,7 +62,7 @@ async def send(bus: Harness, body: str = ORDER) -> str:
 
 
 async def delivery_of(bus: Harness, uid: str, **request: str) -> Any:
-    return (await create_control_bus(bus.bus).show_message({"id": uid, **request}))["deliveries"][0]
+    return (await show_message(create_control_bus(bus.bus), {"id": uid, **request}))["deliveries"][0]
 
 
 async def command(folder: Path, *words: str) -> str:

@@ -13,7 +13,10 @@ import pytest
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.run_test import InvalidStandIn, run_test
+from esb.admin.monitoring.accounting import check_accounting
+from esb.admin.monitoring.health import read_readiness
 from esb.admin.monitoring.metrics import Metrics
+from esb.admin.monitoring.status import read_status
 from esb.admin.store_access import writable_access
 from esb.config.model import Retention
 from esb.plugin.option_types import Duration
@@ -106,7 +109,7 @@ async def test_probes_count_in_the_accounts_and_in_no_metric() -> None:
         for kept in ({}, {"orders": gone, "lines": gone}):
             pruned = await harness.bus.store.run_maintenance(kept)
             assert bool(pruned.journeys) is bool(kept)
-            status, account = await control.status({}), await control.check_accounting({})
+            status, account = await read_status(control, {}), await check_accounting(control, {})
             figures = {item["name"]: (item["accepted"], item["open"], item["states"]) for item in status["routes"]}
             assert figures == {"orders": (1, 0, {"done": 1}), "lines": (1, 0, {"split": 1})}, kept
             assert {item["name"]: item["delivered"] for item in status["targets"]} == {
@@ -129,10 +132,10 @@ async def test_the_result_of_a_probe_is_shown_and_measured() -> None:
     async with probed('expect = { case = "all", delivered = { erp = 4 } }\n') as harness:
         control = ControlBus(harness.bus.config, writable_access(harness.bus.store), harness.bus)
         await run_of(harness)
-        status = await control.status({})
+        status = await read_status(control, {})
         assert [(item["name"], item["ok"]) for item in status["probes"]] == [("alive", False)]
         assert b'esb_probe{probe="alive"} 0.0' in Metrics().render(status)
-        assert "probe.alive" in {item["component"] for item in (await control.ready({}))["problems"]}
+        assert "probe.alive" in {item["component"] for item in (await read_readiness(control, {}))["problems"]}
 
 
 async def test_a_test_is_tried_in_the_running_bus() -> None:

@@ -40,9 +40,3 @@ def _is_reason(field: str, entry: Mapping[str, Any]) -> bool:
             return "ok" in entry  # a probe
         case _:
             return field in _REASON_FIELDS
-
-
-def hide_in_impact(impact: Mapping[str, Any]) -> dict[str, Any]:
-    """The impact of a change without the values of its examples."""
-    groups = [{**group, "what": hide_quoted(group["what"]), "details": []} for group in impact["groups"]]
-    return {**impact, "groups": groups}

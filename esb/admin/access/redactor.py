@@ -14,7 +14,8 @@ from urllib.parse import unquote
 from esb.admin.access.quoted_values import hide_quoted
 from esb.admin.held.body_editing import readable_text
 from esb.admin.request_parsing import BadRequest
-from esb.admin.serializers import body_json, to_plain
+from esb.admin.request_types import Unmasking, Withholding
+from esb.admin.serializers import BodyJson, body_json, to_plain, with_media
 from esb.admin.store_access import StoreAccess
 from esb.auth import ApiKeyFile
 from esb.clock import SystemClock
@@ -164,7 +165,7 @@ class Redactor:
         field = self._mask.hidden_field_in(f"{name} {template}")
         return self._mask.values(value) if field is None or self.unmasked else self._mask.alias(field, value)
 
-    async def redact_body(self, body: bytes | None, media: str = "", cut: int | None = None) -> dict[str, Any] | None:
+    async def redact_body(self, body: bytes | None, media: str = "", cut: int | None = None) -> BodyJson | None:
         """A body in JSON. `masked` says that values were hidden. Where contracts hide fields, a body without readable
         fields is not shown at all; with `[bus] hide`, a body of segments."""
         if body is None or self.unmasked:
@@ -176,7 +177,7 @@ class Redactor:
             and not ("text" in plain and (_is_readable(body, media) or self._mask.csv_delimiter(plain["text"])))
         ):
             notice = "(bytes in which no field can be found; --unmask shows them)"
-            return {"text": notice, "masked": True, "size": len(body), **({"media": media} if media else {})}
+            return with_media({"text": notice, "masked": True, "size": len(body)}, media)
         if "text" not in plain and not self._config.bus.hide:
             return body_json(body, media, cut)
         text = readable_text(plain)
@@ -184,9 +185,10 @@ class Redactor:
         if "text" not in plain and redacted == text:
             return body_json(body, media, cut)
         plain.pop("base64", None)
-        masked = {"masked": True} if redacted != text else {}
-        short = {"cut": True} if cut is not None and len(redacted) > cut else {}
-        return {**plain, "text": redacted[:cut], **short, **masked}
+        plain["text"] = redacted[:cut]
+        if cut is not None and len(redacted) > cut:
+            plain["cut"] = True
+        return plain if redacted == text else {**plain, "masked": True}
 
 
 class WithholdingRedactor(Redactor):
@@ -231,14 +233,13 @@ class WithholdingRedactor(Redactor):
     def redact_fields(self, values: Mapping[str, str]) -> dict[str, str]:
         return dict.fromkeys(values, HIDDEN)
 
-    async def redact_body(self, body: bytes | None, media: str = "", cut: int | None = None) -> dict[str, Any] | None:
+    async def redact_body(self, body: bytes | None, media: str = "", cut: int | None = None) -> BodyJson | None:
         if body is None:
             return None
-        about = {"size": len(body), **({"media": media} if media else {})}
-        return {"text": NO_RIGHT, "masked": True, "withheld": True, **about}
+        return with_media({"text": NO_RIGHT, "masked": True, "withheld": True, "size": len(body)}, media)
 
 
-def masking_redactor(config: Config, request: Mapping[str, Any]) -> Redactor:
+def masking_redactor(config: Config, request: Withholding) -> Redactor:
     """The redactor for a response that cannot be unmasked."""
     return WithholdingRedactor(config) if request.get("withhold") else Redactor(config)
 
@@ -247,19 +248,19 @@ def _is_readable(body: bytes, media: str) -> bool:
     return any(form in media for form in _READABLE_FORMATS) or body.lstrip()[:1] in (b"{", b"[", b"<", b"")
 
 
-async def open_redactor(config: Config, access: StoreAccess, request: Mapping[str, Any], object: str) -> Redactor:
+async def open_redactor(config: Config, access: StoreAccess, request: Unmasking, object: str) -> Redactor:
     """The redactor for a request. To `unmask`, the person needs the right to, and the reason is on disk before anything
     is shown. Raises Unauthorized, and BusNotRunning where nothing can be written."""
     if request.get("unmask") is None or request.get("withhold"):
         return masking_redactor(config, request)
-    reason = str(request["unmask"]).strip()
+    reason = request["unmask"].strip()
     if not reason:
         raise BadRequest("showing hidden values needs a reason")
-    actor = str(request.get("actor") or "")
+    actor = request.get("actor", "")
     if config.bus.unmask:
         spec = config.auth[config.bus.unmask]
         keys = ApiKeyFile(spec, config.folder / Path(spec.value.removeprefix("file:")), SystemClock())
-        actor = keys.caller({"x-api-key": str(request.get("key") or "")})
+        actor = keys.caller({"x-api-key": request.get("key", "")})
     action = OperatorAction(what="unmask", actor=actor, why=reason)
     await access.commit(lambda transaction: dead_letters.log_action(transaction, action, object))
     return Redactor(config, unmasked=True)

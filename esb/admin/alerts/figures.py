@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import suppress
 from datetime import datetime, timedelta, tzinfo
-from typing import Any, Final
+from typing import Final, TypedDict
 
 import msgspec
 
 from esb.admin.alerts.records import read_incidents
 from esb.admin.control_bus import ControlBus
-from esb.admin.serializers import format_time
+from esb.admin.request_types import NoParameters
+from esb.admin.serializers import NamedCount, format_time
 from esb.config.model import Config, TlsOptions
 from esb.config.sections.expressions import bus_time_zone
 from esb.network.server_tls import not_after
@@ -26,13 +27,38 @@ WEEKS: Final = 4
 """The earlier weeks with which the volume of an hour is compared."""
 
 
+class Volume(TypedDict):
+    name: str
+    hours: dict[str, int]
+
+
+class CertificateEnd(TypedDict):
+    file: str
+    ends: str
+
+
+class IncidentCopies(TypedDict):
+    """The incidents of one store as JSON text, so that merging leaves them alone."""
+
+    name: str
+    incidents: str
+
+
+class AlertFigures(TypedDict):
+    failed: list[NamedCount]
+    volumes: list[Volume]
+    certificates: list[CertificateEnd]
+    disk_full: list[str]
+    copies: list[IncidentCopies]
+
+
 def compared_hours(now: float, zone: tzinfo) -> list[int]:
     """The last full hour, then the same hour on the local clock in earlier weeks, as hours since the epoch."""
     last = datetime.fromtimestamp((now // HOUR_S - 1) * HOUR_S, zone)
     return [int((last - timedelta(weeks=count)).timestamp() // HOUR_S) for count in range(WEEKS + 1)]
 
 
-async def read_figures(control: ControlBus, request: Mapping[str, Any]) -> Any:
+async def read_figures(control: ControlBus, request: NoParameters) -> AlertFigures:
     """Failed attempts since the start, volumes by hour, certificates, the disk, and this member's incidents."""
     bus, config, now = control.require_bus(), control.config, control.current_time
     specs = [alert.spec for alert in config.alerts.values()]
@@ -57,10 +83,10 @@ async def _read_disk_full(control: ControlBus, now: float) -> list[str]:
     return [] if days is None else [format_time(now + days * disk_usage.DAY_S)]
 
 
-def list_certificates(config: Config) -> list[dict[str, str]]:
+def list_certificates(config: Config) -> list[CertificateEnd]:
     """The end of each certificate in the configuration. A bundle of authorities is left out: it may keep ended ones. A
     file that cannot be read is the problem of the component that uses it."""
-    found = []
+    found: list[CertificateEnd] = []
     for name, is_own in dict(_certificate_files(config)).items():
         with suppress(OSError):
             text = (config.folder / name).read_text("latin-1")

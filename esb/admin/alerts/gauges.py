@@ -10,7 +10,7 @@ from time import time
 from msgspec import Struct
 from prometheus_client import Metric
 
-from esb.admin.alerts.figures import list_certificates
+from esb.admin.alerts.figures import CertificateEnd, list_certificates
 from esb.admin.alerts.trends import latest_message_time
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.incidents import Status, is_paused_on_purpose
@@ -25,7 +25,7 @@ class Details(Struct, frozen=True):
     time of each route's oldest open message."""
 
     held: Sequence[tuple[str, str, str, int]] = ()
-    certificates: Sequence[dict[str, str]] = ()
+    certificates: Sequence[CertificateEnd] = ()
     oldest: Mapping[str, float] = {}
 
 

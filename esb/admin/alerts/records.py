@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Any, Final, Literal, get_args
+from typing import Final, Literal, TypedDict, get_args
 
 import msgspec
 from msgspec import Struct
 
-from esb.admin.serializers import format_time
+from esb.admin.serializers import ProblemJson, format_time
 from esb.admin.store_access import Query
 from esb.store.operator import alert_incidents
 
@@ -96,6 +96,22 @@ class AlertIncident(Struct, frozen=True, kw_only=True):
         return self.findings[0] if self.findings else self.worst
 
 
+class IncidentJson(TypedDict):
+    name: str
+    subject: str
+    condition: Kind
+    severity: str
+    summary: str
+    also: list[str]
+    alerts: list[str]
+    since: str
+    resolved: str | None
+    command: str
+    page: str
+    notified: list[str]
+    unsent: list[str]
+
+
 async def read_incidents(query: Query) -> list[AlertIncident]:
     """The incidents in a store, the newest first."""
     found = (msgspec.json.decode(data, type=AlertIncident) for data in await query(alert_incidents.read_incidents))
@@ -108,7 +124,7 @@ def list_forgotten(incidents: Iterable[AlertIncident]) -> list[str]:
     return [name for _, name in sorted(over, reverse=True)[MAX_RESOLVED:]]
 
 
-def incident_json(incident: AlertIncident) -> dict[str, Any]:
+def incident_json(incident: AlertIncident) -> IncidentJson:
     """An incident in a response. It has no numbers, which would be added up over workers and nodes."""
     leading = incident.leading
     waiting = {notice.channel for notice in incident.unsent}
@@ -134,7 +150,7 @@ def list_other_titles(incident: AlertIncident) -> list[str]:
     return list(dict.fromkeys(item.title for item in incident.findings if item.title not in incident.leading.title))
 
 
-def channel_problems(incidents: Iterable[AlertIncident]) -> list[dict[str, str]]:
+def channel_problems(incidents: Iterable[AlertIncident]) -> list[ProblemJson]:
     """A problem of the status for each channel that does not accept a notification."""
     errors = {notice.channel: notice.error for item in incidents for notice in item.unsent if notice.error}
     return [

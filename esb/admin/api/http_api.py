@@ -32,6 +32,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import ENDPOINTS, Endpoint
 from esb.admin.endpoints.openapi import openapi_document
 from esb.admin.monitoring.metrics import Metrics
+from esb.admin.monitoring.status import read_status
 from esb.admin.page.site import add_pages
 from esb.admin.page.visit import Site
 from esb.admin.request_parsing import BadRequest
@@ -177,7 +178,7 @@ class AdminApi:
         return json_response(200, self._control.config.users)
 
     async def _serve_metrics(self, request: web.Request) -> web.Response:
-        body = self._metrics.render(await self._control.status({}), await read_details(self._control))
+        body = self._metrics.render(await read_status(self._control, {}), await read_details(self._control))
         return web.Response(body=body, headers={"Content-Type": "text/plain; version=0.0.4; charset=utf-8"})
 
     async def _serve_openapi(self, request: web.Request) -> web.Response:

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
+from typing import Literal, TypedDict
 
 from msgspec import to_builtins
 
-from esb.admin.access.quoted_values import hide_in_impact
+from esb.admin.changes.impact_view import ImpactJson, hide_in_impact
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import parse_action
-from esb.admin.serializers import format_time
+from esb.admin.request_types import Action, PromoteRequest, SwitchRequest, Withholding
+from esb.admin.serializers import WithNext, format_time
 from esb.runtime import canary_control, config_versions
 from esb.runtime.bus import Bus
 from esb.runtime.canary_trial import CanaryTrial
@@ -18,7 +18,41 @@ from esb.store.quality import canary
 from esb.store.quality.canary import TargetMessages
 
 
-async def canary_status(control: ControlBus, request: Mapping[str, Any]) -> Any:
+class NoCanaryStatus(WithNext):
+    state: Literal["none"]
+
+
+class SentMessages(TypedDict):
+    route: str
+    target: str
+    messages: int
+    again: str
+
+
+class CanaryStatus(WithNext):
+    state: str
+    why: str
+    file: str
+    table: str
+    tables: list[str]
+    plan: str
+    signed: bool
+    share: str
+    since: str
+    until: str
+    proven: bool
+    missed: int
+    impact: ImpactJson
+    sent: list[SentMessages]
+
+
+class CanaryState(WithNext):
+    state: str
+    table: str
+    disk: str
+
+
+async def canary_status(control: ControlBus, request: Withholding) -> CanaryStatus | NoCanaryStatus:
     """The state of the trial: the compared messages, the differences, and the messages sent by the canary's
     configuration."""
     bus = control.require_bus()
@@ -27,8 +61,9 @@ async def canary_status(control: ControlBus, request: Mapping[str, Any]) -> Any:
         return {"state": "none", "next": "esb plan"}
     sent = await control.query(canary.count_sent, trial.row, trial.config.hash)
     impact = trial.evidence.impact
-    shown = hide_in_impact(to_builtins(impact)) if request.get("withhold") else to_builtins(impact)
     compared = impact.same + sum(impact.counts.values())
+    shown: ImpactJson = to_builtins(impact)
+    shown["looked"], shown["counts"] = compared, dict(impact.counts)
     return {
         "state": trial.state,
         "why": trial.why,
@@ -42,13 +77,13 @@ async def canary_status(control: ControlBus, request: Mapping[str, Any]) -> Any:
         "until": format_time(trial.until),
         "proven": trial.is_proven,
         "missed": trial.evidence.missed,
-        "impact": {**shown, "looked": compared, "counts": dict(impact.counts)},
+        "impact": hide_in_impact(shown) if request.get("withhold") else shown,
         "sent": [_sent_row(item, trial) for item in sent],
         "next": _next_command(bus, trial, sent),
     }
 
 
-def _sent_row(item: TargetMessages, trial: CanaryTrial) -> dict[str, Any]:
+def _sent_row(item: TargetMessages, trial: CanaryTrial) -> SentMessages:
     """How many messages went to a target, and the command that sends them again as the running configuration plans
     them."""
     again = f"esb messages replay --route {item.route} --target {item.target} --table {trial.config.hash[:12]}"
@@ -67,21 +102,21 @@ def _next_command(bus: Bus, trial: CanaryTrial, sent: list[TargetMessages]) -> s
     )
 
 
-async def start_canary(control: ControlBus, request: Mapping[str, Any]) -> Any:
+async def start_canary(control: ControlBus, request: SwitchRequest) -> CanaryState:
     """Starts the trial with the current content of the file."""
-    action, file = parse_action(request, "canary start"), str(request.get("table") or "")
+    action, file = parse_action(request, "canary start"), request.get("table", "")
     trial = await canary_control.start(control.require_bus(), action, file, dry=bool(request.get("dry")))
     return _state_response(trial.state, trial.config.hash)
 
 
-async def undo_canary(control: ControlBus, request: Mapping[str, Any]) -> Any:
+async def undo_canary(control: ControlBus, request: Action) -> CanaryState:
     """Ends the trial, at every node of the group."""
     trial = config_versions.running_trial(control.require_bus())
     await trial.undo(parse_action(request, "canary undo"))
     return _state_response(trial.state, trial.config.hash)
 
 
-async def promote_canary(control: ControlBus, request: Mapping[str, Any]) -> Any:
+async def promote_canary(control: ControlBus, request: PromoteRequest) -> CanaryState:
     """Makes the canary's configuration the running one: on request of a person, or because the trial has passed."""
     bus, dry = control.require_bus(), bool(request.get("dry"))
     if request.get("proven"):
@@ -91,5 +126,5 @@ async def promote_canary(control: ControlBus, request: Mapping[str, Any]) -> Any
     return {**_state_response("promoted", plan.after), "disk": bus.files_notice.text, "next": "esb history"}
 
 
-def _state_response(state: str, table: str) -> dict[str, Any]:
-    return {"state": state, "table": table, "disk": "", "next": "esb canary status"}
+def _state_response(state: str, config_hash: str) -> CanaryState:
+    return {"state": state, "table": config_hash, "disk": "", "next": "esb canary status"}

@@ -7,11 +7,13 @@ import os
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, TypedDict
 
 from msgspec import Struct, to_builtins
 
+from esb.admin.changes.impact_view import ChangeJson, ImpactJson
 from esb.admin.changes.plan_basis import PlanBasis
+from esb.admin.serializers import TargetWaiting, WithNext
 from esb.config.locations import read_companion_files
 from esb.config.model import Config
 from esb.config.sections.topics import local_subscriptions
@@ -54,6 +56,39 @@ class OrphanedDeliveries(Struct, frozen=True):
     has: int = 0
 
 
+class OrphanedJson(TargetWaiting):
+    """`OrphanedDeliveries` in a response."""
+
+    to: str
+    has: int
+
+
+class UnreadEvents(TypedDict):
+    subscription: str
+    events: int
+
+
+class NewSubscription(UnreadEvents):
+    topic: str
+
+
+class PlanHashes(TypedDict):
+    running: str
+    wanted: str
+    hash: str | None
+    changes: list[ChangeJson]
+
+
+class PlanJson(PlanHashes, WithNext):
+    exact: bool
+    waiting: list[OrphanedJson]
+    begins: list[NewSubscription]
+    events: list[UnreadEvents]
+    as_planned: list[TargetWaiting]
+    impact: ImpactJson
+    refused: bool
+
+
 class BadMove(EsbError):
     """Waiting deliveries cannot be moved like this."""
 
@@ -79,9 +114,7 @@ def parse_moves(moves: Sequence[str], before: Config, after: Config) -> dict[str
     return targets
 
 
-def build_plan(
-    running: PlanBasis, config: Config, registry: Registry, last: int, moves: Mapping[str, str]
-) -> dict[str, Any]:
+def build_plan(running: PlanBasis, config: Config, registry: Registry, last: int, moves: Mapping[str, str]) -> PlanJson:
     """The whole response: changes, backlog, impact and hash. Raises BadMove, ConfigError and StoreError."""
     files = compare_files(read_companion_files(running.config), read_companion_files(config))
     differences = [*compare_configs(running.config, config), *files]
@@ -92,7 +125,7 @@ def build_plan(
     left = _count_orphaned(folders, sums, running.config, config, moves)
     unread, begins = _count_unread_events(folders, running.config, config), _count_replayed_events(folders, config)
     names = sorted(affected_targets(running.config, config, files_changed=bool(files)))
-    others = [{"target": name, "waiting": sums[name]} for name in names if sums.get(name)]
+    others: list[TargetWaiting] = [{"target": name, "waiting": sums[name]} for name in names if sums.get(name)]
     is_same = running.config.hash == config.hash
     refused = any(change.how == "refuse" for change in differences)
     can_apply = running.running and not refused
@@ -142,7 +175,7 @@ def _count_orphaned(
     return [OrphanedDeliveries(name, sums[name], moves.get(name, ""), delivered[name]) for name in gone]
 
 
-def _count_replayed_events(folders: Sequence[Path], config: Config) -> list[dict[str, Any]]:
+def _count_replayed_events(folders: Sequence[Path], config: Config) -> list[NewSubscription]:
     """New subscriptions that begin with earlier events, with the number of events that each gets as soon as the
     configuration runs."""
     sums = dict.fromkeys(subscription_specs(config), 0)
@@ -165,8 +198,9 @@ def _count_unread_events(folders: Sequence[Path], before: Config, after: Config)
     return +counts
 
 
-def _impact_json(impact: Impact) -> dict[str, Any]:
-    return {**to_builtins(impact), "counts": {kind: impact.counts.get(kind, 0) for kind in IMPACT_WORDS}}
+def _impact_json(impact: Impact) -> ImpactJson:
+    fields: ImpactJson = to_builtins(impact)
+    return {**fields, "counts": {kind: impact.counts.get(kind, 0) for kind in IMPACT_WORDS}}
 
 
 def describe_warnings(response: Mapping[str, Any]) -> Iterator[str]:

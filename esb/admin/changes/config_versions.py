@@ -3,15 +3,17 @@ deliveries."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
-from typing import Any
+from typing import TypedDict
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.held.dead_letter_commands import release_command
+from esb.admin.held.dead_letter_commands import Resent, store_outputs
+from esb.admin.messages.next_steps import release_command
 from esb.admin.request_parsing import BadRequest, parse_action, parse_limit
-from esb.admin.serializers import format_time
+from esb.admin.request_types import ApplyRequest, ApproveRequest, ChangeRequest, Limited, OutputsRequest, SwitchRequest
+from esb.admin.serializers import TargetWaiting, WithNext, format_time
 from esb.config.locations import decode_companion_files
 from esb.config.model import Config
 from esb.config.tools.affected_routes import affected_targets
@@ -24,7 +26,43 @@ from esb.store.operator.message_queries import DeliveryRow
 from esb.store.outbox import engine_queries
 
 
-async def list_versions(control: ControlBus, request: Mapping[str, Any]) -> Any:
+class VersionJson(TypedDict):
+    at: str
+    actor: str
+    what: str
+    why: str
+    table: str
+    before: str
+    plan: str
+    moved: dict[str, str]
+
+
+class History(WithNext):
+    running: str | None
+    changes: list[VersionJson]
+
+
+class RestoredTarget(TypedDict):
+    """A target that exists again. Of its `parked` deliveries, `homeless` were parked because it was removed."""
+
+    target: str
+    homeless: int
+    parked: int
+
+
+class Applied(WithNext):
+    table: str
+    before: str
+    disk: str
+    back: list[RestoredTarget]
+    waiting: list[TargetWaiting]
+
+
+class Approved(WithNext):
+    signed: list[str]
+
+
+async def list_versions(control: ControlBus, request: Limited) -> History:
     """Every change of the configuration, the newest first."""
     changes = await control.query(config_history.history, parse_limit(request, 100))
     return {
@@ -41,7 +79,7 @@ async def list_versions(control: ControlBus, request: Mapping[str, Any]) -> Any:
     }  # fmt: skip
 
 
-async def apply_plan(control: ControlBus, request: Mapping[str, Any]) -> Any:
+async def apply_plan(control: ControlBus, request: ApplyRequest) -> Applied:
     """Applies the configuration on disk, if it is the planned one."""
     bus, moved = control.require_bus(), dict(request.get("moved") or {})
     action = parse_action(request, BREAK_GLASS if request.get("break_glass") else "apply")
@@ -49,15 +87,15 @@ async def apply_plan(control: ControlBus, request: Mapping[str, Any]) -> Any:
         raise BadRequest("--break-glass needs a reason")
     before = bus.config
     dry, probe = bool(request.get("dry")), bool(request.get("probe"))
-    plan = await config_versions.apply(bus, str(request["plan"]), moved, action, dry=dry, probe=probe)
+    plan = await config_versions.apply(bus, request["plan"], moved, action, dry=dry, probe=probe)
     return await _describe_change(bus, before, plan)
 
 
-async def approve_plan(control: ControlBus, request: Mapping[str, Any]) -> Any:
+async def approve_plan(control: ControlBus, request: ApproveRequest) -> Approved:
     """Signs a plan with a key."""
     bus, moved = control.require_bus(), dict(request.get("moved") or {})
-    plan = await config_versions.find_plan(bus, str(request["plan"]), moved)
-    signed = await approvals.sign(bus, plan, str(request["key"]), str(request.get("reason") or ""))
+    plan = await config_versions.find_plan(bus, request["plan"], moved)
+    signed = await approvals.sign(bus, plan, request["key"], request.get("reason", ""))
     is_complete = len(signed) >= bus.config.bus.approve
     words = " ".join([plan.hash[:12], *(f"--move {old}={new}" for old, new in moved.items())])
     command = (
@@ -68,7 +106,7 @@ async def approve_plan(control: ControlBus, request: Mapping[str, Any]) -> Any:
     return {"signed": list(signed), "next": command if is_complete else f"esb approve {words}, another key"}
 
 
-async def reload_config(control: ControlBus, request: Mapping[str, Any]) -> Any:
+async def reload_config(control: ControlBus, request: ChangeRequest) -> Applied:
     """Applies the configuration on disk without a plan. Raises BadRequest unless `[bus] reload` is "watch"."""
     bus = control.require_bus()
     if bus.config.bus.reload != "watch":
@@ -83,17 +121,17 @@ async def reload_config(control: ControlBus, request: Mapping[str, Any]) -> Any:
     return await _describe_change(bus, before, await config_versions.reload(bus, action, dry=bool(request.get("dry"))))
 
 
-async def roll_back_config(control: ControlBus, request: Mapping[str, Any]) -> Any:
+async def roll_back_config(control: ControlBus, request: SwitchRequest) -> Applied:
     """Applies an earlier configuration."""
     bus, action = control.require_bus(), parse_action(request, "rollback")
     before = bus.config
-    plan = await config_versions.roll_back(bus, str(request.get("table") or ""), action, dry=bool(request.get("dry")))
+    plan = await config_versions.roll_back(bus, request.get("table", ""), action, dry=bool(request.get("dry")))
     return await _describe_change(bus, before, plan)
 
 
-async def _describe_change(bus: Bus, before: Config, plan: Plan) -> Any:
+async def _describe_change(bus: Bus, before: Config, plan: Plan) -> Applied:
     parked = await bus.store.query(dead_letter_queries.count_without_target)
-    restored = [
+    restored: list[RestoredTarget] = [
         {"target": name, "homeless": orphaned, "parked": count}
         for name, (orphaned, count) in parked.items()
         if name in bus.config.targets
@@ -104,7 +142,7 @@ async def _describe_change(bus: Bus, before: Config, plan: Plan) -> Any:
     }  # fmt: skip
 
 
-async def replan_deliveries(control: ControlBus, request: Mapping[str, Any]) -> Any:
+async def replan_deliveries(control: ControlBus, request: OutputsRequest) -> Resent:
     """Replaces the outputs of waiting deliveries, without a second delivery. The response has their current ids.
     Deliveries that are in progress or may have reached the target are left alone."""
     bus, action = control.require_bus(), parse_action(request, "replan")
@@ -112,7 +150,7 @@ async def replan_deliveries(control: ControlBus, request: Mapping[str, Any]) -> 
     if not all(outputs.values()):
         raise BadRequest("replan needs the new output of each delivery")
     with _withdraw_rows(bus, await control.query(replay.read_deliveries, list(outputs))) as names:
-        wanted = {name: await control.dead_letters.store_outputs(outputs[name]) for name in names}
+        wanted = {name: await store_outputs(control, outputs[name]) for name in names}
         new_ids = await control.access.commit(partial(replay.replace_outputs, wanted=wanted, act=action))
     bus.outbound.wake()
     return {"replayed": new_ids, "next": "esb waiting"}
@@ -135,7 +173,7 @@ def _withdraw_rows(bus: Bus, rows: Sequence[DeliveryRow]) -> Iterator[list[str]]
                 window.put_back(row.row)
 
 
-async def list_outdated_plans(bus: Bus, before: Config) -> list[dict[str, Any]]:
+async def list_outdated_plans(bus: Bus, before: Config) -> list[TargetWaiting]:
     """The targets with deliveries that an earlier configuration planned and the current one would plan differently,
     with their number."""
     definitions = [await bus.store.definition(name) for name in (before.hash, bus.config.hash)]

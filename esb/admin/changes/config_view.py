@@ -8,13 +8,15 @@ import tempfile
 from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypedDict
 
 from msgspec import to_builtins
 from msgspec.structs import asdict, replace
 
+from esb.admin.changes.impact_view import ChangeJson
 from esb.admin.control_bus import ControlBus
-from esb.admin.request_parsing import check_name, parse_integer, parse_limit
+from esb.admin.request_parsing import check_name, parse_limit
+from esb.admin.request_types import ConfigTextRequest, EarlierRequest, Named, NoParameters
 from esb.config.locations import decode_companion_files, differs_from_disk, plugins_folder, restore_config
 from esb.config.model import BusSettings, ComponentSpec, Config, RecipientSpec, StepSpec
 from esb.config.tools import describe
@@ -39,11 +41,85 @@ _TARGET_SETTINGS: Final = (
 )  # fmt: skip
 
 
+class ConfigJson(TypedDict):
+    hash: str
+    file: str
+    files: list[str]
+    environment: str
+    reload: str
+    approve: int
+    approvers: str | None
+    routes: int
+    targets: int
+    changed: bool
+    alarm: str
+    notice: str
+
+
+class ConfigText(TypedDict):
+    hash: str
+    sections: int
+    lines: list[str]
+
+
+class RollbackChanges(TypedDict):
+    table: str
+    running: str
+    changes: list[ChangeJson]
+
+
+class ComponentJson(TypedDict):
+    kind: str
+    main: str
+    options: dict[str, str]
+
+
+class StepText(TypedDict):
+    kind: str
+    text: str
+
+
+class RecipientJson(TypedDict):
+    name: str
+    target: str | None
+    route: str | None
+    chosen_by: str
+    steps: list[StepText]
+
+
+class CaseJson(TypedDict):
+    name: str
+    when: str
+    note: str
+    steps: list[StepText]
+    to: list[RecipientJson]
+    ends: str
+
+
+class RouteConfig(TypedDict):
+    why: str
+    sources: list[ComponentJson]
+    from_routes: list[str]
+    steps: list[StepText]
+    cases: list[CaseJson]
+    to: list[RecipientJson]
+    settings: dict[str, str]
+
+
+class TargetConfig(ComponentJson):
+    has_probe: bool
+    members: list[str]
+    groups: list[str]
+    routes: list[str]
+    steps: list[StepText]
+    settings: dict[str, str]
+
+
 def _mask_of(bus: Bus) -> Mask:
     return Mask(bus.config.hidden_fields, bus.services.secrets)
 
 
-async def show_config(control: ControlBus, request: Mapping[str, Any]) -> Any:
+async def show_config(control: ControlBus, request: NoParameters) -> ConfigJson:
     """`changed` says whether the files on disk differ from those that run; `notice` is what the bus says about them."""
     bus = control.require_bus()
     config = bus.config
@@ -56,14 +132,14 @@ async def show_config(control: ControlBus, request: Mapping[str, Any]) -> Any:
     }  # fmt: skip
 
 
-async def show_config_text(control: ControlBus, request: Mapping[str, Any]) -> Any:
-    """The lines of `esb render` for the running configuration. `sections` counts the tables that have `filter` in their
+async def show_config_text(control: ControlBus, request: ConfigTextRequest) -> ConfigText:
+    """The lines of `esb render` for the running configuration. `sections` counts the sections with `filter` in their
     name; `limit` of them are written, beginning at `offset`."""
     bus = control.require_bus()
     config, registry, mask = _as_in_files(bus.config), bus.registry, _mask_of(bus)
-    wanted = str(request.get("filter") or "").strip().strip("[]").casefold()
+    wanted = request.get("filter", "").strip().strip("[]").casefold()
     sections = [place for place in list_sections(config) if wanted in ".".join(map(str, place)).casefold()]
-    shown = sections[max(parse_integer(request.get("offset")) or 0, 0) :][: parse_limit(request, len(sections))]
+    shown = sections[max(request.get("offset", 0), 0) :][: parse_limit(request, len(sections))]
 
     def write() -> list[str]:
         nodes = effective_config(config, registry, shown)
@@ -79,16 +155,16 @@ def _as_in_files(config: Config) -> Config:
     return replace(config, bus=replace(config.bus, data=data, admin=""), listeners=listeners)
 
 
-async def compare_earlier(control: ControlBus, request: Mapping[str, Any]) -> Any:
+async def compare_earlier(control: ControlBus, request: EarlierRequest) -> RollbackChanges:
     """What a rollback to the configuration with this hash would change. Raises UnknownConfig and ConfigError."""
     bus = control.require_bus()
-    wanted, definition = await config_versions.find_earlier(bus, str(request["table"]))
+    wanted, definition = await config_versions.find_earlier(bus, request["table"])
     if not await asyncio.to_thread(lambda: is_unchanged(bus.registry, plugins_folder(bus.config.file))):
         return await _compare(bus, wanted, definition)
     return await control.remember(f"earlier {wanted}", partial(_compare, bus, wanted, definition))
 
 
-async def _compare(bus: Bus, wanted: str, definition: bytes) -> dict[str, Any]:
+async def _compare(bus: Bus, wanted: str, definition: bytes) -> RollbackChanges:
     running = await bus.store.definition(bus.config.hash)
     with tempfile.TemporaryDirectory(prefix="esb-earlier-") as folder:
         snapshot = await asyncio.to_thread(restore_config, definition, Path(folder))
@@ -121,7 +197,7 @@ def _mask_value(key: str, value: Any, mask: Mask) -> Any:
     return mask.text(value) if isinstance(value, str) else value
 
 
-async def show_route(control: ControlBus, request: Mapping[str, Any]) -> Any:
+async def show_route(control: ControlBus, request: Named) -> RouteConfig:
     """The way of a message through a route, and its settings."""
     bus = control.require_bus()
     route, mask = bus.config.routes[check_name("route", request["name"], bus.config.routes)], _mask_of(bus)
@@ -148,7 +224,7 @@ async def show_route(control: ControlBus, request: Mapping[str, Any]) -> Any:
     }  # fmt: skip
 
 
-async def show_target(control: ControlBus, request: Mapping[str, Any]) -> Any:
+async def show_target(control: ControlBus, request: Named) -> TargetConfig:
     """Where a target sends, who sends to it, and its settings."""
     bus = control.require_bus()
     target, mask = bus.config.targets[check_name("target", request["name"], bus.config.targets)], _mask_of(bus)
@@ -165,7 +241,7 @@ async def show_target(control: ControlBus, request: Mapping[str, Any]) -> Any:
     }
 
 
-def _describe_component(spec: ComponentSpec, mask: Mask) -> dict[str, Any]:
+def _describe_component(spec: ComponentSpec, mask: Mask) -> ComponentJson:
     """The kind, the value of the main option, and the other options that are set."""
     main = spec.component.main
     options = {
@@ -175,12 +251,12 @@ def _describe_component(spec: ComponentSpec, mask: Mask) -> dict[str, Any]:
     return {"kind": spec.component.name, "main": options.pop(main, ""), "options": options}
 
 
-def _describe_step(step: StepSpec, mask: Mask) -> dict[str, str]:
+def _describe_step(step: StepSpec, mask: Mask) -> StepText:
     kind, _, rest = describe.describe_step(step).partition(" ")
     return {"kind": kind, "text": mask.text(rest)}
 
 
-def _describe_recipient(item: RecipientSpec, mask: Mask) -> dict[str, Any]:
+def _describe_recipient(item: RecipientSpec, mask: Mask) -> RecipientJson:
     return {
         "name": item.name, "target": item.target, "route": item.route,
         "chosen_by": "" if item.choice is None else str(item.choice.selector),

@@ -7,19 +7,19 @@ import os
 import sys
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
+from typing import TypedDict, final
 
 import msgspec
 from msgspec import Struct
 
-from esb.admin.changes.config_plan import build_plan, parse_moves
+from esb.admin.changes.config_plan import PlanJson, build_plan, parse_moves
 from esb.admin.changes.plan_basis import open_plan_basis
 from esb.config.loader import load
 from esb.config.with_plugins import load_config_plugins
 from esb.errors import ConfigError, EsbError
 
 
-class PlanRequest(Struct, frozen=True):
+class PlanJob(Struct, frozen=True):
     """`running` is the hash of the running configuration; each of `moves` is OLD=NEW."""
 
     file: str
@@ -28,7 +28,18 @@ class PlanRequest(Struct, frozen=True):
     moves: Sequence[str]
 
 
-def answer(request: PlanRequest) -> dict[str, Any]:
+class MadePlan(PlanJson):
+    moved: dict[str, str]
+    targets: list[str]
+    stable: list[str]
+
+
+@final
+class PlanErrors(TypedDict):
+    errors: list[str]
+
+
+def make_plan(request: PlanJob) -> MadePlan | PlanErrors:
     """The plan, or the reasons why there is none. `stable` has the two hashes by which signatures are stored."""
     file = Path(request.file)
     try:
@@ -50,7 +61,7 @@ def main() -> None:
     logging.disable(logging.CRITICAL)
     with os.fdopen(os.dup(1), "wb") as output:
         os.dup2(2, 1)
-        output.write(msgspec.json.encode(answer(msgspec.json.decode(sys.stdin.buffer.read(), type=PlanRequest))))
+        output.write(msgspec.json.encode(make_plan(msgspec.json.decode(sys.stdin.buffer.read(), type=PlanJob))))
 
 
 if __name__ == "__main__":

@@ -5,17 +5,17 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
-from esb.admin.access.quoted_values import hide_in_impact
-from esb.admin.changes.config_plan import DEFAULT_LAST
-from esb.admin.changes.plan_main import PlanRequest
+from esb.admin.changes.config_plan import DEFAULT_LAST, PlanHashes
+from esb.admin.changes.impact_view import hide_in_impact
+from esb.admin.changes.plan_main import MadePlan, PlanErrors, PlanJob
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest
+from esb.admin.request_types import PlanRequest
 from esb.config.locations import differs_from_disk
 from esb.errors import Busy
 from esb.redaction import Mask
@@ -25,18 +25,22 @@ from esb.store.operator import config_history
 PLAN_TIMEOUT_S: Final = 120.0
 
 
-async def show_plan(control: ControlBus, request: Mapping[str, Any]) -> Any:
+class SignedPlan(MadePlan):
+    signed: list[str]
+
+
+async def show_plan(control: ControlBus, request: PlanRequest) -> SignedPlan | PlanHashes | PlanErrors:
     """What `esb plan --json` prints, with `signed`: who has approved it. Where nothing changes, the response has
     the hashes only; where no plan can be made, only `errors`. Raises Busy when it takes too long."""
     bus = control.require_bus()
-    last = int(request.get("last", DEFAULT_LAST))
+    last = request.get("last", DEFAULT_LAST)
     if not 1 <= last <= 10_000:
         raise BadRequest("last must be 1 to 10000")
     if not await asyncio.to_thread(differs_from_disk, bus.config, bus.registry):
         return {"running": bus.config.hash, "wanted": bus.config.hash, "hash": None, "changes": []}
-    moves = [item.strip() for item in str(request.get("move") or "").split(",") if item.strip()]
-    response = await _run_process(PlanRequest(str(bus.config.file.absolute()), bus.config.hash, last, moves))
-    if "errors" in response:
+    moves = [item.strip() for item in request.get("move", "").split(",") if item.strip()]
+    response = await _run_process(PlanJob(str(bus.config.file.absolute()), bus.config.hash, last, moves))
+    if "stable" not in response:
         mask = Mask(bus.config.hidden_fields, bus.services.secrets)
         return {"errors": [mask.text(text) for text in response["errors"]]}
     if request.get("withhold"):
@@ -44,12 +48,12 @@ async def show_plan(control: ControlBus, request: Mapping[str, Any]) -> Any:
     return {**response, "signed": await _read_signers(bus, response)}
 
 
-async def _read_signers(bus: Bus, response: dict[str, Any]) -> list[str]:
+async def _read_signers(bus: Bus, response: MadePlan) -> list[str]:
     signers = await bus.store.query(config_history.read_signers, *response["stable"])
-    return sorted(signers.get(response["hash"], ()))
+    return sorted(signers.get(response["hash"] or "", ()))
 
 
-async def _run_process(request: PlanRequest) -> dict[str, Any]:
+async def _run_process(request: PlanJob) -> MadePlan | PlanErrors:
     """`-P` keeps modules of the working directory out."""
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-P", "-m", "esb.admin.changes.plan_main",
@@ -67,4 +71,5 @@ async def _run_process(request: PlanRequest) -> dict[str, Any]:
             await process.wait()
     if not output:
         return {"errors": [f"the process that makes the plan ended with {process.returncode}; esb plan shows why"]}
-    return msgspec.json.decode(output, type=dict[str, Any])
+    response: MadePlan | PlanErrors = msgspec.json.decode(output)
+    return response

@@ -3,15 +3,16 @@ true` at an `any_of`)."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from functools import partial
 from itertools import groupby
-from typing import Any
+from typing import TypedDict
 
 from esb.admin.access.redactor import Redactor, masking_redactor
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import check_name, parse_action
-from esb.admin.serializers import format_time
+from esb.admin.request_types import ComparedRequest, TargetAction
+from esb.admin.serializers import Forgotten, format_time
 from esb.routing.shadow_comparison import compared_targets
 from esb.store import OperatorAction
 from esb.store.operator.dead_letters import log_action
@@ -20,7 +21,33 @@ from esb.store.outbox.shadow_answers import EQUAL, NOT_COMPARED, Difference
 from esb.store.outbox.transaction import Transaction
 
 
-async def list_comparisons(control: ControlBus, request: Mapping[str, Any]) -> Any:
+class ComparisonCounts(TypedDict):
+    name: str
+    alike: int
+    differ: int
+    missed: int
+
+
+class DifferenceJson(TypedDict):
+    name: str
+    n: int
+    first: str
+    last: str
+    example: str
+    message: str
+
+
+class Comparison(ComparisonCounts):
+    first: str | None
+    differences: list[DifferenceJson]
+
+
+class Comparisons(TypedDict):
+    targets: list[Comparison]
+    next: str | None
+
+
+async def list_comparisons(control: ControlBus, request: ComparedRequest) -> Comparisons:
     """Each compared target with the number of equal responses and the differences in the others."""
     names = compared_targets(control.config)
     selected = [check_name("target", request["target"], names)] if request.get("target") else names
@@ -37,7 +64,7 @@ async def list_comparisons(control: ControlBus, request: Mapping[str, Any]) -> A
     }
 
 
-def _target_json(name: str, differences: Iterable[Difference], redactor: Redactor) -> dict[str, Any]:
+def _target_json(name: str, differences: Iterable[Difference], redactor: Redactor) -> Comparison:
     others = [item for item in differences if item.what not in (EQUAL, NOT_COMPARED)]
     counts = {item.what: item.n for item in differences}
     return {
@@ -60,7 +87,7 @@ def _example_message(found: Iterable[Difference]) -> str:
     return next(item.message for item in found if item.what not in (EQUAL, NOT_COMPARED))
 
 
-async def reset_comparison(control: ControlBus, request: Mapping[str, Any]) -> Any:
+async def reset_comparison(control: ControlBus, request: TargetAction) -> Forgotten:
     """Removes the counted differences of a target, after it was corrected."""
     target = check_name("target", request["target"], compared_targets(control.config))
     await control.access.commit(partial(_reset, target=target, action=parse_action(request, "reset comparison")))

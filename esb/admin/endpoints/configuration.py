@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from esb.admin import request_types as requests
 from esb.admin.changes.canary import canary_status, promote_canary, start_canary, undo_canary
 from esb.admin.changes.config_versions import (
     apply_plan,
@@ -14,16 +15,7 @@ from esb.admin.changes.config_versions import (
     roll_back_config,
 )
 from esb.admin.changes.shadow_comparison import list_comparisons, reset_comparison
-from esb.admin.endpoints.endpoint import Endpoint, LateHandler, Parameter
-from esb.admin.endpoints.parameters import (
-    ACTOR_FIELDS,
-    COUNT,
-    LIMIT,
-    NAME,
-    TEXT,
-    TEXT_MAP,
-    body_parameters,
-)
+from esb.admin.endpoints.endpoint import Endpoint, LateHandler
 
 CONFIGURATION_ENDPOINTS: Final = (
     Endpoint(
@@ -39,7 +31,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         role="admin",
         about="The running configuration with all defaults and the origin of each value, masked",
         handler=LateHandler("changes.config_view:show_config_text"),
-        parameters=(Parameter("filter", "query", TEXT), Parameter("offset", "query", {"type": "integer"}), LIMIT),
+        request=requests.ConfigTextRequest,
         is_local=True,
     ),
     Endpoint(
@@ -47,7 +39,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         path="/config/route",
         about="Sources, steps, cases and settings of a running route",
         handler=LateHandler("changes.config_view:show_route"),
-        parameters=(NAME,),
+        request=requests.Named,
         is_local=True,
     ),
     Endpoint(
@@ -55,7 +47,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         path="/config/target",
         about="Address, steps, routes and settings of a running target",
         handler=LateHandler("changes.config_view:show_target"),
-        parameters=(NAME,),
+        request=requests.Named,
         is_local=True,
     ),
     Endpoint(
@@ -64,7 +56,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         role="admin",
         about="What a rollback to the configuration with this hash would change",
         handler=LateHandler("changes.config_view:compare_earlier"),
-        parameters=(Parameter("table", "query", TEXT, True),),
+        request=requests.EarlierRequest,
         is_local=True,
     ),
     Endpoint(
@@ -75,7 +67,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         payload_field="details",
         about="What the configuration on disk would change; move is OLD=NEW, several with commas between them",
         handler=LateHandler("changes.plan_process:show_plan"),
-        parameters=(Parameter("last", "query", COUNT), Parameter("move", "query", TEXT)),
+        request=requests.PlanRequest,
         is_local=True,
     ),
     Endpoint(
@@ -84,14 +76,14 @@ CONFIGURATION_ENDPOINTS: Final = (
         role="admin",
         about="Replaces the outputs of waiting deliveries",
         handler=replan_deliveries,
-        parameters=body_parameters(deliveries=({"type": "object", "additionalProperties": TEXT}, True), **ACTOR_FIELDS),
+        request=requests.OutputsRequest,
     ),
     Endpoint(
         method="GET",
         path="/history",
         about="The configurations that have run: who applied them, when and why",
         handler=list_versions,
-        parameters=(LIMIT,),
+        request=requests.Limited,
         is_local=True,
     ),
     Endpoint(
@@ -100,14 +92,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         role="admin",
         about="Applies the configuration on disk to the running bus, if it is the one that was planned",
         handler=apply_plan,
-        parameters=body_parameters(
-            plan=(TEXT, True),
-            moved=(TEXT_MAP, False),
-            dry=({"type": "boolean"}, False),
-            break_glass=({"type": "boolean"}, False),
-            probe=({"type": "boolean"}, False),
-            **ACTOR_FIELDS,
-        ),
+        request=requests.ApplyRequest,
         is_local=True,
     ),
     Endpoint(
@@ -116,7 +101,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         role="admin",
         about="Signs a plan with a key of [bus] approvers",
         handler=approve_plan,
-        parameters=body_parameters(plan=(TEXT, True), moved=(TEXT_MAP, False), key=(TEXT, True), reason=(TEXT, False)),
+        request=requests.ApproveRequest,
         is_local=True,
     ),
     Endpoint(
@@ -125,7 +110,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         role="admin",
         about='Applies the configuration on disk without a plan, where [bus] reload = "watch"',
         handler=reload_config,
-        parameters=body_parameters(dry=({"type": "boolean"}, False), **ACTOR_FIELDS),
+        request=requests.ChangeRequest,
         is_local=True,
     ),
     Endpoint(
@@ -134,7 +119,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         role="admin",
         about="Goes back to a previous configuration",
         handler=roll_back_config,
-        parameters=body_parameters(table=(TEXT, False), dry=({"type": "boolean"}, False), **ACTOR_FIELDS),
+        request=requests.SwitchRequest,
         is_local=True,
     ),
     Endpoint(
@@ -144,14 +129,14 @@ CONFIGURATION_ENDPOINTS: Final = (
         payload_field="example",
         about="The differences between the responses of new and old targets",
         handler=list_comparisons,
-        parameters=(Parameter("target", "query", TEXT),),
+        request=requests.ComparedRequest,
     ),
     Endpoint(
         method="POST",
         path="/compared/forget",
         about="Resets the counters of a compared target",
         handler=reset_comparison,
-        parameters=body_parameters(target=(TEXT, True), **ACTOR_FIELDS),
+        request=requests.TargetAction,
     ),
     Endpoint(
         method="GET",
@@ -160,6 +145,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         payload_field="details",
         about="The configuration that is being tested, and the results",
         handler=canary_status,
+        request=requests.Withholding,
     ),
     Endpoint(
         method="POST",
@@ -167,7 +153,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         role="admin",
         about="Starts the test of the configuration that [bus] canary names",
         handler=start_canary,
-        parameters=body_parameters(table=(TEXT, False), dry=({"type": "boolean"}, False), **ACTOR_FIELDS),
+        request=requests.SwitchRequest,
         is_local=True,
     ),
     Endpoint(
@@ -176,7 +162,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         role="admin",
         about="Ends the test: the running configuration plans all messages again, on every node",
         handler=undo_canary,
-        parameters=body_parameters(**ACTOR_FIELDS),
+        request=requests.Action,
         is_local=True,
     ),
     Endpoint(
@@ -186,9 +172,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         about="Applies the tested configuration; with proven only if esb may do that by itself and the "
         "test is complete",
         handler=promote_canary,
-        parameters=body_parameters(
-            dry=({"type": "boolean"}, False), proven=({"type": "boolean"}, False), **ACTOR_FIELDS
-        ),
+        request=requests.PromoteRequest,
         is_local=True,
     ),
 )

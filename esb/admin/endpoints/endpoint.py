@@ -1,20 +1,22 @@
-"""What an endpoint is, and how the parameters of a request are checked."""
+"""The declaration of an endpoint, and the check of its parameters."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from pkgutil import resolve_name
-from typing import Any, Literal
+from typing import Annotated, Any, Literal, NotRequired, Required, get_args, get_origin
 
 from msgspec import Struct
 from msgspec.structs import force_setattr
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, NotFound, check_unicode
+from esb.admin.request_types import NoParameters
 from esb.config.model import Role
 
-Handler = Callable[[ControlBus, Mapping[str, Any]], Awaitable[Any]]
+Handler = Callable[[ControlBus, Any], Awaitable[Mapping[str, object]]]
+"""Takes the request type of its endpoint and returns a TypedDict."""
 
 
 class LateHandler(Struct, frozen=True):
@@ -51,17 +53,19 @@ class Endpoint(Struct, frozen=True, kw_only=True):
     path: str
     about: str
     handler: Handler
-    parameters: tuple[Parameter, ...] = ()
+    request: type = NoParameters
     is_local: bool = False
     rejection: str = ""
     role: Role | None = None
     payloads: Literal["never", "partly", "always"] = "never"
     payload_field: str = ""
+    parameters: tuple[Parameter, ...] = ()
+    """Derived from the fields of `request`."""
 
     def __post_init__(self) -> None:
-        if self.payloads == "partly":
-            withhold = Parameter("withhold", "query", {"type": "string", "enum": ["1"]})
-            force_setattr(self, "parameters", (*self.parameters, withhold))
+        force_setattr(self, "parameters", tuple(_derive_parameters(self.request, self.method, self.path)))
+        if (self.payloads == "partly") != ("withhold" in self.request.__annotations__):
+            raise TypeError(f'{self.path}: payloads="partly" and a request with `withhold` belong together')
 
     @property
     def needed_role(self) -> Role:
@@ -78,6 +82,28 @@ class Endpoint(Struct, frozen=True, kw_only=True):
         }
         check_unicode(request)
         return request
+
+
+def _derive_parameters(request: Any, method: str, path: str) -> Iterator[Parameter]:
+    for name, kind in request.__annotations__.items():
+        place = "path" if f"{{{name}}}" in path else "query" if method == "GET" or name == "withhold" else "body"
+        yield Parameter(name, place, _schema_of(kind), name in request.__required_keys__)
+
+
+def _schema_of(kind: Any) -> dict[str, Any]:
+    """The JSON Schema of a field of a request."""
+    origin, inner = get_origin(kind), get_args(kind)
+    if origin in (Required, NotRequired):
+        return _schema_of(inner[0])
+    if origin is Annotated:
+        return {**_schema_of(inner[0]), **inner[1]}
+    if origin is Literal:
+        return {"type": "string", "enum": list(inner)}
+    if origin is list:
+        return {"type": "array", "items": _schema_of(inner[0])}
+    if origin is dict:
+        return {"type": "object", "additionalProperties": _schema_of(inner[1])}
+    return {"type": {str: "string", int: "integer", bool: "boolean"}[kind]}
 
 
 def _require(item: Parameter) -> bool:

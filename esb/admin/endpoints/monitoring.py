@@ -4,42 +4,40 @@ from __future__ import annotations
 
 from typing import Final
 
+from esb.admin import request_types as requests
 from esb.admin.alerts.api import list_alerts, send_test
 from esb.admin.alerts.figures import read_figures
-from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints.endpoint import Endpoint, LateHandler, Parameter
-from esb.admin.endpoints.parameters import (
-    ACTOR_FIELDS,
-    COUNT,
-    LIMIT,
-    NAME,
-    PAUSE_FIELDS,
-    TEXT,
-    WITH_BODY,
-    body_parameters,
-)
+from esb.admin.endpoints.endpoint import Endpoint, LateHandler
+from esb.admin.monitoring.accounting import check_accounting
 from esb.admin.monitoring.data_quality import accept_drift, score_routes
+from esb.admin.monitoring.health import read_health, read_readiness
+from esb.admin.monitoring.journal import list_actions
 from esb.admin.monitoring.part_activity import show_activity
-from esb.admin.monitoring.recent_log import LEVELS, list_log_lines
+from esb.admin.monitoring.recent_log import list_log_lines
+from esb.admin.monitoring.status import read_status
 from esb.admin.monitoring.system_view import show_system
 from esb.admin.monitoring.traffic import read_graph, read_traffic
 
 MONITORING_ENDPOINTS: Final = (
     Endpoint(
-        method="GET", path="/health", about="Whether the process is alive", handler=ControlBus.health, is_local=True
+        method="GET",
+        path="/health",
+        about="Whether the process is alive",
+        handler=read_health,
+        is_local=True,
     ),
     Endpoint(
         method="GET",
         path="/ready",
         about="Whether all parts of the configuration are running",
-        handler=ControlBus.ready,
+        handler=read_readiness,
         is_local=True,
     ),
     Endpoint(
         method="GET",
         path="/status",
         about="Routes, targets, waiting deliveries and problems",
-        handler=ControlBus.status,
+        handler=read_status,
     ),
     Endpoint(
         method="GET",
@@ -48,34 +46,34 @@ MONITORING_ENDPOINTS: Final = (
         handler=read_traffic,
     ),
     Endpoint(method="GET", path="/graph", about="Which systems the routes connect", handler=read_graph, is_local=True),
-    Endpoint(method="GET", path="/account", about="Checks the accounting", handler=ControlBus.check_accounting),
+    Endpoint(method="GET", path="/account", about="Checks the accounting", handler=check_accounting),
     Endpoint(
         method="GET",
         path="/quality",
         about="The data quality of each route, by rule and by day",
         handler=score_routes,
-        parameters=(Parameter("days", "query", COUNT),),
+        request=requests.QualityRequest,
     ),
     Endpoint(
         method="GET",
         path="/report",
         about="Volume, failures, causes, delays and cases since a time or a duration",
         handler=LateHandler("monitoring.period_report:report_period"),
-        parameters=(Parameter("since", "query", TEXT),),
+        request=requests.ReportRequest,
     ),
     Endpoint(
         method="POST",
         path="/quality/agree",
         about="Accepts the reported changes in the messages of a route as normal",
         handler=accept_drift,
-        parameters=body_parameters(route=(TEXT, True), **ACTOR_FIELDS),
+        request=requests.AcceptDriftRequest,
     ),
     Endpoint(
         method="GET",
         path="/alerts",
         about="The open incidents of the alerts; with all the resolved ones too",
         handler=list_alerts,
-        parameters=(Parameter("all", "query", WITH_BODY.schema),),
+        request=requests.AlertsRequest,
     ),
     Endpoint(method="GET", path="/alerts/figures", about="The figures that alerts check", handler=read_figures),
     Endpoint(
@@ -83,22 +81,22 @@ MONITORING_ENDPOINTS: Final = (
         path="/alerts/test",
         about="Sends a test notification to a channel",
         handler=send_test,
-        parameters=body_parameters(channel=(TEXT, True), **ACTOR_FIELDS),
+        request=requests.TestAlertRequest,
         is_local=True,
     ),
     Endpoint(
         method="GET",
         path="/actions",
         about="The journal of operator actions",
-        handler=ControlBus.list_actions,
-        parameters=(LIMIT, *(Parameter(name, "query", TEXT) for name in ("who", "what", "q", "since", "until"))),
+        handler=list_actions,
+        request=requests.JournalRequest,
     ),
     Endpoint(
         method="GET",
         path="/activity/{scope}",
         about="One route or target: its figures by hour and its pause; of a target also failed attempts and circuit",
         handler=show_activity,
-        parameters=(Parameter("scope", "path", PAUSE_FIELDS["scope"][0], True), NAME),
+        request=requests.ActivityRequest,
     ),
     Endpoint(
         method="GET",
@@ -113,6 +111,6 @@ MONITORING_ENDPOINTS: Final = (
         payloads="always",
         about="The newest lines of the log, masked",
         handler=list_log_lines,
-        parameters=(LIMIT, Parameter("level", "query", {"type": "string", "enum": list(LEVELS)})),
+        request=requests.LogRequest,
     ),
 )

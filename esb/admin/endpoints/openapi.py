@@ -7,9 +7,6 @@ from typing import Any, Final
 
 from esb.admin.endpoints import ENDPOINTS
 from esb.admin.endpoints.endpoint import Endpoint
-from esb.admin.endpoints.parameters import (
-    TEXT,
-)
 
 
 def openapi_document(name: str, version: str) -> dict[str, Any]:
@@ -33,11 +30,11 @@ _PROBLEM: Final = {
     "type": "object",
     "required": ["title", "status", "code"],
     "properties": {
-        "type": TEXT,
-        "title": TEXT,
+        "type": {"type": "string"},
+        "title": {"type": "string"},
         "status": {"type": "integer"},
-        "code": TEXT,
-        "detail": TEXT,
+        "code": {"type": "string"},
+        "detail": {"type": "string"},
     },
 }
 

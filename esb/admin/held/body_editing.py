@@ -121,3 +121,8 @@ def _match_lines(old: Sequence[str], new: Sequence[str]) -> Iterator[tuple[int, 
 def _count_equal(old: Sequence[str], new: Sequence[str]) -> int:
     pairs = enumerate(zip(old, new, strict=False))
     return next((number for number, (was, now) in pairs if was != now), min(len(old), len(new)))
+
+
+def release_body(item: Mapping[str, Any]) -> Any:
+    """The body that a release sends, from the details of an item: the edited one, else the sent or received one."""
+    return item["edited"] or (item["failing"] if item["kind"] == "delivery" else item["original"])

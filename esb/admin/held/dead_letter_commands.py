@@ -6,32 +6,53 @@ from __future__ import annotations
 import asyncio
 import base64
 import re
-import shlex
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import Any
 
 import msgspec
 from msgspec.structs import replace
 
-from esb.admin.access.redactor import Redactor
+from esb.admin.access.redactor import masking_redactor
+from esb.admin.control_bus import ControlBus
 from esb.admin.held.body_editing import apply_edit, fingerprint
-from esb.admin.held.dead_letter_details import PREVIEW_BYTES, DeadLetterDetails
+from esb.admin.held.dead_letter_details import PREVIEW_BYTES, DeadLetterDetails, HeldDetails
+from esb.admin.held.failing_step import replay_to_failure
+from esb.admin.messages.next_steps import next_list_command
 from esb.admin.request_parsing import (
     BadRequest,
     NotFound,
     format_cursor,
     parse_action,
     parse_cursor,
-    parse_kind,
     parse_limit,
     parse_required_selection,
     parse_selection,
 )
-from esb.admin.serializers import dead_letter_json, delivery_json, group_json
-from esb.admin.store_access import StoreAccess
+from esb.admin.request_types import (
+    DeliveriesRequest,
+    DiscardRequest,
+    EditRequest,
+    FixRequest,
+    HeldDetailsRequest,
+    HeldListRequest,
+    OutputsRequest,
+    ReleaseRequest,
+    WaiveRequest,
+)
+from esb.admin.serializers import (
+    DeadLetterJson,
+    DeliveryJson,
+    GroupJson,
+    HeldItemJson,
+    WithNext,
+    dead_letter_json,
+    delivery_json,
+    group_json,
+)
+from esb.config.model import Config
 from esb.config.pseudonyms import contains_pseudonym
-from esb.store import ActionResult, HeldQueue, OperatorAction, Selection
+from esb.config.tools.body_encoding import named_encoding
+from esb.store import ActionResult, DeadLetterRecord, HeldQueue, OperatorAction, Selection
 from esb.store.operator import dead_letter_queries, dead_letters, message_queries, replay, waive
 from esb.store.operator.replay import EncodedOutput, Output
 from esb.store.outbox.transaction import Transaction
@@ -49,251 +70,277 @@ _REPLAY_SUFFIX = re.compile(r"\.r\d+$")
 _decode_outputs = msgspec.msgpack.Decoder(list[EncodedOutput]).decode
 
 
-class DeadLetterCommands:
-    """Dead, parked and quarantined items. `wake_lanes` tells a running bus that rows of some targets (None: of any) are
-    due again; `redactor` hides values in a response."""
+class HeldRow(DeadLetterJson):
+    keys: dict[str, str]
 
-    def __init__(
-        self,
-        access: StoreAccess,
-        details: DeadLetterDetails,
-        wake_lanes: Callable[[Iterable[str] | None], None],
-        redactor: Callable[[Mapping[str, Any], str], Awaitable[Redactor]],
-    ) -> None:
-        self._access = access
-        self._redactor = redactor
-        self._details = details
-        self._wake_lanes = wake_lanes
-        self._fixing = asyncio.Lock()
 
-    async def list(self, request: Mapping[str, Any]) -> Any:
-        """Dead, parked or quarantined items: groups by reason with their counts, then one row for each item.
-        `answers` adds the responses of the targets."""
-        kind, selection = parse_kind(request), parse_selection(request)
-        groups, redactor = await self._read_groups(kind, selection), await self._redactor(request, "")
-        rows = await self._access.query(
-            dead_letter_queries.read_dead_letters, kind, selection, limit=parse_limit(request, 100)
-        )
-        examples = [item.example for item in groups[: parse_limit(request, 100)]]
-        names = {*examples, *(item.id for item in rows)} if request.get("answers") else set()
-        answers = {name: {"answer": await self._details.read_answer(name, redactor)} for name in names}
-        keys = await self._access.query(dead_letter_queries.read_keys, [item.uid for item in rows])
-        items = {
-            item.id: dead_letter_json(item, redactor)
-            | {"keys": redactor.redact_keys(item.route, keys.get(item.uid, {}))}
-            for item in rows
+class HeldList(WithNext):
+    groups: list[GroupJson]
+    deliveries: list[HeldRow]
+    messages: list[HeldRow]
+
+
+class HeldPage(WithNext):
+    letters: list[HeldDetails]
+    after: str | None
+
+
+class DeliveryList(WithNext):
+    deliveries: list[DeliveryJson]
+
+
+class Released(WithNext):
+    released: int
+
+
+class Resent(WithNext):
+    """The present ids of each delivery, separated by spaces."""
+
+    replayed: dict[str, str]
+
+
+class Waived(WithNext):
+    waived: int
+    left: int
+
+
+class Discarded(WithNext):
+    discarded: int
+
+
+class Edited(WithNext):
+    edited: int
+
+
+async def list_held(control: ControlBus, request: HeldListRequest) -> HeldList:
+    """Dead, parked or quarantined items: groups by reason with their counts, then one row for each item.
+    `answers` adds the responses of the targets."""
+    kind, selection = request["kind"], parse_selection(request)
+    groups, redactor = await _read_groups(control, kind, selection), masking_redactor(control.config, request)
+    rows = await control.query(dead_letter_queries.read_dead_letters, kind, selection, limit=parse_limit(request, 100))
+    examples = [item.example for item in groups[: parse_limit(request, 100)]]
+    names = {*examples, *(item.id for item in rows)} if request.get("answers") else set()
+    answers = {name: await _details(control).read_answer(name, redactor) for name in names}
+    keys = await control.query(dead_letter_queries.read_keys, [item.uid for item in rows])
+    response: HeldList = {
+        "groups": [], "deliveries": [], "messages": [],
+        "next": next_list_command(kind, request, [item.id for item in rows]),
+    }  # fmt: skip
+    for group in groups:
+        shown = group_json(group, redactor)
+        response["groups"].append({**shown, "answer": answers[group.example]} if group.example in answers else shown)
+    for row in rows:
+        item: HeldRow = {
+            **dead_letter_json(row, redactor),
+            "keys": redactor.redact_keys(row.route, keys.get(row.uid, {})),
         }
-        return {
-            "groups": [group_json(item, redactor) | answers.get(item.example, {}) for item in groups],
-            "deliveries": [items[item.id] | answers.get(item.id, {}) for item in rows if item.kind == "delivery"],
-            "messages": [items[item.id] for item in rows if item.kind == "message"],
-            "next": next_list_command(kind, request, [item.id for item in rows]),
-        }
+        if row.kind == "delivery" and row.id in answers:
+            item["answer"] = answers[row.id]
+        response["deliveries" if row.kind == "delivery" else "messages"].append(item)
+    _add_contacts(control.config, [*response["groups"], *response["deliveries"], *response["messages"]])
+    return response
 
-    async def _read_groups(
-        self, kind: HeldQueue, selection: Selection
-    ) -> Sequence[dead_letter_queries.DeadLetterGroup]:
-        """The groups of the selection; none when it has ids."""
-        return (
-            [] if selection.ids else await self._access.query(dead_letter_queries.group_dead_letters, kind, selection)
+
+async def _read_groups(
+    control: ControlBus, kind: HeldQueue, selection: Selection
+) -> Sequence[dead_letter_queries.DeadLetterGroup]:
+    """The groups of the selection; none when it has ids."""
+    return [] if selection.ids else await control.query(dead_letter_queries.group_dead_letters, kind, selection)
+
+
+async def show_held(control: ControlBus, request: HeldDetailsRequest) -> HeldPage:
+    """Items with all details, the oldest first, in pages: `after` of a response requests the next page, None is the
+    end. Bodies are cut after PREVIEW_BYTES unless `body` is set."""
+    kind, selection, limit = request["kind"], parse_selection(request), parse_limit(request, 20)
+    node = control.access.node
+    after = parse_cursor(request, node)
+    if after is None:
+        return {"letters": [], "after": None, "next": f"esb {kind} list"}
+    rows = await control.query(dead_letter_queries.read_dead_letters, kind, selection, limit=limit, after=after)
+    redactor = await control.redactor(request, f"{kind} {' '.join(item.id for item in rows)}")
+    cut = None if request.get("body") else PREVIEW_BYTES
+    items = [await _details(control).describe(item, cut, redactor) for item in rows]
+    _add_contacts(control.config, items)
+    is_last = selection.ids or len(rows) < limit
+    cursor = None if is_last else format_cursor(node, dead_letter_queries.last_rows(rows, after))
+    return {"letters": items, "after": cursor, "next": items[0]["next"] if items else f"esb {kind} list"}
+
+
+async def release_held(control: ControlBus, request: ReleaseRequest) -> Released:
+    """Releases items: deliveries with the same id, while messages are planned again. A target does not get a
+    message again that it has, unless `delivered` is set; then the delivery gets a new id. The first 500 are due at
+    once, the others at 100 a second."""
+    kind, selection, action = request["kind"], parse_required_selection(request), parse_action(request, "release")
+    deliveries, messages = await _select_rows(control, kind, selection)
+    delivered = await _select_delivered(control, selection) if request.get("delivered") else []
+    acted = await _apply_in_batches(control, dead_letters.release_deliveries, deliveries, action)
+    acted += await _apply_in_batches(control, dead_letters.resend, delivered, replace(action, ahead=acted.count))
+    acted += await _apply_in_batches(control, dead_letters.release_messages, messages, action)
+    control.wake_lanes(None)
+    return {"released": acted.count, "next": "esb status"}
+
+
+async def _select_delivered(control: ControlBus, selection: Selection) -> Sequence[int]:
+    """The rows of delivered items in the selection. Of several replays only the newest counts: one replay is one
+    more delivery."""
+    rows = await control.query(message_queries.deliveries, state="delivered", target=selection.target, limit=MAX_ROWS)
+    newest: dict[tuple[str, str], int] = {}
+    for row in rows:
+        if _matches(selection, row):
+            original = (row.target, _REPLAY_SUFFIX.sub("", row.id))
+            newest[original] = max(newest.get(original, 0), row.row)
+    return sorted(newest.values())
+
+
+async def resend_deliveries(control: ControlBus, request: OutputsRequest) -> Resent:
+    """Sends deliveries again: unchanged where the text is empty, else with the given output. The response has their
+    new ids. A target gets a delivery that it has only if it was delivered before."""
+    action = parse_action(request, "replay")
+    outputs = {name: await store_outputs(control, text) for name, text in request["deliveries"].items()}
+    new_ids = await control.access.commit(partial(replay.resend_outputs, wanted=outputs, act=action))
+    control.wake_lanes(None)
+    return {"replayed": new_ids, "next": "esb status"}
+
+
+async def store_outputs(control: ControlBus, text: str) -> Sequence[Output]:
+    """Decodes the outputs that a command has planned, and stores their bodies. Raises BadRequest."""
+    try:
+        outputs = _decode_outputs(base64.b64decode(text, validate=True)) if text else []
+    except (ValueError, msgspec.DecodeError) as error:
+        raise BadRequest(f"the output is not from esb dead replay: {error}") from None
+    return await write_outputs(control, outputs)
+
+
+async def write_outputs(control: ControlBus, outputs: Sequence[EncodedOutput]) -> Sequence[Output]:
+    """Stores the bodies of planned outputs."""
+    return [
+        Output(
+            replace(await control.access.bodies.write(item.body), media=item.media), item.params, item.target,
+            item.nr,
+            item.order_key,
         )
+        for item in outputs
+    ]  # fmt: skip
 
-    async def show(self, request: Mapping[str, Any]) -> Any:
-        """Items with all details, the oldest first, in pages: `after` of a response requests the next page, None is the
-        end. Bodies are cut after PREVIEW_BYTES unless `body` is set."""
-        kind, selection, limit = parse_kind(request), parse_selection(request), parse_limit(request, 20)
-        node = self._access.node
-        after = parse_cursor(request, node)
-        if after is None:
-            return {"letters": [], "after": None, "next": f"esb {kind} list"}
-        rows = await self._access.query(
-            dead_letter_queries.read_dead_letters, kind, selection, limit=limit, after=after
+
+async def list_delivery_states(control: ControlBus, request: DeliveriesRequest) -> DeliveryList:
+    """The states of deliveries, by their ids."""
+    rows = await control.query(replay.read_deliveries, request["ids"])
+    redactor = masking_redactor(control.config, request)
+    return {"deliveries": [delivery_json(item, redactor) for item in rows], "next": "esb status"}
+
+
+async def waive_rule(control: ControlBus, request: WaiveRequest) -> Waived:
+    """Releases quarantined messages past one rule of their contract, with the person and the reason; every other
+    rule still applies. Messages that did not break that rule stay."""
+    selection, action, rule = parse_required_selection(request), parse_action(request, "waive"), request["rule"]
+    if not action.why:
+        raise BadRequest("a waiver needs a reason")
+    _, messages = await _select_rows(control, "quarantine", selection)
+    acted = await _apply_in_batches(control, partial(waive.waive_rule, rule=rule), messages, action)
+    control.wake_lanes(None)
+    return {"waived": acted.count, "left": len(messages) - acted.count, "next": "esb quarantine list"}
+
+
+async def discard_held(control: ControlBus, request: DiscardRequest) -> Discarded:
+    """Discards items for good, with the reason."""
+    kind, selection, action = request["kind"], parse_required_selection(request), parse_action(request, "discard")
+    if not action.why:
+        raise BadRequest("discarding needs a reason")
+    deliveries, messages = await _select_rows(control, kind, selection)
+    acted = await _apply_in_batches(control, dead_letters.discard_deliveries, deliveries, action)
+    acted += await _apply_in_batches(control, dead_letters.discard_messages, messages, action)
+    control.wake_lanes(acted.targets)
+    return {"discarded": acted.count, "next": "esb account"}
+
+
+async def edit_held(control: ControlBus, request: EditRequest) -> Edited:
+    """Replaces the body of an item; the original is kept. With `other` an item is left alone that already has this
+    body."""
+    return await _replace_body(control, request, base64.b64decode(request["body"]))
+
+
+async def _replace_body(control: ControlBus, request: EditRequest | FixRequest, body: bytes) -> Edited:
+    kind, name, action = request["kind"], request["id"], parse_action(request, "edit")
+    deliveries, messages = await _select_rows(control, kind, Selection(ids=(name,)))
+    if not deliveries and not messages:
+        raise NotFound(f"{name!r:.60} is not a dead, parked or quarantined item")
+    versions = await _details(control).read_bodies(name)
+    if request.get("other") and body in versions:
+        return {"edited": 0, "next": f"esb {kind} list"}
+    if contains_pseudonym(body) and not any(map(contains_pseudonym, filter(None, versions))):
+        raise BadRequest(
+            "this body contains pseudonyms (pii:7f3a9c01): export it with --unmask, then edit the exported file"
         )
-        redactor = await self._redactor(request, f"{kind} {' '.join(item.id for item in rows)}")
-        cut = None if request.get("body") else PREVIEW_BYTES
-        items = [await self._details.describe(item, cut, redactor) for item in rows]
-        is_last = selection.ids or len(rows) < limit
-        cursor = None if is_last else format_cursor(node, dead_letter_queries.last_rows(rows, after))
-        return {"letters": items, "after": cursor, "next": items[0]["next"] if items else f"esb {kind} list"}
+    for change, numbers in (
+        (dead_letters.edit_delivery, deliveries),
+        (dead_letters.edit_message, messages),
+    ):
+        for number in numbers:
+            # Each row gets a copy of the body, because a later edit deletes the file of the one it replaces.
+            stored = await control.access.bodies.write(body)
+            await control.access.commit(partial(change, number=number, body=stored, act=action))
+    return {"edited": len(deliveries) + len(messages), "next": f"esb {kind} release {name}"}
 
-    async def release(self, request: Mapping[str, Any]) -> Any:
-        """Releases items: deliveries with the same id, while messages are planned again. A target does not get a
-        message again that it has, unless `delivered` is set; then the delivery gets a new id. The first 500 are due at
-        once, the others at 100 a second."""
-        kind, selection, action = (
-            parse_kind(request),
-            parse_required_selection(request),
-            parse_action(request, "release"),
-        )
-        deliveries, messages = await self._select_rows(kind, selection)
-        delivered = await self._select_delivered(selection) if request.get("delivered") else []
-        acted = await self._apply_in_batches(dead_letters.release_deliveries, deliveries, action)
-        acted += await self._apply_in_batches(dead_letters.resend, delivered, replace(action, ahead=acted.count))
-        acted += await self._apply_in_batches(dead_letters.release_messages, messages, action)
-        self._wake_lanes(None)
-        return {"released": acted.count, "next": "esb status"}
 
-    async def _select_delivered(self, selection: Selection) -> Sequence[int]:
-        """The rows of delivered items in the selection. Of several replays only the newest counts: one replay is one
-        more delivery."""
-        rows = await self._access.query(
-            message_queries.deliveries, state="delivered", target=selection.target, limit=MAX_ROWS
-        )
-        newest: dict[tuple[str, str], int] = {}
-        for row in rows:
-            if _matches(selection, row):
-                original = (row.target, _REPLAY_SUFFIX.sub("", row.id))
-                newest[original] = max(newest.get(original, 0), row.row)
-        return sorted(newest.values())
-
-    async def replay(self, request: Mapping[str, Any]) -> Any:
-        """Sends deliveries again: unchanged where the text is empty, else with the given output. The response has their
-        new ids. A target gets a delivery that it has only if it was delivered before."""
-        action = parse_action(request, "replay")
-        outputs = {str(name): await self.store_outputs(text) for name, text in dict(request["deliveries"]).items()}
-        new_ids = await self._access.commit(partial(replay.resend_outputs, wanted=outputs, act=action))
-        self._wake_lanes(None)
-        return {"replayed": new_ids, "next": "esb status"}
-
-    async def store_outputs(self, text: str) -> Sequence[Output]:
-        """Decodes the outputs that a command has planned, and stores their bodies. Raises BadRequest."""
-        try:
-            outputs = _decode_outputs(base64.b64decode(text, validate=True)) if text else []
-        except (ValueError, msgspec.DecodeError) as error:
-            raise BadRequest(f"the output is not from esb dead replay: {error}") from None
-        return await self.write_outputs(outputs)
-
-    async def write_outputs(self, outputs: Sequence[EncodedOutput]) -> Sequence[Output]:
-        """Stores the bodies of planned outputs."""
-        return [
-            Output(
-                replace(await self._access.bodies.write(item.body), media=item.media), item.params, item.target,
-                item.nr,
-                item.order_key,
-            )
-            for item in outputs
-        ]  # fmt: skip
-
-    async def list_states(self, request: Mapping[str, Any]) -> Any:
-        """The states of deliveries, by their ids."""
-        rows = await self._access.query(replay.read_deliveries, request.get("ids") or ())
-        redactor = await self._redactor(request, "")
-        return {"deliveries": [delivery_json(item, redactor) for item in rows], "next": "esb status"}
-
-    async def waive(self, request: Mapping[str, Any]) -> Any:
-        """Releases quarantined messages past one rule of their contract, with the person and the reason; every other
-        rule still applies. Messages that did not break that rule stay."""
-        selection, action, rule = (
-            parse_required_selection(request),
-            parse_action(request, "waive"),
-            str(request["rule"]),
-        )
-        if not action.why:
-            raise BadRequest("a waiver needs a reason")
-        _, messages = await self._select_rows("quarantine", selection)
-        acted = await self._apply_in_batches(partial(waive.waive_rule, rule=rule), messages, action)
-        self._wake_lanes(None)
-        return {"waived": acted.count, "left": len(messages) - acted.count, "next": "esb quarantine list"}
-
-    async def discard(self, request: Mapping[str, Any]) -> Any:
-        """Discards items for good, with the reason."""
-        kind, selection, action = (
-            parse_kind(request),
-            parse_required_selection(request),
-            parse_action(request, "discard"),
-        )
-        if not action.why:
-            raise BadRequest("discarding needs a reason")
-        deliveries, messages = await self._select_rows(kind, selection)
-        acted = await self._apply_in_batches(dead_letters.discard_deliveries, deliveries, action)
-        acted += await self._apply_in_batches(dead_letters.discard_messages, messages, action)
-        self._wake_lanes(acted.targets)
-        return {"discarded": acted.count, "next": "esb account"}
-
-    async def edit(self, request: Mapping[str, Any]) -> Any:
-        """Replaces the body of an item; the original is kept. With `other` an item is left alone that already has this
-        body."""
-        kind, name, action = parse_kind(request), str(request["id"]), parse_action(request, "edit")
-        body = base64.b64decode(str(request["body"]))
-        deliveries, messages = await self._select_rows(kind, Selection(ids=(name,)))
-        if not deliveries and not messages:
-            raise NotFound(f"{name!r:.60} is not a dead, parked or quarantined item")
-        versions = await self._details.read_bodies(name)
-        if request.get("other") and body in versions:
-            return {"edited": 0, "next": f"esb {kind} list"}
-        if contains_pseudonym(body) and not any(map(contains_pseudonym, filter(None, versions))):
+async def fix_held(control: ControlBus, request: FixRequest) -> Edited:
+    """Puts the changes of an edited text into the body that a release sends. `base` is the SHA-256 of the bytes
+    that the person saw: a text that was made of a masked or an outdated body is refused."""
+    kind, name, text = request["kind"], request["id"], request["text"]
+    async with control.edit_lock:
+        deliveries, messages = await _select_rows(control, kind, Selection(ids=(name,)))
+        found = await _details(control).read_current(name) if len(deliveries) + len(messages) == 1 else None
+        if found is None:
+            raise NotFound(f"{name!r:.60} is not a dead, parked or quarantined item with a body")
+        body, media, encoding = found
+        edited = await asyncio.to_thread(apply_edit, body, media, text, encoding)
+        if edited == body:
+            return {"edited": 0, "next": f"esb {kind} release {name}"}
+        if request["base"] != fingerprint(body):
             raise BadRequest(
-                "this body contains pseudonyms (pii:7f3a9c01): export it with --unmask, then edit the exported file"
+                "this text was not made of the stored body: it had hidden values, or somebody has changed it since"
             )
-        for change, numbers in (
-            (dead_letters.edit_delivery, deliveries),
-            (dead_letters.edit_message, messages),
-        ):
-            for number in numbers:
-                # Each row gets a copy of the body, because a later edit deletes the file of the one it replaces.
-                stored = await self._access.bodies.write(body)
-                await self._access.commit(partial(change, number=number, body=stored, act=action))
-        return {"edited": len(deliveries) + len(messages), "next": f"esb {kind} release {name}"}
-
-    async def fix(self, request: Mapping[str, Any]) -> Any:
-        """Puts the changes of an edited text into the body that a release sends. `base` is the SHA-256 of the bytes
-        that the person saw: a text that was made of a masked or an outdated body is refused."""
-        kind, name, text = parse_kind(request), str(request["id"]), str(request["text"])
-        async with self._fixing:
-            deliveries, messages = await self._select_rows(kind, Selection(ids=(name,)))
-            found = await self._details.read_current(name) if len(deliveries) + len(messages) == 1 else None
-            if found is None:
-                raise NotFound(f"{name!r:.60} is not a dead, parked or quarantined item with a body")
-            body, media, encoding = found
-            edited = await asyncio.to_thread(apply_edit, body, media, text, encoding)
-            if edited == body:
-                return {"edited": 0, "next": f"esb {kind} release {name}"}
-            if request["base"] != fingerprint(body):
-                raise BadRequest(
-                    "this text was not made of the stored body: it had hidden values, or somebody has changed it since"
-                )
-            return await self.edit({**request, "body": base64.b64encode(edited).decode()})
-
-    async def _select_rows(self, kind: HeldQueue, selection: Selection) -> tuple[Sequence[int], Sequence[int]]:
-        """The rows of the selected deliveries, and those of the selected messages."""
-        rows = await self._access.query(dead_letter_queries.read_dead_letters, kind, selection, limit=MAX_ROWS)
-        deliveries = [item.row for item in rows if item.kind == "delivery"]
-        return deliveries, [item.row for item in rows if item.kind == "message"]
-
-    async def _apply_in_batches(
-        self,
-        change: Callable[[Transaction, Sequence[int], OperatorAction], ActionResult],
-        numbers: Sequence[int],
-        action: OperatorAction,
-    ) -> ActionResult:
-        """Runs the change in transactions of limited size."""
-        acted = ActionResult()
-        for start in range(0, len(numbers), BATCH_ROWS):
-            apply = partial(
-                _apply_change, change, numbers[start : start + BATCH_ROWS], replace(action, ahead=action.ahead + start)
-            )
-            acted += await self._access.commit(apply)
-        return acted
+        return await _replace_body(control, request, edited)
 
 
-def next_list_command(kind: str, request: Mapping[str, Any], ids: Sequence[str]) -> str:
-    """The next command after a list: from groups to their ids, and from one id to its details."""
-    if not ids:
-        return "esb status"
-    if len(ids) == 1 or request.get("ids"):
-        return f"esb {kind} show {ids[0]}"
-    options = {name: request[name] for name in ("group", "since", "until", "route", "target") if request.get(name)}
-    words = [f"--{name} {shlex.quote(str(value))}" for name, value in options.items()]
-    return " ".join([f"esb {kind} list", *words, "--all"])
+async def _select_rows(
+    control: ControlBus, kind: HeldQueue, selection: Selection
+) -> tuple[Sequence[int], Sequence[int]]:
+    """The rows of the selected deliveries, and those of the selected messages."""
+    rows = await control.query(dead_letter_queries.read_dead_letters, kind, selection, limit=MAX_ROWS)
+    deliveries = [item.row for item in rows if item.kind == "delivery"]
+    return deliveries, [item.row for item in rows if item.kind == "message"]
 
 
-def release_command(targets: Sequence[Mapping[str, Any]]) -> str:
-    """The command that releases what was parked for a target that exists again; it lists them first when other
-    deliveries are parked there too."""
-    if not targets:
-        return "esb status"
-    first = targets[0]
-    return f"esb parked {'release' if first['homeless'] == first['parked'] else 'list'} --target {first['target']}"
+async def _apply_in_batches(
+    control: ControlBus,
+    change: Callable[[Transaction, Sequence[int], OperatorAction], ActionResult],
+    numbers: Sequence[int],
+    action: OperatorAction,
+) -> ActionResult:
+    """Runs the change in transactions of limited size."""
+    acted = ActionResult()
+    for start in range(0, len(numbers), BATCH_ROWS):
+        apply = partial(
+            _apply_change, change, numbers[start : start + BATCH_ROWS], replace(action, ahead=action.ahead + start)
+        )
+        acted += await control.access.commit(apply)
+    return acted
+
+
+def _details(control: ControlBus) -> DeadLetterDetails:
+    async def bytes_at_failure(record: DeadLetterRecord, data: bytes) -> bytes | None:
+        return None if control.bus is None else await replay_to_failure(control.bus, record, data)
+
+    return DeadLetterDetails(control.access, bytes_at_failure, partial(named_encoding, control.config))
+
+
+def _add_contacts(config: Config, items: Iterable[GroupJson | HeldItemJson]) -> None:
+    """Adds owner, contact and runbook of its route to each item, where the route has a contact or a runbook."""
+    for item in items:
+        route = config.routes.get(item["route"])
+        if route is not None and (route.contact or route.runbook):
+            item["owner"], item["contact"], item["runbook"] = route.owner, route.contact, route.runbook
 
 
 def _apply_change(

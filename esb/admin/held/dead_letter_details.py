@@ -2,14 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Any
+from collections.abc import Awaitable, Callable, Sequence
+from typing import TypedDict
 
 from msgspec import Struct
 
 from esb.admin.access.redactor import Redactor
 from esb.admin.messages.next_steps import dead_letter_next_step, error_class_of
-from esb.admin.serializers import attempt_json, dead_letter_json, decode_decision, format_time, to_text
+from esb.admin.serializers import (
+    AttemptJson,
+    BodyJson,
+    HeldItemJson,
+    WithNext,
+    attempt_json,
+    dead_letter_json,
+    decode_decision,
+    format_time,
+    to_text,
+)
 from esb.admin.store_access import StoreAccess
 from esb.config.contracts.waivers import rule_name
 from esb.store import DeadLetterBody, DeadLetterRecord
@@ -25,6 +35,45 @@ ReplayToFailure = Callable[[DeadLetterRecord, bytes], Awaitable[bytes | None]]
 be found out."""
 NamedEncoding = Callable[[str, str], str]
 """Gives the encoding that the configuration names for the bodies of a route, or for those that it gives to a target."""
+
+
+ErrorClass = TypedDict("ErrorClass", {"class": str})
+
+
+class FailureJson(ErrorClass, WithNext):
+    kind: str
+    step: str
+    code: str
+    place: str
+    errors: list[dict[str, object]]
+    table: str
+    headers: dict[str, str]
+    source: dict[str, object]
+    keys: dict[str, str]
+    decision: dict[str, object]
+    values: dict[str, str]
+    history: list[AttemptJson]
+
+
+class VersionsJson(TypedDict):
+    original: BodyJson | None
+    failing: BodyJson | None
+    edited: BodyJson | None
+
+
+class EditJson(TypedDict):
+    at: str
+    by: str
+    why: str
+
+
+class EditNote(TypedDict):
+    note: str
+    edit: EditJson | None
+
+
+class HeldDetails(HeldItemJson, FailureJson, VersionsJson, EditNote):
+    encoding: str
 
 
 class BodyVersions(Struct, frozen=True):
@@ -49,9 +98,7 @@ class DeadLetterDetails:
         self._replay_to_failure = replay_to_failure
         self._named_encoding = named_encoding
 
-    async def describe(
-        self, item: dead_letter_queries.DeadLetter, cut: int | None, redactor: Redactor
-    ) -> Mapping[str, Any]:
+    async def describe(self, item: dead_letter_queries.DeadLetter, cut: int | None, redactor: Redactor) -> HeldDetails:
         """The details of one item. Each body is cut after `cut` bytes; None shows it whole."""
         record = await self._access.query(dead_letter_queries.read_details, item.id)
         assert record is not None, item.id
@@ -60,6 +107,7 @@ class DeadLetterDetails:
         redactor = redactor.with_body(content.original).with_body(content.edited)
         edited = edit is not None and edit.at > _last_failure_time(record)
         return {
+            **dead_letter_json(record.letter, redactor),
             **self._describe_failure(record, redactor, edited=edited),
             **await _redact_versions(content, record, cut, redactor),
             **_describe_edit(edit),
@@ -110,11 +158,10 @@ class DeadLetterDetails:
     async def _read_body(self, body: DeadLetterBody | None) -> bytes | None:
         return None if body is None else await self._access.read_body(body.data, body.file)
 
-    def _describe_failure(self, record: DeadLetterRecord, redactor: Redactor, *, edited: bool) -> Mapping[str, Any]:
+    def _describe_failure(self, record: DeadLetterRecord, redactor: Redactor, *, edited: bool) -> FailureJson:
         letter, journey = record.letter, record.journey
         rules = [rule_name(error["message"], error.get("place", "")) for error in record.errors]
         return {
-            **dead_letter_json(letter, redactor),
             "kind": letter.kind,
             "step": record.step or ("deliver" if letter.kind == "delivery" else ""),
             "class": error_class_of(record),
@@ -135,12 +182,6 @@ class DeadLetterDetails:
         }
 
 
-def release_body(item: Mapping[str, Any]) -> Any:
-    """Of the details of an item, the body that a release sends: the edited one, else the one that was sent to the
-    target or received."""
-    return item["edited"] or (item["failing"] if item["kind"] == "delivery" else item["original"])
-
-
 def _last_failure_time(record: DeadLetterRecord) -> float:
     """The time of the last failure."""
     if record.attempts:
@@ -154,7 +195,7 @@ def _sent_media(record: DeadLetterRecord) -> str:
 
 async def _redact_versions(
     content: BodyVersions, record: DeadLetterRecord, cut: int | None, redactor: Redactor
-) -> Mapping[str, Any]:
+) -> VersionsJson:
     media, sent = record.journey.media, _sent_media(record)
     return {
         "original": await redactor.redact_body(content.original, media, cut),
@@ -163,7 +204,7 @@ async def _redact_versions(
     }
 
 
-def _describe_edit(edit: message_queries.ActionRow | None) -> Mapping[str, Any]:
+def _describe_edit(edit: message_queries.ActionRow | None) -> EditNote:
     if edit is None:
         return {"note": "", "edit": None}
     why = f" ({edit.why})" if edit.why else ""

@@ -13,10 +13,11 @@ from typing import Final
 from msgspec import Struct
 
 from esb.admin.control_bus import ControlBus
+from esb.admin.held.dead_letter_commands import write_outputs
 from esb.admin.held.replay_members import has_failed_elsewhere, has_other_members
 from esb.admin.held.replay_planning import Planning, open_planning, try_items
 from esb.admin.held.replay_trials import Selected, is_sent, targets_of
-from esb.admin.messages.waiting_reasons import halt_json, last_error_text
+from esb.admin.messages.waiting_reasons import HaltJson, halt_json, last_error_text
 from esb.errors import EsbError, describe
 from esb.routing.dry_run.failed_deliveries import DeliveryTrial
 from esb.store.operator import message_queries, replay_runs
@@ -136,7 +137,7 @@ class ReplayJob:
         for name, halt in (await read_halts(control, ready)).items():
             raise _Ended("halted", f"{name} accepts nothing now, {halt['why']}")
         deliveries = {
-            item.id: await control.dead_letters.write_outputs(() if planning.as_sent else item.outputs)
+            item.id: await write_outputs(control, () if planning.as_sent else item.outputs)
             for item in ready
             if item.target
         }
@@ -174,7 +175,7 @@ def _failures(troubles: Mapping[str, Setback]) -> dict[str, Setback]:
     return {name: item for name, item in troubles.items() if item.reason}
 
 
-async def read_halts(control: ControlBus, trials: Sequence[DeliveryTrial]) -> dict[str, Mapping[str, str | None]]:
+async def read_halts(control: ControlBus, trials: Sequence[DeliveryTrial]) -> dict[str, HaltJson]:
     """The targets of these items that accept nothing now, with the reason. Their deliveries would have no outcome."""
     halts = await control.backlog.read_halts()
     return {name: halt for name in sorted(targets_of(trials)) if (halt := halt_json(name, halts.get(name)))}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 import sqlite3
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypedDict
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -42,14 +42,24 @@ class Selected(Struct, frozen=True):
     accepted_at: float = 0.0
 
 
+class TrialJson(TypedDict):
+    id: str
+    route: str
+    target: str
+    accepted: str
+    failure: str
+    verdict: str
+    details: list[str]
+
+
 def select_items(db: sqlite3.Connection, request: Mapping[str, Any], limit: int) -> list[Selected]:
     """The items of one store that a request selects, the oldest first. Raises BadRequest."""
     selection = parse_selection(request)
     if request["kind"] == "waiting":
         return [Selected(row) for row in read_unsent(db, request["target"], limit)]
     if request["kind"] == "delivered":
-        first_time, table = bool(request.get("first_time")), request.get("table")
-        return [Selected(row) for row in read_delivered(db, selection, limit, first_time=first_time, table=table)]
+        first_time, config_hash = bool(request.get("first_time")), request.get("table")
+        return [Selected(row) for row in read_delivered(db, selection, limit, first_time=first_time, table=config_hash)]
     letters = dead_letter_queries.read_dead_letters(db, parse_kind(request), selection, limit=limit)
     unique = {(item.accepted_at, item.row, item.kind == "message") for item in letters}
     return [Selected(row, is_message, accepted_at) for accepted_at, row, is_message in sorted(unique)]
@@ -64,7 +74,7 @@ def count_not_kept(db: sqlite3.Connection, request: Mapping[str, Any]) -> int:
 
 
 def check_through(through: str) -> str:
-    """Gives the word back. Raises BadRequest."""
+    """Returns the word. Raises BadRequest."""
     if through not in ("now", "sent") and not through.startswith("plan:"):
         raise BadRequest(f"--through {through:.60}: write plan:HASH, now or sent")
     return through
@@ -103,7 +113,7 @@ def count_replaced_edits(ready: Sequence[DeliveryTrial], through: str) -> int:
     return sum(item.is_edited and item.verdict != "same" and bool(item.target) for item in ready)
 
 
-def trial_json(item: DeliveryTrial) -> dict[str, Any]:
+def trial_json(item: DeliveryTrial) -> TrialJson:
     return {
         "id": item.id, "route": item.route, "target": item.target, "accepted": format_time(item.accepted_at),
         "failure": item.failure, "verdict": item.verdict, "details": list(item.details),

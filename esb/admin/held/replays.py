@@ -6,12 +6,11 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypedDict, TypeVar
 
-import msgspec
 from msgspec.structs import replace
 
-from esb.admin.access.redactor import Redactor
+from esb.admin.access.redactor import Redactor, masking_redactor
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_commands import MAX_ROWS
 from esb.admin.held.dead_letter_details import PREVIEW_BYTES
@@ -21,6 +20,7 @@ from esb.admin.held.replay_trials import (
     DEFAULT_RATE,
     DEFAULT_WAIT,
     SELECTION_OPTIONS,
+    TrialJson,
     count_not_kept,
     count_replaced_edits,
     count_verdicts,
@@ -29,6 +29,8 @@ from esb.admin.held.replay_trials import (
     selection_command,
     trial_json,
 )
+from esb.admin.messages.step_view import OutputJson
+from esb.admin.messages.waiting_reasons import HaltJson
 from esb.admin.request_parsing import (
     BadRequest,
     NotFound,
@@ -37,7 +39,8 @@ from esb.admin.request_parsing import (
     parse_limit,
     parse_required_selection,
 )
-from esb.admin.serializers import format_time
+from esb.admin.request_types import Named, NoParameters, PreviewRequest, StartReplayRequest, StopReplayRequest
+from esb.admin.serializers import WithNext, format_time
 from esb.plugin.option_types import Duration, Rate
 from esb.routing.dry_run.failed_deliveries import DeliveryTrial
 from esb.runtime.bus import Bus
@@ -55,13 +58,83 @@ MAX_KEPT_IDS: Final = 50
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9-]{0,63}")
 
 
-async def preview_replay(control: ControlBus, request: Mapping[str, Any]) -> Any:
+class TrialDetails(TrialJson):
+    sent: bool
+    outputs: list[OutputJson]
+
+
+class TargetHalt(HaltJson):
+    name: str
+
+
+class ReplayPreview(WithNext):
+    selected: int
+    not_kept: int
+    last: str | None
+    tried: int
+    ready: int
+    replaces_edits: int
+    counts: dict[str, int]
+    deliveries: list[TrialDetails]
+    halts: list[TargetHalt]
+    configuration: str
+
+
+class ReplayStarted(WithNext):
+    name: str
+    selected: int
+
+
+class FailedItem(TypedDict):
+    id: str
+    reason: str
+
+
+class OpenItem(TypedDict):
+    id: str
+    target: str
+
+
+class ReplayJson(TypedDict):
+    """A `ReplayRun` in a response."""
+
+    name: str
+    kind: str
+    selection: dict[str, object]
+    through: str
+    rate: str
+    actor: str
+    why: str
+    started: str
+    last: str
+    selected: int
+    phase: replay_runs.Phase
+    note: str
+    replayed: int
+    succeeded: int
+    had: int
+    skipped: int
+    failed: list[FailedItem]
+    open: list[OpenItem]
+    left: int
+    command: str
+
+
+class ReplayList(TypedDict):
+    replays: list[ReplayJson]
+
+
+class ReplayStopped(WithNext):
+    stopped: int
+
+
+async def preview_replay(control: ControlBus, request: PreviewRequest) -> ReplayPreview:
     """What a replay would send now. Nothing is changed. `selected` counts all items, `counts` the oldest ones, which
     are planned; `deliveries` shows the first of those."""
-    items, through = await control.query(select_items, request, MAX_ROWS), str(request.get("through") or "now")
-    redactor, limit = await control.redactor(request, "dry run of a replay"), parse_limit(request, 20)
+    items, through = await control.query(select_items, request, MAX_ROWS), request.get("through") or "now"
+    redactor, limit = masking_redactor(control.config, request), parse_limit(request, 20)
     trials: list[DeliveryTrial] = []
-    shown: list[dict[str, Any]] = []
+    shown: list[TrialDetails] = []
     async with open_planning(control, through) as planning:
         for start in range(0, min(len(items), MAX_TRIED), BATCH_ITEMS):
             batch = await try_items(control, planning, items[start : start + BATCH_ITEMS])
@@ -84,19 +157,20 @@ async def preview_replay(control: ControlBus, request: Mapping[str, Any]) -> Any
 
 
 async def _describe_trial(
-    control: ControlBus, trial: DeliveryTrial, redactor: Redactor, request: Mapping[str, Any]
-) -> dict[str, Any]:
-    journey = await control.past_configs.read_journey({"id": trial.id})
+    control: ControlBus, trial: DeliveryTrial, redactor: Redactor, request: PreviewRequest
+) -> TrialDetails:
+    journey = await control.past_configs.read_journey(trial.id)
     redactor = redactor.with_message(await control.access.read_body(journey.body, journey.body_file), journey.media)
     redactor = redactor.with_body(trial.edited_body)
-    outputs = [
+    outputs: list[OutputJson] = [
         {
             "target": item.target or trial.target,
             "body": await redactor.redact_body(item.body, item.media, PREVIEW_BYTES),
         }
         for item in trial.outputs[:MAX_OUTPUTS]
     ]
-    return trial_json(trial) | {
+    return {
+        **trial_json(trial),
         "failure": redactor.redact_text(trial.failure),
         "details": [] if request.get("withhold") else [redactor.redact_text(line) for line in trial.details],
         "sent": is_sent(trial, request["kind"]),
@@ -104,17 +178,17 @@ async def _describe_trial(
     }
 
 
-async def start_replay(control: ControlBus, request: Mapping[str, Any]) -> Any:
+async def start_replay(control: ControlBus, request: StartReplayRequest) -> ReplayStarted:
     """Starts a replay and returns at once. A second request with the same name starts nothing."""
-    bus, name, through = control.require_bus(), str(request["name"]), str(request.get("through") or "now")
+    bus, name, through = control.require_bus(), request["name"], request.get("through") or "now"
     if not _NAME.fullmatch(name):
         raise BadRequest("the name of a replay has 1 to 64 letters, digits and hyphens")
     parse_required_selection(request)
-    rate = parse_option(Rate, "--rate", str(request.get("rate") or DEFAULT_RATE))
-    wait = parse_option(Duration, "--wait", str(request.get("wait") or DEFAULT_WAIT))
-    response = {"name": name, "next": f"esb replays show {name}"}
+    rate = parse_option(Rate, "--rate", request.get("rate") or DEFAULT_RATE)
+    wait = parse_option(Duration, "--wait", request.get("wait") or DEFAULT_WAIT)
+    command = f"esb replays show {name}"
     if known := await control.query(replay_runs.read_run, name):
-        return response | {"selected": known.selected}
+        return {"name": name, "next": command, "selected": known.selected}
     async with open_planning(control, through):
         items = await control.query(select_items, request, MAX_ROWS)
     if request.get("configuration") not in (None, "", bus.config.stable_hash):
@@ -128,7 +202,7 @@ async def start_replay(control: ControlBus, request: Mapping[str, Any]) -> Any:
     job = ReplayJob(control, run, items, pace)
     if len(items) > 0 and await control.access.commit(partial(replay_runs.begin_run, run=run)):
         bus.tasks.start(job.run(), name=f"replay {name}")
-    return response | {"selected": len(items)}
+    return {"name": name, "next": command, "selected": len(items)}
 
 
 def parse_option(kind: type[U], option: str, text: str) -> U:
@@ -152,42 +226,41 @@ def _share(bus: Bus, own: int, total: int | None) -> float:
     return 1 / max(bus.cluster.workers.count, 1 + len(bus.cluster.membership.member_list.members))
 
 
-async def list_replays(control: ControlBus, request: Mapping[str, Any]) -> Any:
+async def list_replays(control: ControlBus, request: NoParameters) -> ReplayList:
     """The replays with their progress."""
     redactor = await control.redactor({}, "")
     return {"replays": [_run_json(control, run, redactor) for run in await control.query(replay_runs.read_runs)]}
 
 
-async def show_replay(control: ControlBus, request: Mapping[str, Any]) -> Any:
+async def show_replay(control: ControlBus, request: Named) -> ReplayJson:
     """The progress of one replay. Raises NotFound."""
     return _run_json(control, await _find_run(control, request), await control.redactor({}, ""))
 
 
-async def stop_replay(control: ControlBus, request: Mapping[str, Any]) -> Any:
+async def stop_replay(control: ControlBus, request: StopReplayRequest) -> ReplayStopped:
     """Stops a replay: nothing more is sent. What was sent is still delivered. Raises NotFound."""
     run, action = await _find_run(control, request), parse_action(request, "stop replay")
     stopped = await control.access.commit(partial(replay_runs.stop_run, name=run.name, act=action))
     return {"stopped": int(stopped), "next": f"esb replays show {run.name}"}
 
 
-async def _find_run(control: ControlBus, request: Mapping[str, Any]) -> ReplayRun:
-    run = await control.query(replay_runs.read_run, str(request["name"]))
+async def _find_run(control: ControlBus, request: Named) -> ReplayRun:
+    run = await control.query(replay_runs.read_run, request["name"])
     if run is None:
         raise NotFound(f"there is no replay {request['name']!r:.60}")
     return run
 
 
-def _run_json(control: ControlBus, run: ReplayRun, redactor: Redactor) -> dict[str, Any]:
+def _run_json(control: ControlBus, run: ReplayRun, redactor: Redactor) -> ReplayJson:
     is_orphan = run.phase == "running" and (control.bus is None or control.bus.started != run.bus_started)
-    fields = msgspec.to_builtins(run)
-    del fields["bus_started"]
-    return dict(fields) | {
-        "phase": "interrupted" if is_orphan else run.phase,
-        "started": format_time(run.started),
-        "last": format_time(run.last),
+    return {
+        "name": run.name, "kind": run.kind, "selection": dict(run.selection), "through": run.through, "rate": run.rate,
+        "actor": run.actor, "why": run.why, "started": format_time(run.started), "last": format_time(run.last),
+        "selected": run.selected, "phase": "interrupted" if is_orphan else run.phase,
         "note": redactor.redact_text(run.note),
-        "left": run.selected - run.replayed - run.had - run.skipped,
+        "replayed": run.replayed, "succeeded": run.succeeded, "had": run.had, "skipped": run.skipped,
         "failed": [{"id": item.id, "reason": redactor.redact_text(item.reason)} for item in run.failed],
         "open": [{"id": item.id, "target": item.target} for item in run.open],
+        "left": run.selected - run.replayed - run.had - run.skipped,
         "command": f"{selection_command({'kind': run.kind, **run.selection}, 'replay')} --through {run.through}",
-    }
+    }  # fmt: skip

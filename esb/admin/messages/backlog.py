@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from time import time
-from typing import Any
+from typing import Any, NotRequired, TypedDict
 
 from msgspec.structs import replace
 
 from esb.admin.access.redactor import Redactor, masking_redactor
-from esb.admin.messages.waiting_reasons import Halt, WaitReason, explain_delivery, explain_unplanned
+from esb.admin.messages.waiting_reasons import Halt, WaitJson, WaitReason, explain_delivery, explain_unplanned
 from esb.admin.request_parsing import parse_limit
-from esb.admin.serializers import delivery_json, format_time, message_json
+from esb.admin.request_types import WaitingRequest
+from esb.admin.serializers import DeliveryJson, MessageJson, WithNext, delivery_json, format_time, message_json
 from esb.admin.store_access import StoreAccess
 from esb.config.model import Config
 from esb.delivery.flow_control import BY_OPENING_HOURS
@@ -20,6 +21,43 @@ from esb.store.operator import message_queries, waiting_queries
 from esb.store.outbox import engine_queries
 from esb.store.outbox.aggregates import read_open_groups
 from esb.store.records import StoredPause, is_slip
+
+
+class WaitingDelivery(DeliveryJson):
+    waits: WaitJson | None
+
+
+class WaitingMessage(MessageJson):
+    waits: WaitJson | None
+
+
+class TargetBacklog(TypedDict):
+    """`next` is the time of the next attempt. The optional fields are the wait reason of the oldest delivery."""
+
+    target: str
+    waiting: int
+    next: str | None
+    why: NotRequired[str]
+    since: NotRequired[str | None]
+    until: NotRequired[str | None]
+    do: NotRequired[str]
+    type: NotRequired[str]
+
+
+class OpenGroups(TypedDict):
+    name: str
+    route: str
+    step: str
+    open: int
+    held: int
+    oldest: str
+
+
+class WaitingList(WithNext):
+    groups: list[TargetBacklog]
+    deliveries: list[WaitingDelivery]
+    messages: list[WaitingMessage]
+    rounds: list[OpenGroups]
 
 
 class Backlog:
@@ -35,7 +73,7 @@ class Backlog:
     def _now(self) -> float:
         return time() if self._bus is None else self._bus.clock.now()
 
-    async def list_waiting(self, request: Mapping[str, Any]) -> Any:
+    async def list_waiting(self, request: WaitingRequest) -> WaitingList:
         """The backlog by target, then each item, the oldest first."""
         target, route, limit = request.get("target"), request.get("route"), parse_limit(request, 100)
         halts, redactor = await self.read_halts(), masking_redactor(self._config, request)
@@ -43,7 +81,9 @@ class Backlog:
         unplanned = [] if target else await self._query(waiting_queries.unplanned_messages, route=route, limit=limit)
         figures = [item for item in await self._query(message_queries.targets) if target in (None, item.target)]
         groups = [await self._summarize_target(item, halts, redactor) for item in figures if item.waiting]
-        messages = [{**message_json(row, redactor), "waits": self.message_wait(row)} for row in unplanned]
+        messages: list[WaitingMessage] = [
+            {**message_json(row, redactor), "waits": self.message_wait(row)} for row in unplanned
+        ]
         first: Mapping[str, Any] = next((item for item in (*groups, *(row["waits"] for row in messages)) if item), {})
         return {
             "groups": groups,
@@ -53,7 +93,7 @@ class Backlog:
             "next": first.get("type", "esb status"),
         }
 
-    async def list_open_groups(self, route: str | None = None) -> Sequence[Mapping[str, Any]]:
+    async def list_open_groups(self, route: str | None = None) -> list[OpenGroups]:
         """The open groups of stateful steps: how many groups, how many messages in them, and since when."""
         return [
             {
@@ -66,11 +106,16 @@ class Backlog:
 
     async def _summarize_target(
         self, item: message_queries.TargetFigures, halts: Mapping[str, Halt], redactor: Redactor
-    ) -> dict[str, Any]:
+    ) -> TargetBacklog:
         """The backlog of one target, with the wait reason of its oldest delivery."""
         oldest = await self._query(waiting_queries.open_deliveries, target=item.target, limit=1)
-        waits = (await self.describe_delivery(oldest[0], halts, redactor))["waits"] if oldest else {}
-        return {"target": item.target, "waiting": item.waiting, "next": self._next_attempt(item, halts), **waits}
+        waits = (await self.describe_delivery(oldest[0], halts, redactor))["waits"] if oldest else None
+        backlog: TargetBacklog = {
+            "target": item.target,
+            "waiting": item.waiting,
+            "next": self._next_attempt(item, halts),
+        }
+        return backlog if waits is None else {**backlog, **waits}
 
     def _next_attempt(self, item: message_queries.TargetFigures, halts: Mapping[str, Halt]) -> str | None:
         """When the next delivery goes out; None while the target is halted without an end, or nothing has a due
@@ -82,7 +127,7 @@ class Backlog:
 
     async def describe_delivery(
         self, row: message_queries.DeliveryRow, halts: Mapping[str, Halt], redactor: Redactor
-    ) -> dict[str, Any]:
+    ) -> WaitingDelivery:
         """A delivery with the reason why it waits."""
         ahead, spec = None, self._config.targets.get(row.target)
         if row.due is None and row.order_key is not None and row.state == "due":
@@ -110,7 +155,7 @@ class Backlog:
             inflight.is_inflight("delivery", row.row) or inflight.is_inflight("claim", row.id)
         )
 
-    def message_wait(self, row: message_queries.MessageRow) -> Mapping[str, Any] | None:
+    def message_wait(self, row: message_queries.MessageRow) -> WaitJson | None:
         """The wait reason of a message whose deliveries are not all planned yet; None for any other message."""
         if not row.stage:
             return None

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
-from typing import Any
 
 from esb.admin.access.redactor import Redactor, WithholdingRedactor
 from esb.admin.control_bus import ControlBus
-from esb.admin.messages.step_view import explain_steps
+from esb.admin.messages.message_view import DeliveryDetails, MessageDetails, findable_by, show_message
+from esb.admin.messages.step_view import ExplanationJson, explain_steps
 from esb.admin.request_parsing import Forbidden, NotFound, parse_time
-from esb.admin.serializers import format_time, to_plain
+from esb.admin.request_types import ExplainRequest, TraceRequest
+from esb.admin.serializers import AttemptJson, WithNext, format_time, to_plain
 from esb.cluster.nodes.key_routing import forwarded_ids
 from esb.config.model import Config
 from esb.config.sections.topics import local_subscriptions
@@ -31,16 +32,32 @@ MAX_KEYED = 10
 MAX_MESSAGES = 50
 """Messages in one response."""
 
-ShowMessage = Callable[[str], Awaitable[Any]]
+ShowMessage = Callable[[str], Awaitable[MessageDetails]]
 
 
-async def trace_message(control: ControlBus, request: Mapping[str, Any]) -> Any:
+class TracedMessage(MessageDetails):
+    node: str
+
+
+class Trace(WithNext):
+    journeys: list[TracedMessage]
+
+
+class MessageExplanation(ExplanationJson):
+    id: str
+    route: str
+    accepted: str
+    by: str
+    edited: bool
+
+
+async def trace_message(control: ControlBus, request: TraceRequest) -> Trace:
     """The path of a message as this node knows it: its origins, the message itself, and the messages made from it. The
     message is named by its id, the id of a delivery or a business key. Raises NotFound."""
-    found: dict[str, Any] = {}
+    found: dict[str, MessageDetails] = {}
 
-    async def show(uid: str) -> Any:
-        return await control.show_message({"id": uid, "withhold": request.get("withhold")})
+    async def show(uid: str) -> MessageDetails:
+        return await show_message(control, {"id": uid, "withhold": "1"} if request.get("withhold") else {"id": uid})
 
     for uid in await _resolve_ids(control, request):
         message = await show(uid)
@@ -52,9 +69,9 @@ async def trace_message(control: ControlBus, request: Mapping[str, Any]) -> Any:
     return {"journeys": [_add_node_names(control, item) for item in journeys], "next": _next_command(journeys)}
 
 
-async def _resolve_ids(control: ControlBus, request: Mapping[str, Any]) -> list[str]:
+async def _resolve_ids(control: ControlBus, request: TraceRequest) -> list[str]:
     """The ids of the requested messages. A message can have continued on this node though another one accepted it."""
-    name = str(request["id"])
+    name = request["id"]
     uids = dict.fromkeys([name, *forwarded_ids(name[:36], control.config.targets)])
     uids_here = [
         item.message.uid
@@ -64,24 +81,22 @@ async def _resolve_ids(control: ControlBus, request: Mapping[str, Any]) -> list[
     if uids_here:
         return uids_here
     keyed = await control.access.query(message_queries.messages, key=name, limit=MAX_KEYED)
-    keyed = control.findable_by(keyed, name, request)
+    keyed = findable_by(control, keyed, name, request.get("actor", ""))
     if not keyed:
         raise NotFound(f"there is no message with the id or the key {name!r:.60}, or it was not kept")
     return [item.uid for item in keyed]
 
 
-async def _collect_origins(
-    control: ControlBus, show: ShowMessage, message: Mapping[str, Any]
-) -> list[Mapping[str, Any]]:
+async def _collect_origins(control: ControlBus, show: ShowMessage, message: MessageDetails) -> list[MessageDetails]:
     """The messages that it was made from, the first one first."""
-    origins: list[Mapping[str, Any]] = []
+    origins: list[MessageDetails] = []
     while parent := message["parent"] or await _source_event(control, message):
         message = await show(parent)
         origins.insert(0, message)
     return origins
 
 
-async def _source_event(control: ControlBus, message: Mapping[str, Any]) -> str | None:
+async def _source_event(control: ControlBus, message: MessageDetails) -> str | None:
     """The event that a subscriber's message was made from, where this node has it."""
     uid = message["source"].get("event") if "topic" in message["source"] and message["made"] == "source" else None
     return None if uid is None or await control.access.query(message_queries.journey, uid) is None else str(uid)
@@ -99,11 +114,11 @@ async def _subscriber_messages(control: ControlBus, event: str) -> list[str]:
 
 
 async def _collect_descendants(
-    control: ControlBus, show: ShowMessage, message: Mapping[str, Any], room: int
-) -> list[Mapping[str, Any]]:
+    control: ControlBus, show: ShowMessage, message: MessageDetails, room: int
+) -> list[MessageDetails]:
     """The messages that were made from it, directly or not, `room` at most."""
     parts = await control.access.query(message_queries.parts, message["id"], MAX_PARTS) if message["parts"] else ()
-    descendants: list[Mapping[str, Any]] = []
+    descendants: list[MessageDetails] = []
     subscribers = await _subscriber_messages(control, message["id"]) if message["made"] == "event" else ()
     for uid in [*(item.uid for item in parts), *(item["id"] for item in message["handed"]), *subscribers]:
         if len(descendants) < room:
@@ -112,13 +127,13 @@ async def _collect_descendants(
     return descendants
 
 
-def _next_command(journeys: Sequence[Mapping[str, Any]]) -> str:
+def _next_command(journeys: Sequence[MessageDetails]) -> str:
     """The next command for the first message that needs attention."""
     waiting = [item for item in journeys if not item["next"].startswith(("esb messages", "esb status"))]
-    return str((waiting or journeys)[0]["next"])
+    return (waiting or journeys)[0]["next"]
 
 
-def _add_node_names(control: ControlBus, message: Mapping[str, Any]) -> dict[str, Any]:
+def _add_node_names(control: ControlBus, message: MessageDetails) -> TracedMessage:
     """Adds the display names of the nodes to a message and its deliveries."""
     return {
         **message,
@@ -127,35 +142,34 @@ def _add_node_names(control: ControlBus, message: Mapping[str, Any]) -> dict[str
     }
 
 
-def _add_delivery_nodes(control: ControlBus, row: Mapping[str, Any]) -> dict[str, Any]:
-    history = [{**item, "node": control.node_name(item["node"])} for item in row["history"]]
-    by = control.node_name(row["node"]) if row["state"] == "delivered" else None
+def _add_delivery_nodes(control: ControlBus, row: DeliveryDetails) -> DeliveryDetails:
+    history: list[AttemptJson] = [{**item, "node": control.node_name(item["node"])} for item in row["history"]]
+    by = control.node_name(row["node"] or "") if row["state"] == "delivered" else None
     return {**row, "node": by, "history": history}
 
 
 ChosenConfig = tuple[Config, Registry | None, str]
 
 
-async def explain_message(control: ControlBus, request: Mapping[str, Any]) -> Any:
+async def explain_message(control: ControlBus, request: ExplainRequest) -> MessageExplanation:
     """Plans the message again, which changes nothing: by the configuration that accepted it, the one on `disk`, or the
     one that ran `at` a time. Without a stored body, or the right to see it, it shows the stored decisions. Raises
     NotFound, ConfigUnavailable."""
     if request.get("withhold") and (request.get("disk") or request.get("at")):
         raise Forbidden("explaining by another configuration needs the right to see payloads")
-    journey = await control.past_configs.read_journey(request)
+    journey = await control.past_configs.read_journey(request["id"])
     async with _open_config(control, request, journey) as (config, registry, which):
         redactor = await control.redactor(request, f"message {journey.message.uid}")
         explanation = await _explain(control, journey, config, registry, redactor, steps=bool(request.get("steps")))
+    plain: ExplanationJson = to_plain(explanation)
     return {
         "id": journey.message.uid, "route": journey.message.route, "accepted": format_time(journey.message.accepted_at),
-        "by": which, "edited": journey.edited is not None, **to_plain(explanation),
+        "by": which, "edited": journey.edited is not None, **plain,
     }  # fmt: skip
 
 
 @asynccontextmanager
-async def _open_config(
-    control: ControlBus, request: Mapping[str, Any], journey: Journey
-) -> AsyncIterator[ChosenConfig]:
+async def _open_config(control: ControlBus, request: ExplainRequest, journey: Journey) -> AsyncIterator[ChosenConfig]:
     """The chosen configuration, its plugins where they differ from the running ones, and its description."""
     moment = parse_time(request.get("at"))
     if request.get("disk"):
@@ -172,7 +186,7 @@ async def _open_config(
 
 async def _explain(
     control: ControlBus, journey: Journey, config: Config, registry: Registry | None, redactor: Redactor, *, steps: bool
-) -> Explanation | dict[str, Any]:
+) -> Explanation | ExplanationJson:
     [row] = await control.access.query(
         engine_queries.messages_with_answers, [journey.message.row], control.access.bodies.path
     )

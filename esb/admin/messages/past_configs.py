@@ -6,11 +6,10 @@ import asyncio
 import shutil
 import tempfile
 import weakref
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any
 from zoneinfo import ZoneInfo
 
 import msgspec
@@ -56,7 +55,7 @@ class LoadedConfig:
     """A stored configuration. Its companion files lie in a temporary folder as long as this object is in use."""
 
     def __init__(self, name: str, file: Path, registry: Registry, stored: bytes) -> None:
-        folder = Path(tempfile.mkdtemp(prefix="esb-table-"))
+        folder = Path(tempfile.mkdtemp(prefix="esb-config-"))
         weakref.finalize(self, shutil.rmtree, folder, ignore_errors=True)
         self.registry = registry
         self.config = replace(load_definition(file, registry, stored, folder / "files"), hash=name)
@@ -80,11 +79,11 @@ class PastConfigs(Struct, frozen=True):
         folder = plugins_folder(self.config.file)
         return load_plugins(folder if folder is not None and folder.is_dir() else None)
 
-    async def read_journey(self, request: Mapping[str, Any]) -> Journey:
+    async def read_journey(self, uid: str) -> Journey:
         """The rows of a message, by its id or the id of a delivery. Raises NotFound."""
-        journey: Journey | None = await self.access.query(message_queries.journey, str(request["id"]))
+        journey: Journey | None = await self.access.query(message_queries.journey, uid)
         if journey is None:
-            raise NotFound(f"there is no message {request['id']!r:.60}")
+            raise NotFound(f"there is no message {uid!r:.60}")
         return journey
 
     async def hash_at(self, moment: float) -> str:

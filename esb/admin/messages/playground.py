@@ -3,31 +3,36 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
 from esb.admin.access.redactor import Redactor
 from esb.admin.control_bus import ControlBus
-from esb.admin.messages.step_view import explain_steps
+from esb.admin.messages.step_view import ExplanationJson, explain_steps
 from esb.admin.request_parsing import BadRequest, check_name
+from esb.admin.request_types import PastedMessage
 from esb.config.pseudonyms import blank_pseudonyms
 from esb.routing.dry_run.explain import example_message
 
 MAX_PASTED_BYTES: Final = 1_000_000
 
 
-async def explain_pasted(control: ControlBus, request: Mapping[str, Any]) -> Any:
+class PastedExplanation(ExplanationJson):
+    route: str
+
+
+async def explain_pasted(control: ControlBus, request: PastedMessage) -> PastedExplanation:
     """The cases, the steps with their outputs, and the deliveries of a message, by the running configuration. Raises
     UnknownName, BadRequest, and ConfigUnavailable for a stopped route."""
     config = control.config
     route, body = check_name("route", request["route"], config.routes), base64.b64decode(request["body"])
     if len(body) > MAX_PASTED_BYTES:
         raise BadRequest(f"the message has more than {MAX_PASTED_BYTES:,} bytes: esb explain {route} FILE --steps")
-    headers = {name.lower(): value for name, value in dict(request.get("headers") or {}).items()}
-    row = example_message(route, body, headers, control.current_time, str(request.get("name") or ""))
+    headers = {name.lower(): value for name, value in request.get("headers", {}).items()}
+    row = example_message(route, body, headers, control.current_time, request.get("name", ""))
     async with control.past_configs.open_rerun(config, route) as replanner:
         response = {"route": route, **await explain_steps(replanner, row, Redactor(config).with_pasted(body))}
     # With the pseudonym of a guessed value a person could recognise that value in stored messages.
-    return msgspec.json.decode(blank_pseudonyms(msgspec.json.encode(response)))
+    blanked: PastedExplanation = msgspec.json.decode(blank_pseudonyms(msgspec.json.encode(response)))
+    return blanked

@@ -5,14 +5,15 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping
 from time import monotonic
-from typing import Any, Final, get_args
+from typing import Any, Final, TypedDict, get_args
 
 from msgspec.structs import replace
 
 from esb.admin.access.redactor import Redactor
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, check_name, parse_limit, parse_time
-from esb.admin.serializers import message_json
+from esb.admin.request_types import SearchRequest
+from esb.admin.serializers import MessageJson, message_json
 from esb.message.ids import UID_PATTERN
 from esb.store.operator import message_search
 from esb.store.operator.message_queries import MessageRow
@@ -30,7 +31,32 @@ _INVISIBLE: Final = dict.fromkeys((0xFEFF, 0x200B, 0x200E, 0x200F))
 """Characters that come along when a number is copied from a mail or a spreadsheet."""
 
 
-async def search_messages(control: ControlBus, request: Mapping[str, Any]) -> Any:
+Excerpt = TypedDict("Excerpt", {"in": str, "text": str})
+
+
+class Match(MessageJson):
+    file: str
+    position: str
+    exact: bool
+    match: Excerpt | None
+
+
+class Hit(Match):
+    targets: Mapping[str, str]
+
+
+class SearchPage(TypedDict):
+    found: list[Hit]
+    incomplete: bool
+    before: str | None
+    limit: int
+
+
+class SearchResult(SearchPage):
+    by_key: bool
+
+
+async def search_messages(control: ControlBus, request: SearchRequest) -> SearchResult:
     """The newest messages that meet all criteria. `q` is an id or a business key; where it is neither, or stands in
     double quotes, it is a part of a file name, of a reason or of the answer to a failed attempt. `incomplete` says
     that time ran out; `before` is the parameter for the next page."""
@@ -55,8 +81,8 @@ def single_hit(response: Mapping[str, Any]) -> str | None:
     return str(found[0]["id"]) if is_certain and len(found) == 1 and found[0]["exact"] else None
 
 
-async def _parse_filters(control: ControlBus, request: Mapping[str, Any]) -> Search:
-    route, target, state = (str(request.get(name) or "") for name in ("route", "target", "state"))
+async def _parse_filters(control: ControlBus, request: SearchRequest) -> Search:
+    route, target, state = request.get("route", ""), request.get("target", ""), request.get("state", "")
     await control.check_known("route", route)
     await control.check_known("target", target)
     if state:
@@ -64,12 +90,12 @@ async def _parse_filters(control: ControlBus, request: Mapping[str, Any]) -> Sea
     since, until = parse_time(request.get("since")), parse_time(request.get("until"))
     if since is not None and until is not None and since >= until:
         raise BadRequest("since must be before until; a date means the beginning of that day")
-    before = _parse_position(str(request.get("before") or ""))
+    before = _parse_position(request.get("before", ""))
     return Search(route=route, target=target, state=state, since=since, until=until, before=before)
 
 
-def _parse_query(request: Mapping[str, Any]) -> str:
-    query = str(request.get("q") or "").translate(_INVISIBLE).strip()
+def _parse_query(request: SearchRequest) -> str:
+    query = request.get("q", "").translate(_INVISIBLE).strip()
     if len(query) > MAX_QUERY_CHARS:
         raise BadRequest(f"the text of a search has at most {MAX_QUERY_CHARS} characters")
     return query
@@ -112,10 +138,10 @@ async def _is_past_last_page(control: ControlBus, search: Search) -> bool:
     return bool((await control.query(message_search.find_messages, replace(search, before=None), 1, TIME_LIMIT_S)).rows)
 
 
-async def _collect(control: ControlBus, search: Search, limit: int, redactor: Redactor) -> dict[str, Any]:
+async def _collect(control: ControlBus, search: Search, limit: int, redactor: Redactor) -> SearchPage:
     """One page of messages. It reads one more, which tells whether there is a next page."""
     deadline = monotonic() + TIME_LIMIT_S
-    hits: list[dict[str, Any]] = []
+    hits: list[Hit] = []
     while True:
         batch = await control.query(message_search.find_messages, search, limit + 1, deadline - monotonic())
         texts = await control.query(message_search.read_texts, [row.row for row in batch.rows])
@@ -133,14 +159,16 @@ async def _collect(control: ControlBus, search: Search, limit: int, redactor: Re
 
 async def _describe(
     control: ControlBus, search: Search, row: MessageRow, texts: MessageTexts, redactor: Redactor
-) -> dict[str, Any] | None:
+) -> Match | None:
     """A message with the place that has the searched text. None when no text that may be shown has it."""
     name = received_name(texts.source)
     if control.config.hidden_fields and (name or row.reason or texts.reasons or search.text):
         redactor = redactor.with_message(await control.access.read_shown(texts.body, texts.body_file), texts.media)
-    hit = {**message_json(row, redactor), "file": redactor.redact_text(name)}
+    hit: Match = {
+        **message_json(row, redactor), "file": redactor.redact_text(name), "position": f"{row.accepted_at!r}-{row.row}",
+        "exact": bool(search.uid or search.keys), "match": None,
+    }  # fmt: skip
     hit["reason"] = hit["reason"] or "; ".join(f"{to}: {redactor.redact_text(why)}" for to, why in texts.reasons)
-    hit |= {"position": f"{row.accepted_at!r}-{row.row}", "exact": bool(search.uid or search.keys), "match": None}
     if not search.text:
         return hit
     wanted = fold_text(search.text)
@@ -151,7 +179,7 @@ async def _describe(
     return None
 
 
-def _shown_texts(hit: Mapping[str, Any], texts: MessageTexts, redactor: Redactor) -> Iterator[tuple[str, str]]:
+def _shown_texts(hit: Match, texts: MessageTexts, redactor: Redactor) -> Iterator[tuple[str, str]]:
     yield "file", hit["file"]
     yield "reason", hit["reason"]
     for target, reason in texts.reasons:

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import NotRequired, TypedDict
 
 from esb.admin.access.redactor import WITHHELD, Redactor
-from esb.admin.serializers import format_time, with_whole_size
+from esb.admin.serializers import BodyJson, format_time, with_whole_size
 from esb.admin.store_access import StoreAccess
 from esb.delivery.sent_record import MAX_ANSWER_BYTES
 from esb.store.operator.message_queries import DeliveryRow
@@ -14,9 +14,25 @@ from esb.store.outbox.sent_records import StoredSent
 from esb.store.records import SentRecord
 
 
+class SentJson(TypedDict):
+    at: str
+    address: str
+    headers: dict[str, str]
+    size: int | None
+    body: BodyJson | None
+    batch: str
+    status: int | None
+    answer: BodyJson | None
+
+
+class SentFields(TypedDict):
+    sent: SentJson | None
+    note: NotRequired[str]
+
+
 async def describe_sent(
     access: StoreAccess, row: DeliveryRow, sent: StoredSent | None, redactor: Redactor, cut: int | None
-) -> dict[str, Any]:
+) -> SentFields:
     """The fields `sent` and `note` of a delivery. `redactor` knows the hidden values of the message as it came in.
     Body and answer are cut after `cut` characters."""
     if sent is None:
@@ -25,7 +41,7 @@ async def describe_sent(
     place = None if record.size is None else await access.query(engine_queries.locate_body, sent.body_id)
     body = None if place is None else await access.read_shown(*place, cut)
     redactor = redactor.with_body(body).with_placeholders(record.values)
-    view = {
+    view: SentJson = {
         "at": format_time(record.at),
         "address": redactor.redact_text(record.address),
         "headers": redactor.redact_fields(record.headers),
@@ -35,18 +51,19 @@ async def describe_sent(
         "status": record.status,
         "answer": _redact_answer(record, redactor, cut),
     }
-    return {"sent": view, **({"note": redactor.redact_note(row.note)} if row.state == "delivered" else {})}
+    return {"sent": view, "note": redactor.redact_note(row.note)} if row.state == "delivered" else {"sent": view}
 
 
-async def _redact_body(body: bytes | None, media: str, redactor: Redactor, cut: int | None) -> dict[str, Any] | None:
+async def _redact_body(body: bytes | None, media: str, redactor: Redactor, cut: int | None) -> BodyJson | None:
     if body is not None and not redactor.knows_hidden_values:
         return {"text": WITHHELD, "masked": True, "size": len(body)}
     return await redactor.redact_body(body, media, cut)
 
 
-def _redact_answer(record: SentRecord, redactor: Redactor, cut: int | None) -> dict[str, Any] | None:
+def _redact_answer(record: SentRecord, redactor: Redactor, cut: int | None) -> BodyJson | None:
     if not record.answer:
         return None
     text = redactor.redact_note(record.answer.decode("utf-8", "backslashreplace"))
     is_cut = record.answer_size > MAX_ANSWER_BYTES or text[:cut] != text
-    return {"text": text[:cut], "size": record.answer_size, **({"cut": True} if is_cut else {})}
+    view: BodyJson = {"text": text[:cut], "size": record.answer_size}
+    return {**view, "cut": True} if is_cut else view

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final, Literal, NotRequired, TypedDict
 
 from esb.admin.access.redactor import WITHHELD, Redactor
-from esb.admin.serializers import to_plain, with_whole_size
+from esb.admin.serializers import BodyJson, to_plain, with_whole_size
 from esb.message.diff import mark_lines
 from esb.routing.dry_run.explain import explain
 from esb.routing.dry_run.replan import Replanner
@@ -18,16 +18,53 @@ MAX_BODY_CHARS: Final = 16_000
 """Characters of one body that are shown."""
 
 
-async def explain_steps(replanner: Replanner, row: OpenMessage, redactor: Redactor) -> dict[str, Any]:
+class StepFields(TypedDict):
+    name: str
+    count: int
+    body: BodyJson | None
+    lines: list[tuple[str, str]]
+    headers: list[tuple[str, str]]
+
+
+class StepJson(StepFields):
+    change: Literal["failed", "skipped", "none", "read", "written", "changed"]
+
+
+class OutputJson(TypedDict):
+    target: str
+    body: BodyJson | None
+
+
+class ExplanationJson(TypedDict):
+    """An `Explanation` in a response. The optional fields come with the outputs of the steps."""
+
+    lines: list[dict[str, object]]
+    state: str
+    reason: str
+    key: str | None
+    retries: list[list[str]]
+    code: str
+    table: str
+    bare: bool
+    duplicate: str
+    steps: NotRequired[list[StepJson]]
+    outputs: NotRequired[list[OutputJson]]
+    left_out: NotRequired[int]
+
+
+async def explain_steps(replanner: Replanner, row: OpenMessage, redactor: Redactor) -> ExplanationJson:
     """The explanation of a message with `steps` and `outputs`, the bodies for its targets. `redactor` knows the hidden
     values of the message as it came in. Nothing is stored or sent. Raises what `explain` raises."""
     collector = OutputCollector()
     explanation = await explain(replanner, row, clear=redactor.unmasked, hide=redactor.hidden_fields, outputs=collector)
     if redactor.hidden_fields:
         redactor = await asyncio.to_thread(_with_values_of_steps, redactor, collector)
-    outputs = [{"target": target, "body": await _show(body, redactor)} for target, body in collector.deliveries]
+    outputs: list[OutputJson] = [
+        {"target": target, "body": await _show(body, redactor)} for target, body in collector.deliveries
+    ]
     steps = [await _describe_step(step, redactor) for step in collector.steps]
-    return {**to_plain(explanation), "steps": steps, "outputs": outputs, "left_out": collector.left_out}
+    plain: ExplanationJson = to_plain(explanation)
+    return {**plain, "steps": steps, "outputs": outputs, "left_out": collector.left_out}
 
 
 def _with_values_of_steps(redactor: Redactor, collector: OutputCollector) -> Redactor:
@@ -37,17 +74,17 @@ def _with_values_of_steps(redactor: Redactor, collector: OutputCollector) -> Red
     return redactor
 
 
-async def _show(snapshot: Snapshot, redactor: Redactor) -> dict[str, Any]:
+async def _show(snapshot: Snapshot, redactor: Redactor) -> BodyJson:
     if not redactor.knows_hidden_values:
         return {"text": WITHHELD, "masked": True, "size": snapshot.size}
-    return (
-        with_whole_size(await redactor.redact_body(snapshot.data, snapshot.media, MAX_BODY_CHARS), snapshot.size) or {}
-    )
+    view = with_whole_size(await redactor.redact_body(snapshot.data, snapshot.media, MAX_BODY_CHARS), snapshot.size)
+    assert view is not None
+    return view
 
 
-async def _describe_step(step: StepOutput, redactor: Redactor) -> dict[str, Any]:
+async def _describe_step(step: StepOutput, redactor: Redactor) -> StepJson:
     """`change` is failed, skipped, none, read (bytes became fields), written (the reverse) or changed."""
-    view = {"name": step.name, "count": step.count, "body": None, "lines": [], "headers": []}
+    view: StepFields = {"name": step.name, "count": step.count, "body": None, "lines": [], "headers": []}
     if step.after is None:
         return {**view, "change": "failed" if step.failed else "skipped"}
     before, after = step.before, step.after

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from typing import TypedDict
 
 from msgspec import Struct
 
@@ -20,6 +20,20 @@ from esb.store.operator.message_queries import AttemptRow, DeliveryRow
 from esb.store.records import is_slip
 
 
+class WaitJson(TypedDict):
+    """A `WaitReason` in a response; `type` is its command."""
+
+    why: str
+    since: str | None
+    until: str | None
+    do: str
+    type: str
+
+
+class HaltJson(WaitJson):
+    kind: str
+
+
 class WaitReason(Struct, frozen=True):
     """`why` in words; `since` and `until` in seconds since the epoch, None when they are unknown or not set; `do` is
     what a person can do, `command` the command that begins it."""
@@ -30,7 +44,7 @@ class WaitReason(Struct, frozen=True):
     do: str
     command: str = "esb status"
 
-    def to_json(self) -> dict[str, Any]:
+    def to_json(self) -> WaitJson:
         """The reason as a part of a response."""
         return {
             "why": self.why,
@@ -134,7 +148,7 @@ def explain_halt(name: str, halt: Halt, accepted: float) -> WaitReason:
     return WaitReason(why, since, halt.until, do, command)
 
 
-def halt_json(name: str, halt: Halt | None) -> Mapping[str, str | None] | None:
+def halt_json(name: str, halt: Halt | None) -> HaltJson | None:
     """A target's halt and what to do about it, as a part of a response; None when it is not halted."""
     if halt is None:
         return None

@@ -3,13 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
+from typing import TypedDict
 
+from esb.admin.serializers import ProblemJson
 from esb.ingress.source_runner import SourceState, runs_on_one_node
 from esb.runtime.bus import Bus
 
 
-def dead_node_problems(bus: Bus | None) -> list[dict[str, str]]:
+class NodeStatus(TypedDict):
+    name: str
+    table: str
+    silent: bool
+
+
+def dead_node_problems(bus: Bus | None) -> list[ProblemJson]:
     """Other nodes that are silent and were not stopped, as problems. All nodes use the same words, so that merged
     responses have one problem."""
     if bus is None or not bus.cluster.membership.is_clustered:
@@ -19,7 +26,7 @@ def dead_node_problems(bus: Bus | None) -> list[dict[str, str]]:
     return [{"component": f"node {name}", "state": "down", "reason": reason} for name in called]
 
 
-def list_node_states(bus: Bus | None) -> list[dict[str, Any]]:
+def list_node_states(bus: Bus | None) -> list[NodeStatus]:
     """Each node with the configuration that it runs ("" when it is not up) and whether it is silent; empty for a bus
     without a group."""
     if bus is None or not bus.cluster.membership.is_clustered:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime
-from typing import Any, Final
+from typing import Final, TypedDict
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.request_parsing import BadRequest, parse_action, parse_integer
-from esb.admin.serializers import format_time
+from esb.admin.request_parsing import BadRequest, parse_action
+from esb.admin.request_types import AcceptDriftRequest, QualityRequest
+from esb.admin.serializers import NamedCount, NamedTime, WithNext, format_time
 from esb.config.model import RouteSpec
 from esb.message.source_names import source_name
 from esb.store.operator import dead_letters
@@ -19,13 +20,53 @@ from esb.store.quality.daily_figures import DayFigures
 
 DEFAULT_DAYS: Final = 7
 _RULE_PREFIX: Final = "/"
-_FIGURE_NAMES: Final = ("accepted", "refused", "quarantined", "repaired", "duplicates", "items")
 
 
-async def score_routes(control: ControlBus, request: Mapping[str, Any]) -> Any:
+class Figures(TypedDict):
+    accepted: int
+    refused: int
+    quarantined: int
+    repaired: int
+    duplicates: int
+    items: int
+
+
+class NamedFigures(Figures):
+    name: str
+
+
+class SourceScore(NamedFigures):
+    sender: str
+    rules: list[NamedCount]
+
+
+class Score(NamedFigures):
+    rules: list[NamedCount]
+    days: list[NamedFigures]
+
+
+class RouteScore(Score):
+    sources: list[SourceScore]
+
+
+class RouteDrift(TypedDict):
+    name: str
+    news: list[NamedTime]
+
+
+class Quality(WithNext):
+    routes: list[RouteScore]
+    drift: list[RouteDrift]
+
+
+class DriftAccepted(WithNext):
+    agreed: int
+
+
+async def score_routes(control: ControlBus, request: QualityRequest) -> Quality:
     """The figures of each route, the route with the most bad messages first. A route with several sources has the
     figures of each."""
-    count = parse_integer(request.get("days")) or DEFAULT_DAYS
+    count = request.get("days") or DEFAULT_DAYS
     if not 1 <= count <= 90:
         raise BadRequest("days must be 1 to 90")
     found: Sequence[DayFigures] = await control.query(
@@ -39,7 +80,7 @@ async def score_routes(control: ControlBus, request: Mapping[str, Any]) -> Any:
     extra_names = {
         source_name(name, number) for name, route in specs.items() for number in range(1, len(route.sources))
     }
-    routes = [
+    routes: list[RouteScore] = [
         {**scores[name], "sources": _score_sources(scores, specs.get(name))}
         for name in scores
         if name not in extra_names
@@ -50,7 +91,7 @@ async def score_routes(control: ControlBus, request: Mapping[str, Any]) -> Any:
     return {"routes": routes, "drift": news, "next": command}
 
 
-async def list_drift(control: ControlBus) -> list[dict[str, Any]]:
+async def list_drift(control: ControlBus) -> list[RouteDrift]:
     """The drift of each route: changes in its messages that no person has accepted yet."""
     return [
         {"name": route, "news": [{"name": text, "first": format_time(at)} for text, at in item.news.items()]}
@@ -59,9 +100,9 @@ async def list_drift(control: ControlBus) -> list[dict[str, Any]]:
     ]
 
 
-async def accept_drift(control: ControlBus, request: Mapping[str, Any]) -> Any:
+async def accept_drift(control: ControlBus, request: AcceptDriftRequest) -> DriftAccepted:
     """Accepts the drift of a route, so that it is no longer reported."""
-    route, action = str(request["route"]), parse_action(request, "agree")
+    route, action = request["route"], parse_action(request, "agree")
 
     def accept(transaction: Transaction) -> int:
         dead_letters.log_action(transaction, action, f"route {route}")
@@ -70,9 +111,9 @@ async def accept_drift(control: ControlBus, request: Mapping[str, Any]) -> Any:
     return {"agreed": await control.access.commit(accept), "next": "esb quality"}
 
 
-def _score_sources(scores: Mapping[str, Mapping[str, Any]], route: RouteSpec | None) -> list[dict[str, Any]]:
-    """The figures of each source of a route with several. Only the route's total is stored under its name, so that the
-    first source has what the others leave of it."""
+def _score_sources(scores: Mapping[str, Score], route: RouteSpec | None) -> list[SourceScore]:
+    """The figures of each source of a route with several. The store has no figures for the first source: they are the
+    route's total minus the other sources."""
     if route is None or len(route.sources) < 2:
         return []
     names = [source_name(route.name, number) for number in range(len(route.sources))]
@@ -84,7 +125,7 @@ def _score_sources(scores: Mapping[str, Mapping[str, Any]], route: RouteSpec | N
         {
             "name": name,
             "sender": spec.sender,
-            **{entry: figures[entry] for entry in _FIGURE_NAMES},
+            **_figures(figures.__getitem__),
             "rules": [
                 {"name": key[1:], "count": n} for key, n in figures.most_common() if key.startswith(_RULE_PREFIX)
             ],
@@ -93,13 +134,13 @@ def _score_sources(scores: Mapping[str, Mapping[str, Any]], route: RouteSpec | N
     ]
 
 
-def _count_figures(item: Mapping[str, Any]) -> Counter[str]:
+def _count_figures(item: Score) -> Counter[str]:
     """The figures and the count of each rule, whose name gets a prefix."""
     rules = {_RULE_PREFIX + rule["name"]: rule["count"] for rule in item["rules"]}
-    return Counter({name: item[name] for name in _FIGURE_NAMES} | rules)
+    return Counter({name: count for name, count in item.items() if isinstance(count, int)} | rules)
 
 
-def _score_route(days: Sequence[DayFigures]) -> dict[str, Any]:
+def _score_route(days: Sequence[DayFigures]) -> Score:
     """The figures of one route over several days."""
     rules: Counter[str] = Counter()
     for day in days:
@@ -107,12 +148,19 @@ def _score_route(days: Sequence[DayFigures]) -> dict[str, Any]:
     ordered = sorted(rules, key=lambda rule: (-rules[rule], rule))
     return {
         "name": days[0].route,
-        **{name: sum(getattr(day, name) for day in days) for name in _FIGURE_NAMES},
+        **_figures(lambda name: sum(getattr(day, name) for day in days)),
         "rules": [{"name": rule or "other reasons", "count": rules[rule]} for rule in ordered],
         "days": [_day_row(day) for day in days],
     }
 
 
-def _day_row(day: DayFigures) -> dict[str, Any]:
+def _day_row(day: DayFigures) -> NamedFigures:
     date = datetime.fromtimestamp(day.day * 86_400, UTC).date().isoformat()
-    return {"name": date, **{name: getattr(day, name) for name in _FIGURE_NAMES}}
+    return {"name": date, **_figures(lambda name: getattr(day, name))}
+
+
+def _figures(count: Callable[[str], int]) -> Figures:
+    return {
+        "accepted": count("accepted"), "refused": count("refused"), "quarantined": count("quarantined"),
+        "repaired": count("repaired"), "duplicates": count("duplicates"), "items": count("items"),
+    }  # fmt: skip

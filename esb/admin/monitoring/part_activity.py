@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final, TypedDict
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.waiting_reasons import last_error_text
+from esb.admin.request_types import ActivityRequest
 from esb.admin.serializers import format_time
 from esb.config.policies.circuit_breaker import OPEN_REASON
 from esb.delivery.lane import Lane
@@ -23,9 +23,37 @@ _BOOKS: Final = {
 """For each scope: its book, the entries of what came in, and those of what failed."""
 
 
-async def show_activity(control: ControlBus, request: Mapping[str, Any]) -> Any:
+class HourCounts(TypedDict):
+    name: str
+    came: int
+    failed: int
+
+
+class PauseJson(TypedDict):
+    by: str
+    since: str | None
+    until: str | None
+
+
+FailedAttempt = TypedDict(
+    "FailedAttempt", {"id": str, "n": int, "at": str, "class": str, "code": str, "text": str, "ms": float}
+)
+
+
+class Activity(TypedDict):
+    hours: list[HourCounts]
+    pause: PauseJson | None
+
+
+class TargetActivity(Activity):
+    open_circuits: int
+    shrinkage_per_s: float
+    failed_attempts: list[FailedAttempt]
+
+
+async def show_activity(control: ControlBus, request: ActivityRequest) -> Activity | TargetActivity:
     """`hours` count by the hour in which the message came in, the oldest first."""
-    scope, name = str(request["scope"]), str(request["name"])
+    scope, name = request["scope"], request["name"]
     await control.check_known(scope, name)
     book, came, failed = _BOOKS[scope]
     first = hour_of(control.current_time) - HOURS + 1
@@ -34,17 +62,17 @@ async def show_activity(control: ControlBus, request: Mapping[str, Any]) -> Any:
     def total(hour: int, names: tuple[str, ...]) -> int:
         return sum(entries.get(hour, {}).get(entry, 0) for entry in names)
 
-    return {
+    activity: Activity = {
         "hours": [
             {"name": format_time(hour * 3600), "came": total(hour, came), "failed": total(hour, failed)}
             for hour in range(first, first + HOURS)
         ],
         "pause": await _read_pause(control, scope, name),
-        **(await _target_activity(control, name) if scope == "target" else {}),
     }
+    return await _target_activity(control, name, activity) if scope == "target" else activity
 
 
-async def _read_pause(control: ControlBus, scope: str, name: str) -> dict[str, Any] | None:
+async def _read_pause(control: ControlBus, scope: str, name: str) -> PauseJson | None:
     """The stored pause, unless its time is over."""
     pauses = await control.query(engine_queries.pauses)
     pause = next((item for item in pauses if (item.scope, item.name) == (scope, name)), None)
@@ -55,12 +83,13 @@ async def _read_pause(control: ControlBus, scope: str, name: str) -> dict[str, A
     return {"by": pause.by, "since": since, "until": None if pause.until is None else format_time(pause.until)}
 
 
-async def _target_activity(control: ControlBus, name: str) -> dict[str, Any]:
+async def _target_activity(control: ControlBus, name: str, activity: Activity) -> TargetActivity:
     """`open_circuits` is the number of processes whose circuit for the target is open."""
     bus, redactor = control.bus, await control.redactor({}, "")
     lane = None if bus is None else bus.outbound.lanes.get(name)
     attempts = await control.query(part_activity.read_failed_attempts, name, MAX_ATTEMPTS)
     return {
+        **activity,
         "open_circuits": int(lane is not None and _is_circuit_open(lane)),
         "shrinkage_per_s": 0.0 if bus is None else bus.backlog_trend.shrinkage_per_s(name),
         "failed_attempts": [

@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any, Final
-
-from msgspec.structs import asdict
+from typing import Final, TypedDict
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, parse_time
+from esb.admin.request_types import ReportRequest
 from esb.admin.serializers import format_time
 from esb.cluster.nodes.key_routing import is_owner_target
 from esb.plugin.option_types import Duration
-from esb.store.operator.period_figures import DELAY_BOUNDS_S, PeriodFigures, period_start, read_period
+from esb.store.operator.period_figures import DELAY_BOUNDS_S, Cause, PeriodFigures, period_start, read_period
 from esb.store.outbox.accounting import CLOSED_STATES, ENDED_STATES, ORIGIN_ENTRIES, PLANNED_ENTRIES
 
 DEFAULT_PERIOD: Final = "7d"
@@ -22,10 +20,65 @@ BUCKET_NAMES: Final = (*map(str, DELAY_BOUNDS_S), "inf")
 """The keys of `delays`: the upper bound in seconds of the deliveries that each one counts."""
 
 
-async def report_period(control: ControlBus, request: Mapping[str, Any]) -> Any:
+class RouteReport(TypedDict):
+    name: str
+    made: int
+    open: int
+    parked: int
+    accepted: int
+    refused: int
+    quarantined: int
+    dead: int
+    expired: int
+    dropped: int
+    pruned: int
+
+
+class TargetReport(TypedDict):
+    name: str
+    waiting: int
+    planned: int
+    delivered: int
+    dead: int
+    expired: int
+    dropped: int
+    pruned: int
+    delays: dict[str, int]
+    seconds: float
+
+
+class CauseJson(TypedDict):
+    name: str
+    place: str
+    cause: str
+    affected: int
+    attempts: int
+    held: int
+    seconds: float
+
+
+class CaseHits(TypedDict):
+    name: str
+    route: str
+    case: str
+    hits: int
+
+
+class Report(TypedDict):
+    bus: str
+    since: str
+    until: str
+    first: str | None
+    routes: list[RouteReport]
+    targets: list[TargetReport]
+    causes: list[CauseJson]
+    cases: list[CaseHits]
+
+
+async def report_period(control: ControlBus, request: ReportRequest) -> Report:
     """Volume, failures, causes, delays and cases of the messages that were accepted since a time."""
     now, config = control.current_time, control.config
-    since = period_start(_parse_since(str(request.get("since") or DEFAULT_PERIOD), now), now)
+    since = period_start(_parse_since(request.get("since") or DEFAULT_PERIOD, now), now)
     found: PeriodFigures = await control.query(read_period, since, now)
     targets = [name for name in {**config.targets, **found.targets} if not is_owner_target(name)]
     return {
@@ -35,7 +88,7 @@ async def report_period(control: ControlBus, request: Mapping[str, Any]) -> Any:
         "first": None if found.first is None else format_time(found.first),
         "routes": [_route_json(name, found.routes.get(name, Counter())) for name in {**config.routes, **found.routes}],
         "targets": [_target_json(name, found) for name in targets],
-        "causes": [{"name": f"{item.place} {item.cause}", **asdict(item)} for item in found.causes],
+        "causes": [_cause_json(item) for item in found.causes],
         "cases": [
             {"name": f"{name} {case.name}", "route": name, "case": case.name, "hits": found.cases[name, case.name]}
             for name, route in config.routes.items()
@@ -57,23 +110,41 @@ def _parse_since(text: str, now: float) -> float:
     return max(0.0, since)
 
 
-def _route_json(name: str, entries: Counter[str]) -> dict[str, Any]:
+def _cause_json(item: Cause) -> CauseJson:
+    return {
+        "name": f"{item.place} {item.cause}", "place": item.place, "cause": item.cause, "affected": item.affected,
+        "attempts": item.attempts, "held": item.held, "seconds": item.seconds,
+    }  # fmt: skip
+
+
+def _route_json(name: str, entries: Counter[str]) -> RouteReport:
     came = sum(entries[entry] for entry in ORIGIN_ENTRIES.values())
     return {
         "name": name,
         "made": came - entries["accepted"],
         "open": came - sum(entries[state] for state in CLOSED_STATES),
         "parked": entries["unmatched"],
-        **{key: entries[key] for key in ("accepted", "refused", "quarantined", "dead", "expired", "dropped", "pruned")},
+        "accepted": entries["accepted"],
+        "refused": entries["refused"],
+        "quarantined": entries["quarantined"],
+        "dead": entries["dead"],
+        "expired": entries["expired"],
+        "dropped": entries["dropped"],
+        "pruned": entries["pruned"],
     }
 
 
-def _target_json(name: str, found: PeriodFigures) -> dict[str, Any]:
+def _target_json(name: str, found: PeriodFigures) -> TargetReport:
     entries, delays = found.targets.get(name, Counter()), found.delays.get(name, {})
     return {
         "name": name,
         "waiting": sum(entries[entry] for entry in PLANNED_ENTRIES) - sum(entries[state] for state in ENDED_STATES),
-        **{key: entries[key] for key in ("planned", "delivered", "dead", "expired", "dropped", "pruned")},
+        "planned": entries["planned"],
+        "delivered": entries["delivered"],
+        "dead": entries["dead"],
+        "expired": entries["expired"],
+        "dropped": entries["dropped"],
+        "pruned": entries["pruned"],
         "delays": {BUCKET_NAMES[number]: count for number, (count, _) in delays.items()},
         "seconds": sum(seconds for _, seconds in delays.values()),
     }

@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Mapping
 from contextlib import suppress
 from itertools import count
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple, TypedDict
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.system_view import process_name
 from esb.admin.request_parsing import parse_limit
+from esb.admin.request_types import LogRequest
 from esb.admin.serializers import format_time
 from esb.config.pseudonyms import build_mask
 from esb.redaction import one_line
@@ -63,7 +63,14 @@ class RecentLog(logging.Handler):
             self.release()
 
 
-async def list_log_lines(control: ControlBus, request: Mapping[str, Any]) -> Any:
+LogLineJson = TypedDict("LogLineJson", {"id": str, "at": str, "from": str, "logger": str, "level": str, "text": str})
+
+
+class LogLines(TypedDict):
+    log: list[LogLineJson]
+
+
+async def list_log_lines(control: ControlBus, request: LogRequest) -> LogLines:
     """The newest lines of this process."""
     bus, level, source = control.require_bus(), LEVELS[request.get("level", "info")], process_name(control)
     handlers = [item for item in logging.getLogger().handlers if isinstance(item, RecentLog)]

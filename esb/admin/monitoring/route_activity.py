@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from datetime import datetime
-from typing import Any
+from typing import TypedDict
 
 from esb.admin.serializers import format_time
 from esb.admin.store_access import Query
@@ -15,7 +15,14 @@ from esb.runtime.bus import Bus
 from esb.store.operator.last_messages import read_last_messages
 
 
-async def read_activity(config: Config, query: Query, bus: Bus | None, now: float) -> dict[str, dict[str, Any]]:
+class RouteActivity(TypedDict):
+    last: str | None
+    last_hour: str | None
+    next_run: str | None
+    review_overdue: bool
+
+
+async def read_activity(config: Config, query: Query, bus: Bus | None, now: float) -> dict[str, RouteActivity]:
     """The fields of each route. `last_hour` replaces `last` where only the accounting knows the last message."""
     last = await query(read_last_messages, config.routes)
     exact = {name: format_time(item.at) for name, item in last.items() if item.is_exact}

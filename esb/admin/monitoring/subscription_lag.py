@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import TypedDict
 
-from esb.admin.serializers import format_time
+from esb.admin.serializers import ProblemJson, format_time
 from esb.admin.store_access import Query
 from esb.config.model import Config, TopicSpec
 from esb.config.sections.topics import local_subscriptions, remote_subscriptions
@@ -14,28 +13,39 @@ from esb.runtime.bus import Bus
 from esb.store.outbox import topic_events
 
 
-async def list_lag(config: Config, query: Query, bus: Bus | None) -> Sequence[Mapping[str, Any]]:
+class SubscriptionLag(TypedDict):
+    name: str
+    topic: str
+    route: str
+    lag: int | None
+    oldest: str | None
+
+
+async def list_lag(config: Config, query: Query, bus: Bus | None) -> list[SubscriptionLag]:
     """Each subscription with the number of events it has not received yet and the time of the oldest. For a
     subscription to another bus that is the backlog at the broker, or None when it is unknown."""
     positions = {item.name: item for item in await query(topic_events.read_subscriptions)}
-    subscriptions = []
+    subscriptions: list[SubscriptionLag] = []
     for route, source in local_subscriptions(config):
         item = positions.get(str(source.name))
         oldest = None if item is None or item.oldest is None else format_time(item.oldest)
-        subscription = {"name": source.name, "topic": source.options.topic, "route": route.name}
-        subscriptions.append({**subscription, "lag": 0 if item is None else item.lag, "oldest": oldest})
+        lag: int | None = 0 if item is None else item.lag
+        name, topic = str(source.name), source.options.topic
+        subscriptions.append({"name": name, "topic": topic, "route": route.name, "lag": lag, "oldest": oldest})
     backlogs = {} if bus is None else bus.cluster.topic_bridge.waiting
     for route, source in remote_subscriptions(config):
         topic = f"{source.options.topic} of {source.options.bus}"
-        lag = backlogs.get(str(source.name))
-        subscriptions.append({"name": source.name, "topic": topic, "route": route.name, "lag": lag, "oldest": None})
+        name = str(source.name)
+        subscriptions.append(
+            {"name": name, "topic": topic, "route": route.name, "lag": backlogs.get(name), "oldest": None}
+        )
     return subscriptions
 
 
-async def overdue_problems(config: Config, query: Query, now: float) -> list[dict[str, str]]:
+async def overdue_problems(config: Config, query: Query, now: float) -> list[ProblemJson]:
     """Subscriptions with events that are kept beyond their time, as problems: events are never deleted before the
     subscription has received them."""
-    problems = []
+    problems: list[ProblemJson] = []
     routes = {str(source.name): route for route, source in local_subscriptions(config)}
     for item in await query(topic_events.read_subscriptions):
         retention = [float(spec.keep) for name, spec in config.topics.items() if topic_matches(item.pattern, name)]

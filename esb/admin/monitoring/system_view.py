@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
 from importlib.metadata import version
-from typing import Any, Final
+from typing import Final, TypedDict, cast
 
 from esb.admin.control_bus import ControlBus
+from esb.admin.request_types import NoParameters
 from esb.admin.serializers import format_time
 from esb.config.locations import bus_data_folder
 from esb.config.model import Config
@@ -19,6 +19,42 @@ from esb.store.retention import default_space_bytes
 _VERSION: Final = version("esb")
 
 
+class StoreJson(TypedDict):
+    id: str
+    name: str
+    folder: str
+    version: str
+    started: str
+    used: int
+    free: int
+    total: int
+    space: int
+    growth: float | None
+    shrinkage: float | None
+    full_in_days: float | None
+    sizes: list[int]
+
+
+class PluginJson(TypedDict):
+    name: str
+    file: str
+    distribution: str
+    hash: str
+    version: str
+    api: str
+    state: str
+    refused: str
+    components: list[str]
+    routes: list[str]
+    targets: list[str]
+    replaces: list[str]
+
+
+class SystemJson(TypedDict):
+    stores: list[StoreJson]
+    plugins: list[PluginJson]
+
+
 def process_name(control: ControlBus) -> str:
     """The name of this process for people: its node in a group, its number among workers, else the name of the bus."""
     folder, bus = control.config.data_folder, control.bus
@@ -27,13 +63,13 @@ def process_name(control: ControlBus) -> str:
     return ", ".join([*node, *worker]) or control.config.bus.name
 
 
-async def show_system(control: ControlBus, request: Mapping[str, Any]) -> Any:
+async def show_system(control: ControlBus, request: NoParameters) -> SystemJson:
     """Sizes are bytes, `growth` and `shrinkage` bytes a day. Above `space` the oldest closed bodies are pruned."""
     bus = control.require_bus()
     folder = bus.config.data_folder
     found = await control.query(disk_usage.read_forecast, folder, control.current_time)
     now = found.samples[-1]
-    store = {
+    store: StoreJson = {
         "id": control.access.node, "name": process_name(control), "folder": str(folder), "version": _VERSION,
         "started": format_time(bus.started), "used": now.used, "free": now.free, "total": now.total,
         "space": int(bus.config.defaults.retain.space or default_space_bytes(folder)), "growth": found.growth,
@@ -44,7 +80,10 @@ async def show_system(control: ControlBus, request: Mapping[str, Any]) -> Any:
     return {"stores": [store], "plugins": plugins}
 
 
-def _list_plugins(config: Config, registry: Registry) -> list[dict[str, Any]]:
+def _list_plugins(config: Config, registry: Registry) -> list[PluginJson]:
     """The version of the API is a text here, because numbers are added when responses are merged."""
     usage = find_plugin_usage(config, registry)
-    return [{**describe_plugin(item, usage[item.name]), "api": str(item.api or "")} for item in registry.plugins]
+    return [
+        cast(PluginJson, describe_plugin(item, usage[item.name]) | {"api": str(item.api or "")})
+        for item in registry.plugins
+    ]

@@ -3,29 +3,65 @@ and nodes can be added."""
 
 from __future__ import annotations
 
+import asyncio
 import math
 from collections import defaultdict
-from collections.abc import Mapping
 from datetime import datetime
-from typing import Any
+from typing import Any, NotRequired, TypedDict
 
 from msgspec.structs import replace
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.serializers import format_time
+from esb.admin.request_types import NoParameters
+from esb.admin.serializers import NamedTime, format_time
 from esb.config.model import Config
 from esb.config.sections.expressions import bus_time_zone
-from esb.config.tools.graph import build_graph
+from esb.config.tools.graph import RouteLinks, System, build_graph
 from esb.redaction import mask
 from esb.runtime.bus import Bus
 from esb.runtime.traffic_meter import TrafficMeter
 from esb.store.operator import route_figures
 from esb.store.outbox.accounting import HOUR_S
 
-Figures = defaultdict[Any, dict[str, Any]]
+
+class Rates(TypedDict):
+    last_minute: int
+    attempts: int
+    failures: int
+    today: NotRequired[int]
+    oldest: NotRequired[str]
+    oldest_hour: NotRequired[str]
+    minutes: NotRequired[dict[str, int]]
 
 
-async def read_traffic(control: ControlBus, request: Mapping[str, Any]) -> Any:
+class NamedRates(Rates):
+    name: str
+
+
+class Traffic(TypedDict):
+    routes: list[NamedRates]
+    targets: list[NamedRates]
+    links: list[NamedRates]
+    minutes: dict[str, int]
+    failing: list[NamedTime]
+
+
+class Ending(TypedDict):
+    route: str
+    case: str
+    outcome: str
+
+
+class GraphJson(TypedDict):
+    systems: list[System]
+    routes: list[RouteLinks]
+    endings: list[Ending]
+
+
+Figures = defaultdict[Any, Rates]
+
+
+async def read_traffic(control: ControlBus, request: NoParameters) -> Traffic:
     """Routes, targets and the links between them. A figure that is absent is 0."""
     now, bus = control.current_time, control.bus
     midnight = datetime.fromtimestamp(now, bus_time_zone(control.config)).replace(
@@ -68,23 +104,24 @@ def _add_rates(meter: TrafficMeter, routes: Figures, targets: Figures, links: Fi
             figures["failures"] += count if event == "failed" else 0
 
 
-def _list_failing(bus: Bus) -> list[dict[str, str]]:
-    """Since when each component is not well."""
+def _list_failing(bus: Bus) -> list[NamedTime]:
+    """The time since which each failing component has failed."""
     since = {name: item.since for name, item in bus.services.healths.items() if item.state != "up"}
     for target, at in bus.traffic.failing_since.items():
         since[f"target.{target}"] = min(at, since.get(f"target.{target}", at))
     return [{"name": name, "first": format_time(at)} for name, at in since.items()]
 
 
-async def read_graph(control: ControlBus, request: Mapping[str, Any]) -> Any:
+async def read_graph(control: ControlBus, request: NoParameters) -> GraphJson:
     """The systems and routes of the running configuration, without logins. `endings` are the cases that lead to no
     recipient."""
-    return control.derive(_describe_graph)
+    config = control.config
+    return await control.remember("graph", lambda: asyncio.to_thread(_describe_graph, config))
 
 
-def _describe_graph(config: Config) -> dict[str, Any]:
+def _describe_graph(config: Config) -> GraphJson:
     graph = build_graph(config)
-    endings = [
+    endings: list[Ending] = [
         {"route": route.name, "case": case.name, "outcome": case.outcome.kind}
         for route in config.routes.values()
         for case in route.cases

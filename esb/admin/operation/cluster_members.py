@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
+from typing import TypedDict
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, NodeStateUnknown, UnknownName, parse_action
-from esb.admin.serializers import format_time
+from esb.admin.request_types import ForgetNodeRequest, NoParameters
+from esb.admin.serializers import Forgotten, WithNext, format_time
 from esb.cluster.nodes.member_list import Member
 from esb.cluster.standalone import AnyMembership
 from esb.config.toml.diagnostics import suggest_word
@@ -16,7 +16,23 @@ _BROKER_AWAY = "unknown: the broker is not available"
 _NOT_CONNECTED_YET = "not known yet: the broker was not available, or this node has just started"
 
 
-async def list_nodes(control: ControlBus, request: Mapping[str, Any]) -> Any:
+class MemberJson(TypedDict):
+    id: str
+    name: str
+    heard: str | None
+    table: str
+
+
+class NodeJson(MemberJson):
+    state: str
+    why: str
+
+
+class NodeList(WithNext):
+    nodes: list[NodeJson]
+
+
+async def list_nodes(control: ControlBus, request: NoParameters) -> NodeList:
     """This node first, then the others by name."""
     peers = control.require_bus().cluster.membership
     local = peers.member_list.local
@@ -30,12 +46,12 @@ async def list_nodes(control: ControlBus, request: Mapping[str, Any]) -> Any:
     }
 
 
-def _member_row(item: Member, name: str) -> dict[str, Any]:
+def _member_row(item: Member, name: str) -> MemberJson:
     heard = format_time(item.heard) if item.heard else None
     return {"id": item.id, "name": name, "heard": heard, "table": item.table}
 
 
-def _peer_row(peers: AnyMembership, item: Member) -> dict[str, Any]:
+def _peer_row(peers: AnyMembership, item: Member) -> NodeJson:
     state = peers.state_of(item)
     return {
         **_member_row(item, peers.member_list.display_name(item)),
@@ -49,10 +65,10 @@ def _unknown_reason(peers: AnyMembership) -> str:
     return _NOT_CONNECTED_YET if peers.connected else _BROKER_AWAY
 
 
-async def forget_node(control: ControlBus, request: Mapping[str, Any]) -> Any:
+async def forget_node(control: ControlBus, request: ForgetNodeRequest) -> Forgotten:
     """Removes a node from the member list; it is back as soon as it sends a sign of life. Raises NodeStateUnknown when
     the node may be alive and nobody can tell, unless the request has `unheard`."""
-    peers, name = control.require_bus().cluster.membership, str(request["name"])
+    peers, name = control.require_bus().cluster.membership, request["name"]
     if not peers.is_clustered:
         raise BadRequest("this bus runs without a broker and has no other nodes")
     named = peers.member_list.find_members(name)

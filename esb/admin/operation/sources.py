@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
+from typing import TypedDict
 from uuid import uuid4
 
 import msgspec
@@ -11,6 +10,8 @@ import msgspec
 from esb.admin.access.redactor import NO_RIGHT
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, check_name, parse_action
+from esb.admin.request_types import ResetSourceRequest, Withholding
+from esb.admin.serializers import WithNext
 from esb.cluster.workers.worker_group import WorkerGroup
 from esb.config.locations import bus_data_folder
 from esb.config.model import Config, SourceSpec
@@ -22,11 +23,27 @@ from esb.store.sqlite import cursor_table
 from esb.store.sqlite.locations import read_worker_count
 
 
-async def list_sources(control: ControlBus, request: Mapping[str, Any]) -> Any:
+class SourcePosition(TypedDict):
+    name: str
+    kind: str
+    position: str
+    running_at: str
+
+
+class SourceList(TypedDict):
+    sources: list[SourcePosition]
+
+
+class SourceReset(WithNext):
+    reset: str
+    position: str
+
+
+async def list_sources(control: ControlBus, request: Withholding) -> SourceList:
     """The sources that have a position. Of several nodes, the one that runs a source gives it in `running_at`.
     A position is a payload, because it is made of the values of messages."""
     running = () if control.bus is None else [state.name for state in control.bus.inbound.sources if state.is_local]
-    sources = []
+    sources: list[SourcePosition] = []
     for name, spec in _with_position(control.config).items():
         reset = await control.query(source_resets.read_reset, f"route.{name}")
         try:
@@ -39,10 +56,10 @@ async def list_sources(control: ControlBus, request: Mapping[str, Any]) -> Any:
     return {"sources": sources}
 
 
-async def reset_source(control: ControlBus, request: Mapping[str, Any]) -> Any:
+async def reset_source(control: ControlBus, request: ResetSourceRequest) -> SourceReset:
     """Lets a source begin at its configured start, or at the given values."""
     known = _with_position(control.config)
-    name = check_name("source", str(request["name"]).removeprefix("route."), known)
+    name = check_name("source", request["name"].removeprefix("route."), known)
     at, values = int(control.current_time * 1000), request.get("values") or {}
     reset = msgspec.json.encode({"id": request.get("id") or uuid4().hex, "at": at, "values": values})
     position = await _describe(control, name, known[name], reset)

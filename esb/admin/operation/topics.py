@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
+from typing import TypedDict
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.monitoring.subscription_lag import list_lag
+from esb.admin.monitoring.subscription_lag import SubscriptionLag, list_lag
 from esb.admin.request_parsing import BadRequest, check_name, parse_action, parse_time
-from esb.admin.serializers import format_time
+from esb.admin.request_types import NoParameters, ReplayEventsRequest
+from esb.admin.serializers import WithNext, format_time
 from esb.config.model import TopicSpec
 from esb.config.sections.topics import local_subscriptions, publications
 from esb.store.operator import dead_letters
@@ -16,11 +16,28 @@ from esb.store.outbox import topic_events
 from esb.store.outbox.transaction import Transaction
 
 
-async def list_topics(control: ControlBus, request: Mapping[str, Any]) -> Any:
+class TopicJson(TypedDict):
+    name: str
+    about: str
+    events: int
+    oldest: str | None
+
+
+class TopicList(WithNext):
+    topics: list[TopicJson]
+    subscriptions: list[SubscriptionLag]
+
+
+class EventsReplayed(WithNext):
+    replayed: str
+    events: int
+
+
+async def list_topics(control: ControlBus, request: NoParameters) -> TopicList:
     """Topics with stored events and topics of the configuration, and all subscriptions."""
     stored = {name: (count, oldest) for name, count, oldest in await control.query(topic_events.count_events)}
     names = {*stored, *control.config.topics, *(topic for _, _, topic in publications(control.config))}
-    topics = []
+    topics: list[TopicJson] = []
     for name in sorted(names):
         count, oldest = stored.get(name, (0, None))
         about = control.config.topics.get(name, TopicSpec()).about
@@ -32,12 +49,12 @@ async def list_topics(control: ControlBus, request: Mapping[str, Any]) -> Any:
     return {"topics": topics, "subscriptions": subscriptions, "next": command}
 
 
-async def replay_subscription(control: ControlBus, request: Mapping[str, Any]) -> Any:
+async def replay_subscription(control: ControlBus, request: ReplayEventsRequest) -> EventsReplayed:
     """Sends the events since a time to a subscription again, as new messages of its route."""
     name = check_name(
         "subscription", request["name"], [str(source.name) for _, source in local_subscriptions(control.config)]
     )
-    since = str(request["since"])
+    since = request["since"]
     start = since if since == "earliest" else parse_time(since)
     if start is None:
         raise BadRequest('the start is missing: a time, or "earliest"')

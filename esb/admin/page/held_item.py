@@ -9,8 +9,7 @@ from aiohttp import web
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.held.body_editing import MAX_EDITED_BYTES, decode_body, fingerprint
-from esb.admin.held.dead_letter_details import release_body
+from esb.admin.held.body_editing import MAX_EDITED_BYTES, decode_body, fingerprint, release_body
 from esb.admin.page.held_selection import parse_held
 from esb.admin.page.rendering import url
 from esb.admin.page.visit import Notice, Refused, Visit

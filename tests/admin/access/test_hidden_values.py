@@ -19,6 +19,7 @@ from esb import Reply
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import ENDPOINTS
 from esb.admin.held.replays import show_replay, start_replay
+from esb.admin.messages.message_view import show_message
 from esb.admin.store_access import open_read_access, writable_access
 from esb.auth import new_key
 from esb.cli import esb
@@ -226,7 +227,7 @@ async def test_one_value_has_one_pseudonym_in_every_message_and_format(
     bus, ids = filled
     control = ControlBus(bus.bus.config, writable_access(bus.bus.store), bus.bus)
     reported = [
-        (await control.show_message({"id": ids[name], "body": "1"}))["body"]["text"] for name in ("done", "bad", "csv")
+        (await show_message(control, {"id": ids[name], "body": "1"}))["body"]["text"] for name in ("done", "bad", "csv")
     ]
     cards = [set(re.findall("pci:[0-9a-f]{8}", text)) for text in reported]
     assert cards[0] == cards[1] == cards[2] != set()
@@ -250,7 +251,7 @@ async def test_a_body_of_segments_is_withheld_when_fields_are_hidden(body: str) 
         asked = {"id": (await bus.send("orders", body)).id, "body": "1"}
         await bus.settled()
         control = ControlBus(bus.bus.config, writable_access(bus.bus.store), bus.bus)
-        shown = await control.show_message(asked)
+        shown = await show_message(control, asked)
         assert seen_in(json.dumps(shown, default=str)) == []
         assert "--unmask" in shown["body"]["text"]
-        assert (await control.show_message({**asked, "unmask": "a complaint"}))["body"]["text"].endswith(body[-20:])
+        assert (await show_message(control, {**asked, "unmask": "a complaint"}))["body"]["text"].endswith(body[-20:])

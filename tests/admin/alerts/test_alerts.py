@@ -18,7 +18,10 @@ from support.http_peer import Peer, answer, peer
 from esb.admin.alerts.api import list_alerts
 from esb.admin.alerts.watcher import AlertWatcher, group_reader
 from esb.admin.api.http_api import create_control_bus
+from esb.admin.held.dead_letter_commands import discard_held
 from esb.admin.monitoring.incidents import list_incidents
+from esb.admin.monitoring.status import read_status
+from esb.admin.operation.pauses import pause, resume
 from esb.cli.status_problems import list_problems, needs_attention, next_command
 from esb.clock import VirtualClock
 from esb.errors import Rejected, StoreError, Unavailable
@@ -94,7 +97,7 @@ class Watched:
         await self.harness.settled()
 
     async def discard(self, kind: str) -> None:
-        await self.control.dead_letters.discard({"kind": kind, "all": True, "reason": "test"})
+        await discard_held(self.control, {"kind": kind, "all": True, "reason": "test"})
 
     async def book(self, *hours: tuple[str, int]) -> None:
         """Messages of orders in the accounting, as if they had been delivered and pruned."""
@@ -127,7 +130,7 @@ async def test_a_target_that_is_down_is_one_incident_with_owner_next_step_and_li
             ("+49 30 1234", "https://wiki.example.org/orders")
         ]
         assert await bus.check(5 * MINUTE) + await bus.check(MINUTE) == []
-        status = await bus.control.status({})
+        status = await read_status(bus.control, {})
         (shown,) = status["alerts"]
         assert "A delivery to erp has waited for more than 5m" in shown["also"]
         assert any(opened["incident"] in line and "notified: ops" in line for line in list_problems(status))
@@ -136,7 +139,7 @@ async def test_a_target_that_is_down_is_one_incident_with_owner_next_step_and_li
         assert await bus.check() + await bus.check(2 * MINUTE) == [], "the error rate has just fallen"
         (resolved,) = await bus.check(MINUTE)
         assert (resolved["event"], resolved["incident"]) == ("resolved", opened["incident"])
-        assert not needs_attention(await bus.control.status({}))
+        assert not needs_attention(await read_status(bus.control, {}))
         assert (await list_alerts(bus.control, {}))["incidents"] == []
         assert [item["name"] for item in (await list_alerts(bus.control, {"all": "1"}))["incidents"]] == [shown["name"]]
 
@@ -189,7 +192,7 @@ async def test_no_text_of_a_message_or_a_response_is_in_a_notification() -> None
         await bus.send(Rejected("Huber is unknown"), body='{"name": "Huber"}')
         await bus.send(Unavailable("Huber cannot be saved"), route="prices")
         bus.bus.services.health("route.prices", "down", "cannot read Huber.csv")
-        assert "Huber" in json.dumps(await bus.control.status({}))
+        assert "Huber" in json.dumps(await read_status(bus.control, {}))
         sent = await bus.check()
         assert sorted(item["subject"] for item in sent) == [
             "route.orders",
@@ -205,9 +208,9 @@ async def test_a_pause_does_not_resolve_a_target_that_was_down() -> None:
         await bus.send("down")
         assert await bus.events() == ["ops opened target.erp"]
         for name in ("erp", "shop"):
-            await bus.control.pause({"scope": "target", "name": name, "reason": "repair"})
+            await pause(bus.control, {"scope": "target", "name": name, "reason": "repair"})
         assert await bus.events(HOUR) == []
-        await bus.control.resume({"scope": "target", "name": "erp"})
+        await resume(bus.control, {"scope": "target", "name": "erp"})
         assert await bus.events(MINUTE) == ["ops resolved target.erp"]
 
 
@@ -232,7 +235,7 @@ async def test_a_notification_that_is_not_accepted_is_a_problem_and_is_sent_agai
         (first,) = await bus.check()
         await bus.discard("dead")
         assert await bus.check(1) == [], "the end waits behind the beginning"
-        status = await bus.control.status({})
+        status = await read_status(bus.control, {})
         assert needs_attention(status)
         assert [line for line in list_problems(status) if "notify.ops is down" in line and "status 500" in line]
         assert [item["id"] for item in await bus.check(5)] == [first["id"]]
@@ -240,7 +243,7 @@ async def test_a_notification_that_is_not_accepted_is_a_problem_and_is_sent_agai
         assert await bus.check(9) == []
         again, resolved = await bus.check(1)
         assert (again["id"], resolved["event"]) == (first["id"], "resolved")
-        assert not needs_attention(await bus.control.status({}))
+        assert not needs_attention(await read_status(bus.control, {}))
 
 
 async def test_a_notification_that_is_always_refused_holds_up_no_other() -> None:
@@ -256,7 +259,7 @@ async def test_the_page_shows_a_target_that_fails_and_has_old_deliveries_once() 
     async with watched('age = "1m"' + AT_ONCE) as bus:
         await bus.send("down for 1h")
         assert await bus.events(2 * MINUTE) == ["ops opened target.erp"]
-        assert [item.title for item in list_incidents(await bus.control.status({}))] == ["Target erp fails"]
+        assert [item.title for item in list_incidents(await read_status(bus.control, {}))] == ["Target erp fails"]
 
 
 async def test_an_alert_notifies_once_while_the_store_cannot_be_written(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -268,7 +271,7 @@ async def test_an_alert_notifies_once_while_the_store_cannot_be_written(monkeypa
             patch.setattr(bus.bus.store, "write", refuse)
             assert await bus.events() + await bus.events(1) == ["ops opened store"]
         assert await bus.events(1) == []
-        assert [item["subject"] for item in (await bus.control.status({}))["alerts"]] == ["store"]
+        assert [item["subject"] for item in (await read_status(bus.control, {}))["alerts"]] == ["store"]
 
 
 async def test_checks_that_fail_for_minutes_are_an_incident_and_resolve_no_other() -> None:
@@ -336,7 +339,7 @@ async def test_an_alert_and_a_channel_get_only_their_routes_and_owners() -> None
         assert await bus.events() == ["ops opened target.erp", "team opened target.shop"]
         await bus.harness.apply_config(plain)
         assert await bus.events() == []
-        assert [item["subject"] for item in (await bus.control.status({}))["alerts"]] == ["target.erp"]
+        assert [item["subject"] for item in (await read_status(bus.control, {}))["alerts"]] == ["target.erp"]
 
 
 async def test_silence_counts_only_within_the_hours_of_a_feed() -> None:
@@ -347,7 +350,7 @@ async def test_silence_counts_only_within_the_hours_of_a_feed() -> None:
         assert await bus.check(16 * HOUR - 1) == [], "Tuesday, 08:59:59"
         (opened,) = await bus.check(2)
         assert opened["title"] == "Route orders has had no message for 2h within Mon-Fri 08:00-18:00"
-        status = await bus.control.status({})
+        status = await read_status(bus.control, {})
         assert needs_attention(status)
         assert next_command(status) == "esb messages --route orders"
         assert [item.concerns(status["routes"][0]) for item in list_incidents(status)] == [True]

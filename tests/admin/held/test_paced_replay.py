@@ -15,7 +15,11 @@ import pytest
 
 from esb.admin.api.merge_responses import merge_values
 from esb.admin.control_bus import ControlBus
+from esb.admin.held.dead_letter_commands import discard_held, edit_held, list_held, release_held
 from esb.admin.held.replays import preview_replay, show_replay, start_replay, stop_replay
+from esb.admin.monitoring.accounting import check_accounting
+from esb.admin.monitoring.journal import list_actions
+from esb.admin.operation.pauses import pause
 from esb.admin.store_access import writable_access
 from esb.clock import VirtualClock
 from esb.config.loader import load
@@ -76,7 +80,7 @@ async def operate(folder: Path, clock: VirtualClock | None = None) -> AsyncItera
     async with open_config_harness(config, registry, folder, clock=clock, maintenance_s=3600) as harness:
         operator = Operator(harness)
         yield operator
-        assert (await operator.control.check_accounting({}))["balanced"]
+        assert (await check_accounting(operator.control, {}))["balanced"]
 
 
 async def replay_times(operator: Operator, count: int, **more: Any) -> list[float]:
@@ -122,7 +126,7 @@ async def test_a_corrected_body_is_new_content_until_it_has_failed_too(tmp_path:
         name = (await preview_replay(operator.control, as_stored))["deliveries"][0]["id"]
         await operator.harness.advance(1)
         body = base64.b64encode(b'{"id":7}').decode()
-        await operator.control.dead_letters.edit({"kind": "dead", "id": name, "body": body})
+        await edit_held(operator.control, {"kind": "dead", "id": name, "body": body})
         shown = await preview_replay(operator.control, as_stored)
         assert (shown["counts"], shown["replaces_edits"]) == ({"changes": 1, "same": 1}, 0)
         assert (await preview_replay(operator.control, {"kind": "dead"}))["replaces_edits"] == 1
@@ -140,7 +144,7 @@ async def test_a_second_request_and_a_second_replay_send_nothing_twice(tmp_path:
         runs = [await operator.end(), await operator.end("two")]
         assert await operator.start() == runs[0]["selected"]
         assert (operator.arrived, sum(run["replayed"] for run in runs)) == ([0, 1, 2, 3, 4], 5)
-        actions = (await operator.control.list_actions({}))["actions"]
+        actions = (await list_actions(operator.control, {}))["actions"]
         assert [item["what"] for item in actions if item["object"] == "replay one"] == ["start replay"]
 
 
@@ -177,7 +181,7 @@ async def test_a_failure_and_a_pause_each_end_a_replay_with_the_reason(tmp_path:
         await operator.start()
         run = await operator.end()
         assert (run["phase"], run["left"], run["failed"][0]["reason"]) == ("failed", 2, "status 503")
-        await operator.control.pause({"scope": "target", "name": "erp", "reason": "upgrade"})
+        await pause(operator.control, {"scope": "target", "name": "erp", "reason": "upgrade"})
         await operator.start("two")
         run = await operator.end("two")
         assert (run["phase"], run["replayed"], run["note"]) == ("halted", 0, "erp accepts nothing now, paused: upgrade")
@@ -209,10 +213,9 @@ async def test_an_item_discarded_or_released_during_a_replay_is_not_sent_by_the_
             await operator.harness.apply_config(CONFIG.replace('"body.id"', '"body.nr"'))
         await operator.start(kind=kind, rate="1/d")
         await operator.advance_until(lambda run: run["succeeded"] == 1)
-        commands = operator.control.dead_letters
-        held = await commands.list({"kind": kind})
-        await commands.release({"kind": kind, "ids": [(held["deliveries"] or held["messages"])[0]["id"]]})
-        await commands.discard({"kind": kind, "all": True, "reason": "test orders"})
+        held = await list_held(operator.control, {"kind": kind})
+        await release_held(operator.control, {"kind": kind, "ids": [(held["deliveries"] or held["messages"])[0]["id"]]})
+        await discard_held(operator.control, {"kind": kind, "all": True, "reason": "test orders"})
         await operator.harness.advance(1)
         operator.harness.clock.advance(86_400)
         run = await operator.end()

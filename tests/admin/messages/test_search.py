@@ -14,6 +14,7 @@ from esb import Incoming
 from esb.admin.api.http_api import create_control_bus
 from esb.admin.api.merge_responses import merge_values
 from esb.admin.messages import search
+from esb.admin.monitoring.journal import list_actions
 from esb.admin.request_parsing import BadRequest, UnknownName
 from esb.store.operator import message_search
 from esb.testing.harness import Harness
@@ -141,7 +142,7 @@ async def test_a_key_of_a_hidden_field_finds_nothing_without_unmask(tmp_path: Pa
         uid = await send(bus, "4711")
         assert [await ask(bus, q=text) for text in ("4711", "order=4711")] == [await ask(bus, q="4712")] * 2
         assert await find(bus, q="4711", unmask="a complaint") == [uid]
-        [action] = (await create_control_bus(bus.bus).list_actions({"limit": 1}))["actions"]
+        [action] = (await list_actions(create_control_bus(bus.bus), {"limit": 1}))["actions"]
     assert (action["what"], action["object"], action["why"]) == ("unmask", "search", "a complaint")
 
 

@@ -25,6 +25,7 @@ from support.order_bus import (
 
 from esb import Reply
 from esb.admin.api.http_api import create_control_bus
+from esb.admin.held.dead_letter_commands import release_held
 
 
 async def test_trace_and_show_print_request_and_answer_without_the_login(tmp_path: Path) -> None:
@@ -53,7 +54,7 @@ async def test_a_refused_attempt_is_kept_until_the_next_one_replaces_it(tmp_path
             await prune_after(bus, 2)
             sent = (await delivery_of(bus, uid))["sent"]
             assert (sent["status"], sent["answer"]["text"], sent["body"]) == (422, "no plant", None)
-            await create_control_bus(bus.bus).dead_letters.release({"kind": "dead", "ids": [uid]})
+            await release_held(create_control_bus(bus.bus), {"kind": "dead", "ids": [uid]})
             await bus.settled()
             sent = (await delivery_of(bus, uid, body="1"))["sent"]
         assert (sent["status"], sent["answer"]) == (200, {"text": "x" * 16_000, "size": 20_000, "cut": True})

@@ -13,6 +13,7 @@ from support.order_bus import MAPPED, ORDER, SENT, command, count_rows, open_bus
 
 from esb.admin.api.http_api import create_control_bus
 from esb.admin.messages.message_trace import explain_message
+from esb.admin.messages.message_view import show_message
 from esb.admin.messages.playground import explain_pasted
 from esb.admin.request_parsing import BadRequest
 from esb.store.sqlite.body_files import BodyFiles
@@ -85,6 +86,6 @@ async def test_only_the_beginning_of_a_large_body_is_read_to_show_it(
     async with open_bus(tmp_path, steps="") as bus:
         uid = await send(bus, body)
         monkeypatch.delattr(BodyFiles, "read")
-        shown = await create_control_bus(bus.bus).show_message({"id": uid, "body": "1", "cut": 100})
+        shown = await show_message(create_control_bus(bus.bus), {"id": uid, "body": "1", "cut": 100})
     for view in (shown["body"], shown["deliveries"][0]["sent"]["body"]):
         assert (view["text"], view["size"], view["cut"]) == (body[:100], len(body.encode()), True)

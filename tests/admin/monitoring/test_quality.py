@@ -10,6 +10,8 @@ from typing import Any
 import pytest
 
 from esb.admin.control_bus import ControlBus
+from esb.admin.held.dead_letter_commands import waive_rule
+from esb.admin.monitoring.accounting import check_accounting
 from esb.admin.monitoring.data_quality import score_routes
 from esb.admin.request_parsing import BadRequest
 from esb.admin.store_access import writable_access
@@ -68,7 +70,7 @@ async def test_each_day_counts_accepted_refused_quarantined_repaired_and_repeate
         with pytest.raises(Invalid):
             await bus.send("orders", "{}")
         output = {"rule": "body.total", "ids": [name], "actor": "ann", "reason": "agreed"}
-        assert (await control_of(bus).dead_letters.waive(output))["waived"] == 1
+        assert (await waive_rule(control_of(bus), output))["waived"] == 1
         await bus.settled()
     clock.advance(DAY)
     async with open_config_harness(config, registry, tmp_path, clock=clock) as bus:
@@ -82,6 +84,6 @@ async def test_each_day_counts_accepted_refused_quarantined_repaired_and_repeate
         assert format_trend(reported["days"]).startswith("better (60.0% before, 0.0% on ")
         [today] = (await score_routes(control_of(bus), {"days": 1}))["routes"]
         assert (today["accepted"], today["refused"]) == (1, 0)
-        assert (await control_of(bus).check_accounting({}))["balanced"]
+        assert (await check_accounting(control_of(bus), {}))["balanced"]
         with pytest.raises(BadRequest):
             await score_routes(control_of(bus), {"days": 91})

@@ -13,6 +13,7 @@ from support.command_bus import CommandBus
 from esb.admin.api.http_api import create_control_bus
 from esb.admin.messages.waiting_reasons import Halt, halt_json
 from esb.admin.monitoring.incidents import list_incidents
+from esb.admin.monitoring.status import read_status
 from esb.cli import esb
 from esb.cli.status_problems import list_problems, needs_attention, next_command
 from esb.testing.harness import open_harness
@@ -38,7 +39,7 @@ to = ["erp"]
 @pytest.fixture
 async def status() -> AsyncIterator[Any]:
     async with open_harness(CONFIG) as harness:
-        found = await create_control_bus(harness.bus).status({})
+        found = await read_status(create_control_bus(harness.bus), {})
     found["problems"] = []  # the harness pauses the sources
     for route in found["routes"]:
         route["paused"] = ""

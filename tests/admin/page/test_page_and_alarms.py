@@ -14,6 +14,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from esb.admin.api.http_api import AdminApi, create_control_bus
 from esb.admin.api.workers_api import WorkersApi, WorkersClient, merge_metrics
 from esb.admin.monitoring.metrics import Metrics
+from esb.admin.monitoring.status import read_status
 from esb.config.loader import load
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness
@@ -121,7 +122,7 @@ async def test_quarantined_and_parked_messages_are_in_the_metrics_until_they_are
 
 
 async def test_text_in_a_label_stays_one_label(plant: Harness) -> None:
-    status = await create_control_bus(plant.bus).status({})
+    status = await read_status(create_control_bus(plant.bus), {})
     status["routes"][0]["repaired"] = {'a"} 7\n\x1b\udcff': 1}
     status["probes"] = [{"name": 'b"} 7\u2028other 1\n', "ok": True}]
     families = text_string_to_metric_families(merge_metrics({"1": Metrics().render(status).decode()}))

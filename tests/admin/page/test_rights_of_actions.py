@@ -71,7 +71,7 @@ async def test_a_probe_quotes_the_last_error_only_with_the_right(
     async def diagnose(*arguments: Any) -> tuple[bool, str]:
         return False, f"a waiting delivery failed with D410 {QUOTING}"
 
-    monkeypatch.setattr("esb.admin.control_bus.diagnose_target", diagnose)
+    monkeypatch.setattr("esb.admin.operation.targets.diagnose_target", diagnose)
     async with open_page_bus(tmp_path, CONFIG + USERS) as bus:
         assert "Zaunkoenig" in (await post(bus, "ada", "/probe", target="erp"))["said"]
         assert "Zaunkoenig" not in (await post(bus, "otto", "/probe", target="erp"))["said"]

@@ -15,6 +15,7 @@ from support.servers.rabbit import Rabbit
 from support.waiting import until
 
 from esb.admin.control_bus import ControlBus
+from esb.admin.monitoring.status import read_status
 from esb.admin.store_access import writable_access
 from esb.cluster.nodes import topic_bridge as announcing
 from esb.message.ids import derived_uid
@@ -123,7 +124,7 @@ async def test_the_lag_of_a_paused_subscription_to_another_bus_is_what_waits_at_
             await one.send(order(number))
 
         async def behind() -> bool:
-            [output] = (await control.status({}))["subscriptions"]
+            [output] = (await read_status(control, {}))["subscriptions"]
             assert (output["name"], output["topic"]) == ("ledger", f"order.# of {shop}")
             return output["lag"] == 7
 

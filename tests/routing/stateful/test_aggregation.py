@@ -17,6 +17,7 @@ from support.kills_after_commits import deaths, taken
 
 from esb import Component, Delivery, Message, Rejected, hook
 from esb.admin.control_bus import ControlBus
+from esb.admin.monitoring.status import read_status
 from esb.admin.store_access import writable_access
 from esb.clock import VirtualClock
 from esb.config.loader import load
@@ -214,7 +215,7 @@ async def test_a_part_that_is_corrected_after_its_whole_is_gathered_goes_on_by_i
 async def test_open_groups_are_listed_with_their_start() -> None:
     async with open_harness(config_text(ORDERS, more=ALL)) as bus:
         control = ControlBus(bus.bus.config, writable_access(bus.bus.store), bus.bus)
-        assert (await control.status({}))["rounds"] == []
+        assert (await read_status(control, {}))["rounds"] == []
         await send(bus, {"order": "a", "lines": 3})
         await bus.advance(10)
         await send(bus, {"order": "a", "lines": 3}, {"order": "b", "lines": 3})

@@ -1,0 +1,49 @@
+"""The impact of a change on stored messages, as the plan and the canary show it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TypedDict
+
+from esb.admin.access.quoted_values import hide_quoted
+from esb.routing.dry_run.impact import DifferenceKind
+
+
+class ChangeJson(TypedDict):
+    """A `Change` of the configuration in a response."""
+
+    kind: str
+    name: str
+    said: str
+    how: str
+
+
+class DifferenceGroupJson(TypedDict):
+    route: str
+    owner: str
+    kind: DifferenceKind
+    what: str
+    count: int
+    examples: Sequence[str]
+    details: Sequence[str]
+
+
+class ImpactJson(TypedDict):
+    """An `Impact` in a response."""
+
+    looked: int
+    same: int
+    bare: int
+    untried: int
+    cut: int
+    unknown: int
+    groups: list[DifferenceGroupJson]
+    counts: dict[DifferenceKind, int]
+
+
+def hide_in_impact(impact: ImpactJson) -> ImpactJson:
+    """The impact of a change without the values of its examples."""
+    groups: list[DifferenceGroupJson] = [
+        {**group, "what": hide_quoted(group["what"]), "details": []} for group in impact["groups"]
+    ]
+    return {**impact, "groups": groups}

@@ -1,0 +1,152 @@
+"""Endpoints that list messages and waiting deliveries, and show one message."""
+
+from __future__ import annotations
+
+from typing import TypedDict, get_args
+
+from esb.admin.access.redactor import Redactor
+from esb.admin.control_bus import ControlBus
+from esb.admin.held.dead_letter_details import PREVIEW_BYTES
+from esb.admin.messages.backlog import WaitingDelivery, WaitingList, WaitingMessage
+from esb.admin.messages.next_steps import journey_next_step
+from esb.admin.messages.sent_view import SentJson, describe_sent
+from esb.admin.request_parsing import BadRequest, check_name, parse_limit, parse_time
+from esb.admin.request_types import MessageRequest, MessagesRequest, WaitingRequest
+from esb.admin.serializers import (
+    BodyJson,
+    MessageJson,
+    WithNext,
+    decode_decision,
+    format_time,
+    message_json,
+    to_plain,
+    with_whole_size,
+)
+from esb.store.operator import message_queries
+from esb.store.operator.message_queries import MessageRow
+from esb.store.outbox import sent_records
+from esb.store.records import MessageState
+
+
+class MessageList(TypedDict):
+    messages: list[MessageJson]
+
+
+class MessageEdit(TypedDict):
+    at: str
+    by: str
+    why: str
+    target: str
+
+
+class DeliveryDetails(WaitingDelivery):
+    sent: SentJson | None
+
+
+class MessageDetails(WaitingMessage, WithNext):
+    caller: str
+    headers: dict[str, str]
+    source: dict[str, object]
+    table: str
+    trace: dict[str, object]
+    cases: list[dict[str, object]]
+    parent: str | None
+    parts: dict[str, int]
+    handed: list[MessageJson]
+    edited: bool
+    edits: list[MessageEdit]
+    media: str
+    deliveries: list[DeliveryDetails]
+
+
+class MessageWithBody(MessageDetails):
+    body: BodyJson | None
+
+
+async def list_messages(control: ControlBus, request: MessagesRequest) -> MessageList:
+    """The newest messages, by route, state, time or business key."""
+    await control.check_known("route", request.get("route"))
+    if request.get("state"):
+        check_name("state", request["state"], get_args(MessageState))
+    rows = await control.query(
+        message_queries.messages,
+        route=request.get("route"),
+        state=request.get("state"),
+        since=parse_time(request.get("since")),
+        key=request.get("key") or None,
+        table=request.get("table") or None,
+        limit=parse_limit(request, 100),
+        after=request.get("after"),
+    )
+    redactor = await control.redactor({}, "")
+    rows = findable_by(control, rows, request.get("key", ""), request.get("actor", ""))
+    return {"messages": [message_json(row, redactor) for row in rows]}
+
+
+def findable_by(control: ControlBus, rows: list[MessageRow], key: str, actor: str) -> list[MessageRow]:
+    """Filters the messages that were found by a key: a user who has signed in must not try out hidden values."""
+    if not key or not actor:
+        return rows
+    redactor = Redactor(control.config)
+    return [row for row in rows if row.uid == key or redactor.shows_key(row.route, row.keys, key)]
+
+
+async def show_message(control: ControlBus, request: MessageRequest) -> MessageDetails | MessageWithBody:
+    """One message with all its deliveries, by its id or the id of a delivery."""
+    journey = await control.past_configs.read_journey(request["id"])
+    halts = await control.backlog.read_halts()
+    cut = request.get("cut") if request.get("body") else PREVIEW_BYTES
+    if cut is not None and cut < 1:
+        raise BadRequest("cut must be at least 1")
+    body = await control.access.read_shown(journey.body, journey.body_file, cut)
+    redactor = (await control.redactor(request, f"message {journey.message.uid}")).with_message(body, journey.media)
+    sent = await control.query(sent_records.read_records, journey.message.row)
+    response: MessageDetails = {
+        **message_json(journey.message, redactor),
+        "caller": journey.caller,
+        "headers": redactor.redact_fields(journey.headers),
+        "source": redactor.redact_source(journey.source),
+        "table": journey.config_hash,
+        "trace": redactor.redact_decisions(decode_decision(journey.trace)),
+        "cases": to_plain(await control.past_configs.recall_cases(journey)),
+        "parent": journey.parent,
+        "parts": dict(journey.parts),
+        "handed": [message_json(row, redactor) for row in journey.handed],
+        "edited": journey.edited is not None,
+        "edits": await _list_edits(control, journey),
+        "media": journey.media,
+        "deliveries": [
+            {
+                **await control.backlog.describe_delivery(row, halts, redactor),
+                **await describe_sent(control.access, row, sent.get(row.row), redactor, cut),
+            }
+            for row in journey.deliveries
+        ],
+        "waits": control.backlog.message_wait(journey.message),
+        "next": journey_next_step(journey),
+    }
+    if not request.get("body"):
+        return response
+    shown = await redactor.redact_body(body, journey.media, cut)
+    with_body: MessageWithBody = {**response, "body": with_whole_size(shown, journey.message.size)}
+    return with_body
+
+
+async def _list_edits(control: ControlBus, journey: message_queries.Journey) -> list[MessageEdit]:
+    """The edits of the message and of its deliveries, the oldest first."""
+    if journey.edited is None and not any(row.edited for row in journey.deliveries):
+        return []  # the journal has no index
+    uid = journey.message.uid
+    targets = {f"message {uid}": "", **{f"delivery {row.id}": row.target for row in journey.deliveries}}
+    return [
+        {"at": format_time(row.at), "by": row.actor, "why": row.why, "target": targets[row.object]}
+        for row in reversed(await control.query(message_queries.actions, what="edit", text=uid))
+        if row.object in targets
+    ]
+
+
+async def list_waiting(control: ControlBus, request: WaitingRequest) -> WaitingList:
+    """The backlog, the oldest first: why, since when, until when, and what to do."""
+    await control.check_known("route", request.get("route"))
+    await control.check_known("target", request.get("target"))
+    return await control.backlog.list_waiting(request)

@@ -1,0 +1,86 @@
+"""The endpoints for health checks, and the problems of a bus."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Literal, TypedDict
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.monitoring.cluster_status import dead_node_problems
+from esb.admin.monitoring.subscription_lag import overdue_problems
+from esb.admin.request_types import NoParameters
+from esb.admin.serializers import ProblemJson
+from esb.config.locations import rejection_reason
+from esb.store.quality import field_profile
+
+
+class Health(TypedDict):
+    state: Literal["up"]
+    bus: str
+
+
+class Readiness(TypedDict):
+    state: Literal["ready", "degraded"]
+    problems: list[ProblemJson]
+
+
+async def read_health(control: ControlBus, request: NoParameters) -> Health:
+    """Whether the process is alive."""
+    return {"state": "up", "bus": control.config.bus.name}
+
+
+async def read_readiness(control: ControlBus, request: NoParameters) -> Readiness:
+    """Whether everything in the configuration runs; "degraded" with the reasons when something does not. A dead
+    node is reported too, but leaves this one ready."""
+    problems = _component_problems(control)
+    return {"state": "degraded" if problems else "ready", "problems": [*problems, *dead_node_problems(control.bus)]}
+
+
+def _component_problems(control: ControlBus) -> list[ProblemJson]:
+    if control.bus is None:
+        return [{"component": "bus", "state": "down", "reason": "it is not running"}]
+    healths = control.bus.services.healths.items()
+    problems: list[ProblemJson] = [
+        {"component": name, "state": item.state, "reason": item.reason} for name, item in healths if item.state != "up"
+    ]
+    if control.bus.store.refusal:
+        problems.append({"component": "store", "state": "down", "reason": str(control.bus.store.refusal)})
+    if control.bus.canary.trial is not None and control.bus.canary.trial.alarm:
+        problems.append({"component": "canary", "state": "degraded", "reason": control.bus.canary.trial.alarm})
+    return problems
+
+
+async def list_problems(control: ControlBus) -> list[ProblemJson]:
+    """The problems of the status, without those of alerts."""
+    return [
+        *(() if control.bus is None else [*_component_problems(control), *dead_node_problems(control.bus)]),
+        *_maintenance_problems(control),
+        *await overdue_problems(control.config, control.query, control.current_time),
+        *await _disk_config_problems(control),
+        *await _drift_problems(control),
+    ]
+
+
+async def _drift_problems(control: ControlBus) -> list[ProblemJson]:
+    """Routes whose messages differ from the usual ones. The bus stays ready."""
+    drift = await control.query(field_profile.read_news)
+    do = "esb quality"
+    return [
+        {"component": f"drift.{route}", "state": "degraded", "reason": f"{'; '.join(news)}: {do}"}
+        for route, news in drift.items()
+    ]
+
+
+async def _disk_config_problems(control: ControlBus) -> list[ProblemJson]:
+    """The reasons why the configuration on disk is not the running one. The bus stays ready."""
+    remark = rejection_reason if control.bus is None else control.bus.files_notice.text_for
+    reason = await asyncio.to_thread(remark, control.config.file)
+    alarm = "" if control.bus is None else control.bus.alarm
+    reasons = {"table": reason, "approval": alarm}
+    return [{"component": name, "state": "degraded", "reason": text} for name, text in reasons.items() if text]
+
+
+def _maintenance_problems(control: ControlBus) -> list[ProblemJson]:
+    """Background tasks of the bus that fail."""
+    errors = {} if control.bus is None else control.bus.maintenance.errors
+    return [{"component": "upkeep", "state": "degraded", "reason": f"{name}: {why}"} for name, why in errors.items()]

@@ -1,0 +1,42 @@
+"""The endpoint for the journal of actions."""
+
+from __future__ import annotations
+
+from typing import TypedDict
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.request_parsing import parse_limit, parse_time
+from esb.admin.request_types import JournalRequest
+from esb.admin.serializers import format_time
+from esb.store.operator import message_queries
+
+
+class ActionJson(TypedDict):
+    at: str
+    actor: str
+    what: str
+    object: str
+    why: str
+
+
+class Journal(TypedDict):
+    actions: list[ActionJson]
+
+
+async def list_actions(control: ControlBus, request: JournalRequest) -> Journal:
+    """The actions of operators, the newest first."""
+    rows = await control.query(
+        message_queries.actions,
+        parse_limit(request, 100),
+        actor=request.get("who") or None,
+        what=request.get("what") or None,
+        text=request.get("q") or None,
+        since=parse_time(request.get("since")),
+        until=parse_time(request.get("until")),
+    )
+    return {
+        "actions": [
+            {"at": format_time(row.at), "actor": row.actor, "what": row.what, "object": row.object, "why": row.why}
+            for row in rows
+        ]
+    }

@@ -1,0 +1,159 @@
+"""The routes and the targets in the status."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from typing import TypedDict
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.messages.waiting_reasons import HaltJson, halt_json, last_error_text
+from esb.admin.monitoring.cluster_status import polling_nodes
+from esb.admin.monitoring.route_activity import RouteActivity, list_route_recipients, read_activity
+from esb.admin.serializers import format_time
+from esb.config.model import RouteSpec
+from esb.ingress.source_runner import SourceState
+from esb.redaction import mask
+from esb.store.operator import message_queries, waiting_queries
+from esb.store.outbox import repairs
+
+Pauses = Mapping[tuple[str, str], str]
+"""The reason of each stored pause, by scope and name."""
+
+
+class RouteStatus(RouteActivity):
+    name: str
+    about: str
+    owner: str
+    contact: str
+    runbook: str
+    review_by: str
+    accepted: int
+    open: int
+    states: dict[str, int]
+    paused: str
+    stopped: str
+    polled_by: list[str]
+    to: list[str]
+    repaired: dict[str, int]
+
+
+class TargetCounts(TypedDict):
+    name: str
+    about: str
+    owner: str
+    delivered: int
+    waiting: int
+    in_broker: int
+    parked: int
+    dead: int
+    oldest: str | None
+    paused: str
+    stopped: str
+    gone: bool
+
+
+class TargetFailures(TypedDict):
+    retrying: int
+    failing: str
+
+
+class TargetStatus(TargetCounts, TargetFailures):
+    halt: HaltJson | None
+
+
+async def list_routes(control: ControlBus, pauses: Pauses) -> list[RouteStatus]:
+    """The routes of the configuration."""
+    config, bus = control.config, control.bus
+    recipients = await control.remember("recipients", lambda: asyncio.to_thread(list_route_recipients, config))
+    totals = {item.route: item for item in await control.query(message_queries.routes)}
+    repaired = await control.query(repairs.read_counts)
+    activity = await read_activity(config, control.query, bus, control.current_time)
+    sources = _sources_by_route(control)
+    is_clustered = bus is not None and bus.cluster.membership.is_clustered
+    return [
+        {
+            "name": name,
+            "about": spec.about,
+            "owner": spec.owner,
+            "contact": spec.contact,
+            "runbook": spec.runbook,
+            "review_by": spec.review_by,
+            "accepted": totals[name].came if name in totals else 0,
+            "open": totals[name].open if name in totals else 0,
+            "states": dict(totals[name].closed) if name in totals else {},
+            "paused": _pause_reason(spec, pauses.get(("route", name)), sources.get(name, ())),
+            "stopped": config.stopped_routes.get(name, ""),
+            "polled_by": polling_nodes(bus, sources.get(name, ())) if is_clustered else [],
+            **activity[name],
+            "to": list(recipients[name]),
+            "repaired": repaired.get(name, {}),
+        }
+        for name, spec in config.routes.items()
+    ]
+
+
+def _sources_by_route(control: ControlBus) -> Mapping[str, Sequence[SourceState]]:
+    found: dict[str, list[SourceState]] = {}
+    for state in () if control.bus is None else control.bus.inbound.sources:
+        found.setdefault(state.route.name, []).append(state)
+    return found
+
+
+def _pause_reason(spec: RouteSpec, stored: str | None, states: Sequence[SourceState]) -> str:
+    """The reason why a route accepts nothing; "" while it accepts messages."""
+    if states:
+        return states[0].paused or states[0].closed_reason
+    return spec.off or stored or spec.paused or ""
+
+
+async def list_targets(control: ControlBus, pauses: Pauses) -> list[TargetStatus]:
+    """The targets of the configuration, then removed ones that the store still knows."""
+    figures = {item.target: item for item in await control.query(message_queries.targets)}
+    retries, halts = await control.query(waiting_queries.retrying), await control.backlog.read_halts()
+    return [
+        {
+            **_target_figures(control, name, figures.get(name), pauses),
+            **_failure_status(control, name, pauses, retries),
+            "halt": halt_json(name, halts.get(name)),
+        }
+        for name in dict.fromkeys([*control.config.targets, *control.config.absent_targets, *figures])
+    ]
+
+
+def _target_figures(
+    control: ControlBus, name: str, figures: message_queries.TargetFigures | None, pauses: Pauses
+) -> TargetCounts:
+    spec = control.config.targets.get(name)
+    lane = control.bus.outbound.lanes.get(name) if control.bus is not None else None
+    pause = None if lane is None else lane.flow.pause
+    paused = pauses.get(("target", name), "") if pause is None else pause.reason
+    return {
+        "name": name,
+        "about": "" if spec is None else spec.about,
+        "owner": "" if spec is None else spec.owner,
+        "delivered": 0 if figures is None else figures.delivered,
+        "waiting": 0 if figures is None else figures.waiting,
+        "in_broker": 0 if figures is None else figures.forwarded,
+        "parked": 0 if figures is None else figures.parked,
+        "dead": 0 if figures is None else figures.dead,
+        "oldest": None if figures is None or figures.oldest is None else format_time(figures.oldest),
+        "paused": paused or (spec.off if spec is not None and spec.off else ""),
+        "stopped": control.config.absent_targets.get(name, ""),
+        "gone": spec is None and name not in control.config.absent_targets,
+    }
+
+
+def _failure_status(
+    control: ControlBus, name: str, pauses: Pauses, retries: Mapping[str, tuple[int, message_queries.AttemptRow | None]]
+) -> TargetFailures:
+    """The last error of a target with deliveries to retry; "" while it is paused, which has its own reason."""
+    lane = control.bus.outbound.lanes.get(name) if control.bus is not None else None
+    paused = ("target", name) in pauses if lane is None else lane.flow.pause is not None
+    count, last = retries.get(name, (0, None))
+    error = "" if lane is None else mask(lane.flow.failure_summary)
+    if not error and last is not None:
+        error = f"{last.code} {last_error_text(last)}"
+    if error and lane is not None and lane.outcomes.outage.is_open:
+        error += " (circuit open)"
+    return {"retrying": count, "failing": "" if paused else error}

@@ -1,0 +1,159 @@
+"""The endpoint for the status of a bus."""
+
+from __future__ import annotations
+
+import logging
+import shutil
+from typing import NotRequired, TypedDict
+
+from esb.admin.alerts.records import IncidentJson, channel_problems, incident_json, read_incidents
+from esb.admin.changes.shadow_comparison import ComparisonCounts
+from esb.admin.control_bus import ControlBus
+from esb.admin.messages.backlog import OpenGroups
+from esb.admin.monitoring.cluster_status import NodeStatus, count_lost_queues, list_node_states
+from esb.admin.monitoring.health import list_problems
+from esb.admin.monitoring.part_status import RouteStatus, TargetStatus, list_routes, list_targets
+from esb.admin.monitoring.subscription_lag import SubscriptionLag, list_lag
+from esb.admin.request_types import NoParameters
+from esb.admin.serializers import ProblemJson, format_time
+from esb.routing.shadow_comparison import compared_targets
+from esb.store.operator import dead_letter_queries
+from esb.store.outbox import accounting, engine_queries, shadow_answers
+
+
+class CanaryFigures(TypedDict):
+    table: str
+    state: str
+    same: int
+    fails: int
+    differ: int
+    missed: int
+
+
+class ProbeStatus(TypedDict):
+    name: str
+    ok: bool
+    last: str
+    failures: list[str]
+
+
+class Connections(TypedDict):
+    name: str
+    open: int
+
+
+class HeldCounts(TypedDict):
+    name: str
+    dead: NotRequired[int]
+    parked: NotRequired[int]
+    quarantine: NotRequired[int]
+
+
+class BusStatus(TypedDict):
+    bus: str
+    running: bool
+    started: str | None
+    accepting: bool
+    table: str
+    hash: str
+    problems: list[ProblemJson]
+    alerts: list[IncidentJson]
+    totals_balance: bool
+    nodes: list[NodeStatus]
+    queues_gone: int
+    canary: CanaryFigures | None
+    log_lines_lost: int
+    disk_free: int
+    probes: list[ProbeStatus]
+    connections: list[Connections]
+    routes: list[RouteStatus]
+    targets: list[TargetStatus]
+    rounds: list[OpenGroups]
+    subscriptions: list[SubscriptionLag]
+    compared: list[ComparisonCounts]
+    held: list[HeldCounts]
+
+
+async def read_status(control: ControlBus, request: NoParameters) -> BusStatus:
+    """Routes, targets, the backlog, dead letters and problems."""
+    pauses = {(item.scope, item.name): item.reason for item in await control.query(engine_queries.pauses)}
+    incidents = await read_incidents(control.query)
+    running = control.bus is not None
+    return {
+        "bus": control.config.bus.name,
+        "running": running,
+        "started": None if control.bus is None else format_time(control.bus.started),
+        "accepting": control.bus is not None and control.bus.accepting,
+        "table": str(control.config.file),
+        "hash": control.config.hash,
+        "problems": [*await list_problems(control), *channel_problems(incidents)],
+        "alerts": [incident_json(item) for item in incidents if item.resolved is None],
+        "totals_balance": await control.query(accounting.totals_balance),
+        "nodes": list_node_states(control.bus),
+        "queues_gone": count_lost_queues(control.bus),
+        "canary": _canary_figures(control),
+        "log_lines_lost": _count_lost_log_lines() if running else 0,
+        "disk_free": shutil.disk_usage(control.config.data_folder).free,
+        "probes": _probe_results(control),
+        "connections": _connection_figures(control),
+        "routes": await list_routes(control, pauses),
+        "targets": await list_targets(control, pauses),
+        "rounds": await control.backlog.list_open_groups(),
+        "subscriptions": await list_lag(control.config, control.query, control.bus),
+        "compared": await _comparison_figures(control),
+        "held": await _count_held(control),
+    }
+
+
+async def _count_held(control: ControlBus) -> list[HeldCounts]:
+    routes: list[HeldCounts] = []
+    for name, counts in (await control.query(dead_letter_queries.count_held_messages)).items():
+        routes.append({"name": name})
+        for kind, count in counts.items():
+            routes[-1][kind] = count
+    return routes
+
+
+def _canary_figures(control: ControlBus) -> CanaryFigures | None:
+    """The state and the figures of the canary; `esb canary status` has the details."""
+    trial = None if control.bus is None else control.bus.canary.trial
+    if trial is None:
+        return None
+    counts = trial.evidence.counts
+    return {
+        "table": trial.config.hash, "state": trial.state, "same": counts["same"], "fails": counts["fails"],
+        "differ": counts["differ"], "missed": counts["missed"],
+    }  # fmt: skip
+
+
+async def _comparison_figures(control: ControlBus) -> list[ComparisonCounts]:
+    """The number of equal and of differing responses of new targets; `esb compare` has the details."""
+    known = await control.query(shadow_answers.read_totals)
+    return [
+        {"name": name, "alike": counts["alike"], "differ": counts["differ"], "missed": counts["missed"]}
+        for name in compared_targets(control.config)
+        if (counts := known.get(name))
+    ]
+
+
+def _connection_figures(control: ControlBus) -> list[Connections]:
+    """The open connections of each source and target that counts them."""
+    if control.bus is None:
+        return []
+    services = control.bus.services
+    counts = sorted(services.open_connections.items())
+    return [{"name": name, "open": count} for name, count in counts if count or name in services.healths]
+
+
+def _probe_results(control: ControlBus) -> list[ProbeStatus]:
+    """The last result of each probe that this process runs."""
+    results = {} if control.bus is None else control.bus.probes
+    return [
+        {"name": name, "ok": not item.failures, "last": format_time(item.at), "failures": list(item.failures)}
+        for name, item in results.items()
+    ]
+
+
+def _count_lost_log_lines() -> int:
+    """Log lines of this process that its handlers could not write."""
+    return sum(getattr(handler, "lost_lines", 0) for handler in logging.getLogger().handlers)

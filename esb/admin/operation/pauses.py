@@ -1,0 +1,72 @@
+"""Endpoints that pause, resume and drain."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.request_parsing import BadRequest, check_name, parse_action, parse_time
+from esb.admin.request_types import Action, PauseRequest, ResumeRequest
+from esb.admin.serializers import WithNext
+from esb.config.model import RouteSpec, TargetSpec
+from esb.delivery.flow_control import BY_OPENING_HOURS
+from esb.errors import EsbError
+
+
+class Paused(WithNext):
+    paused: str
+
+
+class Resumed(WithNext):
+    resumed: str
+
+
+class Drained(WithNext):
+    drained: bool
+
+
+async def pause(control: ControlBus, request: PauseRequest) -> Paused:
+    """Pauses a target or a route, with the reason."""
+    bus, (scope, name) = control.require_bus(), _parse_scope(control, request)
+    if not request.get("reason"):
+        raise BadRequest("a pause needs a reason")
+    if scope == "route" and not control.config.routes[name].sources:
+        raise BadRequest(f"route {name} has no source: pause the routes that send to it")
+    until = parse_time(request.get("until"))
+    await bus.pauses.pause(scope, name, request["reason"], until=until, by=request.get("actor", ""))
+    return {"paused": f"{scope} {name}", "next": f"esb resume {scope} {name}"}
+
+
+async def resume(control: ControlBus, request: ResumeRequest) -> Resumed:
+    """Ends a pause."""
+    bus, (scope, name) = control.require_bus(), _parse_scope(control, request)
+    if scope in ("target", "route") and (off := _find_spec(control, scope, name).off):
+        raise BadRequest(f"{scope} {name} is off in the configuration ({off}): remove off, then esb plan")
+    pause = bus.outbound.lanes[name].flow.pause if scope == "target" and name in bus.outbound.lanes else None
+    if pause is not None and pause.by == BY_OPENING_HOURS:
+        hint = "it resumes when the window opens; to send sooner change the window, then esb plan"
+        raise BadRequest(f"target {name} is {pause.reason}: {hint}")
+    await bus.pauses.resume(scope, name, by=request.get("actor", ""))
+    return {"resumed": f"{scope} {name}".rstrip(), "next": "esb status"}
+
+
+def _find_spec(control: ControlBus, scope: str, name: str) -> RouteSpec | TargetSpec:
+    return control.config.routes[name] if scope == "route" else control.config.targets[name]
+
+
+def _parse_scope(control: ControlBus, request: PauseRequest | ResumeRequest) -> tuple[str, str]:
+    scope, name = request["scope"], request.get("name", "")
+    known: Mapping[str, Iterable[str]] = {
+        "target": control.config.targets, "route": control.config.routes, "clock": [""], "bus": [""]
+    }  # fmt: skip
+    return scope, check_name(scope, name, known[scope])
+
+
+async def drain_bus(control: ControlBus, request: Action) -> Drained:
+    """Closes the sources and waits for what is in progress. The process goes on and answers requests."""
+    bus = control.require_bus()
+    with suppress(EsbError):  # a bus with a full disk can be drained too
+        await control.record_action(parse_action(request, "drain"), "bus")
+    done = await bus.drain()
+    return {"drained": done, "next": "esb status"}

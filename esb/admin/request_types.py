@@ -1,0 +1,326 @@
+"""The requests of the admin API. Each field is a parameter of its endpoint: the checks and the OpenAPI document are
+derived from these types. A mapping in `Annotated` adds to the field's JSON Schema."""
+
+# No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
+from typing import Annotated, Literal, NotRequired, Required, TypedDict
+
+from esb.store import HeldQueue
+
+Flag = Literal["1"]
+Count = Annotated[int, {"minimum": 1, "maximum": 10000}]
+Base64 = Annotated[str, {"format": "byte"}]
+Scope = Literal["target", "route"]
+
+
+class NoParameters(TypedDict):
+    pass
+
+
+class Named(TypedDict):
+    name: str
+
+
+class Limited(TypedDict, total=False):
+    limit: Count
+
+
+class Withholding(TypedDict, total=False):
+    """A request for payloads. `withhold` is set for a user without the right to see them."""
+
+    withhold: Flag
+
+
+class Unmasking(Withholding, total=False):
+    """A request that can show hidden values. `unmask` is the reason, `key` a key of `[bus] unmask`."""
+
+    unmask: str
+    actor: str
+    key: str
+
+
+class Action(TypedDict, total=False):
+    """A request that is written to the journal."""
+
+    actor: str
+    reason: str
+
+
+class ActionWithReason(TypedDict):
+    actor: NotRequired[str]
+    reason: str
+
+
+# Monitoring
+
+
+class QualityRequest(TypedDict, total=False):
+    days: Count
+
+
+class AcceptDriftRequest(Action):
+    route: str
+
+
+class ReportRequest(TypedDict, total=False):
+    since: str
+
+
+class AlertsRequest(TypedDict, total=False):
+    all: Flag
+
+
+class TestAlertRequest(Action):
+    channel: str
+
+
+class JournalRequest(Limited, total=False):
+    who: str
+    what: str
+    q: str
+    since: str
+    until: str
+
+
+class ActivityRequest(TypedDict):
+    scope: Scope
+    name: str
+
+
+class LogRequest(Limited, total=False):
+    level: Literal["info", "warning", "error"]
+
+
+# Messages
+
+
+class MessagesRequest(Limited, total=False):
+    route: str
+    state: str
+    since: str
+    key: str
+    actor: str
+    table: str
+    after: int
+
+
+class SearchRequest(Limited, Unmasking, total=False):
+    q: str
+    route: str
+    target: str
+    state: str
+    before: str
+    since: str
+    until: str
+
+
+class MessageRequest(Unmasking, total=False):
+    id: Required[str]
+    body: Flag
+    cut: Annotated[int, {"minimum": 1}]
+
+
+class ExplainRequest(Unmasking, total=False):
+    id: Required[str]
+    disk: Flag
+    steps: Flag
+    at: str
+
+
+class TraceRequest(Withholding):
+    id: str
+    actor: NotRequired[str]
+
+
+class WaitingRequest(Limited, Withholding, total=False):
+    target: str
+    route: str
+
+
+class PastedMessage(TypedDict):
+    route: str
+    body: Base64
+    headers: NotRequired[dict[str, str]]
+    name: NotRequired[str]
+
+
+class InjectRequest(PastedMessage, Withholding, total=False):
+    actor: str
+
+
+class TryRequest(Named):
+    route: str
+    body: Base64
+    given: str
+    expect: str
+    to: NotRequired[dict[str, str]]
+
+
+# Held items and replays
+
+
+class Held(TypedDict):
+    kind: HeldQueue
+
+
+class Selecting(TypedDict, total=False):
+    ids: list[str]
+    group: str
+    since: str
+    until: str
+    route: str
+    target: str
+
+
+class SelectingAll(Selecting, total=False):
+    """A selection for a change, which needs `all` to select everything."""
+
+    all: bool
+
+
+class HeldListRequest(Held, Limited, Selecting, Withholding, total=False):
+    answers: Flag
+
+
+class HeldDetailsRequest(Held, Limited, Selecting, Unmasking, total=False):
+    after: str
+    body: Flag
+
+
+class ReleaseRequest(Held, SelectingAll, Action, total=False):
+    delivered: bool
+
+
+class WaiveRequest(SelectingAll, ActionWithReason):
+    rule: str
+
+
+class DiscardRequest(Held, SelectingAll, ActionWithReason):
+    pass
+
+
+class EditRequest(Held, Action):
+    id: str
+    body: Base64
+    other: NotRequired[bool]
+
+
+class FixRequest(Held, Action):
+    id: str
+    text: str
+    base: str
+
+
+class PreviewRequest(Held, Limited, Selecting, Withholding, total=False):
+    through: str
+
+
+class StartReplayRequest(Named, SelectingAll, Action, total=False):
+    kind: Required[Literal[HeldQueue, "delivered"]]
+    table: str
+    through: str
+    rate: str
+    wait: str
+    configuration: str
+    total: str
+
+
+class StopReplayRequest(Named, Action):
+    pass
+
+
+class OutputsRequest(Action):
+    """The encoded outputs of deliveries, by their ids."""
+
+    deliveries: dict[str, str]
+
+
+class DeliveriesRequest(Withholding):
+    ids: list[str]
+
+
+# Changes of the configuration
+
+
+class ConfigTextRequest(Limited, total=False):
+    filter: str
+    offset: int
+
+
+class EarlierRequest(TypedDict):
+    table: str
+
+
+class PlanRequest(Withholding, total=False):
+    last: Count
+    move: str
+
+
+class ChangeRequest(Action, total=False):
+    dry: bool
+
+
+class ApplyRequest(ChangeRequest, total=False):
+    plan: Required[str]
+    moved: dict[str, str]
+    break_glass: bool
+    probe: bool
+
+
+class ApproveRequest(TypedDict):
+    plan: str
+    moved: NotRequired[dict[str, str]]
+    key: str
+    reason: NotRequired[str]
+
+
+class SwitchRequest(ChangeRequest, total=False):
+    """`table` is the hash of a configuration."""
+
+    table: str
+
+
+class PromoteRequest(ChangeRequest, total=False):
+    proven: bool
+
+
+class ComparedRequest(Withholding, total=False):
+    target: str
+
+
+# Operation
+
+
+class TargetRequest(TypedDict):
+    target: str
+
+
+class TargetAction(TargetRequest, Action):
+    pass
+
+
+class ResetSourceRequest(Named, Action, total=False):
+    values: dict[str, str]
+    id: str
+
+
+class ReplayEventsRequest(Named, Action):
+    since: str
+
+
+class PauseRequest(ActionWithReason, total=False):
+    scope: Required[Scope]
+    name: str
+    until: str
+
+
+class ResumeRequest(Action, total=False):
+    scope: Required[Literal[Scope, "clock", "bus"]]
+    name: str
+
+
+class BackupRequest(Action):
+    place: str
+
+
+class ForgetNodeRequest(Named, Action, total=False):
+    unheard: bool
