@@ -262,8 +262,8 @@ class Mask:
         head = text.partition("\n")[0].partition("\r")[0].lstrip("\ufeff")
         delimiter = max(";,\t|", key=head.count)
         names = [name.strip().strip('"') for name in head.split(delimiter)]
-        plain = len(names) > 1 and not any(set(name) & set("{}[]<>:=") for name in names)
-        return delimiter if plain and any(map(self.hides, names)) else ""
+        is_header = len(names) > 1 and not any(set(name) & set("{}[]<>:=") for name in names)
+        return delimiter if is_header and any(map(self.hides, names)) else ""
 
     def text(self, text: str) -> str:
         """A masked text in any form: JSON, XML, form fields, headers or prose."""

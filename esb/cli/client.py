@@ -117,8 +117,8 @@ def _describe_member(item: Mapping[str, Any]) -> str:
 
 
 def load_reachable_config(file: Path | None) -> tuple[Config, list[str]]:
-    """The configuration on disk; when it is invalid, the last one that ran, so that a running bus can still be reached.
-    The second value has the lines that were printed about the errors."""
+    """Loads the configuration on disk or, when that is invalid, the last one that ran, so that a running bus can still
+    be reached. The second value has the lines that were printed about the errors."""
     try:
         return load_config(file)[0], []
     except CommandError as error:
@@ -186,7 +186,7 @@ async def call_http(config: Config, method: str, path: str, request: Mapping[str
 
 
 def _find_store_holders(config: Config, cause: Exception) -> list[str]:
-    """For each store the process that has it open, or "". Raises NoResponse when this user cannot know."""
+    """For each store the process that has it open, or "". Raises NoResponse when this user may not find that out."""
     try:
         return [find_lock_holder(folder) for folder in find_stores(config.data_folder).values()]
     except PermissionError as error:
@@ -197,8 +197,8 @@ def _find_store_holders(config: Config, cause: Exception) -> list[str]:
 
 
 async def _call_any_address(config: Config, method: str, path: str, request: Mapping[str, Any]) -> Any:
-    """The socket in the data folder comes first: beside `[bus] admin` it needs no key, and it stays when that is
-    edited."""
+    """Calls the socket in the data folder first: unlike `[bus] admin` it needs no key, and editing the configuration
+    cannot move it."""
     *sockets, configured = admin_addresses(config)
     for socket in sockets:
         with suppress(NotConnected):

@@ -53,7 +53,7 @@ GROUPS: Final = {
         ("dead", "parked", "quarantine", "replays"),
     ),
 }
-"""For each title: a line about the group, and its commands."""
+"""The description and the commands of each group, by title."""
 COMMAND_HINTS: Final = {
     "start": "esb run",
     "stop": "SIGTERM stops the bus: systemctl stop esb, or kill PID",

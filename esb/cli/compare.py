@@ -1,4 +1,4 @@
-"""`esb compare`: shows where the responses of a new target differ from those of the old one."""
+"""`esb compare`: shows where the responses of a new target differ from the responses of the old one."""
 
 from __future__ import annotations
 

@@ -264,7 +264,7 @@ def _print_groups(response: Any) -> None:
 
 
 def _print_rows(response: Any) -> None:
-    """One line for each item; used when the selection is a group or ids, whose totals say nothing new."""
+    """Prints one line for each item. Used when the selection is a group or ids, whose totals would add nothing."""
     rows = [
         [*(item[name] for name in ("id", "route", "state", "attempts", "accepted", "reason")), _quote_group(item)]
         for item in map(_with_answer, [*response["deliveries"], *response["messages"]])

@@ -35,7 +35,7 @@ from esb.routing.component_services import BusServices
 
 
 def _create_services(file: Path | None) -> BusServices:
-    """The services for components: those of the named configuration, else the defaults with the plugins of the
+    """The services for components, from the named configuration. Without one: the defaults, with the plugins of the
     configuration that other commands would find."""
     if file is not None:
         config, registry = load_config(file)

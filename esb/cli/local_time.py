@@ -1,4 +1,4 @@
-"""Times for people: in `[bus] time_zone`, and as ages. The API and `--json` keep UTC."""
+"""Formats times for text output: in `[bus] time_zone`, and as ages. The API and `--json` keep UTC."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ _SENDER_FIELDS: Final = frozenset(("keys", "headers", "source", "trace", "decisi
 
 
 def use_zone(zone: tzinfo, request: Mapping[str, Any]) -> None:
-    """Sets the zone in which the current command prints times. A time without an offset in its first request is UTC,
-    which gets a notice where the printed times differ."""
+    """Sets the zone in which the current command prints times. Prints a notice when the first request has a time
+    without an offset, which means UTC, and the zone differs."""
     context = click.get_current_context(silent=True)
     if context is None or "esb.zone" in context.meta:
         return

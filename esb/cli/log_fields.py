@@ -1,7 +1,8 @@
-"""The fields of a JSON log line that say what it is about.
+"""The fields of a JSON log line that identify its subject.
 
 Code names them with `extra=`, by the keys of `FIELDS`; `component` is a name such as `target.erp`. A format with
-`route %s`, `target %s` or `message %s` needs no `extra`. Only the format is searched, never the text of a sender."""
+`route %s`, `target %s` or `message %s` needs no `extra`. Only the format is searched, never the text of a sender.
+"""
 
 from __future__ import annotations
 

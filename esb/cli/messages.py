@@ -158,7 +158,7 @@ def print_message(response: Any) -> None:
 
 
 def format_wait(waits: Any) -> str:
-    """The wait reason: why, since when, until when, and what to do."""
+    """Describes a wait: its reason, its start and end, and the advice for the operator."""
     until = waits["until"] or "no fixed time"
     return f"waits: {printable(waits['why'])}; since {waits['since']}; until: {until}; to do: {printable(waits['do'])}"
 

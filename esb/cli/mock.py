@@ -112,7 +112,7 @@ def _local_port(spec: TargetSpec) -> int:
 
 
 class Countdown:
-    """Sets `over` after a number of requests; never without one."""
+    """Sets `over` after a given number of requests; never if no number is given."""
 
     def __init__(self, count: int | None) -> None:
         self.over = asyncio.Event()
@@ -191,7 +191,7 @@ async def _scripted_response(request: web.Request, scripted: str, reply: str) ->
             request.transport.close()
         elif request.transport is not None:
             request.transport.abort()
-        return web.Response()  # the connection is closed, so that nobody gets it
+        return web.Response()  # the connection is closed, so this response is never sent
     status = 200 if word == "ok" else int(word)
     name, _, value = rest.partition("=")
     headers = {name: value} if name else {}

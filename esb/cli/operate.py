@@ -26,7 +26,7 @@ def now(target: str, file: Path | None, as_json: bool) -> None:
 
 
 def print_due(response: Any) -> None:
-    """Prints how many deliveries are due, and what stops them when the target is halted."""
+    """Prints how many deliveries are due and, when the target is halted, the reason."""
     print_line(f"{response['now']} deliveries are sent now")
     if response["halt"] is not None:
         print_line(f"! nothing is sent: {response['halt']['why']}; {response['halt']['do']}")

@@ -91,7 +91,8 @@ def _count_fitting(widths: list[int], width: int) -> int:
 
 
 def format_next(advice: str) -> str:
-    """The line with the next command. It repeats `-f` and `--env`: without them the command could mean another bus."""
+    """The line with the next command. It repeats `-f` and `--env`: without them the command could address
+    another bus."""
     context = click.get_current_context(silent=True)
     typed = {} if context is None else context.meta
     options = shlex.join([*typed.get("esb.file", ()), *typed.get("esb.env", ())])

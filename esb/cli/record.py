@@ -35,11 +35,11 @@ POLL_INTERVAL_S = 0.5
 @click.option("--count", type=click.IntRange(1, 10_000), default=50, help="The number of messages.")
 @click.option("--wait", is_flag=True, help="Record the next messages, not the last ones. Ctrl-C ends it early.")
 @click.option("--replace", "replaced", multiple=True, metavar="FIELD", help="Also replace this field or path.")
-@click.option("--keep", "kept", multiple=True, metavar="FIELD", help="Do not replace this field or path.")
+@click.option("--keep", "exempt", multiple=True, metavar="FIELD", help="Do not replace this field or path.")
 @click.option("--as-text", is_flag=True, help="Also record bodies in which no field can be found. Check them yourself.")
 @config_option
 def record(
-    name: str, output: Path | None, count: int, wait: bool, replaced: tuple[str, ...], kept: tuple[str, ...],
+    name: str, output: Path | None, count: int, wait: bool, replaced: tuple[str, ...], exempt: tuple[str, ...],
     as_text: bool, file: Path | None,
 ) -> None:  # fmt: skip
     """Save what the sources of a route received, or what a target got and answered, as files for `esb mock`. Personal
@@ -54,7 +54,7 @@ def record(
             _wait_for(config, kind, name, count) if wait else read_traffic(config.data_folder, kind, name, 0, count)
         )
         key = load_key(config.data_folder) or secrets.token_bytes(32)
-        anonymizer = Anonymizer(key, build_mask(config).hides, replaced, kept)
+        anonymizer = Anonymizer(key, build_mask(config).hides, replaced, exempt)
         messages = asyncio.run(_anonymize(config, registry, _steps(config, kind, name), traffic, anonymizer, as_text))
         if not messages:
             cause = "" if traffic else "; the store has none of it (see `retain`), and batches are not recorded"

@@ -166,7 +166,7 @@ def run_replay(
         response["replaces_edits"] = count_replaced_edits(ready, options.through)
         response["next"] = f"{command} --through {options.through}" if ready else "esb status"
         if request["kind"] not in ("delivered", "waiting") and all(item.verdict == "same" for item in ready):
-            response["next"] = f"esb {request['kind']} show {trials[0].id}"  # the same content meets the same error
+            response["next"] = f"esb {request['kind']} show {trials[0].id}"  # the same content would fail again
     elif request["kind"] == "waiting":
         response |= _replan(file, ready, options)
         response["next"] = f"esb waiting --target {request['target']}"
@@ -201,7 +201,7 @@ def _check_halts(file: Path | None, items: Sequence[DeliveryTrial]) -> None:
 
 
 def _resume_command(target: Any) -> str:
-    """The next command for somebody who has a fix. Deliveries that wait need it too, before the target is resumed."""
+    """The command to run after the cause is fixed. Waiting deliveries need it too, before the target is resumed."""
     name, halt = target["name"], target["halt"]
     if halt["kind"] != "bus":
         return str(halt["type"])

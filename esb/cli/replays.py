@@ -105,7 +105,7 @@ def _print_replay(run: Any) -> None:
 
 
 def print_progress(run: Any) -> None:
-    """What a replay has sent, and what went wrong."""
+    """Prints the progress of a replay and its failures."""
     print_line(f"{run['replayed']} replayed")
     if run["had"]:
         print_line(f"{run['had']} not sent: the target already has them, or they were released or discarded")

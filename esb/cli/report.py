@@ -1,4 +1,4 @@
-"""`esb report`: what the bus has done in a period."""
+"""`esb report`: summarizes the traffic and the failures of a period."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _TARGET_COLUMNS: Final = ("planned", "delivered", "waiting", "dead", "expired", 
 @click.pass_context
 def report(context: click.Context, since: str, file: Path | None, as_json: bool) -> None:
     """Report on a period: volume, failures, causes by cost, slowest targets, and cases that were never hit."""
-    context.meta["esb.headers"] = True  # a report is for people, also in a mail from cron
+    context.meta["esb.headers"] = True  # a report is read as text, also in a mail from cron
     response = call_api(file, "GET", "/report", {"since": since})
     response["causes"].sort(key=lambda item: (-item["seconds"], item["name"]))
     print_response(response, as_json, _print_report)
@@ -72,7 +72,7 @@ def _minute(moment: str) -> str:
 
 
 def _list_limits(response: Any) -> Iterator[str]:
-    """What the store cannot tell about the period."""
+    """The gaps in the store's data for the period."""
     if response["first"] is None:
         yield "the store has never had a message"
     elif datetime.fromisoformat(response["first"]) > datetime.fromisoformat(response["since"]):

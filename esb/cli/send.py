@@ -22,7 +22,7 @@ START_TIMEOUT_S = 15.0
 """How long to wait for a bus that is starting: `esb run &` and `esb send` may be typed in one line."""
 
 STATE_NAMES = {"unmatched": "parked"}
-"""States of messages whose name for people is another one."""
+"""The displayed names of message states, where they differ from the stored ones."""
 
 
 @click.command(epilog="Example: esb send orders sample.xml")
@@ -46,7 +46,7 @@ def send(route: str, body: Any, headers: tuple[str, ...], dry: bool, file: Path 
         "body": data,
         "headers": parse_headers(headers),
         "name": click.format_filename(body.name, shorten=True),
-        "actor": "",  # scripts send many messages: the journal has only those of users
+        "actor": "",  # scripts send many messages: the journal records only messages sent by users
     }
     response = call_api(file, "POST", "/inject", request, local=False, start_timeout=START_TIMEOUT_S)
     print_response(response, as_json, _print_accepted)

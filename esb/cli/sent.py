@@ -1,4 +1,4 @@
-"""Prints bodies: what each step made, what a delivery sent, and what its target answered."""
+"""Prints bodies: the output of each step, the request of a delivery, and the target's response."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from esb.cli.terminal import print_line
 
 
 def print_sent(delivery: Any) -> None:
-    """Prints the last attempt of a delivery: `>` before what went out, `<` before what came back."""
+    """Prints the last attempt of a delivery: `>` before the request, `<` before the response."""
     sent = delivery.get("sent")
     if sent is None:
         return

@@ -1,4 +1,4 @@
-"""What needs attention in a status, who is responsible, and the command that helps first. Pure functions."""
+"""Lists the problems in a status, their contacts, and the first command to run. Pure functions."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def format_contacts(routes: Iterable[Any]) -> Iterator[str]:
 
 
 def next_command(response: Any) -> str:
-    """The command that helps first. What holds up deliveries now comes before what has failed in the past."""
+    """The first command to run. Problems that block deliveries now come before past failures."""
     targets = response["targets"]
     halted = [
         _halt_command(item)
@@ -59,7 +59,8 @@ def next_command(response: Any) -> str:
 
 
 def _halt_command(target: Any) -> str:
-    """A retry policy may park rejected deliveries, and an operator may have dealt with all of them."""
+    """The first command for a halted target. A retry policy may park rejected deliveries, and an operator may have
+    handled all of them already."""
     command, name = str(target["halt"]["type"]), target["name"]
     if not command.startswith("esb dead list") or target["dead"]:
         return command

@@ -80,8 +80,8 @@ def find_retired_workers(data: Path, count: int) -> list[int]:
 
 
 def copy_source_places(data: Path, count: int) -> None:
-    """Tells the workers the positions of sources from a time without workers, so that a timer can catch up on the runs
-    it missed."""
+    """Gives the workers the source positions from a run without workers, so that a timer can catch up on the runs it
+    missed."""
     group = WorkerGroup(0, count, data)
     try:
         places_of_source = read_checkpoints(data)

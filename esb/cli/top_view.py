@@ -24,7 +24,7 @@ _GAP: Final = 2
 
 
 class Column(Struct, frozen=True):
-    """In a narrow terminal the columns with the highest `rank` are left out."""
+    """A column of the overview. In a narrow terminal the columns with the highest `rank` are left out."""
 
     head: str
     rank: int
@@ -43,7 +43,7 @@ def _errors(rates: Rates) -> str:
 
 
 def _oldest(row: Row) -> str:
-    """Where only the hour is known, the age is an upper bound."""
+    """The age of the oldest item; an upper bound where only its hour is known."""
     exact, hour = row.traffic.get("oldest") or row.status.get("oldest"), row.traffic.get("oldest_hour")
     if hour and (not exact or hour < exact):
         return f"≤ {format_duration(int(row.now - to_seconds(hour)))}"
@@ -113,7 +113,8 @@ def draw_overview(overview: Overview, width: int, height: int | None = None, fai
 
 
 def _text(text: str, style: str = "") -> Text:
-    """Reasons quote senders and targets: they are neither markup nor control characters."""
+    """The value as literal text. Reasons quote senders and targets, so markup and control characters must have no
+    effect."""
     return Text(printable(text), style)
 
 

@@ -1,5 +1,5 @@
-"""The place of this process in a cluster: its workers on one machine, its node on a broker, or neither. Read this
-first: it shows which parts exist. A part that is absent is a null object of `standalone`."""
+"""Builds the cluster parts of this process: for workers on one machine, for a node on a broker, or for neither. Read
+this first: it shows which parts exist. A part that is absent is a null object of `standalone`."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ from esb.store import Store
 
 
 class Cluster:
-    """The cluster parts of one bus. `staged` is set when messages that waited for another node may go on."""
+    """The cluster parts of one bus. `staged` is set when messages that waited for another node may continue."""
 
     def __init__(
         self,
@@ -89,8 +89,8 @@ class Cluster:
         return self.node.has_other_nodes and route not in self.ownership.group_owners
 
     def apply_config(self, config: Config) -> None:
-        """Another configuration runs: other members see its hash."""
+        """Publishes the hash of a new configuration to the other members."""
         members = self.membership.member_list
-        members.local = replace(members.local, table=config.hash)
+        members.local = replace(members.local, config_hash=config.hash)
         self.ownership.apply(config)
         self.node.set_targets(config.targets)

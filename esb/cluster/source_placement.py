@@ -14,7 +14,7 @@ from esb.plugin.interfaces import Share
 
 class SourcePlacement:
     """Delays the start of a source while another process runs it. `workers` are the processes of this machine, `leases`
-    those of the nodes on a broker."""
+    coordinate the nodes on a broker."""
 
     def __init__(self, workers: AnyWorkers, ownership: Ownership, leases: Leases | LocalLeases) -> None:
         self._workers = workers

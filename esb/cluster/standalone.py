@@ -83,14 +83,14 @@ class SingleWorker:
         return nullcontext(Share())
 
     def lease(self, name: str, owner: int, on_release: Callable[[], None]) -> AbstractAsyncContextManager[Share]:
-        """Granted at once; `on_release` is never called."""
+        """Grants the lease at once; `on_release` is never called."""
         return nullcontext(Share())
 
     def save_checkpoint(self, source: str, checkpoint: bytes) -> None:
         """Does nothing: the store has the position of each source."""
 
     def read_checkpoint(self, source: str) -> bytes | None:
-        """None: the store has the position of each source."""
+        """Returns None: the store has the position of each source."""
         return None
 
 
@@ -100,12 +100,12 @@ class LocalLeases:
     is_clustered = False
 
     def lease(self, source: str, *, can_wait: bool = False) -> AbstractAsyncContextManager[Share]:
-        """Granted at once."""
+        """Grants the lease at once."""
         return nullcontext(Share())
 
 
 class LocalKeys:
-    """Replaces `IdempotencyKeys`: the store decides alone, so that a message that waits for its key may go on."""
+    """Replaces `IdempotencyKeys`: the store decides alone, so no message has to wait for its key."""
 
     def __init__(self, decided: asyncio.Event) -> None:
         self._decided = decided
@@ -143,7 +143,7 @@ class StandaloneNode:
     # State that steps keep between messages
 
     def share_idempotency_keys(self, decided: asyncio.Event) -> LocalKeys:
-        """The store decides alone who used an idempotency key first."""
+        """Uses the local store alone to decide which message had an idempotency key first."""
         return LocalKeys(decided)
 
     def owns_state(self, route: str, group: GroupKey | None) -> bool:
@@ -152,7 +152,7 @@ class StandaloneNode:
         return self._ownership.group_owners.get(route, self._workers.number) == self._workers.number
 
     def delivery_to_key_owner(self, arrival: Arrival) -> NewDelivery | None:
-        """None: the message is where its key is."""
+        """Returns None: this process owns every key."""
         return None
 
     # Lanes
@@ -206,12 +206,12 @@ class StandaloneNode:
         """Returns at once: nothing is on its way to a broker."""
 
     async def reclaim(self, target: str) -> int:
-        """0: no broker has deliveries of this node."""
+        """Returns 0: no broker has deliveries of this node."""
         return 0
 
 
 class StandaloneMembership:
-    """Replaces `Membership` for a process that has no others beside it. Pauses are written to the store alone."""
+    """Replaces `Membership` for a bus of one process. Pauses are written to the store alone."""
 
     is_clustered = False
     connected = False
@@ -237,16 +237,16 @@ class StandaloneMembership:
         return "here"
 
     async def broadcast(self, kind: str, body: bytes) -> None:
-        """Reaches nobody."""
+        """Does nothing: there is no other member."""
 
     def announce(self, scope: str, name: str, reason: str, by: str, *, on: bool = True) -> None:
-        """Reaches nobody."""
+        """Does nothing: there is no other member."""
 
     def forget(self, member: Member, by: str) -> None:
         """Does nothing: there is no other member."""
 
     async def request(self, method: str, path: str, content: bytes, *, include_workers: bool = True) -> NodeReplies:
-        """No replies, and nobody is missing."""
+        """Returns no replies and no missing nodes."""
         return NodeReplies({})
 
 

@@ -22,7 +22,7 @@ _MAX_CACHED_CHOICES: Final = 1000
 
 
 class Choice(Struct, frozen=True, eq=False):
-    """The result of a case list: the true cases, and those that were false because a field was missing.
+    """The result of a case list: the true cases, and the cases that were false because a field was missing.
 
     `leaves` has a bit for each leaf that was true, for `Cases.decided`. A `usual` choice is the same object each time.
     """
@@ -142,7 +142,8 @@ class Cases:
 
 
 def _first_leaf_bits(programs: Sequence[Program | None]) -> tuple[int | None, ...]:
-    """The number of the first leaf bit of each case. None for a case of one leaf: its result is that of the case."""
+    """The number of the first leaf bit of each case. None for a case with one leaf, whose result is the
+    leaf's result."""
     first_bits: list[int | None] = []
     count = 0
     for program in programs:

@@ -1,4 +1,4 @@
-"""Functions that clean data: letter case, decimal commas, telephone numbers, IBANs, checksums and code tables.
+"""Functions that clean data: letter case, decimal commas, telephone numbers, IBANs, checksums and code maps.
 
 An ambiguous value is an error, never a guess.
 """

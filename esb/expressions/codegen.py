@@ -367,7 +367,7 @@ class ExpressionCompiler:
         return self._record_leaf(node, name)
 
     def _record_leaf(self, node: Any, text: str) -> str:
-        """The same value; where it is that of a leaf, its truth is noted."""
+        """Returns the same value. If the node is a leaf, adds a line that records its truth bit."""
         bit = self._leaf_bits.get(id(node))
         if bit is None:
             return text

@@ -1,4 +1,5 @@
-"""Generates `int(x)` and `decimal(x)` with a short way for plain digits, which most fields of XML and CSV have."""
+"""Generates `int(x)` and `decimal(x)` with a fast path for texts of digits only, which most fields of XML
+and CSV have."""
 
 from __future__ import annotations
 
@@ -35,7 +36,7 @@ class Compiler(Protocol):
 
 
 def compile_conversion(compiler: Compiler, node: Call, function: Function) -> str | None:
-    """Returns the value of a conversion that has a short way, or None for any other call."""
+    """Returns the value of a conversion that has a fast path, or None for any other call."""
     call = function.call_in_scope or function.call
     if call not in (to_int, decimal_of_file) or len(node.arguments) != 1:
         return None

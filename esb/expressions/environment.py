@@ -89,26 +89,26 @@ class Environment:
     def _compile_segments(self, text: str) -> tuple[str | Program, ...]:
         segments: list[str | Program] = []
         findings: list[Finding] = []
-        plain, place = "", 0
+        literal, place = "", 0
         while place < len(text):
             letter = text[place]
             if letter not in "{}":
                 end = min((found for mark in "{}" if (found := text.find(mark, place)) >= 0), default=len(text))
-                plain, place = plain + text[place:end], end
+                literal, place = literal + text[place:end], end
             elif text[place : place + 2] == letter * 2:
-                plain, place = plain + letter, place + 2
+                literal, place = literal + letter, place + 2
             elif letter == "}":
                 raise syntax_error(text, place, place + 1, "a } without its {", "write }} for a brace", "E226")
             else:
                 tree, end = parse_placeholder(text, place + 1)
                 typed, new_findings = self._check_types(text, tree)
                 findings += new_findings
-                segments += [plain] if plain else []
+                segments += [literal] if literal else []
                 segments.append(self._compile_placeholder(text, place + 1, end, typed))
-                plain, place = "", end + 1
+                literal, place = "", end + 1
         if findings:
             raise ExpressionProblems(text, tuple(findings))
-        return (*segments, plain) if plain or not segments else tuple(segments)
+        return (*segments, literal) if literal or not segments else tuple(segments)
 
     def _compile_placeholder(self, text: str, start: int, end: int, tree: Any) -> Program:
         """Compiles one placeholder. Its run-time errors show its own text, with offsets in that."""
@@ -125,7 +125,7 @@ class Environment:
         return cases
 
     def add_group(self, group: ExpressionGroup) -> None:
-        """Registers a group: `prepare` generates its functions, not those of each expression in it."""
+        """Registers a group: `prepare` generates the functions of the group in place of one function per expression."""
         self._groups.append(group)
 
     def precompile(self, texts: Iterable[str]) -> None:

@@ -46,23 +46,23 @@ def placeholder_text(value: Any, quote: str | None, text: str, offset: int = 0) 
         raise
 
 
-def escape(plain: str, quote: str | None, text: str, offset: int = 0) -> str:
+def escape(raw: str, quote: str | None, text: str, offset: int = 0) -> str:
     """Escapes a text. `url` percent-encodes, `html` writes entities. `header` and `file` raise ExpressionError for
     special characters."""
     if quote is None:
-        return plain
+        return raw
     if quote == "url":
-        return percent(plain, safe="")
+        return percent(raw, safe="")
     if quote == "html":
-        return html.escape(plain)
-    bad = next((letter for letter in plain if letter in _FORBIDDEN[quote]), None)
-    if bad is None and quote == "file" and (not plain or plain[0] in ".-"):
-        bad = plain[:1]
+        return html.escape(raw)
+    bad = next((letter for letter in raw if letter in _FORBIDDEN[quote]), None)
+    if bad is None and quote == "file" and (not raw or raw[0] in ".-"):
+        bad = raw[:1]
     if bad is not None:
         where = "a header" if quote == "header" else "a file's name"
         shown = f"holds {bad!r}" if bad in _FORBIDDEN[quote] else f"begins with {bad!r}"
         raise ExpressionError(
-            f"{{{text:.60}}} {shown if plain else 'is empty'}: it cannot stand in {where}",
+            f"{{{text:.60}}} {shown if raw else 'is empty'}: it cannot stand in {where}",
             code="M262", text=text, offset=offset, place=text[:80],
         )  # fmt: skip
-    return plain
+    return raw

@@ -33,18 +33,18 @@ def cell_number(text: str, mark: Mark = "", delimiter: str = ",") -> Decimal | N
         whole = text.replace(".", "")
         raise ValueError(f'"{text}" can be {whole} or a number with a fraction; write decimal = "," or "."')
     if mark != "," or _SCIENTIFIC.fullmatch(text):
-        number = _plain_number(text.replace(",", ".") if mark == "," else text)
+        number = _ungrouped_number(text.replace(",", ".") if mark == "," else text)
         if number is not None:
             return number
     if not mark:
-        return _plain_number(f"-{text[:-1]}") if _MINUS_AT_END.fullmatch(text) else None
+        return _ungrouped_number(f"-{text[:-1]}") if _MINUS_AT_END.fullmatch(text) else None
     try:
         return decimal(text, mark)
     except ExpressionError:
         return None
 
 
-def _plain_number(text: str) -> Decimal | None:
+def _ungrouped_number(text: str) -> Decimal | None:
     """The number of a text with a decimal point and without separators of thousands."""
     try:
         value = Decimal(text)

@@ -1,4 +1,4 @@
-"""The functions of expressions: those of cel-spec with its string, math and optional extensions, and those of esb."""
+"""The functions of expressions: cel-spec with its string, math and optional extensions, and the additions of esb."""
 
 from __future__ import annotations
 
@@ -21,26 +21,27 @@ from esb.message.element_text import element_text, operand_text
 
 
 class Function(Struct, frozen=True):
-    """A function and its signature. `style` tells how it is called: `f(a, b)` ("call"), `a.f(b)` ("method"), or "both".
-
-    `argument_types` begin with the receiver; `|` separates alternatives. Arguments after the first `min_arguments` may
-    be left out; -1 means that all are required. `variadic` allows more arguments than types. `counts_size`: the size of
-    the result counts as steps. `exact_literals`: a double literal is passed with its written digits. `wants_scope`: the
-    scope is passed as the first argument. `call_in_scope`: the same function for values that are not constant, with the
-    scope as the first argument.
-    """
+    """A function and its signature."""
 
     name: str
     call: Callable[..., Any]
     argument_types: tuple[str, ...]
+    """The types of the receiver and the arguments; `|` separates alternatives."""
     result_type: str = "dyn"
     min_arguments: int = -1
+    """The number of required arguments; -1 means all."""
     style: str = "call"
+    """How it is called: `f(a, b)` ("call"), `a.f(b)` ("method"), or "both"."""
     counts_size: bool = False
+    """Whether the size of the result counts as steps."""
     exact_literals: bool = False
+    """Whether a double literal is passed with its written digits."""
     wants_scope: bool = False
+    """Whether the scope is passed as the first argument."""
     variadic: bool = False
+    """Allows more arguments than types."""
     call_in_scope: Callable[..., Any] | None = None
+    """The same function for values that are not constant, with the scope as the first argument."""
 
     def accepts_count(self, count: int) -> bool:
         """Whether the function can be called with `count` arguments."""

@@ -48,7 +48,7 @@ def syntax_error(
 
 
 def tokenize(text: str, start: int = 0, *, placeholder: bool = False) -> list[Token]:
-    """Returns all tokens from `start`. Those of a placeholder end before its closing brace."""
+    """Returns all tokens from `start`. In a placeholder they end before its closing brace."""
     found: list[Token] = []
     place, depth = start, 0
     while place < len(text):

@@ -63,8 +63,8 @@ def _expand_loop(parser: NodeFactory, operand: Any, token: Token, arguments: tup
     if len(set(names)) < len(names):
         raise _usage_error(parser, token, _USAGE[name])
     given = {"operand": operand, "variables": names, "arguments": arguments[len(names) :]}
-    plain = "exists_one" if name == "existsOne" else name
-    return parser.make_node(Macro, operand.start, end, name=plain, **given)
+    macro_name = "exists_one" if name == "existsOne" else name
+    return parser.make_node(Macro, operand.start, end, name=macro_name, **given)
 
 
 def expand_call(parser: NodeFactory, token: Token, arguments: tuple[Any, ...], end: int) -> Any:

@@ -17,8 +17,8 @@ class TemplateProgram:
     def __init__(self, text: str, segments: tuple[str | Program, ...]) -> None:
         self.text: Final = text
         self.segments: Final = segments
-        plain = [segment for segment in segments if isinstance(segment, str)]
-        self.constant: Final = "".join(plain) if len(plain) == len(segments) else None
+        literals = [segment for segment in segments if isinstance(segment, str)]
+        self.constant: Final = "".join(literals) if len(literals) == len(segments) else None
 
     def fill(self, scope: Mapping[str, Any], quote: str | None = None) -> Any:
         """Returns the text, with each value escaped for `quote`. A template that is a single placeholder returns the

@@ -1,6 +1,6 @@
 """Finds cases that are never reached: conditions that are never true, or that earlier conditions cover.
 
-Only what follows from the expressions themselves is reported; in doubt a case counts as reachable.
+A case is reported only when the expressions themselves prove it; in doubt a case counts as reachable.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ _MAX_CONJUNCTIONS: Final = 30
 
 
 class Constraint(NamedTuple):
-    """What a part of a condition requires of its subject. `order` is "in" (one of `values`), a comparison with a
-    literal, or "" (the subject is true)."""
+    """One requirement of a condition on its subject. `order` is "in" (one of `values`), a comparison with a literal, or
+    "" (the subject is true)."""
 
     subject: Hashable
     order: str

@@ -50,7 +50,8 @@ class Decompressor:
             raise ValueError("the packed data ends too early")
 
     def _window(self, first_byte: int) -> int:
-        """Some programs send `deflate` without the header of zlib, which begins with the method 8."""
+        """The `wbits` of zlib for this data. Some programs send `deflate` without the zlib header, which begins with
+        the method 8."""
         if self._coding != "deflate":
             return _GZIP_WINDOW
         return _ZLIB_WINDOW if first_byte & 0x0F == 8 else _RAW_WINDOW

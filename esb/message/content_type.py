@@ -1,4 +1,4 @@
-"""Decides what a Content-Type and its charset mean, for requests, responses and queues alike. Pure functions."""
+"""Interprets a Content-Type and its charset, for requests, responses and queues alike. Pure functions."""
 
 from __future__ import annotations
 
@@ -27,15 +27,18 @@ _MARKS: Final = (
 
 
 class ContentType(Struct, frozen=True):
-    """A parsed Content-Type. `name` is the type in lower case, without parameters. `format` is "json", "xml", "csv",
-    "yaml" or "". `charset` is the parameter as written, `encoding` its name in Python, or "" if it is unknown.
-    `without_charset` is the whole text without that parameter."""
+    """A parsed Content-Type."""
 
     name: str
+    """The type in lower case, without parameters."""
     format: str
+    """One of "json", "xml", "csv", "yaml", or ""."""
     charset: str
+    """The parameter as written."""
     encoding: str
+    """The name of the charset in Python; "" if it is unknown."""
     without_charset: str
+    """The whole header without that parameter."""
 
     @staticmethod
     @lru_cache(256)
@@ -61,7 +64,7 @@ class ContentType(Struct, frozen=True):
         return b"".join(self.chunks_to_utf_8(lambda: (body,)))
 
     def chunks_to_utf_8(self, read: Callable[[], Iterable[bytes]]) -> Iterable[bytes]:
-        """The same for a large text. `read` gives it from its beginning at each call."""
+        """Like `to_utf_8`, for a large text. Each call of `read` returns the text from its beginning."""
         encoding = self._encoding_to_convert(iter(read())) if self.encoding else ""
         return _convert(read(), encoding) if encoding else read()
 

@@ -26,7 +26,7 @@ def guard_formulas(text: str, delimiter: str) -> str:
 
 
 def unguard_formulas(text: str, delimiter: str) -> str:
-    """The text of a record without what `guard_formulas` has added."""
+    """The text of a record without the additions of `guard_formulas`."""
     return _change_cells(text, delimiter, _unguard)
 
 
@@ -43,7 +43,7 @@ def _unguard(cell: str, quote: str) -> str:
 
 
 def _change_cells(text: str, delimiter: str, change: Callable[[str, str], str]) -> str:
-    """`change` gets the text of each cell, and how a quote is written in it."""
+    """Applies `change` to each cell. It gets the text of the cell, and the spelling of a quote in it."""
 
     def replace(found: re.Match[str]) -> str:
         before, cell, after = (found[1], found[2], '"') if found[1] else (found[3], found[4], "")

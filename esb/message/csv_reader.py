@@ -109,7 +109,8 @@ class CsvRecord(Struct, frozen=True, gc=False):
         return not self.text.replace(delimiter, "").strip()
 
     def is_separator_line(self, delimiter: str) -> bool:
-        """Whether this is the line `sep=;`, which tells spreadsheets the delimiter. It is the first one of a file."""
+        """Whether this is the line `sep=;`, which declares the delimiter for spreadsheets. It is the first line of a
+        file."""
         return delimiter.join(self.cells).lower() == f"sep={delimiter}"
 
     def named_width(self) -> int:
@@ -249,7 +250,7 @@ class CsvReader:
         return _open_parser(self._feed_parser(), self._dialect)
 
     def _feed_parser(self) -> Iterator[str]:
-        """Yields physical lines to the parser, and holds those of the current record."""
+        """Yields physical lines to the parser, and saves the lines of the current record."""
         comment, max_length, lines = self._comment, self._max_length, self._record_lines
         length = 0
         for line in self._lines:
@@ -320,7 +321,7 @@ def _drain(lines: deque[str]) -> Iterator[str]:
 
 
 def _through(waiting: deque[str], batches: Iterable[list[str]]) -> Iterator[str]:
-    """Yields the lines of each batch from `waiting`, where others can take them too."""
+    """Yields the lines of each batch from `waiting`, from which other readers can also take lines."""
     for lines in batches:
         waiting.extend(lines)
         while waiting:

@@ -30,9 +30,10 @@ def ends_with_first_line(
 
 
 def _line_kind(line: str, delimiter: str, quote: str, width: int) -> Literal["row", "open", "end", "text"]:
-    """What a line is by itself: a row, the begin or the end of a cell with several lines, or any other text.
+    """Classifies a line by itself: a row, the start or the end of a cell with several lines, or any other text.
 
-    A quoted cell ends at a quote before a delimiter, whatever quotes are in it."""
+    A quoted cell ends at a quote before a delimiter, whatever quotes are in it.
+    """
     line = line.rstrip("\r\n")
     at = count = 0
     while True:

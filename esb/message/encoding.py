@@ -89,7 +89,7 @@ def _without_end_mark(chunks: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def _without_wide_end_mark(chunks: Iterable[bytes], mark: bytes) -> Iterator[bytes]:
-    """The same for UTF-16, where a Ctrl-Z has two bytes."""
+    """Like `_without_end_mark`, for UTF-16, where a Ctrl-Z has two bytes."""
     held = b""
     for chunk in chunks:
         whole = held + chunk
@@ -101,8 +101,7 @@ def _without_wide_end_mark(chunks: Iterable[bytes], mark: bytes) -> Iterator[byt
 
 def _reject_single_byte(chunks: Iterable[bytes]) -> Iterator[bytes]:
     """Passes on chunks that are declared as UTF-8. Raises DecodeError when the first letters that are not ASCII are
-    surely in an encoding that nobody would think of. Other wrong letters are reported by the reader, which knows the
-    row."""
+    certainly in an unusual encoding. Other wrong letters are reported by the reader, which knows the row."""
     stream, decoder, line = iter(chunks), codecs.getincrementaldecoder("utf-8")(), 1
     for chunk in stream:
         try:
@@ -164,15 +163,15 @@ def _reject_utf8(chunks: Iterable[bytes], encoding: str, by_line: bool) -> Itera
 
 
 def _is_fault_of_lines(chunk: bytes, encoding: str, *, is_first: bool) -> bool:
-    """Whether the check of each line finds what is wrong with a chunk. Several such lines at the beginning of a file
-    are a fault of the whole file."""
+    """Whether the check of each line finds the fault of a chunk. Several such lines at the beginning of a file are a
+    fault of the whole file."""
     texts = [line.decode(encoding, "replace") for line in chunk.splitlines() if not line.isascii()]
     are_found = all("\ufffd" in text or _find_misread_utf8(text, encoding) for text in texts)
     return are_found and (len(texts) == 1 or not is_first)
 
 
 def find_misread_line(text: str, encoding: str, line: int) -> str:
-    """What is wrong with a line that was decoded without an error, but is in another encoding; else ""."""
+    """The fault of a line that was decoded without an error, but is in another encoding; else ""."""
     if reason := _find_misread_utf8(text, encoding):
         return f"line {line} is utf-8, and {encoding} is declared: {reason}; save the whole file in one encoding"
     if encoding in _WINDOWS_ENCODINGS and (found := _CONTROL_CHARACTER.search(text)):
@@ -188,9 +187,10 @@ def _invisible_letter(byte: bytes, encoding: str, line: int) -> DecodeError:
 
 
 def _find_misread_utf8(line: str, encoding: str) -> str:
-    """What is wrong with a line that was decoded from a single-byte encoding, but is UTF-8; else "".
+    """The fault of a line that was decoded from a single-byte encoding, but is UTF-8; else "".
 
-    Documents that were put together can have lines of both kinds."""
+    Documents that were put together can have lines of both kinds.
+    """
     if line.isascii() or not _is_single_byte(encoding):
         return ""
     try:

@@ -74,7 +74,7 @@ def _take_words(data: bytes) -> Iterator[bytes]:
 
 @lru_cache(maxsize=32)
 def _score(words: tuple[bytes, ...], encoding: str) -> int:
-    """Below 0: the words have more impossible letters than usual ones in this encoding."""
+    """Scores the words in an encoding. Below 0 they have more impossible letters than usual ones."""
     languages = _CANDIDATES.get(encoding, _WESTERN)
     return sum(_score_word(word.decode(encoding, "replace"), languages) for word in words)
 

@@ -1,4 +1,4 @@
-"""What an adapter tells about one attempt, so that an operator can see later what was sent."""
+"""An adapter's record of one attempt, from which `esb trace` shows the request and the response."""
 
 from __future__ import annotations
 
@@ -9,17 +9,19 @@ from msgspec import Struct
 
 
 class Exchange(Struct):
-    """One request and its response, filled in during the attempt. `logins` names headers that carry a login. `batch` is
-    the id of the batch that the request was made for. `is_unsent`: the target cannot have the message yet."""
+    """One request and its response, filled in during the attempt."""
 
     address: str = ""
     headers: Mapping[str, str] = {}
     logins: Collection[str] = ()
+    """The names of headers that carry a login."""
     has_body: bool = True
     status: int | None = None
     answer: bytes | None = None
     batch: str = ""
+    """The id of the batch that the request was made for."""
     is_unsent: bool = False
+    """Whether the target cannot have the message yet."""
 
     @contextmanager
     def before_sending(self) -> Iterator[None]:

@@ -1,4 +1,4 @@
-"""Recognises files that are not text by their first bytes, so that the error says what they are."""
+"""Recognises files that are not text by their first bytes, so that the error can name their type."""
 
 from __future__ import annotations
 

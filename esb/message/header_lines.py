@@ -1,4 +1,4 @@
-"""Reads headers as people type them."""
+"""Parses headers that are typed on the command line or in the page."""
 
 from __future__ import annotations
 

@@ -38,7 +38,7 @@ class LineEncoding:
         return not self._is_utf8 and any(self.find_fault(line, 0) for line in lines if not line.isascii())
 
     def find_fault(self, text: str, line: int) -> str:
-        """What is wrong with the letters of a line that was decoded with "surrogateescape"; else ""."""
+        """The encoding fault of a line that was decoded with "surrogateescape"; else ""."""
         found = _WRONG_BYTE.search(text)
         if found is None:
             return "" if self._is_utf8 else find_misread_line(text, self._encoding, line)

@@ -14,7 +14,7 @@ def is_position(key: str) -> bool:
 
 
 def numbered_parts(value: Any) -> Any:
-    """The parts of a value by number: those of the first of several repetitions; a text is its own first part."""
+    """The parts of a value by number. Of several repetitions the first is used; a text is its own first part."""
     if type(value) is list:
         value = value[0] if value else ""
     if type(value) is str:

@@ -36,8 +36,8 @@ Answer = str | int | Exception | Reply | Callable[[Delivery], Any]
 SETTLE_TIMEOUT_S = 30.0
 """The longest time that `settled` waits, in real seconds."""
 IDLE_CHECKS, LOOP_TURNS = 3, 5
-"""`settled` returns after so many checks in a row that find the bus idle, with so many turns of the loop between two
-checks."""
+"""`settled` returns after IDLE_CHECKS checks in a row find the bus idle, with LOOP_TURNS turns of the event loop
+between two checks."""
 RARE_MAINTENANCE_S = 3600.0
 """Seconds between two maintenance runs in tests where only the outcome of messages counts."""
 
@@ -227,7 +227,7 @@ class Harness:
     async def send(
         self, route: str, body: bytes | str, *, headers: Mapping[str, str] | None = None, **more: Any
     ) -> Accepted:
-        """Hands a message to the route as its source would. Raises what `accept` raises."""
+        """Hands a message to the route as its source would. Raises the errors of `accept`."""
         data = body.encode() if isinstance(body, str) else body
         return await self.bus.inbound.inject(route, Incoming(body=data, headers=headers or {}, **more))
 
@@ -244,7 +244,7 @@ class Harness:
     """The name of `apply_config` in tests that were written for 0.1."""
 
     async def settled(self) -> None:
-        """Returns when the bus is idle: all deliveries that remain wait for a time or for a person. Raises
+        """Returns when the bus is idle: all deliveries that remain wait for a time or for an operator. Raises
         TimeoutError."""
         idle_checks, until = 0, time.monotonic() + SETTLE_TIMEOUT_S
         await asyncio.sleep(0)
@@ -287,7 +287,7 @@ class Harness:
         return True
 
     async def run_until_done(self, seconds: float, sender: asyncio.Future[Any] | None = None) -> bool:
-        """Moves the clock until every delivery has ended or waits for a person, and `sender` has its reply. Returns
+        """Moves the clock until every delivery has ended or waits for an operator, and `sender` has its reply. Returns
         False when that takes longer than `seconds`."""
         until = self.clock.now() + seconds
         await self.settled()

@@ -15,7 +15,7 @@ REASON: Final = "the check opens no connection without --connect"
 
 @contextmanager
 def refuse_connections(refused: list[Any] | None = None, *, loopback: bool = False) -> Iterator[None]:
-    """Refuses every connection and datagram of Python's sockets, and the look-up of host names. `refused` gets the
+    """Refuses every connection and datagram of Python's sockets, and every host name lookup. `refused` gets the
     addresses. With `loopback` this machine can be reached."""
     addresses = [] if refused is None else refused
     look_up = socket.getaddrinfo

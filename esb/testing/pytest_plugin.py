@@ -1,7 +1,6 @@
 """Fixtures for pytest, available as soon as esb is installed: a whole bus in memory, for tests without asyncio.
 
-    @pytest.mark.esb(TABLE, plugins=[fax], real=["office"])
-    def test_a_letter_is_faxed(send, bus, targets): ...
+@pytest.mark.esb(CONFIG, plugins=[fax], real=["office"]) def test_a_letter_is_faxed(send, bus, targets): ...
 
 `bus` runs the configuration (its text or its Path), `send` hands a message to a route, `targets` has the doubles by
 name, `clock` is the virtual clock that `bus.advance(seconds)` moves, `peer` is an HTTP server with scripted statuses.
@@ -36,14 +35,14 @@ class TestBus:
         self._runner = runner
 
     def send(self, route: str, body: bytes | str, **more: Any) -> Accepted:
-        """Hands a message to the route as its source would, and waits until the bus is idle. Raises what `accept`
-        raises."""
+        """Hands a message to the route as its source would, and waits until the bus is idle. Raises the errors of
+        `accept`."""
         accepted = self._runner.run(self.harness.send(route, body, **more))
         self.settled()
         return accepted
 
     def settled(self) -> None:
-        """Returns when the bus is idle: all deliveries that remain wait for a time or for a person."""
+        """Returns when the bus is idle: all deliveries that remain wait for a time or for an operator."""
         self._runner.run(self.harness.settled())
 
     def advance(self, seconds: float) -> None:
@@ -58,7 +57,7 @@ class TestBus:
 
 @pytest.fixture
 def bus(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[TestBus]:
-    """The bus of `@pytest.mark.esb(TABLE, files=..., plugins=..., real=...)`, in the test's folder."""
+    """The bus of `@pytest.mark.esb(CONFIG, files=..., plugins=..., real=...)`, in the test's folder."""
     marker = request.node.get_closest_marker("esb")
     if marker is None:
         raise pytest.UsageError('the configuration is missing: @pytest.mark.esb(TABLE, plugins=[...], real=["..."])')

@@ -77,8 +77,8 @@ async def _run_probe(bus: Bus, probe: ProbeSpec) -> None:
         log.warning("probe %s of route %s passes again", probe.name, probe.route)
 
 
-def _remove_results(bus: Bus, kept: set[str]) -> None:
+def _remove_results(bus: Bus, current: set[str]) -> None:
     """Removes the results of probes that are no longer in the configuration or run on another worker."""
-    for name in set(bus.probes) - kept:
+    for name in set(bus.probes) - current:
         del bus.probes[name]
         bus.services.healths.pop(f"probe.{name}", None)

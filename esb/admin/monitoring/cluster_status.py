@@ -36,7 +36,7 @@ def list_node_states(bus: Bus | None) -> list[NodeStatus]:
     return [
         {
             "name": members.display_name(item),
-            "table": item.table if state in ("here", "up") else "",
+            "table": item.config_hash if state in ("here", "up") else "",
             "silent": state == "silent",
         }
         for item, state in states

@@ -47,8 +47,8 @@ async def list_nodes(control: ControlBus, request: NoParameters) -> NodeList:
 
 
 def _member_row(item: Member, name: str) -> MemberJson:
-    heard = format_time(item.heard) if item.heard else None
-    return {"id": item.id, "name": name, "heard": heard, "table": item.table}
+    last_seen = format_time(item.last_seen_at) if item.last_seen_at else None
+    return {"id": item.id, "name": name, "heard": last_seen, "table": item.config_hash}
 
 
 def _peer_row(peers: AnyMembership, item: Member) -> NodeJson:

@@ -81,11 +81,12 @@ class DeliveryConsumer:
         self._is_stopping = self._is_draining = False
 
     def attach_lane(self, flow_control: FlowControl, *, skips_stuck: bool, recorded_begins: Callable[[], int]) -> None:
-        """Sets the flow control of the lane: while an operator has paused the target, its queues are not consumed. With
-        `skips_stuck` the next delivery of an order key may pass one that is parked or dead. `recorded_begins` returns
-        how many deliveries the lane begins at once when begins are recorded for other nodes, otherwise 0. Then no more
-        frames are received than the lane begins: if this node dies, every delivery that it has received counts as
-        begun."""
+        """Sets the flow control of the lane: while an operator has paused the target, its queues are not consumed.
+
+        With `skips_stuck` the next delivery of an order key may pass one that is parked or dead. `recorded_begins`
+        returns how many deliveries the lane starts at once if starts are recorded for other nodes, otherwise 0. That
+        number limits the prefetch, because every received delivery counts as started if this node dies.
+        """
         self._flow_control, self._skips_stuck, self._recorded_begins = flow_control, skips_stuck, recorded_begins
 
     # DeliveryQueue (see delivery/lane_context.py)
@@ -147,7 +148,7 @@ class DeliveryConsumer:
         self._is_draining = True
         try:
             self._consume()
-            while await is_needed():  # noqa: ASYNC110 (it asks the store)
+            while await is_needed():  # noqa: ASYNC110 (the condition queries the store)
                 await asyncio.sleep(CHECK_INTERVAL_S)
             await self.stop()
         finally:
@@ -178,14 +179,14 @@ class DeliveryConsumer:
 
     async def _pause_consuming(self) -> None:
         """Receives no more frames, and returns the deliveries that were not started."""
-        # The next lane of the target may consume these queues already, if this one was off.
+        # If this lane was disabled, the next lane of the target may already consume these queues.
         queues, self._consumed = self._consumed, set()
         for queue in queues:
             await self._broker.stop(queue)
         self._return_old(0.0)
 
     async def stop(self) -> None:
-        """Returns when every delivery from the broker has an outcome or is on its way back."""
+        """Returns when every delivery from the broker has an outcome or is being returned to its origin node."""
         self._is_stopping = True
         await self._pause_consuming()
         while self._unpacking_count or not self._frames.idle:
@@ -219,8 +220,8 @@ class DeliveryConsumer:
             self._return_waiting(key, node)
 
     def _resend_delay(self, row: StoredDelivery) -> float:
-        """Seconds until the delivery may be sent again. One of this node is due at once when the lane ends: it goes to
-        other queues or another node. Those of other nodes could come back here again and again."""
+        """Seconds until the delivery may be sent again. When the lane ends, this node's own deliveries are due at once:
+        they go to other queues or nodes. Deliveries of other nodes wait, or they could return here in a loop."""
         is_ending = self._is_stopping or self._is_draining
         return 0.0 if is_ending and self._origin_node(row) == self._store.node else RESEND_DELAY_S
 
@@ -282,7 +283,7 @@ class DeliveryConsumer:
                 self._key_order.add(item.order_key, row)
 
     async def _local_states(self, content: DeliveryFrame, queue: str) -> Mapping[int, SendingState]:
-        """The states of this node's own deliveries; empty for those of another node."""
+        """The states of this node's own deliveries; empty for a frame from another node."""
         if content.node != self._store.node:
             return {}
         return await self._sent_deliveries.read_states(
@@ -294,17 +295,18 @@ class DeliveryConsumer:
         return state not in ("due", "parked", "dead") or (state != "due" and self._skips_stuck)
 
     def _make_ready(self, row: StoredDelivery) -> None:
-        """Makes a delivery available to the lane. One that was under way at several deaths of this process is
-        parked."""
+        """Makes a delivery available to the lane. Parks it if it was in progress during several crashes of this
+        process."""
         if self._is_draining:
             self._return_row(row, self._resend_delay(row))
             return
         entry = self._frames.get(row.row)
         row.maybe_received = entry is not None and entry[0].frame.redelivered
         row.is_released = row.is_released and not row.maybe_received
-        # The outbox may send a delivery again before it has recorded the first sending. A released one starts anew.
+        # The outbox may send a delivery again before it has recorded the first sending. A released delivery starts
+        # again.
         if row.maybe_received or (entry is not None and not row.since):
-            # Only deaths of this node are known.
+            # Only crashes of this node are known.
             row.crashes = self._store.count_crashes("claim", row.id)
         if row.crashes >= MAX_CRASHES:
             reason = f"poison: the process died {MAX_CRASHES} times during the delivery"
@@ -385,7 +387,8 @@ class DeliveryConsumer:
         if _failed(done) or current is None:
             return
         if not item.counts and current[1].due != answered.due:
-            # It was sent again meanwhile. Without an attempt, the origin node takes only a receipt of the newest copy.
+            # The delivery was sent again meanwhile. Without an attempt, the origin node accepts only a receipt for the
+            # newest copy.
             self._settle_until_written(item)
             return
         self._frames.mark_settled(row.row)
@@ -395,7 +398,8 @@ class DeliveryConsumer:
             self._key_order.finish(row.order_key, row.row)
 
     def _settle_until_written(self, item: Settlement) -> None:
-        """Writes an outcome without an attempt, which no lane repeats, until it is on disk."""
+        """Retries the write of an outcome until it is on disk. Used for outcomes without an attempt, which no lane
+        would retry."""
         write_until_done(partial(self.settle, item), f"the outcome of {item.delivery.id}")
 
     def _return_row(self, row: StoredDelivery, after: float = 0.0) -> None:
@@ -413,8 +417,8 @@ class DeliveryConsumer:
             self._return_row(row)
 
     def begin(self, rows: Sequence[StoredDelivery]) -> Sequence[int]:
-        """Marks deliveries as started, so that a death of this process is counted: one of this node by its row, one
-        from the broker by its id."""
+        """Marks deliveries as started, so that a crash of this process is counted: local deliveries by row, deliveries
+        from the broker by id."""
         enter = self._store.inflight.enter
         return [enter("delivery", row.row) if row.row > 0 else enter("claim", row.id) for row in rows]
 
@@ -425,8 +429,8 @@ class DeliveryConsumer:
 def split_blocked(
     deliveries: Sequence[WireDelivery], states: Sequence[SendingState]
 ) -> tuple[Sequence[WireDelivery], Sequence[WireDelivery]]:
-    """The deliveries to start, and those that follow a delivery of the same order key which is open again at its origin
-    node. They must not start before it."""
+    """Splits the deliveries into ready and blocked ones. A delivery is blocked while an earlier one of its order key is
+    open again at its origin node."""
     fresh: list[WireDelivery] = []
     blocked: list[WireDelivery] = []
     stopped_keys: set[str] = set()

@@ -1,5 +1,4 @@
-"""One node of a group on RabbitMQ: between the outbox and the lanes lies one queue for each target, shared by all
-nodes."""
+"""One node of a group on RabbitMQ. Each target has a queue between the outbox and the lanes, shared by all nodes."""
 
 from __future__ import annotations
 
@@ -64,7 +63,7 @@ STOP_TIMEOUT_S = 2.0
 
 
 StartTask = Callable[[Coroutine[Any, Any, None], str], Any]
-"""Starts a task with that name, which lives as long as the bus."""
+"""Starts a named task that lives as long as the bus."""
 
 
 class GroupNode:
@@ -129,7 +128,7 @@ class GroupNode:
 
     def share_idempotency_keys(self, decided: asyncio.Event) -> IdempotencyKeys:
         """Shares idempotency keys with the group, after `share_state`. `decided` is set when messages that waited for a
-        decision on their key may go on."""
+        decision on their key may continue."""
         membership = self._membership
         assert membership is not None
         self.idempotency_keys = IdempotencyKeys(
@@ -284,19 +283,20 @@ class GroupNode:
         self.removed_targets.discard(target)
 
     async def recover_sent(self, absent_targets: Collection[str]) -> None:
-        """Makes deliveries due again that an earlier run sent to another group. Those of absent targets wait."""
+        """Requeues the deliveries that an earlier run sent to another group. Deliveries of removed targets keep
+        waiting."""
         for target, queue in await self._store.query(broker_sent.list_queues):
             if not (target in absent_targets or self.recover_queue(target, queue)):
                 await self._store.reclaim(target, queue)
 
     async def reclaim(self, target: str) -> int:
-        """Makes all deliveries of a target due again that the broker has, as an operator asked. Returns their number.
+        """Requeues all deliveries of a target that the broker has, at an operator's request. Returns their number.
         Raises StoreError."""
         return await self.sent_deliveries.reclaim([target], confirmed=True)
 
     def recover_queue(self, target: str, queue: str) -> bool:
-        """Takes care, before the start, of a queue that has deliveries of this node. They return if the configuration
-        no longer has the queue. Returns False for a queue of another group, from which nothing returns."""
+        """Registers, before the start, a queue that has deliveries of this node. They return to the outbox if the
+        configuration no longer has the queue. Returns False for a queue of another group, which cannot be drained."""
         if queue in self.queues:
             return True
         if not self.topology.has_deliveries(queue):
@@ -345,7 +345,7 @@ class GroupNode:
             await self.broker.discard(frame)
             return
         futures = [self.sent_deliveries.settle(receipt, content.node) for receipt in content.receipts]
-        # A lost connection cancels this handler. The commits go on, and so must what follows from them.
+        # A lost connection cancels this handler. The commits and their follow-up work must still finish.
         results = await asyncio.shield(asyncio.gather(*futures, return_exceptions=True))
         for receipt, result in zip(content.receipts, results, strict=True):
             if isinstance(result, BaseException):
@@ -353,8 +353,8 @@ class GroupNode:
         await self.broker.acknowledge(frame)
 
     async def _on_dead_frame(self, frame: ReceivedFrame) -> None:
-        """Marks the deliveries of a frame that the broker gave up as dead at their origin node. A frame that cannot be
-        read is kept as a file."""
+        """Marks the deliveries of a frame that the broker dead-lettered as dead at their origin node. An unreadable
+        frame is saved to a file."""
         try:
             content = decode_deliveries(frame.body)
         except DecodeError:
@@ -381,8 +381,8 @@ class GroupNode:
         await self.broker.acknowledge(frame)
 
     async def _on_queues_lost(self, queues: Collection[str]) -> None:
-        """Makes the deliveries due again that were in missing queues. If this node's own queue was missing, no receipt
-        arrived, so that all its deliveries are due again."""
+        """Requeues the deliveries that were in missing queues. If this node's receipt queue was missing, no receipt has
+        arrived, so all its deliveries are requeued."""
         if self.topology.receipt_queue(self.node) in queues:
             await self.sent_deliveries.reclaim()
             return

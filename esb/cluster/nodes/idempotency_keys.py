@@ -40,8 +40,8 @@ def _first_fitting(keys: Mapping[int, ClusterKey]) -> dict[int, ClusterKey]:
 
 
 class IdempotencyKeys:
-    """`broadcast` sends a message to all nodes, `node_name` returns the name of a node, and `decided` is set when
-    messages may go on."""
+    """Requests and decides the owners of idempotency keys. `broadcast` sends a message to all nodes, `node_name`
+    returns the name of a node, and `decided` is set when waiting messages may continue."""
 
     def __init__(
         self,

@@ -19,7 +19,7 @@ class KeyOrder:
         self._waiting: dict[str, deque[StoredDelivery]] = {}
 
     def add(self, key: str, row: StoredDelivery) -> None:
-        """Starts the delivery, or puts it behind those of its key."""
+        """Starts the delivery, or queues it behind the earlier deliveries of its key."""
         if key in self._first:
             self._waiting.setdefault(key, deque()).append(row)
         else:

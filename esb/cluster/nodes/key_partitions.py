@@ -28,13 +28,14 @@ from esb.store.outbox.aggregates import GroupKey
 log = logging.getLogger("esb.cluster")
 
 START_DELAY_S = 0.9
-"""Seconds in which nodes that start together learn of each other, so that each takes its part."""
+"""Seconds in which nodes that start together learn of each other, so that each takes its share."""
 CHECK_INTERVAL_S = 1.0
 """Seconds between two checks of the owners."""
 UNOWNED_TIMEOUT_S = 10.0
 """Seconds after which any node may take a partition without an owner."""
 REBALANCE_INTERVAL_S = 10.0
-"""Seconds between two checks for partitions that a new node may get, and for those that others have released."""
+"""Seconds between two checks for partitions to hand to a new node, and for partitions that other nodes have
+released."""
 
 
 class PartitionConsumer(Protocol):
@@ -104,7 +105,7 @@ class KeyPartitions:
         return self.owns(queue)
 
     async def run(self) -> None:
-        """Takes this node's part of the partitions, and those of removed nodes, until cancelled."""
+        """Acquires this node's share of the partitions, and the partitions of removed nodes, until cancelled."""
         await self.needed.wait()
         await self._broker.wait_until_ready()
         self._started_at = asyncio.get_running_loop().time()
@@ -174,7 +175,8 @@ class KeyPartitions:
         self._membership.member_list.add_missing(owner)
 
     async def _lock(self, number: int, step: int) -> str:
-        """Returns the holder of a partition's lock of this step, which is this node if the lock was free."""
+        """Returns the holder of the partition's lock with the number `step`. This node becomes the holder if the lock
+        was free."""
         prefix = self._topology.receipt_queue("")
         own_id = self._membership.member_list.local.id
         return (
@@ -186,7 +188,7 @@ class KeyPartitions:
 
     def _may_lock(self, number: int) -> bool:
         """Whether this node may lock a free partition: always when it has aggregation groups of it. Otherwise each
-        connected node takes its part, and any node may take a partition that stays free for long."""
+        connected node takes its share, and any node may take a partition that stays free for long."""
         now = asyncio.get_running_loop().time()
         if number in self._groups:
             return True
@@ -198,7 +200,7 @@ class KeyPartitions:
         )
 
     def _preferred_node(self, number: int) -> str:
-        """The node whose part this is, out of those that are connected (rendezvous hashing)."""
+        """The connected node that should own this partition (rendezvous hashing)."""
         connected = [
             item.id for item in self._membership.member_list.members.values() if self._membership.state_of(item) == "up"
         ]
@@ -242,7 +244,7 @@ class KeyPartitions:
         del self.owners[number]
 
     def _report_health(self) -> None:
-        """Reports the absent nodes whose partitions have to wait for them."""
+        """Reports absent nodes that own partitions: the messages of these partitions wait."""
         absent = [
             item
             for item in self._membership.member_list.members.values()

@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 MAX_RELEASE_CHECKS = 40
 """Checks of whether received deliveries have ended, before releasing a partition is given up."""
 MAX_OWNER_HOPS = 3
-"""Steps of one route for which a message may have moved to another node, when its later ids are looked up."""
+"""The most moves between nodes on one route that are considered when the later ids of a message are looked up."""
 _MESSAGE_VALUE = "message"
 
 
@@ -49,8 +49,7 @@ class Options(Struct, frozen=True):
 
 
 class ForwardedState(Struct, frozen=True, kw_only=True):
-    """What a message has beside its body and headers: the `step` that comes next, and everything that planning knows
-    about it."""
+    """The planning state that is forwarded with a message's body and headers. `step` is the next step to run."""
 
     step: str
     made: MessageOrigin
@@ -118,7 +117,7 @@ def delivery_to_key_owner(arrival: Arrival) -> NewDelivery | None:
         return None
     sent = ForwardedState(
         step=name.step, made=row.made, caller=row.caller, source=dict(row.source), trace=row.trace,
-        answers={step: dict(said) for step, said in row.answers.items()},
+        answers={step: dict(by_target) for step, by_target in row.answers.items()},
     )  # fmt: skip
     values = {_MESSAGE_VALUE: _encode(sent).decode()}
     return NewDelivery(target=f"{KEY_OWNER_PREFIX}{row.route}", order_key=order_key(name), values=values)

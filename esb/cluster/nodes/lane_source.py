@@ -1,4 +1,4 @@
-"""Connects a lane to its deliveries: those of the local outbox, or those that the broker distributes."""
+"""Connects a lane to its deliveries, from the local outbox or from the broker."""
 
 from __future__ import annotations
 
@@ -11,11 +11,12 @@ from esb.routing.reply_correlation import PendingReplies
 
 
 class LaneSource(Struct, frozen=True, kw_only=True):
-    """The queue of a lane, and the parts that receive its outcomes. `owns_key` returns whether this node has the state
-    of an order key, None while that is not known. `is_local`: all deliveries are from this node's store."""
+    """The queue of a lane, and the parts that receive its outcomes."""
 
     queue: DeliveryQueue
     outcomes: Outcomes
     pending_replies: PendingReplies
     owns_key: Callable[[str], bool | None]
+    """Returns whether this node has the state of an order key; None while that is not known."""
     is_local: bool
+    """Whether all deliveries are from this node's store."""

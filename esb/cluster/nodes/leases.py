@@ -1,7 +1,7 @@
 """Selects the node that runs a source which only one node may run.
 
-While the broker is away no node can tell whether another one is alive. A source then runs at every node, unless it
-prefers to wait. A message that two nodes make has the same id at both.
+Without the broker a node cannot know whether another node is alive. The source then runs at every node, unless it is
+declared to wait. A message that two nodes create has the same id at both.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ CHECK_INTERVAL_S = 1.0
 BROKER_TIMEOUT_S = 10.0
 """Seconds without a broker after which a source runs without a lease."""
 LOST_TIMEOUT_S = 30.0
-"""Seconds of a connection without the lease after which another node counts as its holder. For so long the broker may
-treat the lost connection of this node as open."""
+"""Seconds of being connected without the lease after which another node counts as its holder. The broker may treat a
+lost connection of this node as open for this long."""
 
 
 class LeasedShare(Share):
-    """The whole of a source that other nodes can run too."""
+    """The share of a source that is held by a lease: all of its objects."""
 
     is_contested = True
 
@@ -52,7 +52,7 @@ class Leases:
     @asynccontextmanager
     async def lease(self, source: str, *, can_wait: bool = False) -> AsyncIterator[Share]:
         """Runs the block at one node at a time, as long as the broker is connected. Raises EsbError when another node
-        has taken over. With `can_wait` a lease that another node had is left to it while the broker is away."""
+        has taken over. With `can_wait`, a lease that another node held is not taken while the broker is unreachable."""
         name = self._topology.lease_name(source)
         self._broker.exclusive_locks.request(name)
         share, end = LeasedShare(self._broker, name), asyncio.timeout(None)

@@ -16,10 +16,10 @@ from esb.errors import StoreError, describe
 log = logging.getLogger("esb.cluster")
 
 CHECK_INTERVAL_S = 10.0
-MIN_PATIENCE_S = 2 * MAX_HOLD_S
-"""Seconds in which a node has begun or returned each delivery of a frame that it has, with a margin."""
-PATIENCE_TIMEOUTS = 4
-"""Timeouts of the target that are waited for after that: the members of a group are tried one after the other."""
+MIN_WAIT_S = 2 * MAX_HOLD_S
+"""Seconds within which a node has started or returned every delivery of a received frame, plus a margin."""
+WAIT_TIMEOUTS = 4
+"""Further wait, in timeouts of the target: the members of a target group are tried one after the other."""
 
 
 class Suspects(Struct, frozen=True):
@@ -30,8 +30,8 @@ class Suspects(Struct, frozen=True):
 
 
 class LostFrames:
-    """`queues` has the target of each queue. A target with a rate limit is not watched, because a node may keep its
-    deliveries for any time."""
+    """Detects lost frames and requeues their deliveries. `queues` has the target of each queue. A target with a rate
+    limit is not watched, because a node may hold its deliveries for any time."""
 
     def __init__(self, queues: Mapping[str, str], sent_deliveries: SentDeliveries, broker: Broker) -> None:
         self._queues = queues
@@ -64,5 +64,5 @@ class LostFrames:
             log.error("%d deliveries are sent again: they are not in queue %s, and no node has them", len(lost), queue)
             await self._sent_deliveries.take_back(lost)
         elif rows:
-            until = now + MIN_PATIENCE_S + PATIENCE_TIMEOUTS * float(spec.timeout)
+            until = now + MIN_WAIT_S + WAIT_TIMEOUTS * float(spec.timeout)
             self._suspects[queue] = Suspects(frozenset(rows), until)

@@ -14,29 +14,33 @@ from typing import Literal
 from uuid import uuid4
 
 import msgspec
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from esb.cluster.rabbitmq.control_messages import News, Notice
 
 SILENT_AFTER_S = 16.0
-"""Seconds without a message after which no reply of a node is expected. A node sends one every five seconds."""
+"""Seconds without a message after which no reply of a node is expected. A node sends a heartbeat every five seconds."""
 
 MemberState = Literal["here", "up", "stopped", "silent", "unknown"]
-"""The state of a node: "here" is this node; "up" sends signs of life; "stopped" announced that it stops; "silent" sends
-nothing without having announced it, because it died or hangs; "unknown" could not be received for a while."""
+"""The state of a node: "here" is this node; "up" sends heartbeats; "stopped" announced its shutdown; "silent" stopped
+sending without notice, because it died or hangs; "unknown": this node could not receive for a while."""
 
 
 class Member(Struct, frozen=True):
-    """One node. `name` is its display name, `crew` the same for all workers of one machine's bus, `table` the hash of
-    its configuration. `heard` is the time of its last message, `stopped` whether it announced that it stops."""
+    """One node of the group. The stored keys of some fields differ from their names."""
 
     id: str
     name: str
-    crew: str = ""
-    table: str = ""
-    heard: float = 0.0
+    """The display name."""
+    machine_id: str = field(default="", name="crew")
+    """The same for all workers of one bus on one machine."""
+    config_hash: str = field(default="", name="table")
+    """The hash of the node's configuration."""
+    last_seen_at: float = field(default=0.0, name="heard")
+    """The time of the node's last message."""
     stopped: bool = False
+    """Whether the node announced its shutdown."""
 
 
 class StoredMemberList(Struct, frozen=True):
@@ -78,7 +82,7 @@ class MemberList:
 
     def keep_workers(self) -> None:
         """Removes every member that is no worker of this machine."""
-        self.members = {name: item for name, item in self.members.items() if item.crew == self.local.crew}
+        self.members = {name: item for name, item in self.members.items() if item.machine_id == self.local.machine_id}
 
     def encode(self) -> bytes:
         """The members and notices as bytes, for `load`."""
@@ -94,21 +98,21 @@ class MemberList:
         return next((item for item in notices if item is not None and item.on), None)
 
     def record_news(self, news: News, now: float) -> bool:
-        """Records a message of a node. Returns whether the change is worth storing: the node was not there, stops, or
-        runs another configuration."""
+        """Records a heartbeat of a node. Returns whether the change must be stored: the node was absent, stops, or runs
+        another configuration."""
         known = self.members.get(news.node)
-        self.members[news.node] = Member(news.node, news.name, news.crew, news.table, now, news.stopped)
+        self.members[news.node] = Member(news.node, news.name, news.machine_id, news.config_hash, now, news.stopped)
         if known is None or not (known.stopped or self.is_alive(known, now)):
             return True
-        return (known.stopped, known.table) != (news.stopped, news.table)
+        return (known.stopped, known.config_hash) != (news.stopped, news.config_hash)
 
     def is_alive(self, member: Member, now: float) -> bool:
         """Whether a reply of the node can be expected."""
-        return not member.stopped and now - member.heard < SILENT_AFTER_S
+        return not member.stopped and now - member.last_seen_at < SILENT_AFTER_S
 
     def state_of(self, member: Member, now: float, since: float | None) -> MemberState:
-        """The state of a node. `since` is the time since which this node received the others without interruption, None
-        while it cannot."""
+        """The state of a node. `since` is the start of this node's uninterrupted reception; None while it cannot
+        receive."""
         if member is self.local:
             return "here"
         if since is None:
@@ -120,7 +124,8 @@ class MemberList:
         return "silent" if now - since >= SILENT_AFTER_S else "unknown"
 
     def with_latest_time(self, notice: Notice) -> Notice:
-        """The notice with a time after all known notices on the same object, whatever the clocks of other nodes say."""
+        """The notice with a time after all known notices on the same object, even if the clocks of other nodes are
+        ahead."""
         notices = (self._notices.get((notice.scope, notice.name, automatic)) for automatic in (False, True))
         return replace(notice, at=max([notice.at, *(item.at + 0.001 for item in notices if item is not None)]))
 
@@ -135,7 +140,7 @@ class MemberList:
         if notice.scope == "node":
             return self._forget(notice)
         if not (notice.on or notice.automatic or later):
-            # An operator who resumes it ends the automatic pause too.
+            # A resume by an operator also ends the automatic pause.
             self._notices.pop((notice.scope, notice.name, True), None)
         if not notice.on and later and _is_on(other):
             return False
@@ -144,7 +149,7 @@ class MemberList:
     def _forget(self, notice: Notice) -> bool:
         """Removes a node that will not come back, unless it has sent a message since."""
         member = self.members.get(notice.name)
-        if member is None or member.heard > notice.at:
+        if member is None or member.last_seen_at > notice.at:
             return False
         del self.members[notice.name]
         return True
@@ -154,7 +159,7 @@ class MemberList:
         return node != self.local.id and node not in self.members and _is_on(self._notices.get(("node", node, False)))
 
     def add_missing(self, node: str) -> None:
-        """Adds a node that owns something of the group but was never received."""
+        """Adds a node that owns a resource of the group, although no message of it was received."""
         if node != self.local.id and node not in self.members and not self.is_forgotten(node):
             self.members[node] = Member(node, node)
 
@@ -178,13 +183,13 @@ def has_name(local: Member, name: str) -> bool:
     return name in (local.name, local.name.rpartition("/")[0])
 
 
-def local_member(node: str, table: str, worker: Path | None) -> Member:
+def local_member(node: str, config_hash: str, worker: Path | None) -> Member:
     """This node, with the id of its store. Its name is ESB_NODE, or the host name. A worker (`worker` is the folder of
     its store) has its number appended, and an id that all workers of the machine share."""
     name = os.environ.get("ESB_NODE") or socket.gethostname()
     if worker is None:
-        return Member(node, name, table=table)
-    return Member(node, f"{name}/{worker.name}", _machine_id(worker.parent), table)
+        return Member(node, name, config_hash=config_hash)
+    return Member(node, f"{name}/{worker.name}", _machine_id(worker.parent), config_hash)
 
 
 def _machine_id(folder: Path) -> str:

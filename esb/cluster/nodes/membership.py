@@ -1,5 +1,4 @@
-"""The other nodes of the group, over the control channel: signs of life, requests, and actions that apply to all
-nodes."""
+"""The other nodes of the group, over the control channel: heartbeats, requests, and actions that apply to all nodes."""
 
 from __future__ import annotations
 
@@ -23,14 +22,14 @@ from esb.store.cluster import members
 log = logging.getLogger("esb.cluster")
 
 NEWS_INTERVAL_S = 5.0
-"""Seconds between two signs of life."""
+"""Seconds between two heartbeats."""
 ECHO_TIMEOUT_S = 16.0
 """Seconds without receiving this node's own messages, after which the control channel reconnects."""
 MAX_MISSED_ECHOES = 2.0
-"""Own signs of life that may be missed before this node no longer reports the others as silent: it may not receive
-them."""
+"""Own heartbeats that may fail to come back before this node stops reporting others as silent: its reception may be
+broken."""
 SAVE_INTERVAL_S = 60.0
-"""Seconds between two times that the last messages of the others are stored."""
+"""Seconds between two saves of the times at which the other nodes were last seen."""
 REPLY_TIMEOUT_S = 3.0
 """Seconds for a node to reply, or to report that it is working on the request."""
 PROGRESS_DELAY_S = 1.0
@@ -60,11 +59,11 @@ class NodeReplies(Struct, frozen=True):
 
 
 class PendingRequest:
-    """A request that was sent. `acts`: it changes something, so that each node asks for confirmation before it executes
-    it."""
+    """A request that was sent. With `changes_state` it changes state, and each node asks for confirmation before
+    executing it."""
 
-    def __init__(self, *, acts: bool) -> None:
-        self.acts = acts
+    def __init__(self, *, changes_state: bool) -> None:
+        self.changes_state = changes_state
         self.working: set[str] = set()
         self.replies: dict[str, tuple[int, bytes]] = {}
         self.changed = asyncio.Event()
@@ -93,7 +92,7 @@ class Membership:
 
     `handle_request` handles a request of another node (method, path, parameters). `apply_notice` applies an action of
     another node; `notice_handlers` do so for actions of one scope. `message_handlers` receive broadcasts by their kind.
-    As the `PauseStore` of the bus it tells the others about every pause.
+    As the `PauseStore` of the bus it broadcasts every pause.
     """
 
     is_clustered = True
@@ -115,7 +114,7 @@ class Membership:
         self._clock = clock
         self._apply_notice = apply_notice
         self._pending_requests: dict[str, PendingRequest] = {}
-        self._go_signals: dict[str, asyncio.Event] = {}
+        self._confirmations: dict[str, asyncio.Event] = {}
         self._new_notices: list[Notice] = []
         self._news_due = asyncio.Event()
         self._echo_at = self._saved_at = self._connected_at = 0.0
@@ -134,7 +133,7 @@ class Membership:
             self.member_list.keep_workers()
 
     async def run(self) -> None:
-        """Runs until cancelled, and then tells the others that this node stops."""
+        """Runs until cancelled, then broadcasts that this node stops."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._control_channel.run(), name="control line")
             group.create_task(self._send_news_regularly(), name="news")
@@ -147,7 +146,7 @@ class Membership:
         return self._control_channel.connected
 
     def state_of(self, member: Member) -> MemberState:
-        """The state of a node, as far as this one can tell."""
+        """The state of a node, as far as this node knows it."""
         is_receiving = (
             self._control_channel.connected
             and asyncio.get_running_loop().time() - self._echo_at < MAX_MISSED_ECHOES * NEWS_INTERVAL_S
@@ -156,7 +155,7 @@ class Membership:
 
     @property
     def silent_members(self) -> list[Member]:
-        """Nodes that send no signs of life and did not announce that they stop."""
+        """Nodes that send no heartbeats and did not announce their shutdown."""
         return [item for item in self.member_list.members.values() if self.state_of(item) == "silent"]
 
     def _log_silent(self) -> None:
@@ -171,10 +170,10 @@ class Membership:
         absent = {name for name, item in self.member_list.members.items() if not self.member_list.is_alive(item, now)}
         self._reported_silent = (self._reported_silent & absent) | {item.id for item in silent}
 
-    # News
+    # Heartbeats
 
     async def _send_news_regularly(self) -> None:
-        """Sends signs of life, and new notices at once."""
+        """Sends heartbeats, and new notices at once."""
         loop = asyncio.get_running_loop()
         while True:
             try:
@@ -193,9 +192,9 @@ class Membership:
             if loop.time() - self._saved_at > SAVE_INTERVAL_S:
                 self._save()
 
-    def _make_news(self, *, stopped: bool = False, greets: bool = False, notices: Sequence[Notice] = ()) -> News:
+    def _make_news(self, *, stopped: bool = False, requests_news: bool = False, notices: Sequence[Notice] = ()) -> News:
         me = self.member_list.local
-        return News(VERSION, me.id, me.name, me.crew, me.table, stopped, greets, notices)
+        return News(VERSION, me.id, me.name, me.machine_id, me.config_hash, stopped, requests_news, notices)
 
     async def broadcast(self, kind: str, body: bytes) -> None:
         """Sends a message to all nodes. A node that is away does not receive it later. Raises Disconnected."""
@@ -211,7 +210,7 @@ class Membership:
     async def _on_connected(self) -> None:
         """Sends all notices after each connection, and asks the others for theirs."""
         self._echo_at, self._connected_at = asyncio.get_running_loop().time(), self._clock.now()
-        await self._send_news(self._make_news(greets=True, notices=self.member_list.notices))
+        await self._send_news(self._make_news(requests_news=True, notices=self.member_list.notices))
 
     async def _on_closing(self) -> None:
         self._save()
@@ -231,8 +230,8 @@ class Membership:
                     await self._on_request(decode(Request, message.body), message)
                 case "answer" if message.about in self._pending_requests:
                     await self._on_reply(self._pending_requests[message.about], decode(Reply, message.body), message)
-                case "go" if message.about in self._go_signals:
-                    self._go_signals[message.about].set()
+                case "go" if message.about in self._confirmations:
+                    self._confirmations[message.about].set()
                 case kind if kind in self.message_handlers:
                     await self.message_handlers[kind](message.body)
         except DecodeError as error:
@@ -251,7 +250,7 @@ class Membership:
                 self.notice_handlers.get(notice.scope, self._apply_notice)(notice)
         if changed or fresh:
             self._save()
-        if news.greets:
+        if news.requests_news:
             await self._control_channel.reply(
                 message, "news", encode(self._make_news(notices=self.member_list.notices)), seconds=NEWS_INTERVAL_S
             )
@@ -269,20 +268,20 @@ class Membership:
     def set_pause(
         self, scope: str, name: str, *, reason: str, until: float | None = None, by: str = ""
     ) -> asyncio.Future[None]:
-        """Stores a pause here, and tells the others about it."""
+        """Stores a pause and broadcasts it."""
         if scope in ("target", "route"):
             self._publish_notice(Notice(scope, name, self._clock.now(), True, reason, until, by))
         return self._store.set_pause(scope, name, reason=reason, until=until, by=by)
 
     def clear_pause(self, scope: str, name: str, *, by: str = "") -> asyncio.Future[None]:
-        """The same for the end of a pause. One whose time is over ends at every node by itself."""
+        """Deletes a pause and broadcasts that. An expired pause needs no broadcast: it ends at every node by itself."""
         if scope in ("target", "route") and by != BY_TIME:
             self._publish_notice(Notice(scope, name, self._clock.now(), False, by=by))
         return self._store.clear_pause(scope, name, by=by)
 
     def announce(self, scope: str, name: str, reason: str, by: str, *, on: bool = True) -> None:
-        """Tells the others about an action that applies to all nodes, or (not `on`) no longer does. Nodes that are away
-        learn of it when they are back."""
+        """Broadcasts that an action for all nodes begins (`on`) or ends. Absent nodes receive it when they
+        reconnect."""
         self._publish_notice(Notice(scope, name, self._clock.now(), on, reason, None, by))
 
     def forget(self, member: Member, by: str) -> None:
@@ -294,9 +293,9 @@ class Membership:
     async def request(self, method: str, path: str, content: bytes, *, include_workers: bool = True) -> NodeReplies:
         """Sends a request to every other node and collects the replies for a few seconds. Without `include_workers` the
         workers of this machine are left out."""
-        excluded_workers = "" if include_workers else self.member_list.local.crew
+        excluded_workers = "" if include_workers else self.member_list.local.machine_id
         others = [
-            item for item in self.member_list.members.values() if not excluded_workers or item.crew != excluded_workers
+            item for item in self.member_list.members.values() if not excluded_workers or item.machine_id != excluded_workers
         ]
         if not self._control_channel.connected:
             return NodeReplies({}, self._missing(others, {}), away=True)
@@ -316,7 +315,7 @@ class Membership:
         if not nodes:
             return {}
         number = uuid4().hex
-        pending = self._pending_requests[number] = PendingRequest(acts=request.method != "GET")
+        pending = self._pending_requests[number] = PendingRequest(changes_state=request.method != "GET")
         try:
             await self._control_channel.broadcast("question", encode(request), seconds=REPLY_TIMEOUT_S, about=number)
             await pending.wait_for(lambda: nodes - pending.working, REPLY_TIMEOUT_S)
@@ -329,36 +328,37 @@ class Membership:
 
     def _missing(self, others: Sequence[Member], replies: Mapping[str, object]) -> Sequence[MissingNode]:
         return [
-            MissingNode(self.member_list.display_name(item), "stopped" if item.stopped else "silent", item.heard)
+            MissingNode(self.member_list.display_name(item), "stopped" if item.stopped else "silent", item.last_seen_at)
             for item in others
             if item.id not in replies
         ]
 
     async def _on_reply(self, pending: PendingRequest, reply: Reply, message: ControlMessage) -> None:
         pending.add_reply(reply)
-        if pending.acts and not reply.status:
+        if pending.changes_state and not reply.status:
             await self._control_channel.reply(message, "go", b"", seconds=REPLY_TIMEOUT_S)
 
-    async def _wait_for_go(self, message: ControlMessage) -> bool:
-        """Whether the sender still waits: a node that hung must not execute late what was given up meanwhile."""
-        go = self._go_signals[message.about] = asyncio.Event()
+    async def _wait_for_confirmation(self, message: ControlMessage) -> bool:
+        """Asks the sender to confirm that it still waits. A node that hung must not execute a request that was
+        abandoned meanwhile."""
+        confirmed = self._confirmations[message.about] = asyncio.Event()
         try:
             await self._control_channel.reply(
                 message, "answer", encode(Reply(VERSION, self.member_list.local.id, 0)), seconds=REPLY_TIMEOUT_S
             )
             async with asyncio.timeout(REPLY_TIMEOUT_S):
-                return await go.wait()
+                return await confirmed.wait()
         except TimeoutError:
             return False
         finally:
-            del self._go_signals[message.about]
+            del self._confirmations[message.about]
 
     async def _on_request(self, request: Request, message: ControlMessage) -> None:
         """Replies to another node, and reports that it is working on the request if that takes longer."""
         me = self.member_list.local
-        if request.node == me.id or (request.crew and request.crew == me.crew):
+        if request.node == me.id or (request.machine_id and request.machine_id == me.machine_id):
             return
-        if request.method != "GET" and not await self._wait_for_go(message):
+        if request.method != "GET" and not await self._wait_for_confirmation(message):
             log.warning("a request of another node came too late and was not executed: %s", request.path)
             return
         work = asyncio.ensure_future(self.handle_request(request.method, request.path, request.content))

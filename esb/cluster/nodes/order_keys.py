@@ -1,4 +1,5 @@
-"""What `key_routing` and `key_partitions` agree on. Every bus loads the first, only one with a broker the second."""
+"""Definitions shared by `key_routing`, which every bus imports, and `key_partitions`, which only a bus with a broker
+imports."""
 
 from __future__ import annotations
 

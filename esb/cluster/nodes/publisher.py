@@ -43,9 +43,10 @@ log = logging.getLogger("esb.cluster")
 RETRY_DELAY_S = 0.5
 """Seconds before a frame that the broker refused is published again."""
 MAX_KEY_RUN = 32
-"""Deliveries of one order key that are published together: the first one, and those that follow it."""
+"""The most consecutive deliveries of one order key that are published together."""
 MAX_SINGLE_FRAMES = 8
-"""Frames with one delivery each that are published at once. If the broker dies, it is unknown which of them it has."""
+"""Frames with one delivery each that are published at once. If the broker dies, it is unknown which of them it
+received."""
 UNKNOWN_OUTCOME = "outcome unknown: a node may have sent it"
 
 
@@ -76,9 +77,9 @@ class OutgoingFrame:
 
 
 class Publisher:
-    """Publishes for one target. One frame of a queue is under way at a time; the next one has the deliveries that
-    became due meanwhile. `deliver_locally` takes deliveries that stay at this node, because they have more than
-    `max_bytes` bytes.
+    """Publishes for one target. One frame per queue is in flight at a time; the next one has the deliveries that became
+    due meanwhile. `deliver_locally` takes deliveries that stay at this node, because they have more than `max_bytes`
+    bytes.
 
     Some deliveries must not be sent twice (`needs_begin_record`). Such a delivery is published once, in a frame of its
     own. If it is unknown whether the broker has it, it is parked for an operator, unless its outcome arrives after all.
@@ -258,7 +259,7 @@ class Publisher:
         parked."""
         for row in frame.rows:
             self._sent_deliveries.mark_sent(row, frame.queue)
-        # They must not be sent again if this process dies before the outbox has recorded that they were.
+        # If this process dies before the outbox has recorded the sending, they must not be sent again.
         slots = [self._store.inflight.enter("delivery", row.row) for row in frame.rows if self._needs_begin_record(row)]
         try:
             await self._broker.publish(

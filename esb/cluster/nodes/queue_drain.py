@@ -15,8 +15,11 @@ from esb.cluster.nodes.sent_deliveries import SentDeliveries
 
 
 class QueueDrain:
-    """`queues` are the queues of this node with their targets. `make_consumer` returns a consumer for queues of a
-    target, and `forget_queue` is called with a queue that has no delivery of this node any more."""
+    """Drains the queues that no lane uses.
+
+    `queues` are the queues of this node with their targets. `make_consumer` returns a consumer for queues of a target.
+    `forget_queue` is called with a queue that has no delivery of this node any more.
+    """
 
     def __init__(
         self,

@@ -63,7 +63,7 @@ class ReceiptBundle(Struct, frozen=True):
 
 
 class Receipts:
-    """`write_pending` stores receipts and `send_stored` sends them; both run until cancelled."""
+    """Stores and sends receipts. Its two tasks, `write_pending` and `send_stored`, run until cancelled."""
 
     def __init__(self, store: Store, broker: Broker, topology: Topology) -> None:
         self._store = store
@@ -100,7 +100,7 @@ class Receipts:
         return future
 
     async def write_pending(self) -> None:
-        """Stores receipts. Those that arrive during one transaction are written in the next."""
+        """Stores receipts. Receipts that arrive during a transaction are written in the next one."""
         while True:
             await self._arrived.wait()
             self._arrived.clear()
@@ -156,7 +156,7 @@ class Receipts:
                 await asyncio.sleep(RETRY_DELAY_S)
 
     async def _send_to(self, node: str, bundles: Sequence[ReceiptBundle]) -> Sequence[ReceiptBundle]:
-        """Sends receipts to one node. Returns those that remain."""
+        """Sends receipts to one node. Returns the receipts that were not sent."""
         queue = self._topology.receipt_queue(node)
         while bundles:
             some = _count_fitting(bundles)

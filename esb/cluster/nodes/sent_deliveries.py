@@ -30,7 +30,8 @@ RETRY_DELAY_S = 1.0
 
 
 class SentDeliveries:
-    """`windows` are the prefetch windows on the outbox by target; `enqueue` takes rows that became due."""
+    """Tracks the deliveries that the broker has. `windows` are the prefetch windows on the outbox by target; `enqueue`
+    takes rows that became due."""
 
     def __init__(
         self,
@@ -74,7 +75,7 @@ class SentDeliveries:
         return {(row.row, self._sending_numbers.get(row.row, 0)): row for row in rows.values() if row.holder == queue}
 
     async def take_back(self, rows: Sequence[StoredDelivery]) -> None:
-        """Makes deliveries due again that a node may have begun. Raises StoreError."""
+        """Requeues deliveries that a node may have started. Raises StoreError."""
         receipts = [
             DeliveryReceipt(row.row, row.uid, row.attempts, "due", counts=False, maybe_sent=True, since=row.since)
             for row in rows
@@ -92,8 +93,8 @@ class SentDeliveries:
             return True
 
     async def read_states(self, rows: Sequence[SentRow], queue: str) -> Mapping[int, SendingState]:
-        """The states of these sendings, which came from a queue. Those of an earlier run are read from the store, and
-        again until it can be read."""
+        """The states of these sendings, which came from a queue. The states from an earlier run are read from the
+        store; a failed read is retried."""
         while True:
             known: dict[int, SendingState] = {
                 sending[0]: "open" if _last_sending(self._sent[sending[0]]) == (sending, queue) else "back"
@@ -204,8 +205,8 @@ def _last_sending(row: StoredDelivery) -> tuple[SentRow, str]:
 
 
 def _is_receipt_of(row: StoredDelivery, receipt: DeliveryReceipt) -> bool:
-    """Whether a receipt belongs to this sending. A delivery that came back without an attempt is sent again as the same
-    one."""
+    """Whether a receipt belongs to this sending. A delivery that was returned without an attempt is sent again as the
+    same sending."""
     if row.uid != receipt.uid or _sending(row) != _sending(receipt):
         return False
     return receipt.counts or not (receipt.due and row.due) or receipt.due == row.due

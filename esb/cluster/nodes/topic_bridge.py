@@ -1,4 +1,4 @@
-"""Events between buses: publishes this group's events to its topic exchange, and receives those of other buses."""
+"""Events between buses: publishes this group's events to its topic exchange, and receives the events of other buses."""
 
 from __future__ import annotations
 
@@ -42,16 +42,16 @@ RETRY_DELAY_S = 3.0
 
 
 class TopicBridge(Struct, frozen=True):
-    """The connection of a group's topics to its broker. `health` receives a component, its state and the reason.
-    `waiting` has the number of events of other buses that each subscription has yet to receive, as far as the broker
-    reports it. `declared` are the subscriptions whose queues this process has seen."""
+    """Connects the topics of a group to its broker. `health` receives a component, its state and the reason."""
 
     server: Server
     topology: Topology
     health: Callable[[str, str, str], None]
     store: Store
     waiting: dict[str, int] = field(default_factory=dict)
+    """The number of events of other buses that wait for each subscription, as the broker reports it."""
     declared: set[str] = field(default_factory=set)
+    """The subscriptions whose queues this process has seen."""
 
     @property
     def exchange_name(self) -> str:
@@ -130,7 +130,8 @@ class TopicBridge(Struct, frozen=True):
         self.health("topics.refused", "degraded", f"{reasons[-1]}{more}")
 
     async def count_waiting(self, names: Callable[[], Collection[str]]) -> None:
-        """Updates `waiting` for these subscriptions until cancelled, also for those that are not read now."""
+        """Updates `waiting` for these subscriptions until cancelled, including subscriptions that are not
+        being read."""
         for number in count():
             try:
                 while not names():
@@ -167,7 +168,7 @@ class TopicBridge(Struct, frozen=True):
 
 
 async def _publish(exchange: TopicExchange, events: Sequence[Event]) -> dict[int, str]:
-    """Publishes events. Returns the numbers of those that are too large, with the reasons."""
+    """Publishes events. Returns the numbers of the events that are too large, with the reasons."""
     refused = {
         event.uid: f"it has more than {MAX_EVENT_BYTES} bytes, the limit of esb"
         for event in events

@@ -148,8 +148,8 @@ class RabbitMQBroker:
             raise Unconfirmed(describe(error)) from error
 
     async def _wait_for_confirm(self, publish: Coroutine[Any, Any, Any]) -> None:
-        """Returns when the broker has confirmed the message. A blocked broker accepts what it has not read yet once it
-        recovers, even from a closed connection, so that a second copy of the frame would only follow the first."""
+        """Returns when the broker has confirmed the message. It keeps waiting while the broker is blocked: a recovered
+        broker accepts the unread frames even of a closed connection, so sending again would make a duplicate."""
         left = CONFIRM_TIMEOUT_S
         sending = asyncio.ensure_future(publish)
         try:

@@ -25,7 +25,7 @@ log = logging.getLogger("esb.cluster")
 
 CONSUME_TIMEOUT_S = 2.0
 """Seconds for the reply to a consume request. A quorum queue that is recovering (RabbitMQ 3.10) may never reply, but
-does so at the next attempt."""
+replies to the next request."""
 MAX_UNANSWERED = 3
 """Consume requests in a row without a reply after which the queue is reported as degraded."""
 REFUSED_DELAY_S = 30.0

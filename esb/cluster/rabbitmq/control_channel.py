@@ -44,8 +44,8 @@ MIN_RECONNECT_DELAY_S, MAX_RECONNECT_DELAY_S = 0.2, 3.0
 
 
 class RabbitMQControlChannel:
-    """`interfaces.ControlChannel` over RabbitMQ. `run` keeps it connected until it is cancelled. `on_message` receives
-    every broadcast, this node's own too."""
+    """Implements `interfaces.ControlChannel` over RabbitMQ. `run` keeps it connected until it is cancelled.
+    `on_message` receives every broadcast, including this node's own."""
 
     def __init__(self, server: Server, group: str, node: str, health: Callable[[str, str, str], None]) -> None:
         self._server = server
@@ -118,7 +118,7 @@ class RabbitMQControlChannel:
                 reason = "the connection was lost"
             except asyncio.CancelledError:
                 if is_cancelled():
-                    await self._say_goodbye()
+                    await self._shut_down()
                     raise
                 reason = "the connection was lost"
             except aiormq.exceptions.ChannelClosed as error:
@@ -186,7 +186,7 @@ class RabbitMQControlChannel:
             with suppress(*CONNECTION_ERRORS):
                 await message.ack()
 
-    async def _say_goodbye(self) -> None:
+    async def _shut_down(self) -> None:
         """Calls `on_closing`, then closes the connection."""
         if self.connected:
             with suppress(Disconnected, TimeoutError, asyncio.CancelledError):

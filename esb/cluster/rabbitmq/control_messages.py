@@ -1,4 +1,4 @@
-"""The control messages between the nodes of a group, version 1: news of a node, requests and replies.
+"""The control messages between the nodes of a group, version 1: heartbeats (`News`), requests and replies.
 
 They are MessagePack arrays, as in `wire_format`: a later version adds fields at the end. The content of a reply is
 JSON, as the admin API returns it.
@@ -38,27 +38,30 @@ class Notice(Struct, frozen=True, array_like=True):
 
 
 class News(Struct, frozen=True, array_like=True):
-    """Sign of life of a node, or (`stopped`) the message that it stops. `crew` is the same for all workers of one
-    machine's bus; `greets` asks the others for their news; `notices` are all that the node knows when it has just
-    connected."""
+    """The heartbeat of a node."""
 
     version: int
     node: str
     name: str
-    crew: str
-    table: str
+    machine_id: str
+    """The same for all workers of one bus on one machine."""
+    config_hash: str
+    """The hash of the node's configuration."""
     stopped: bool = False
-    greets: bool = False
+    """Set in the last message before a shutdown."""
+    requests_news: bool = False
+    """Asks the other nodes to send their heartbeats and notices."""
     notices: Sequence[Notice] = ()
+    """New notices; all known ones when the node has just connected."""
 
 
 class Request(Struct, frozen=True, array_like=True):
-    """A call of the admin API with its parameters as JSON. Nodes with the same `crew` do not reply: they are reached
+    """A call of the admin API with its parameters as JSON. Nodes with the same `machine_id` do not reply: they are reached
     over local sockets."""
 
     version: int
     node: str
-    crew: str
+    machine_id: str
     method: str
     path: str
     content: bytes

@@ -26,7 +26,7 @@ LONG_NAMES_HEADER = "esb-headers"
 
 
 class BrokerEvent(Struct, frozen=True, kw_only=True):
-    """An event at the broker: one plain message, with its topic as routing key and its id as message id."""
+    """An event at the broker: one ordinary AMQP message, with its topic as routing key and its id as message id."""
 
     id: str
     topic: str
@@ -51,7 +51,7 @@ def to_message(event: BrokerEvent) -> aio_pika.Message:
         headers[MEDIA_HEADER] = event.media
     return aio_pika.Message(
         event.body,
-        headers=headers,  # type: ignore[arg-type]  # texts are among what a header may be
+        headers=headers,  # type: ignore[arg-type]  # str is one of the allowed header types
         content_type=media or None,
         delivery_mode=aio_pika.DeliveryMode.PERSISTENT,
         message_id=event.id,

@@ -14,7 +14,7 @@ class Rejected(Exception):
 
 
 class Unconfirmed(Exception):
-    """It is unknown whether the broker has the frame: no confirm came in time, or the connection was lost."""
+    """The broker may or may not have the frame: no confirm came in time, or the connection was lost."""
 
 
 class Disconnected(Exception):

@@ -1,4 +1,4 @@
-"""Permanent locks: the first node that acquires one holds it for good, also while that node is away.
+"""Permanent locks: the first node that acquires one holds it permanently, even while that node is away.
 
 A lock is an exchange that nobody publishes to. The first declaration creates it with the name of the holder among its
 arguments. The broker refuses every declaration with another holder and names the first one in the error. The holder is
@@ -19,8 +19,8 @@ _HOLDER = re.compile(r"but current is (?:the value )?'([^']*)'")
 
 
 class PermanentLocks:
-    """The permanent locks as one node sees them. `connection_count` counts the connections: what was read on an older
-    one may be outdated."""
+    """The permanent locks as one node sees them. `connection_count` counts the connections: a holder that was read on
+    an earlier one may be outdated."""
 
     def __init__(self) -> None:
         self.connection_count = 0

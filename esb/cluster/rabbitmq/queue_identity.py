@@ -19,7 +19,7 @@ from esb.cluster.rabbitmq.topology import Topology
 from esb.cluster.rabbitmq.wire_format import DELIVERIES, RECEIPTS, encode_deliveries, encode_receipts
 
 REPLY_TIMEOUT_S = 2.0
-"""Seconds for a confirm. A queue that gives none, or accepts nothing, counts as unchanged."""
+"""Seconds to wait for a confirm. A queue that does not confirm, or refuses the frame, counts as unchanged."""
 
 
 class QueueIdentity:
@@ -87,8 +87,8 @@ class QueueIdentity:
         return True
 
     async def remember(self, queues: Iterable[str], channel: AbstractChannel) -> None:
-        """Binds these queues once their lost content was handled. `channel` is one on which nothing is published: a
-        broker that is short of memory or disk does not even bind on the other."""
+        """Binds these queues once their lost content was handled. `channel` must not be used for publishing: a broker
+        that is short of memory or disk blocks a publishing channel, including its bindings."""
         assert self._exchange is not None
         for name in queues:
             if self._holds_deliveries(name):

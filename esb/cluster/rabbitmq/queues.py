@@ -20,14 +20,12 @@ from esb.errors import StoreError, describe
 log = logging.getLogger("esb.cluster")
 
 IDENTITY_INTERVAL_S = 60.0
-"""Seconds between two checks of whether a consumed queue is still the same. RabbitMQ 3.10 may not tell a consumer that
-its queue was deleted when the queue is declared again at once (tested)."""
+"""Seconds between two checks of whether a consumed queue is still the same. RabbitMQ 3.10 may not notify a consumer
+that its queue was deleted when the queue is declared again at once (tested)."""
 
 
 class DeclaredQueues:
-    """The queues that one node checks. `refused` has the reason for each queue that cannot be used, `unchecked` are
-    queues that were not checked yet. `on_lost` is called with queues that were missing; `lost_count` counts those that
-    disappeared while this node was connected. `empty` are the queues with a consumer and no waiting frame."""
+    """The queues that one node checks. `on_lost` is called with queues that were missing."""
 
     def __init__(
         self,
@@ -40,17 +38,22 @@ class DeclaredQueues:
         self._topology = topology
         self._queues = list(queues)
         self.unchecked: set[str] = set()
+        """The queues that were not checked yet."""
         self._health = health
         self._on_lost = on_lost
         self._identity = QueueIdentity(topology, node)
         self._channel = ReopenedChannel()
         self.refused: dict[str, str] = {}
+        """The reason for each queue that cannot be used."""
         self.empty: set[str] = set()
+        """The queues with a consumer and no waiting frame."""
         self.lost_count = 0
+        """The number of queues that disappeared while this node was connected."""
         self._identity_due = 0.0
 
     async def on_connected(self, publishing: AbstractConnection, other: AbstractConnection) -> None:
-        """Declares every queue with its arguments. A queue that exists with other arguments affects itself alone."""
+        """Declares every queue with its arguments. A queue that exists with other arguments is refused; the other
+        queues still work."""
         self._channel = ReopenedChannel(other)
         self._identity_due = asyncio.get_running_loop().time() + IDENTITY_INTERVAL_S
         await self._identity.on_connected(publishing)
@@ -75,8 +78,7 @@ class DeclaredQueues:
             self._health(f"queue.{queue}", "up", "")
 
     def is_usable(self, queue: str) -> bool:
-        """Whether the queue exists as far as is known. The broker refuses for a while to consume a queue that does
-        not."""
+        """Whether the queue exists as far as is known. The broker refuses for a while to consume a missing queue."""
         return queue not in self.refused and queue not in self.unchecked
 
     def recheck(self, queue: str) -> None:
@@ -116,9 +118,9 @@ class DeclaredQueues:
         return replaced
 
     async def _resend_lost(self, queues: Sequence[str], missing: Sequence[str]) -> None:
-        """Reports the missing queues and those that another node declared again meanwhile, so that their deliveries are
-        sent again. All of `queues` count as checked afterwards. A queue that was added meanwhile is not among them and
-        may not exist yet."""
+        """Reports the missing queues and the queues that another node declared again meanwhile, so that their
+        deliveries are sent again. All of `queues` count as checked afterwards. A queue that was added meanwhile is not
+        among them and may not exist yet."""
         unchecked = [queue for queue in queues if queue in self.unchecked]
         existing = [queue for queue in queues if queue not in {*self.refused, *missing, *unchecked}]
         lost = [*missing, *await self._identity.find_replaced(existing)]
@@ -126,7 +128,7 @@ class DeclaredQueues:
             try:
                 await self._on_lost(lost)
             except StoreError as error:
-                # They are not bound, so that the next connection finds them replaced.
+                # These queues stay unbound, so that the next connection detects them as replaced.
                 raise ConnectionError(
                     f"deliveries that the broker has lost cannot be sent again now: {describe(error)}"
                 ) from error

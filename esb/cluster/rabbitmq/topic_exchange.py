@@ -40,7 +40,8 @@ RESERVED_HEADER_BYTES = 1024
 MAX_BINDING_HASHES = 2
 """Number of `#` in a binding key that RabbitMQ 4.3 allows."""
 REBIND_INTERVAL_S = 10.0
-"""Seconds without an event after which a queue is bound again: no consumer is told when its binding is deleted."""
+"""Seconds without an event after which a queue is bound again: the broker does not notify a consumer when its binding
+is deleted."""
 
 
 @asynccontextmanager
@@ -226,7 +227,8 @@ class SubscriptionEvents:
 
 @asynccontextmanager
 async def _open_channel(server: Server, number: int, name: str) -> AsyncIterator[AbstractChannel]:
-    """A block that is cancelled ends with its cancellation, whatever error aio-pika has made of it."""
+    """Opens a channel for the block. A cancelled block raises its cancellation, even if aio-pika turned it into another
+    error."""
     try:
         connection = await open_connection(server, number, name)
         try:

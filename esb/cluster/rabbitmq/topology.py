@@ -11,7 +11,8 @@ from msgspec import Struct
 
 QUEUE_ARGUMENTS: Final[dict[str, Any]] = {
     "x-queue-type": "quorum",
-    # Never -1: RabbitMQ 3.10 drops at the first redelivery; never left out: 4.x drops at the twentieth.
+    # Always a positive limit: with -1 RabbitMQ 3.10 drops a frame at its first redelivery, and without a limit 4.x
+    # drops it at the twentieth.
     "x-delivery-limit": 1_000_000,
     "x-overflow": "reject-publish",
     "x-dead-letter-strategy": "at-least-once",
@@ -91,13 +92,13 @@ class Topology(Struct, frozen=True):
 
     @property
     def dead_frame_queue(self) -> str:
-        """The queue for frames that the broker gives up."""
+        """The queue for frames that the broker dead-letters."""
         return f"{self.group}.dead-frames"
 
     def queue_arguments(self, queue: str) -> dict[str, Any]:
         """The exact arguments of a queue, allowed on RabbitMQ 3.10 and 4."""
         if queue == self.dead_frame_queue:
-            # Where a policy limits its length, further frames stay in the queue that gave them up.
+            # If a policy limits the length of the dead letter queue, further frames stay in their own queue.
             return {"x-queue-type": "quorum", "x-delivery-limit": 1_000_000, "x-overflow": "reject-publish"}
         arguments = {**QUEUE_ARGUMENTS, "x-dead-letter-routing-key": self.dead_frame_queue}
         # One node at a time consumes a partition or a subscription; another takes over when it disconnects.

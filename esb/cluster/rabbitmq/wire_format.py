@@ -25,7 +25,7 @@ MAX_FRAME_BYTES = 1 << 20
 """Approximate size of all bodies of one frame. A delivery with a larger body is not sent to the broker but stays at its
 node."""
 MAX_METADATA_BYTES = 2 << 20
-"""The same for the headers, values and keys of one frame."""
+"""Approximate size of all headers, values and keys of one frame."""
 MAX_ANSWER_BYTES = 8 << 20
 """Largest response of a target that is sent to another node. RabbitMQ 4 refuses messages over 16 MiB and closes the
 channel."""
@@ -67,27 +67,30 @@ class DeliveryFrame(Struct, frozen=True, array_like=True):
 
 
 class DeliveryReceipt(Struct, frozen=True, array_like=True):
-    """The outcome of one delivery. `attempts` identifies the sending that it belongs to, and `since` the time at which
-    an operator released the delivery, from which attempts count anew. An outcome of an older sending is ignored as a
-    repeat. The state "due" asks for another sending `after` so many seconds. With `counts=False` nothing was attempted;
-    `due` then identifies which of several such sendings it was (0: not known)."""
+    """The outcome of one delivery. Its state "due" asks for another sending. An outcome of an older sending
+    is ignored."""
 
     row: int
     uid: str
     attempts: int
+    """Identifies the sending that the outcome belongs to."""
     state: DeliveryState
     after: float = 0.0
+    """With the state "due": the seconds until the next sending."""
     reason: str = ""
     counts: bool = True
+    """False when nothing was attempted."""
     maybe_sent: bool = False
     note: str = ""
     reply: bytes | None = None
     decides: bool = True
     attempt: AttemptRecord | None = None
     since: float = 0.0
+    """The time at which an operator released the delivery; attempts count from then."""
     shadow_answer: ShadowAnswer | None = None
     leaves_batch: bool = False
     due: float = 0.0
+    """Identifies which of several sendings without an attempt this was; 0 when unknown."""
     sent: bytes | None = None
 
 
@@ -107,7 +110,7 @@ _decode_receipts = msgspec.msgpack.Decoder(ReceiptFrame).decode
 
 
 def metadata_bytes(row: StoredDelivery) -> int:
-    """The size of those fields of a delivery, beside its body, whose length depends on the sender."""
+    """The size of a delivery's fields whose length depends on the sender, without the body."""
     return len(_encode((row.headers, row.values, row.order_key, row.media)))
 
 

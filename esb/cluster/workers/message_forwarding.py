@@ -1,4 +1,4 @@
-"""Forwards messages to the worker of the same machine that must accept them, and describes them on the way."""
+"""Serializes messages and forwards them to the worker of the same machine that must accept them."""
 
 from __future__ import annotations
 
@@ -86,7 +86,8 @@ class MessageForwarding:
         return self._unless_own(self._ownership.owner_before_planning(route, message))
 
     def owner_after_planning(self, route: str, message: Incoming, key: str | None) -> int | None:
-        """The same for a message that is planned, with its idempotency key."""
+        """The other worker that must accept a planned message, given its idempotency key; None when this
+        worker does."""
         return self._unless_own(self._ownership.owner_after_planning(route, message, key))
 
     def _unless_own(self, owner: int | None) -> int | None:

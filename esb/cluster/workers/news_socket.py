@@ -1,7 +1,7 @@
 """Control messages between the workers of one machine when there is no broker: datagrams between the folders of their
 stores.
 
-It implements `ControlChannel` of `esb.cluster.rabbitmq.interfaces` for news; requests use the admin sockets.
+It implements `ControlChannel` of `esb.cluster.rabbitmq.interfaces` for heartbeats; requests use the admin sockets.
 """
 
 from __future__ import annotations
@@ -21,14 +21,15 @@ MAX_DATAGRAM_BYTES = 1 << 20
 RETRY_DELAY_S = 0.02
 """Seconds before a datagram is sent again to a worker whose buffer is full."""
 SEND_TIMEOUT_S = 1.0
-"""Seconds after which it is given up."""
+"""Seconds after which a datagram that cannot be sent is dropped."""
 
 _pack = msgspec.msgpack.Encoder().encode
 _unpack = msgspec.msgpack.Decoder(ControlMessage).decode
 
 
 class NewsSocket:
-    """`folder` has this worker's store; the folders of the other workers are beside it."""
+    """The control channel of one worker. `folder` has this worker's store; the folders of the other workers are beside
+    it."""
 
     def __init__(self, folder: Path) -> None:
         self._path = folder / "line.sock"
@@ -53,7 +54,7 @@ class NewsSocket:
         await self._send(to.reply_to, kind, body, to.about)
 
     async def _send(self, path: str, kind: str, body: bytes, about: str) -> None:
-        """Sends one datagram. A worker that is away does not get it, and asks for news when it is back. Raises
+        """Sends one datagram. A worker that is away does not get it, and asks for heartbeats when it is back. Raises
         Disconnected."""
         if self._socket is None:
             raise Disconnected("it is not open")

@@ -31,8 +31,9 @@ class Ownership:
 
     Some resources must be handled by one worker: ordered targets and topics, the state that steps keep between
     messages, and the idempotency keys of routes that other routes send to. Routes that lead to the same resource form a
-    group, and each group has one owner. Other messages are distributed by their idempotency key. Those without one that
-    a source may read again are distributed by their source message id, so that the same worker recognises the repeat.
+    group, and each group has one owner. Other messages are distributed by their idempotency key. Messages without a key
+    that their source may read again are distributed by their source message id, so that the same worker recognises the
+    repeat.
     """
 
     def __init__(self, config: Config, count: int) -> None:
@@ -57,7 +58,7 @@ class Ownership:
         return None if self.is_planned_first(route) else self._by_key(route, message, message.once)
 
     def owner_after_planning(self, route: str, message: Incoming, key: str | None) -> int | None:
-        """The same for a message that is planned, with its idempotency key."""
+        """The owner of a planned message, given its idempotency key."""
         return self._by_key(route, message, key) if self.is_planned_first(route) else None
 
     def _by_key(self, route: str, message: Incoming, key: str | None) -> int | None:

@@ -1,5 +1,4 @@
-"""Stores without a worker, after the number of workers was reduced: what they still contain, and moving empty ones
-aside."""
+"""Inspects the stores that have no worker after the number of workers was reduced, and moves the empty ones aside."""
 
 from __future__ import annotations
 
@@ -26,7 +25,7 @@ _COUNT_SQL = """SELECT
 
 
 class StoreContents(Struct, frozen=True):
-    """Counts of what a store contains: deliveries that wait, items that need a decision, idempotency keys, and message
+    """The counts of a store's content: deliveries that wait, items that need a decision, idempotency keys, and message
     histories. `unsent` counts pauses and receipts that other processes may not know yet."""
 
     waiting: int
@@ -46,7 +45,7 @@ class StoreContents(Struct, frozen=True):
 
 
 def count_contents(folder: Path, now: float) -> StoreContents:
-    """Counts what a store contains, also while a worker uses it. Raises StoreError."""
+    """Counts the content of a store, even while a worker uses it. Raises StoreError."""
     try:
         with closing(connect_read_only(folder / DATABASE_NAME)) as db:
             return StoreContents(*db.execute(_COUNT_SQL, {"now": now}).fetchone())

@@ -19,7 +19,7 @@ from esb.errors import Busy, StoreError
 log = logging.getLogger("esb.workers")
 
 RETRY_AFTER_S = 2.0
-"""Seconds that a sender is told to wait when the worker that owns its message is away."""
+"""The retry delay for a sender while the worker that owns its message is away."""
 MAX_FRAME_BYTES = 1 << 30
 """Largest frame."""
 

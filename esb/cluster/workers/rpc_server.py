@@ -27,8 +27,8 @@ _decode_request = msgspec.msgpack.Decoder(WorkerRequest).decode
 
 
 class RequestHandler:
-    """Handles one request. `accept` returns the way into a route by the names of route and source; `wait_for_outcome`
-    returns when a message is planned completely."""
+    """Handles one request. `accept` returns the acceptor for the names of route and source; `wait_for_outcome` returns
+    when a message is planned completely."""
 
     def __init__(
         self,

@@ -17,7 +17,7 @@ from esb.config.model import TargetSpec
 from esb.delivery.flow_control import TokenBucket
 
 TIME_SLICE_S = 0.05
-"""Seconds for which a worker may use more than its part while another one waits."""
+"""Seconds for which a worker may use more than its share while another one waits."""
 POLL_INTERVAL_S = 0.005
 """Seconds between two attempts of a worker that waits."""
 LOCKS_PER_TARGET = 1 << 16

@@ -24,7 +24,7 @@ from esb.store.sqlite.locations import worker_folder
 POLL_INTERVAL_S = 0.5
 """Seconds between two attempts to get a lease that another worker holds."""
 AWAY_AFTER_S = 2.0
-"""Seconds without a sign of life after which the owner of a source counts as away."""
+"""Seconds without a heartbeat after which the owner of a source counts as away."""
 
 T = TypeVar("T")
 
@@ -114,7 +114,7 @@ class WorkerGroup:
 
     def save_checkpoint(self, source: str, checkpoint: bytes) -> None:
         """Saves the position of a source for the worker that runs it next. No fsync is needed: a worker that resumes
-        from an older position reads messages again, and those are recognised by their source message id."""
+        from an older position reads messages again, and they are recognised by their source message id."""
         path = self.shared_file(source, "checkpoint")
         part = path.with_suffix(f".{uuid4().hex}")
         part.write_bytes(checkpoint)
@@ -127,8 +127,8 @@ class WorkerGroup:
 
 
 class SourceShare(Share):
-    """One worker's part of a source: objects whose name it owns, and those of workers that do not run the source
-    now."""
+    """One worker's share of a source: the objects whose names it owns, and the objects of workers that do not run the
+    source now."""
 
     def __init__(self, workers: WorkerGroup, source: str) -> None:
         self._workers = workers
@@ -157,7 +157,7 @@ class SourceShare(Share):
 
 async def _wait_for_lock(descriptor: int, wanted: Path, is_owner: bool) -> None:
     """Returns when this process holds the lock. It polls, because a blocking flock() could not be cancelled. The owner
-    comes first; the other workers wait until it has given no sign of life for a while."""
+    comes first; the other workers wait until its heartbeats have stopped for a while."""
     last_sign, since = _modified_at(wanted), time.monotonic()
     while True:
         if is_owner:

@@ -34,13 +34,14 @@ MAX_HELD = 10_000
 
 
 class Result(Struct, frozen=True):
-    """The result of one test. `failures` say what was expected and what happened; `explained` has the routing decisions
-    for the message of a failed test."""
+    """The result of one test."""
 
     name: str
     route: str
     failures: tuple[str, ...]
+    """A text for each unmet expectation, with the expected and the actual value."""
     explained: Explanation | None = None
+    """The routing decisions for the message of a failed test."""
 
     @property
     def passed(self) -> bool:
@@ -135,8 +136,8 @@ async def _explain_test(config: Config, registry: Registry, spec: TestSpec) -> E
 
 
 def restrict_to_routes(config: Config, routes: Sequence[str]) -> Config:
-    """The configuration with only these routes and the routes and targets that they lead to, every target open. A bus
-    with less to open starts much sooner."""
+    """The configuration with only these routes and the routes and targets that they lead to, with every target open. A
+    bus with less to open starts much sooner."""
     names, pending = set(), deque(routes)
     while pending:
         name = pending.popleft()

@@ -31,7 +31,7 @@ class CoverageItem(Struct, frozen=True):
 
 
 class Coverage:
-    """All items of a configuration that tests can exercise, and those that they did."""
+    """All items of a configuration that tests can exercise, and the items that were exercised."""
 
     def __init__(self, config: Config) -> None:
         self._fields = {

@@ -1,4 +1,4 @@
-"""Compares the outcome of a test with its `expect`, and describes every difference for a person."""
+"""Compares the outcome of a test with its `expect`, and describes every difference in words."""
 
 from __future__ import annotations
 
@@ -139,7 +139,7 @@ def _check_body(wanted: Any, received: Received, reader: DeliveryReader) -> list
 
 
 def compare_body(wanted: Any, body: bytes, tree: Any) -> Iterator[str]:
-    """Differences between a body and the expected one. A text must be equal; a table must be a part of the body."""
+    """Differences between a body and the expected one. A text must be equal; a map must be a part of the body."""
     if not isinstance(wanted, str):
         yield from _compare_part(wanted, tree, "")
     elif wanted.encode() != body:
@@ -230,6 +230,6 @@ class DeliveryReader:
         trace = self._services.environment.compile(text).trace(self._services.scope(message))
         if trace.value is True:
             return []
-        sides = [(said, _format_value(value)) for leaf in trace.leaves for said, value in leaf.sides]
-        values = dict.fromkeys(f"{said} is {value}" for said, value in sides if said != value)
+        sides = [(source, _format_value(value)) for leaf in trace.leaves for source, value in leaf.sides]
+        values = dict.fromkeys(f"{source} is {value}" for source, value in sides if source != value)
         return [f"{text} is not true{': ' + trace.error if trace.error else ''}", *values]

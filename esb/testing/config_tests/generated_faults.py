@@ -28,7 +28,7 @@ MAX_FIELDS: Final = 50
 
 
 class Fault(Struct, frozen=True):
-    """One test to write: the name of the fault, the message, and what the targets answer."""
+    """One test to write: the name of the fault, the message, and the scripted answers of the targets."""
 
     name: str
     body: bytes
@@ -44,7 +44,7 @@ async def generate_fault_tests(config: Config, registry: Registry, route: str, b
     if not targets:
         raise _sample_error(f'no target of route "{route}" gets this message')
     faults = [
-        Fault(f"{name} {what}", sample, {name: [said]}) for name in targets for what, said in TARGET_FAULTS.items()
+        Fault(f"{name} {fault_name}", sample, {name: [answer]}) for name in targets for fault_name, answer in TARGET_FAULTS.items()
     ]
     faults.append(Fault("the message ends in the middle", sample[: len(sample) // 2]))
     async with BusServices(config, registry, VirtualClock()) as services:
@@ -90,11 +90,11 @@ def _field_faults(services: BusServices, route: RouteSpec, sample: bytes) -> Ite
     places = [place for path in field_paths(shape) if (place := _locate_field(decoded.tree, path)) is not None]
     for place in places[:MAX_FIELDS]:
         name = ".".join(str(key) for key in place)
-        for what, change in (("is missing", _remove_field), ("is of another kind", _change_type)):
+        for fault_name, change in (("is missing", _remove_field), ("is of another kind", _change_type)):
             tree = copy.deepcopy(decoded.tree)
             change(tree, place)
             try:
-                yield Fault(f"{name} {what}", codec.encode(tree, decoded.memory))
+                yield Fault(f"{name} {fault_name}", codec.encode(tree, decoded.memory))
             except MessageError:
                 continue  # the format cannot encode this fault, so that no sender can cause it
 
@@ -131,7 +131,7 @@ def _change_type(tree: Any, place: BodyPath) -> None:
 
 
 def _format_test(fault: Fault, start: TestSpec, outcome: MessageOutcome) -> tomlkit.items.Table:
-    """The test as a table for the TOML file."""
+    """The test as a `[[test]]` section."""
     given = {key: value for key, value in start.given.items() if key in ("header", "source")}
     test = tomlkit.table()
     test.add("name", f"{start.route}: {fault.name}")
@@ -160,5 +160,5 @@ def _inline_table(value: Mapping[str, Any]) -> tomlkit.items.InlineTable:
 
 def _format_string(item: Any) -> Any:
     """A text in single quotes where they can hold it, so that JSON stays readable."""
-    plain = isinstance(item, str) and item.isprintable() and "'" not in item
-    return tomlkit.string(item, literal=True) if plain else item
+    is_literal = isinstance(item, str) and item.isprintable() and "'" not in item
+    return tomlkit.string(item, literal=True) if is_literal else item

@@ -79,8 +79,8 @@ async def _await_family(bus: Bus, uid: str, within: float) -> ProbeFamily:
 async def _build_outcome(
     bus: Bus, uid: str, messages: ProbeFamily, mark: ProbeMark, status: int, seconds: float
 ) -> MessageOutcome:
-    """The outcome as a test in memory has it: with the targets that the configuration names. A delivery that was held
-    back because of the mark counts as delivered."""
+    """The outcome in the form of an in-memory test, with the target names of the configuration. A delivery that was
+    suppressed because of the test mark counts as delivered."""
     original_names = {to: name for name, to in mark.to.items()}
     received: dict[str, list[Received]] = {}
     deliveries = []
@@ -108,8 +108,8 @@ def _list_attempts(row: DeliveryRow, sent: StoredDelivery, body: bytes) -> list[
 
 
 def _mark_sent(journey: Journey) -> Journey:
-    """A message without any real delivery ends as dropped, without a reason; without the mark it would have ended as
-    done."""
+    """Corrects the state of a marked message: without a real delivery it ends as dropped, but unmarked it would have
+    ended as done."""
     message = journey.message
     if message.state != "dropped" or message.reason:
         return journey
@@ -117,7 +117,7 @@ def _mark_sent(journey: Journey) -> Journey:
 
 
 async def _discard_leftovers(bus: Bus, messages: ProbeFamily, name: str) -> None:
-    """Ends deliveries that are still due, and discards what would need attention."""
+    """Ends deliveries that are still due, and discards the dead letters of the test."""
     for sent, row in zip(messages.deliveries, messages.rows, strict=True):
         if row.state in ("due", "forwarded"):
             await bus.store.settle(Settlement(delivery=sent, state="dropped", reason="probe: over", counts=False))

@@ -19,9 +19,7 @@ from esb.testing.harness import Harness, Received
 
 
 class MessageOutcome(Struct, frozen=True, kw_only=True):
-    """The outcome of one message. `status` and `reply_body` are the sender's reply. `is_finished` is False when an
-    attempt was still due at the end. `seconds` is the time that passed on the virtual clock. `held`: in a dry run, the
-    quarantined, parked and dead messages, the first part first."""
+    """The outcome of one message. `status` and `reply_body` are the sender's reply."""
 
     status: int
     reply_body: bytes
@@ -29,8 +27,11 @@ class MessageOutcome(Struct, frozen=True, kw_only=True):
     deliveries: Sequence[DeliveryRow]
     journey: Journey | None
     is_finished: bool
+    """False when an attempt was still due at the end."""
     seconds: float
+    """The time that passed on the virtual clock."""
     held: Sequence[MessageRow] = ()
+    """In a dry run: the quarantined, parked and dead messages, the first part first."""
 
     @property
     def cases(self) -> list[str]:

@@ -25,7 +25,7 @@ HEARTBEAT_S: Final = 0.6
 
 
 def _load_module(path: Path) -> ModuleType:
-    """Loads the file as a module. Raises ConfigError with the line for what its code raises."""
+    """Loads the file as a module. Raises ConfigError with the failing line when its code raises."""
     try:
         return load_file(path.resolve())
     except ConfigError:
@@ -73,7 +73,7 @@ def _end_with_parent(pipe: int) -> None:
 
 
 def main() -> None:
-    """Keeps the standard streams from the plugin, and checks it. The parent kills the process after `Finished`."""
+    """Hides the standard streams from the plugin, and checks it. The parent kills the process after `Finished`."""
     request = msgspec.json.decode(sys.argv[1], type=Request)
     events = os.dup(1)
     threading.Thread(target=_end_with_parent, args=(os.dup(0),), daemon=True).start()

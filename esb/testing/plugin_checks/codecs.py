@@ -46,8 +46,8 @@ async def check_codec(trial: Trial) -> None:
 
 
 def _open(trial: Trial) -> Codec:
-    table = Example(trial.component).change(trial.sample.options).options
-    options = {key: value for key, value in table.items() if key not in {"read", "write", *RESERVED_KEYS["codec"]}}
+    given = Example(trial.component).change(trial.sample.options).options
+    options = {key: value for key, value in given.items() if key not in {"read", "write", *RESERVED_KEYS["codec"]}}
     services = trial.configure(trial.new_folder())
     try:
         return services.codec(trial.component.name, options)
@@ -59,7 +59,7 @@ def _open(trial: Trial) -> Codec:
 
 @contextmanager
 def _no_error(trial: Trial) -> Iterator[None]:
-    """The codec must take its own sample."""
+    """Turns an error into a violation: the codec must accept its own sample."""
     try:
         yield
     except (Violation, NotTried):
@@ -99,7 +99,7 @@ def _try_round_trip(trial: Trial, codec: Codec) -> None:
 
 
 def _try_tree_alone(trial: Trial, codec: Codec) -> None:
-    """A tree that was stored or mapped comes without the `memory` of its document."""
+    """Encodes a tree without the `memory` of its document, as happens after it was stored or mapped."""
     for body in _sample_bodies(trial):
         tree = codec.decode(body).tree
         try:

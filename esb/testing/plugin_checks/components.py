@@ -1,4 +1,4 @@
-"""The rules for all components, around those of each kind."""
+"""Checks the rules for all components, and calls the checks of the component's kind."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from esb.testing.plugin_checks.trial import LEAKS, Trial
 MISSING_LIBRARY: Final = "E204"
 MAX_HOLD_S: Final = 0.25
 MIN_HOLDS: Final = 3
-"""Fewer long callbacks can be caused by the machine."""
+"""The number of long callbacks that breaks the rule. Fewer can be caused by the machine."""
 
 _RULES_OF_KIND: Final = {"source": check_source, "target": check_target, "codec": check_codec, "step": check_step}
 

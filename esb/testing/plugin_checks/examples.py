@@ -20,13 +20,13 @@ from esb.plugin.samples import Sample
 
 
 class Example:
-    """`document` is the configuration, and `options` the table of the component in it. Raises ConfigError for an
-    example that is no TOML, or does not use the component."""
+    """A component's example as a whole configuration (`document`); `options` are the component's options in it. Raises
+    ConfigError for an example that is not TOML, or does not use the component."""
 
     def __init__(self, component: Component[Any]) -> None:
         self._component = component
         self.document = _complete(component.kind, _parse(component.kind, component.example.strip()))
-        found = next(_tables_of(component, self.document), None)
+        found = next(_options_of(component, self.document), None)
         if found is None:
             raise ConfigError(f"the example does not use the {component.kind} {component.name}")
         self.options = found
@@ -72,7 +72,7 @@ def _parse(kind: str, example: str) -> dict[str, Any]:
 
 
 def _complete(kind: str, document: dict[str, Any]) -> dict[str, Any]:
-    """Adds what the example leaves out: a route around the component, an owner, and a free port for HTTP."""
+    """Adds the parts that the example omits: a route around the component, an owner, and a free port for HTTP."""
     if kind == "target" and "target" not in document:
         sections = {key: document.pop(key) for key in ("secrets", "auth") if isinstance(document.get(key), dict)}
         document = {**sections, "target": {"out": document}}
@@ -88,14 +88,14 @@ def _complete(kind: str, document: dict[str, Any]) -> dict[str, Any]:
     return {"esb": 1, **document}
 
 
-def _tables_of(component: Component[Any], document: dict[str, Any]) -> Iterator[dict[str, Any]]:
-    """The tables of the configuration that use the component."""
+def _options_of(component: Component[Any], document: dict[str, Any]) -> Iterator[dict[str, Any]]:
+    """The options of each use of the component in the configuration."""
     if component.kind == "target":
-        yield from (table for table in document["target"].values() if component.name in table)
+        yield from (options for options in document["target"].values() if component.name in options)
         return
     for route in document["route"].values():
         given = route.get("from" if component.kind == "source" else "do", [])
-        for table in given if isinstance(given, list) else [given]:
-            keys = (table.get("read"), table.get("write")) if component.kind == "codec" else table
+        for options in given if isinstance(given, list) else [given]:
+            keys = (options.get("read"), options.get("write")) if component.kind == "codec" else options
             if component.name in keys:
-                yield table
+                yield options

@@ -11,8 +11,8 @@ from esb.errors import Problem
 
 
 class Finding(Struct, frozen=True, tag=True):
-    """One rule, and whether the component keeps it. A rule that was not `tried` counts as `passed`; `detail` has the
-    reason."""
+    """One rule, and whether the component satisfies it. A rule that was not `tried` counts as `passed`; `detail` has
+    the reason."""
 
     component: str
     rule: str
@@ -22,8 +22,8 @@ class Finding(Struct, frozen=True, tag=True):
 
 
 class Request(Struct, frozen=True, kw_only=True):
-    """What one process checks: the `component` ("target fax") of the plugin at `path`, or a shipped one when there is
-    no path. Without a component it checks the first one. `connect` lets it reach the system in its example."""
+    """The task of one checking process: the `component` ("target fax") of the plugin at `path`, or a shipped one when
+    there is no path. Without a component it checks the first one. `connect` lets it reach the system in its example."""
 
     path: str = ""
     component: str = ""
@@ -101,7 +101,7 @@ class Report:
 
     @contextmanager
     def rule(self, rule: str) -> Iterator[list[str]]:
-        """Tries a rule in the block, which may append what it saw to the list. Raises Abandoned after Stuck."""
+        """Tries a rule in the block, which may append its observations to the list. Raises Abandoned after Stuck."""
         self._emit(Begun(self._component, rule))
         seen: list[str] = []
         try:

@@ -1,5 +1,5 @@
-"""Watches the code of a component: its tasks and sockets, how long it holds the event loop, and what it logs. It
-changes the whole process, so only the process of a check uses it."""
+"""Watches the code of a component: its tasks and sockets, how long it blocks the event loop, and its log. It changes
+the whole process, so only the process of a check uses it."""
 
 from __future__ import annotations
 
@@ -20,17 +20,18 @@ T = TypeVar("T")
 
 NOTABLE_HOLD_S: Final = 0.05
 _SIDE: Final[contextvars.ContextVar[str]] = contextvars.ContextVar("side", default="")
-"""Whose code runs: "component", "check" (with the peer), or "" in a thread that does not tell."""
+"""The owner of the running code: "component", "check" (including the peer), or "" in a thread without this context."""
 
 
 class Observer(logging.Handler):
-    """`holds` are the seconds of the longer callbacks of the component. `texts` has what it has shown, with the
-    place."""
+    """Observes one component."""
 
     def __init__(self) -> None:
         super().__init__(logging.INFO)
         self.holds: list[float] = []
+        """The durations of the component's long callbacks, in seconds."""
         self.texts: list[tuple[str, str]] = []
+        """The texts that the component has shown, each with its place."""
         self._tasks: WeakSet[asyncio.Task[Any]] = WeakSet()
         self._sockets: WeakSet[socket.socket] = WeakSet()
 
@@ -78,7 +79,7 @@ class Observer(logging.Handler):
         return tasks + ["a socket"] * len(self._open_sockets())
 
     def forget_leftovers(self) -> None:
-        """Keeps a leak from being reported again."""
+        """Clears the leftovers, so that a leak is reported only once."""
         self._tasks.clear()
         self._sockets.clear()
 

@@ -1,4 +1,4 @@
-"""An `accept` that can be held back, and that refuses on demand."""
+"""An `accept` that can be blocked, and that refuses on demand."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ class Offer(Struct, frozen=True):
 
 
 class ScriptedAccept:
-    """Waits while `gate` is closed. Then it raises `error`, when there is one, or stores the message. An offer in
-    `invalid` is always refused. `texts` has all that came with the messages, except their bodies."""
+    """An `accept` that waits while `gate` is closed, then raises `error` if there is one, or stores the message. An
+    offer in `invalid` is always refused. `texts` has the metadata of all messages."""
 
     def __init__(self) -> None:
         self.gate = asyncio.Event()

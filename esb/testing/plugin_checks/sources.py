@@ -1,4 +1,4 @@
-"""The rules for sources: what the peer learns must agree with what `accept` has done."""
+"""The rules for sources: the response to the peer must agree with the result of `accept`."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ class Session:
             raise Violation(self._with_failure(problem))
 
     def verdict(self, sending: Sending) -> Verdict | None:
-        """What the peer has learnt; None while it waits."""
+        """The response that the peer has received; None while it waits."""
         if not sending.done():
             return None
         if (error := sending.exception()) is not None:
@@ -205,7 +205,7 @@ async def _try_several(trial: Trial) -> None:
 
 
 async def _try_refusal(trial: Trial, error: EsbError) -> str:
-    """`accept` raises the error for a while. The peer, or the source itself, must then repeat the message."""
+    """Makes `accept` raise the error for a while. The peer, or the source itself, must then repeat the message."""
     async with _session(trial) as session:
         accept = session.accept
         accept.error = error

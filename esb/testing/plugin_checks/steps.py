@@ -20,7 +20,7 @@ from esb.testing.plugin_checks.trial import Trial
 
 
 async def check_step(trial: Trial) -> None:
-    """Applies the step to a tree and to bytes: those of its sample, where it has one."""
+    """Applies the step to a tree and to bytes, taken from its sample if it has one."""
     sample = trial.component.sample
     raw = b"check" if sample is None else sample.body
     try:

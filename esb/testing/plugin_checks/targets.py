@@ -1,4 +1,4 @@
-"""The rules for targets: what `deliver` says must agree with what the peer saw."""
+"""The rules for targets: the result of `deliver` must agree with the peer's record."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ MOVE_RULES: Final[Mapping[Move, tuple[str, tuple[type[DeliveryError], ...]]]] = 
     "close": ("a connection that ends after sending is MaybeSent", (MaybeSent,)),
     "other": ("the answer to another message is MaybeSent", (MaybeSent,)),
 }
-"""For a move of the peer: the rule, and the errors that keep it."""
+"""The rule for each move of the peer, and the errors that satisfy it."""
 
 
 class Session:
@@ -108,7 +108,7 @@ class Session:
         return task.exception() or task.result()
 
     def judge(self, result: object) -> DeliveryError | None:
-        """The error of a result. Raises Violation for a foreign one."""
+        """The error of a result. Raises Violation for an error that targets may not raise."""
         if isinstance(result, DeliveryError):
             self._trial.observer.show("an error", result, result.evidence)
             return result
@@ -248,7 +248,7 @@ def _require_move(trial: Trial, move: Move) -> None:
 
 
 async def _try_move(trial: Trial, move: Move, expected: tuple[type[DeliveryError], ...]) -> None:
-    """The peer makes the move, and accepts the next message."""
+    """Lets the peer make the move, then accept the next message."""
     _require_move(trial, move)
     async with _session(trial, move) as session:
         error = await session.deliver()
@@ -266,7 +266,7 @@ async def _try_move(trial: Trial, move: Move, expected: tuple[type[DeliveryError
 
 
 async def _try_late(trial: Trial) -> None:
-    """The acceptance of the first message comes while the target waits for the answer to the second."""
+    """Lets the acceptance of the first message arrive while the target waits for the response to the second."""
     _require_move(trial, "late")
     second: Move = "no" if "no" in trial.sample.moves else "silence"
     _require_move(trial, second)

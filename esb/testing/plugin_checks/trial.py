@@ -1,4 +1,4 @@
-"""What the rules of all kinds share: a component is configured, opened, cancelled and closed under observation."""
+"""The common part of all checks: configures, opens, cancels and closes a component under observation."""
 
 from __future__ import annotations
 

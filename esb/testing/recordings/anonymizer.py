@@ -1,5 +1,5 @@
-"""Replaces personal data by invented values of the same form. The same word always gets the same replacement, so that
-a message, what was sent for it and the answer still fit together."""
+"""Replaces personal data by invented values of the same form. The same word always gets the same replacement, so that a
+message, its deliveries and their responses still match."""
 
 from __future__ import annotations
 
@@ -32,17 +32,18 @@ Path = tuple[str, ...]
 
 
 class Anonymizer:
-    """`is_hidden` tells whether the configuration hides a field. `replaced` are further names or paths of fields
-    (`PID.5`); those in `kept` stay as they are. `fields` collects the names of the replaced ones."""
+    """Anonymizes trees and texts. `is_hidden` returns whether the configuration hides a field. `replaced` are further
+    names or paths of fields (`PID.5`); fields in `exempt` stay unchanged. `fields` collects the names of the replaced
+    fields."""
 
     def __init__(
-        self, key: bytes, is_hidden: Callable[[str], bool], replaced: Collection[str] = (), kept: Collection[str] = ()
+        self, key: bytes, is_hidden: Callable[[str], bool], replaced: Collection[str] = (), exempt: Collection[str] = ()
     ) -> None:
         self.fields: set[str] = set()
         self._key = key
         self._is_hidden = is_hidden
         self._replaced = list(replaced)
-        self._kept = list(kept)
+        self._exempt = list(exempt)
         self._words: set[str] = set()
 
     def learn(self, tree: Any, personal: Collection[str] = ()) -> None:
@@ -65,7 +66,7 @@ class Anonymizer:
                 numbered = next((field for field in named if _matches(path, [field])), "")
                 self.fields.add(numbered or next((name for name in reversed(path) if not name.isdigit()), ""))
                 return self._invent(value)
-            return self.text(value) if isinstance(value, str) and not _matches(path, self._kept) else value
+            return self.text(value) if isinstance(value, str) and not _matches(path, self._exempt) else value
 
         return _map_leaves(tree, replace)
 
@@ -81,7 +82,7 @@ class Anonymizer:
         return self._invent_word(word) if word[0].casefold() in self._words else word[0]
 
     def _is_personal(self, path: Path, personal: Collection[str]) -> bool:
-        if not path or _matches(path, self._kept):
+        if not path or _matches(path, self._exempt):
             return False
         if _matches(path, self._replaced) or _matches(path, personal):
             return not personal or path[-1].isdigit()  # the other keys of a segment are its structure

@@ -24,7 +24,7 @@ from esb.store.sqlite.locations import find_stores
 from esb.testing.recordings.anonymizer import Anonymizer
 from esb.testing.recordings.folder import Recorded
 
-MAX_PLAIN_ANSWER_BYTES: Final = 20
+MAX_UNPARSED_ANSWER_BYTES: Final = 20
 """An answer up to this size, such as `OK`, needs no format."""
 _FORMAT_OF_START: Final = {
     b"{": "json", b"[": "json", b"<": "xml", b"MSH": "hl7", b"FHS": "hl7", b"BHS": "hl7", b"UNA": "edifact",
@@ -121,7 +121,7 @@ class Replacer:
         )
 
     def _replace_path(self, path: str) -> str:
-        """Parts without personal data keep their spelling."""
+        """Replaces personal data in a URL path. Other parts keep their spelling."""
         place, mark, query = path.partition("?")
         fields = _query_fields(path)
         if (replaced := self._anonymizer.tree(fields)) != fields:
@@ -133,7 +133,7 @@ class Replacer:
         return place + mark + query
 
     def _replace_source(self, source: Any) -> Any:
-        """The `name` of a source is that of a file, on which a route may decide."""
+        """Replaces personal data in `message.source`. Its `name` is a file name, on which a route may decide."""
         replaced = self._anonymizer.tree({key: value for key, value in source.items() if key != "name"})
         return {**replaced, "name": self._anonymizer.text(str(source["name"]))} if "name" in source else replaced
 
@@ -142,7 +142,7 @@ class Replacer:
             tree = self._anonymizer.tree(decoded.tree, getattr(codec, "personal", ()))
             is_same = tree == decoded.tree and not isinstance(tree, str)
             return self._replace_text(body) if is_same else codec.encode(tree, decoded.memory)
-        if body and not self._as_text and not (is_answer and len(body) <= MAX_PLAIN_ANSWER_BYTES):
+        if body and not self._as_text and not (is_answer and len(body) <= MAX_UNPARSED_ANSWER_BYTES):
             raise MessageError(f"no field can be found in {'an answer' if is_answer else 'a body'}")
         return self._replace_text(body)
 
@@ -151,7 +151,8 @@ class Replacer:
         return self._anonymizer.text(body.decode(encoding)).encode(encoding)
 
     def _readings(self, body: bytes, *, is_answer: bool) -> Iterator[tuple[Codec, Decoded]]:
-        """The body in each format that finds fields in it, first in the one that it begins like."""
+        """The body decoded by each format that finds fields in it, beginning with the format that its first bytes
+        suggest."""
         start = body.removeprefix(b"\xef\xbb\xbf").lstrip()[:3]
         name = _FORMAT_OF_START.get(start) or _FORMAT_OF_START.get(start[:1])
         evident = [self._services.codec(name, {})] if name and self._services.registry.get("codec", name) else []

@@ -98,7 +98,7 @@ def write_recording(recording: Recording, folder: Path) -> None:
 
 
 def read_recording(folder: Path) -> Recording:
-    """Raises ConfigError with the file and the fault."""
+    """Reads a recording from its folder. Raises ConfigError with the file and the fault."""
 
     def load(name: str) -> bytes:
         return (folder / name).read_bytes() if name else b""

@@ -18,7 +18,7 @@ from esb.testing.harness import RARE_MAINTENANCE_S, Double, Harness, open_config
 from esb.testing.recordings.folder import Recorded, Recording, media_type_of
 
 Show = Callable[[str, bytes], None]
-"""Shows what happened, and the body that it happened to."""
+"""Shows an event of the playback with its body."""
 
 
 def answer_from(recording: Recording, body: bytes, path: str, show: Show) -> Recorded:

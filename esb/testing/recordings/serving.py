@@ -1,4 +1,5 @@
-"""Stands in for the recorded target of a framed protocol on the loopback, by the source of the same protocol."""
+"""Simulates the recorded target of a framed protocol on the loopback interface, using the source of the
+same protocol."""
 
 from __future__ import annotations
 
@@ -21,15 +22,15 @@ _OF_ONE_SIDE = frozenset({*PoolOptions.__struct_fields__, *PortOptions.__struct_
 
 
 def find_listener(spec: TargetSpec, registry: Registry) -> Component[Any] | None:
-    """The source that listens for what this target sends; None when there is none."""
+    """The source component for this target's protocol; None when there is none."""
     source = registry.get("source", spec.component.name)
     is_framed = source is not None and issubclass(source.options, PortOptions) and isinstance(spec.options, PoolOptions)
     return source if is_framed else None
 
 
 class RecordedAnswers:
-    """An `accept` that stores nothing, and replies what `answer` finds for a body. `reply` is the `reply` of a source
-    that passes these answers on."""
+    """An `accept` that stores nothing, and replies with the result of `answer` for the body. `reply` is the `reply` of
+    a source that passes these answers on."""
 
     def __init__(self, recording: Recording, answer: Callable[[bytes], Recorded]) -> None:
         self.reply = "202 after stored"

@@ -31,7 +31,7 @@ def test_a_node_is_waited_for_while_it_speaks_and_is_remembered_when_it_does_not
     again = MemberList(ME)
     again.load(roster.encode())
     assert again.members["g-2"].stopped
-    assert again.members["g-2"].heard == 106.0
+    assert again.members["g-2"].last_seen_at == 106.0
 
 
 @pytest.mark.parametrize(

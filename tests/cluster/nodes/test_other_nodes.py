@@ -379,7 +379,7 @@ ORDERED = PLAIN.replace('memory = "erp"', 'memory = "erp"\norder_by = "{{body.k}
 async def test_deliveries_whose_frame_the_broker_has_lost_are_sent_again_in_their_order_r23(
     cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, restarts: bool
 ) -> None:
-    for name, value in (("CHECK_INTERVAL_S", 0.01), ("MIN_PATIENCE_S", 0.5), ("PATIENCE_TIMEOUTS", 0)):
+    for name, value in (("CHECK_INTERVAL_S", 0.01), ("MIN_WAIT_S", 0.5), ("WAIT_TIMEOUTS", 0)):
         monkeypatch.setattr(f"esb.cluster.nodes.lost_frames.{name}", value)
     async with AsyncExitStack() as stack:
         one = await stack.enter_async_context(node(tmp_path, URL, ORDERED, "g", "a"))
