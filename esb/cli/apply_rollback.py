@@ -69,14 +69,14 @@ def approve(plan: str, moves: tuple[str, ...], why: str | None, file: Path | Non
 
 
 @click.command(epilog="Example: esb rollback")
-@click.argument("table", metavar="[HASH]", default="")
+@click.argument("config_hash", metavar="[HASH]", default="")
 @click.option("--why", "--reason", "why", help="The reason; stored in the history.")
 @config_option
 @json_option
-def rollback(table: str, why: str | None, file: Path | None, as_json: bool) -> None:
+def rollback(config_hash: str, why: str | None, file: Path | None, as_json: bool) -> None:
     """Go back to the previous configuration at once, or to the one with this hash in `esb history`. The files on disk
     are not changed, and a restart does not use them until they change."""
-    _print_change(call_api(file, "POST", "/rollback", {"table": table, "reason": why}, local=False), as_json)
+    _print_change(call_api(file, "POST", "/rollback", {"table": config_hash, "reason": why}, local=False), as_json)
 
 
 def _print_change(response: Any, as_json: bool) -> None:

@@ -39,8 +39,8 @@ class NoResponse(NotConnected):
 class ApiError(EsbError):
     """The bus refused the request."""
 
-    def __init__(self, said: str, code: str) -> None:
-        super().__init__(said)
+    def __init__(self, message: str, code: str) -> None:
+        super().__init__(message)
         self.code = code
 
 

@@ -282,8 +282,8 @@ def _print_dead_letters(response: Any) -> None:
 def _print_dead_letter(item: Any) -> None:
     """All details of one item."""
     print_line(f"{item['id']}  {item['route']}  {item['state']}  {item['reason']}")
-    table, group = item["table"][:12], printable(_quote_group(item))
-    print_line(f"accepted {item['accepted']}, {item['size']} bytes, configuration {table}, group {group}")
+    config_hash, group = item["table"][:12], printable(_quote_group(item))
+    print_line(f"accepted {item['accepted']}, {item['size']} bytes, configuration {config_hash}, group {group}")
     place = f" at {item['place']}" if item["place"] else ""
     code = f", {item['code']}" if item["code"] else ""
     print_line(f"failed in step: {item['step'] or 'none'}, class: {item['class'] or 'none'}{code}{place}")

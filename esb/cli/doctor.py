@@ -196,9 +196,9 @@ def merge_findings(findings: list[dict[str, str]]) -> list[dict[str, str]]:
     return [*(item for item in others if item["what"] not in probes), *probes.values()]
 
 
-def _check_node(item: Any, table: str) -> dict[str, str]:
+def _check_node(item: Any, config_hash: str) -> dict[str, str]:
     """The state of another node, as the local one knows it."""
-    differs = item["state"] == "up" and item["table"] != table
+    differs = item["state"] == "up" and item["table"] != config_hash
     text = (
         item["why"] or f"{item['state']}{', with another configuration' if differs else ''}; last seen {item['heard']}"
     )

@@ -34,7 +34,9 @@ TAIL_START_COUNT = 10
 @click.option("--since", help="Only messages accepted from this time on, such as 2026-03-01T02:10:00+01:00.")
 @click.option("--key", help="A business key (`keys` of the route) as NAME=VALUE, or only its value.")
 @click.option(
+    "--config-hash",
     "--table",
+    "table",
     metavar="HASH",
     help="Only messages planned by this configuration; the hash as in esb history and esb canary status.",
 )

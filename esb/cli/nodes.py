@@ -38,16 +38,16 @@ def nodes(context: click.Context, file: Path | None, as_json: bool) -> None:
 @click.argument("name", metavar="NODE")
 @click.option("--reason", "--why", "reason", help="The reason; stored in the journal of actions.")
 @click.option(
-    "--though-it-may-live", "unheard", is_flag=True, help="Also when it is unknown whether the node is alive."
+    "--though-it-may-live", "may_be_alive", is_flag=True, help="Also when it is unknown whether the node is alive."
 )
 @config_option
 @json_option
 @click.pass_context
 def forget(
-    context: click.Context, name: str, reason: str | None, unheard: bool, file: Path | None, as_json: bool
+    context: click.Context, name: str, reason: str | None, may_be_alive: bool, file: Path | None, as_json: bool
 ) -> None:
     """Remove a node from the group that will never come back. Deliveries that are only in its store are lost."""
-    request = {"name": name, "reason": reason, "unheard": unheard or None}
+    request = {"name": name, "reason": reason, "unheard": may_be_alive or None}
     response = call_api(file or context.obj, "POST", "/nodes/forget", request, local=False)
     print_response(response, as_json, lambda result: print_line(f"removed {result['forgotten']}"))
     print_next(response)

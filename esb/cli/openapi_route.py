@@ -99,26 +99,26 @@ def format_route(operation: Operation, file: Path, name: str, target: str | None
         item: _INVALID_CHARS.sub("_", item.lower()).strip("_") or "id" for item in _PARAMETER.findall(operation.path)
     }
     path = _PARAMETER.sub(lambda match: f"{{{names[match[1]]}}}", operation.path)
-    table = ""
+    section = ""
     if target is None:
         target = f"{name}-api"
         path = "/".join(["", name, *(f"{{{item}}}" for item in names.values())])
         address = urljoin("http://127.0.0.1:8080/", operation.server).rstrip("/")
         url = _PARAMETER.sub(lambda match: f"{{source.path.{names[match[1]]}}}", operation.path)
-        table = f"[target.{format_key(target)}]\nhttp = {format_value(f'{operation.method} {address}{url}')}\n"
-        table += f"accepts = {format_value(contract)}\n\n" if contract else "\n"
+        section = f"[target.{format_key(target)}]\nhttp = {format_value(f'{operation.method} {address}{url}')}\n"
+        section += f"accepts = {format_value(contract)}\n\n" if contract else "\n"
     steps: list[dict[str, Any]] = [{"read": "json"}, {"check": contract}] if contract else []
     body = json.dumps(_example_body(operation, file, contract), ensure_ascii=False) if contract else ""
     given = {"text": body} | ({"source": {"path": dict.fromkeys(names.values(), "1")}} if names else {})
     route = {"from": {"http": f"{operation.method} {path}"}, "do": steps, "to": [target]}
     test = {"name": f"{name}: delivered to {target}", "route": name, "given": given}
     return (
-        f"{table}[route.{format_key(name)}]\n{_format_table({key: value for key, value in route.items() if value})}"
+        f"{section}[route.{format_key(name)}]\n{_format_table({key: value for key, value in route.items() if value})}"
         f"\n[[test]]\n{_format_table({**test, 'expect': {'delivered': {target: 1}}})}"
     )
 
 
-def _format_table(values: Mapping[str, Any]) -> str:
+def _format_keys(values: Mapping[str, Any]) -> str:
     return "".join(f"{key} = {format_value(value)}\n" for key, value in values.items())
 
 

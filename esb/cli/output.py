@@ -45,7 +45,7 @@ def print_paths(response: Any) -> None:
         print_line(path)
 
 
-def is_for_person() -> bool:
+def is_interactive() -> bool:
     """Whether the output goes to a terminal, or `--headers` asks for the same layout."""
     context = click.get_current_context(silent=True)
     return os.isatty(1) or (context is not None and bool(context.meta.get("esb.headers")))
@@ -55,7 +55,7 @@ def print_table(rows: list[list[Any]], headers: list[str], *, with_headers: bool
     """Prints aligned columns on a terminal; columns that do not fit are printed below their row. A pipe gets
     tab-separated columns without headers, unless `--headers` is set."""
     cells = [["" if cell is None else printable(str(cell)) for cell in row] for row in rows]
-    if not is_for_person():
+    if not is_interactive():
         for row in cells:
             print_text("\t".join(row))
         return

@@ -22,7 +22,7 @@ from esb.admin.held.replay_trials import (
     VERDICT_WORDS,
     check_runs,
     check_through,
-    count_not_kept,
+    count_unstored,
     count_replaced_edits,
     count_verdicts,
     is_sent,
@@ -93,7 +93,9 @@ def replay_options(command: Any) -> Any:
 @click.option("--since", help="Only messages accepted from this time on.")
 @click.option("--until", help="Only messages accepted up to this time.")
 @click.option(
+    "--config-hash",
     "--table",
+    "table",
     metavar="HASH",
     help="Only messages planned by this configuration; the hash as in esb history and esb canary status.",
 )
@@ -144,14 +146,14 @@ def run_replay(
     file: Path | None, request: Mapping[str, Any], options: ReplayOptions, as_json: bool, command: str
 ) -> None:
     """Shows or sends the replay. Ends with 1 when a delivery fails again."""
-    trials, not_kept, others = _try_deliveries(file, request, options.through)
+    trials, unstored, others = _try_deliveries(file, request, options.through)
     if not trials:
         hint = (
             f" on this node; other nodes of the group: {', '.join(others)}: run the same command there"
             if others
             else ""
         )
-        hint += f"; {_describe_not_kept(not_kept)}" if not_kept else ""
+        hint += f"; {_describe_unstored(unstored)}" if unstored else ""
         raise CommandError(f"there is nothing to replay{hint}", 1)
     trials, has_more = trials[:MAX_DELIVERIES], len(trials) > MAX_DELIVERIES
     ready = [item for item in trials if is_sent(item, request["kind"])]
@@ -160,7 +162,7 @@ def run_replay(
         "counts": count_verdicts(trials),
         "others": others,
         "has_more": has_more,
-        "not_kept": not_kept,
+        "not_kept": unstored,
     }
     if options.diff:
         response["replaces_edits"] = count_replaced_edits(ready, options.through)
@@ -224,10 +226,10 @@ def _try_deliveries(
     try:
         parse_selection(request)
         with _open_config(file, through) as (config, registry, running), silence_logging():
-            trials, not_kept = [], 0
+            trials, unstored = [], 0
             for store in find_stores(config.data_folder).values():
                 with open_reader(store, seconds=600.0) as reader:
-                    not_kept += reader.query(count_not_kept, request)
+                    unstored += reader.query(count_unstored, request)
                     trials += [
                         check_runs(item, config, running)
                         for item in asyncio.run(
@@ -239,7 +241,7 @@ def _try_deliveries(
         raise CommandError(str(error), 2) from error
     except StoreError as error:
         raise CommandError(f"{error.code} {error}", 3) from error
-    return sorted(trials, key=lambda item: (item.accepted_at, item.id)), not_kept, others
+    return sorted(trials, key=lambda item: (item.accepted_at, item.id)), unstored, others
 
 
 async def _read_trials(
@@ -329,11 +331,11 @@ def _print_counts(response: Any) -> None:
     if response["has_more"]:
         print_line(f"! only the oldest {MAX_DELIVERIES:,} are taken by one command; the selection has more")
     if response["not_kept"]:
-        print_line(f"! {_describe_not_kept(response['not_kept'])}")
+        print_line(f"! {_describe_unstored(response['not_kept'])}")
     print_other_nodes(response["others"], "the same command")
 
 
-def _describe_not_kept(count: int) -> str:
+def _describe_unstored(count: int) -> str:
     return f'{count} deliveries of these hours were not kept (keep = "undelivered"): only their sender can repeat them'
 
 

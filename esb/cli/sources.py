@@ -50,5 +50,5 @@ def reset_source(
     values = {key.strip(): value.strip() for key, _, value in (pair.partition("=") for pair in pairs)}
     request = {"name": name, "values": values, "id": uuid4().hex, "reason": reason}
     response = call_api(file or context.obj, "POST", "/sources/reset", request)
-    print_response(response, as_json, lambda said: print_line(f"{said['reset']} is at {said['position']}"))
+    print_response(response, as_json, lambda result: print_line(f"{result['reset']} is at {result['position']}"))
     print_next(response)

@@ -13,7 +13,7 @@ from esb.admin.monitoring.incidents import restore_reasons
 from esb.cli.client import call_api
 from esb.cli.local_time import current_zone, format_age
 from esb.cli.options import config_option, table_options
-from esb.cli.output import CommandError, is_for_person, print_next, print_response, print_table
+from esb.cli.output import CommandError, is_interactive, print_next, print_response, print_table
 from esb.cli.status_problems import format_contacts, list_problems, list_troubled_routes, needs_attention, next_command
 from esb.cli.terminal import print_line, print_text
 
@@ -72,7 +72,7 @@ def _print_status(response: Any) -> None:
             item["waiting"],
             item["parked"],
             item["dead"],
-            format_age(item["oldest"]) if item["oldest"] and is_for_person() else item["oldest"],
+            format_age(item["oldest"]) if item["oldest"] and is_interactive() else item["oldest"],
             _pause_reason(item, restored),
         ]
         for item in response["targets"]

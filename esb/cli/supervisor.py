@@ -79,7 +79,7 @@ def find_retired_workers(data: Path, count: int) -> list[int]:
     return numbers
 
 
-def copy_source_places(data: Path, count: int) -> None:
+def copy_source_positions(data: Path, count: int) -> None:
     """Gives the workers the source positions from a run without workers, so that a timer can catch up on the runs it
     missed."""
     group = WorkerGroup(0, count, data)
@@ -107,7 +107,7 @@ class Supervisor:
         self._config = config
         self._count = count
         self._words = words
-        copy_source_places(config.data_folder, count)
+        copy_source_positions(config.data_folder, count)
         self._numbers = [*range(1, count + 1), *find_retired_workers(config.data_folder, count)]
         self._processes: dict[int, asyncio.subprocess.Process] = {}
         self._stopping = asyncio.Event()

@@ -167,5 +167,5 @@ def translate(value: Any, codes: Any, other: Any = _MISSING) -> Any:
         raise TypeMismatch("translate()", value)
     found = codes.get(value, other)
     if found is _MISSING:
-        raise UnknownCode(str(value), f"is no code of the table; it has {', '.join(map(str, codes))[:120]}")
+        raise UnknownCode(str(value), f"is no code of the map; it has {', '.join(map(str, codes))[:120]}")
     return found

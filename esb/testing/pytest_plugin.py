@@ -60,7 +60,7 @@ def bus(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[TestBus]:
     """The bus of `@pytest.mark.esb(CONFIG, files=..., plugins=..., real=...)`, in the test's folder."""
     marker = request.node.get_closest_marker("esb")
     if marker is None:
-        raise pytest.UsageError('the configuration is missing: @pytest.mark.esb(TABLE, plugins=[...], real=["..."])')
+        raise pytest.UsageError('the configuration is missing: @pytest.mark.esb(CONFIG, plugins=[...], real=["..."])')
     given = {"folder": tmp_path, **marker.kwargs}
     # pytest loads this module in every project; the bus is imported only for tests that use it.
     running = import_module("esb.testing.harness").open_harness
@@ -160,5 +160,5 @@ def peer() -> Iterator[Peer]:
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
         "markers",
-        "esb(table, files, plugins, real): the configuration that `bus` runs, as esb.testing.harness.open_harness",
+        "esb(text, files, plugins, real): the configuration that `bus` runs, as esb.testing.harness.open_harness",
     )

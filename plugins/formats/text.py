@@ -25,7 +25,7 @@ from esb import (
 )
 
 _CHARSETS: Final = (("cp125", "windows-125"), ("iso8859", "iso-8859"), ("-le", "le"), ("-be", "be"), ("-sig", ""))
-"""Python's names of encodings, and those of IANA."""
+"""Python's names of encodings, and their IANA names."""
 
 
 class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -105,7 +105,7 @@ class TextCodec:
             raise EncodeError(message, code="M225", place="body") from None
 
     def keeps(self, codec: object) -> bool:
-        """Never: the original bytes may have a byte order mark, or the media type of another format."""
+        """Always False: the original bytes may have a byte order mark, or the media type of another format."""
         return False
 
 

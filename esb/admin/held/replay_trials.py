@@ -65,7 +65,7 @@ def select_items(db: sqlite3.Connection, request: Mapping[str, Any], limit: int)
     return [Selected(row, is_message, accepted_at) for accepted_at, row, is_message in sorted(unique)]
 
 
-def count_not_kept(db: sqlite3.Connection, request: Mapping[str, Any]) -> int:
+def count_unstored(db: sqlite3.Connection, request: Mapping[str, Any]) -> int:
     """The deliveries that a request would select if they had been kept, by whole hours. Raises BadRequest."""
     selection = parse_selection(request)
     if request["kind"] != "delivered" or selection.ids:

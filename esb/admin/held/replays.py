@@ -21,7 +21,7 @@ from esb.admin.held.replay_trials import (
     DEFAULT_WAIT,
     SELECTION_OPTIONS,
     TrialJson,
-    count_not_kept,
+    count_unstored,
     count_replaced_edits,
     count_verdicts,
     is_sent,
@@ -143,7 +143,7 @@ async def preview_replay(control: ControlBus, request: PreviewRequest) -> Replay
     ready = [item for item in trials if is_sent(item, request["kind"])]
     return {
         "selected": len(items),
-        "not_kept": await control.query(count_not_kept, request),
+        "not_kept": await control.query(count_unstored, request),
         "last": format_time(items[-1].accepted_at) if items else None,
         "tried": len(trials),
         "ready": len(ready),

@@ -16,16 +16,19 @@ from esb import Codec, Component, Context, DecodeError, OptionError, Sample, Siz
 
 
 class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """`schema`: an `.avsc` file beside the configuration. It is the schema for writing; records of a file with its own
-    schema are converted to it. `framing`: a file of records, one bare record, one after the fingerprint of its schema,
-    or one after the number of its schema in a registry. `registry`: the folder with those schemas (`17.avsc`), which
-    `esb schemas` fills. `packing`: the compression of a file."""
+    """The options of the codec `avro`."""
 
     format: Literal["avro"] = "avro"
     schema: str | None = None
+    """An `.avsc` file beside the configuration. It is the schema for writing; records of a file with its own schema are
+    converted to it."""
     framing: Literal["file", "record", "object", "registry"] = "file"
+    """A file of records, one bare record, one record after the fingerprint of its schema, or one after the number of
+    its schema in a registry."""
     registry: str = "maps/registry"
+    """The folder with the schemas of the registry (`17.avsc`), which `esb schemas` fills."""
     packing: Literal["null", "deflate", "snappy"] = "deflate"
+    """The compression of a file."""
     max_size: Size = Size(64_000_000)
 
 
@@ -34,7 +37,8 @@ def open_codec(options: Options, context: Context) -> AbstractAsyncContextManage
     from esb_plugins.formats.avro.schemas import InvalidSchema, parse_reading_schema, parse_schema
 
     def numbered(number: int) -> Any:
-        """The schema with this number, from a file that `esb schemas` has fetched: reading waits for no network."""
+        """The schema with this number, from a file that `esb schemas` has fetched: reading never waits for
+        the network."""
         name = f"{options.registry}/{number}.avsc"
         try:
             return parse_reading_schema(context.resource(name).read_bytes())

@@ -1,8 +1,8 @@
 """Reads the types that the library would change or leave as raw values: nanoseconds, durations, UUIDs, decimals and
 floats.
 
-The library has one table of readers for the whole process. These readers have names of their own in it, so that other
-users of the library are not affected.
+The library has one registry of readers for the whole process. These readers have names of their own in it, so that
+other users of the library are not affected.
 """
 
 from __future__ import annotations

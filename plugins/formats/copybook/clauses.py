@@ -43,7 +43,7 @@ _CLAUSE: Final = re.compile(f"(?:{'|'.join(_CLAUSES)}) ")
 
 
 class Clauses(Struct, frozen=True, kw_only=True):
-    """What one statement says of its item. A clause that is absent is ""."""
+    """The clauses of one statement. An absent clause is ""."""
 
     name: str
     picture: str = ""
@@ -79,7 +79,7 @@ def parse_clauses(words: Sequence[str]) -> Clauses:
 
 
 def _explain(words: Sequence[str]) -> str:
-    """Why these words are no clause."""
+    """Explains why these words are not a clause."""
     word = next((word for word in words if word not in ("USAGE", "IS")), "USAGE")
     if word.isdigit():
         return f"{word} is not read; is a full stop missing before it?"

@@ -93,7 +93,7 @@ class CopybookCodec:
         offset = 0
         for line, (text, end) in enumerate(split_lines(chunks, self._line_ends, _MAX_RECORD_BYTES + 1), 1):
             content = text.rstrip(self._end_mark)
-            if len(content) > self._record.size and b"line " in content:  # a rejected line that comes back
+            if len(content) > self._record.size and b"line " in content:  # a rejected line that was put back
                 content = CsvDialect.without_reason(content.decode("latin-1")).encode("latin-1")
             try:
                 if fault := letters.find_fault(content.decode(self.encoding, "surrogateescape"), line):

@@ -21,34 +21,36 @@ Kind = Literal["group", "text", "zoned", "packed", "binary"]
 
 
 class Item(Struct, frozen=True, kw_only=True):
-    """One item of a record.
-
-    `size` is in bytes, for one occurrence. `min_count` and `max_count` are the limits of OCCURS, None without OCCURS.
-    `count_item` names the item that holds the actual count. `redefinitions` are the items that redefine this one, in
-    the same bytes. `decimals` are the digits after the implied decimal point. `sign_first`: the sign is at the first
-    digit instead of the last. `separate_sign`: the sign has a byte of its own. `count_groups` qualify
-    `count_item`, the innermost first. `names` are the fields that the item adds to its group: its name, or for a FILLER
-    the names below it.
-    """
+    """One item of a record."""
 
     name: str
     names: tuple[str, ...] = ()
+    """The fields that the item adds to its group: its name, or for a FILLER the names below it."""
     kind: Kind = "group"
     size: int = 0
+    """Bytes of one occurrence."""
     digits: int = 0
     decimals: int = 0
+    """The digits after the implied decimal point."""
     signed: bool = False
     separate_sign: Literal["", "leading", "trailing"] = ""
+    """Whether the sign has a byte of its own."""
     sign_first: bool = False
+    """Whether the sign is at the first digit instead of the last."""
     right_aligned: bool = False
     min_count: int | None = None
+    """The lower limit of OCCURS; None without OCCURS."""
     max_count: int | None = None
+    """The upper limit of OCCURS; None without OCCURS."""
     count_item: str = ""
+    """The name of the item that holds the actual count."""
     count_groups: tuple[str, ...] = ()
+    """The groups that qualify `count_item`, the innermost first."""
     blank_when_zero: bool = False
     redefines: str = ""
     children: tuple[Item, ...] = ()
     redefinitions: tuple[Item, ...] = ()
+    """The items that redefine this one, in the same bytes."""
 
     @property
     def total_size(self) -> int:
@@ -126,7 +128,7 @@ def _parse_statement(line: int, words: Sequence[str]) -> _Statement:
 
 
 def _inherit(clauses: Clauses, group: Clauses) -> Clauses:
-    """The USAGE of a group applies to the items below it, and its SIGN to those that have a sign."""
+    """Applies the USAGE of a group to an item below it, and its SIGN if the item is signed."""
     if not (clauses.sign or clauses.separate) and clauses.picture[:1] in ("", "S"):
         clauses = replace(clauses, sign=group.sign, separate=group.separate)
     return replace(clauses, usage=clauses.usage or group.usage)
@@ -180,7 +182,7 @@ def _apply_picture(item: Item, picture: str, usage: str) -> Item:
 
 
 def _nest_children(statements: deque[_Statement], group: Clauses) -> Item:
-    """Removes the first statement and those below it. Returns their item with its children."""
+    """Removes the first statement and its subordinate statements. Returns their item with its children."""
     statement = statements.popleft()
     clauses = _inherit(statement.clauses, group)
     try:

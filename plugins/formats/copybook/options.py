@@ -12,22 +12,27 @@ Signs = Literal["letters", "ascii"]
 
 
 class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """`layout`: the copybook. `encoding`: the code page. `record`: the 01 level, when there are several. `ends`: how
-    records are separated: by length, by line ends, or by a record descriptor word before each. `when`: which item of a
-    redefined place applies, as CEL over the record so far; default: the first. `names`: as in the copybook, or
-    `ORDER-ID` as `order_id`. `order`: the byte order of binary numbers. `blanks`: the value of a zoned number that has
-    only blanks. `signs`: how a sign over a digit is written in ASCII. `short`: what happens to a line without its
-    blanks at the end."""
+    """The options of the codec `copybook`."""
 
     format: Literal["copybook"] = "copybook"
     layout: str
+    """The copybook."""
     encoding: Encoding = Encoding("cp037")
+    """The code page."""
     record: str = ""
+    """The 01 level, when there are several."""
     ends: Literal["length", "line", "rdw"] = "length"
+    """How records are separated: by length, by line ends, or by a record descriptor word before each."""
     when: dict[str, Expression] = {}
+    """Selects the item of a redefinition, as CEL over the record so far. The default is the first item."""
     names: Literal["copybook", "lower"] = "copybook"
+    """Field names as in the copybook, or `ORDER-ID` as `order_id`."""
     order: Literal["big", "little"] = "big"
+    """The byte order of binary numbers."""
     blanks: Literal["error", "null"] = "error"
+    """The value of a zoned number that has only blanks."""
     signs: Signs = "letters"
+    """How a sign over a digit is written in ASCII."""
     short: Literal["error", "pad"] = "error"
+    """The handling of a line that lacks its trailing blanks."""
     max_size: Size = Size(64_000_000)

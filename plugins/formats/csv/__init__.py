@@ -43,58 +43,64 @@ _CHUNK_BYTES: Final = 262_144
 
 
 class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """How CSV is read and written.
-
-    Both: `delimiter`, `quote` and `escape` are single characters ("" is none). `spaces`: whether spaces after a
-    delimiter belong to the cell. "header": they do, unless the header has them after each delimiter. `encoding`: a
-    UTF-8 BOM is accepted. `header`: whether the first line has the column names. `columns`: when reading, the names
-    that the header must have, or the names for a file without a header; when writing, the columns in their order.
-    `null`: the unquoted word for null. `comment`: lines that begin with it are skipped. `decimal`: the decimal mark, by
-    default a point.
-
-    Reading: `types` names the columns that are not text. `skip_first` lines are skipped; then `head` records go to
-    `source.head`. The last `foot` records go to `source.foot`. `blank`: what happens to blank lines. `short`: what
-    happens to rows whose last cells are missing. `count` and `sum` are control totals (CEL over `source`): the expected
-    number of rows and sums of columns. `max_row`: the most characters of a record. `max_size`: the largest document
-    that is read as a whole. `row_names`: the name of a first column that the header does not name.
-
-    Writing: `header = "once"` is for a target that appends: the header is written at the beginning of each new file
-    only. `newline`: the line end. `unmappable`: what happens to characters that the encoding does not have. `dates`
-    (strftime): how dates are written. `true` and `false`: the words for these values, also for reading columns of the
-    type bool.
-
-    `formula`: when reading, a cell `="00123"` is the text `00123`, unless it is "keep". When writing, what happens to
-    texts that a spreadsheet would run as a formula: "text" and "keep" write them as they are.
-    """
+    """How CSV is read and written."""
 
     format: Literal["csv"] = "csv"
     delimiter: str = ","
+    """`delimiter`, `quote` and `escape` are single characters; "" is none."""
     quote: str = '"'
     escape: str = ""
     spaces: Literal["header", "keep", "skip"] = "header"
+    """Whether spaces after a delimiter belong to the cell. With "header" they do, unless the header has them after each
+    delimiter."""
     encoding: Encoding = Encoding("utf-8")
+    """A UTF-8 BOM is accepted."""
     header: bool | Literal["once"] = True
+    """Whether the first line has the column names. "once" is for a target that appends: the header is written only at
+    the beginning of each new file."""
     columns: list[str] = []
+    """Reading: the names that the header must have, or the names for a file without a header. Writing: the columns in
+    their order."""
     row_names: str = ""
+    """Reading: the name of a first column that the header does not name."""
     skip_first: int = 0
+    """Reading: the number of lines that are skipped first."""
     head: int = 0
+    """Reading: the number of records after the skipped lines that go to `source.head`."""
     foot: int = 0
+    """Reading: the number of last records that go to `source.foot`."""
     comment: str = ""
+    """Lines that begin with this text are skipped."""
     blank: Literal["skip", "error"] = "skip"
+    """Reading: the handling of blank lines."""
     short: Literal["error", "pad"] = "error"
+    """Reading: the handling of rows whose last cells are missing."""
     null: str | None = None
+    """The unquoted word for null."""
     count: Expression | None = None
+    """Reading: the expected number of rows, as CEL over `source`."""
     sum: dict[str, Expression] = {}
+    """Reading: the expected sums of columns, as CEL over `source`."""
     max_row: Size = Size(4_000_000)
+    """Reading: the most characters of a record."""
     max_size: Size = Size(64_000_000)
+    """Reading: the largest document that is read as a whole."""
     newline: Literal["\r\n", "\n", "\r"] = "\r\n"
+    """Writing: the line end."""
     unmappable: Literal["error", "replace"] = "error"
+    """Writing: the handling of characters that the encoding does not have."""
     decimal: Mark = ""
+    """The decimal mark, by default a point."""
     types: dict[str, CellType] = {}
+    """Reading: the columns that are not text."""
     true: str = "true"
+    """`true` and `false` are the words for these values, also for reading columns of the type bool."""
     false: str = "false"
     dates: str | None = None
+    """Writing: the strftime format of dates."""
     formula: Literal["text", "keep", "quote", "refuse"] = "text"
+    """Reading: a cell `="00123"` is the text `00123`, except with "keep". Writing: the handling of texts that a
+    spreadsheet would run as a formula; "text" and "keep" write them unchanged."""
 
 
 class CsvCodec:

@@ -1,4 +1,4 @@
-"""Judges the header of a CSV file, and the lines that options cut off. Each check raises DecodeError."""
+"""Validates the header of a CSV file, and the lines that options cut off. Each check raises DecodeError."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _MARKUP: Final = re.compile(r"\s*<(\?xml|!doctype|html|table)\b", re.IGNORECASE)
 
 
 def check_names(names: Sequence[str], header: CsvRecord, options: ReadOptions, *, skips_spaces: bool) -> None:
-    """Each column has a name of its own, and the names are those that the options declare."""
+    """Checks that the column names are unique, and equal to the names that the options declare."""
     line = header.line
     nameless = [index for index, name in enumerate(names, 1) if not name.strip()]
     if nameless or len(set(names)) < len(names):
@@ -66,13 +66,13 @@ def _advise_columns(names: Sequence[str], header: CsvRecord, options: ReadOption
 
 
 def check_markup(header: CsvRecord) -> None:
-    """The file is not a web page, which some programs save as a spreadsheet."""
+    """Refuses a web page, which some programs save as a spreadsheet."""
     if _MARKUP.match(header.text):
         raise _error("this is HTML or XML: save it as CSV", header.line)
 
 
 def check_title(name: str, first: Sequence[CsvRecord]) -> None:
-    """A header of one column is a title when most of the first records have more cells."""
+    """Refuses a header of one column when most of the first records have more cells: it is a title."""
     wide = [record for record in first if len(record.cells) > 1]
     if 2 * len(wide) > len(first):
         line, cells = wide[0].line, len(wide[0].cells)
@@ -81,7 +81,7 @@ def check_title(name: str, first: Sequence[CsvRecord]) -> None:
 
 
 def check_header_is_no_row(header: CsvRecord, above: Sequence[CsvRecord], first: Sequence[CsvRecord]) -> None:
-    """When a file lacks its title or its header, a row stands in the place of the header and would be lost."""
+    """Refuses a header that is really a row, because the file lacks its title or its header. The row would be lost."""
     if first and not above:
         return
     has_value = any(_value_places(header))
@@ -104,7 +104,7 @@ def check_header_is_no_row(header: CsvRecord, above: Sequence[CsvRecord], first:
 
 
 def check_skipped_is_no_row(skipped: CsvRecord, width: int, first: Sequence[CsvRecord]) -> None:
-    """In a file without a header, the last skipped line does not have numbers in the same columns as the first row."""
+    """Refuses a file without a header whose last skipped line has numbers in the same columns as the first row."""
     places = _value_places(skipped)
     if len(places) == width and any(places) and (not first or places == _value_places(first[0])):
         message = f"line {skipped.line} looks like a row, but skip_first cuts it off: is a line missing above it?"
@@ -112,7 +112,7 @@ def check_skipped_is_no_row(skipped: CsvRecord, width: int, first: Sequence[CsvR
 
 
 def check_foot_is_no_row(foot: CsvRecord, width: int) -> None:
-    """The foot of a file without rows is not its only row. A true foot has empty cells, or totals of zero."""
+    """Refuses a file without rows whose foot is really its only row. A true foot has empty cells, or totals of zero."""
     is_empty = [not cell.strip(" 0.,") for cell in foot.cells]
     if len(foot.cells) == width and not any(is_empty) and any(_value_places(foot)):
         message = f"there are no rows, and line {foot.line} looks like one, but foot cuts it off: is the foot missing?"
@@ -120,7 +120,7 @@ def check_foot_is_no_row(foot: CsvRecord, width: int) -> None:
 
 
 def check_foot_is_unlike_row(foot: CsvRecord, row: CsvRecord) -> None:
-    """The foot does not continue the rows with a number such as theirs. Types of records are short, or all nines."""
+    """Refuses a foot that begins with a number like the rows do. Record types are short numbers, or all nines."""
     if len(foot.cells) != len(row.cells) or _value_places(foot) != _value_places(row):
         return
     shape, other = (re.sub(r"\d", "9", record.cells[0]) for record in (foot, row))

@@ -1,4 +1,4 @@
-"""Reads rejected rows (`NAME.bad.csv`) that people have corrected and put back as they are.
+"""Reads rejected rows (`NAME.bad.csv`) that a user has corrected and put back.
 
 The file adapter has added the columns `line` and `reason`, and an apostrophe before each formula. The title, the head
 and the foot of the first file are missing. A spreadsheet can have changed the delimiter and the encoding.

@@ -93,7 +93,7 @@ class RowReader:
             waiting.append(record)
             while len(waiting) > foot_size or (waiting and record.line <= self._last_returned_line):
                 yield self._noted(self._make_row(last := waiting.popleft()))
-            if not foot_size and not self._added_at and record.line == self._reader.line:  # none is read ahead
+            if not foot_size and not self._added_at and record.line == self._reader.line:  # no record is read ahead
                 while block := self._reader.read_block():
                     yield from self._rows_of_block(*block)
         self.foot = [_checked_cells(record) for record in waiting]
@@ -146,7 +146,7 @@ class RowReader:
         delimiter = options.dialect.delimiter
         for record in records:
             if record.text.rstrip("\r\n") == self._repeated_header:
-                continue  # files were put together
+                continue  # several files were concatenated
             if record.fault or not record.is_blank(delimiter):
                 yield record
             elif not options.skip_blank:
@@ -269,7 +269,7 @@ class RowReader:
         return Row(values, record.text, record.line)
 
     def _length_fault(self, record: CsvRecord) -> str:
-        """The fault of a row that is not as long as the header; "" when only empty cells are over, or when missing
+        """The fault of a row that is not as long as the header; "" when only empty cells are extra, or when missing
         cells are empty ones (`pad`)."""
         cells, columns = record.cells, self.columns
         fault = f"line {record.line} has {len(cells)} cells, but there are {len(columns)} columns"

@@ -87,8 +87,8 @@ class Writer:
         return self._join_cells(cells, place)
 
     def _differ_from_header(self, line: str, columns: Sequence[str]) -> str:
-        """The line of a row that says what the header says, with one more cell in quotes. Readers skip a repeated
-        header, unless all its names need quotes."""
+        """The line of a row that equals the header, with one more cell in quotes. Readers skip a repeated header,
+        unless all its names need quotes."""
         options, dialect = self._options, self._options.dialect
         at = next(
             (at for at, name in enumerate(columns) if dialect.is_plain(name, options.null, options.comment)), None

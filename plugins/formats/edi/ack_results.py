@@ -1,4 +1,4 @@
-"""The function `ediAck`: what a CONTRL, 997, 999 or TA1 says, in one shape."""
+"""The function `ediAck`: the result of a CONTRL, 997, 999 or TA1, in one shape."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _STATES: Final = {
     "A": "accepted", "E": "accepted", "P": "partial",
     "R": "rejected", "M": "rejected", "W": "rejected", "X": "rejected",
 }  # fmt: skip
-"""By action code (EDIFACT 0083) and acknowledgement code (X12 715, 717 and I17)."""
+"""The state for each action code (EDIFACT 0083) and acknowledgement code (X12 715, 717 and I17)."""
 _CONTRL_ERRORS: Final = {
     "2": "syntax version not supported", "7": "wrong recipient", "12": "invalid value", "13": "missing",
     "14": "value not supported here", "15": "not supported here", "16": "too many constituents",
@@ -44,8 +44,8 @@ _INTERCHANGE_ERRORS: Final = {
 
 
 def ack_result(message: Any) -> dict[str, Any]:
-    """`state` and `errors` of the whole, the references of the `interchange` and `group` that are answered, and the
-    same for each of the `messages` that the acknowledgement names."""
+    """Returns the overall `state` and `errors`, the references of the answered `interchange` and `group`, and an entry
+    in `messages` for each message that the acknowledgement names."""
     if isinstance(message, Mapping) and isinstance(message.get("messages"), list) and len(message["messages"]) == 1:
         message = message["messages"][0]
     if not isinstance(message, Mapping) or message.get("type") not in ("CONTRL", "997", "999", "TA1"):

@@ -1,7 +1,7 @@
 """The step `acknowledge`: answers an interchange with CONTRL, or with TA1 and 997 or 999.
 
-It says what a split of the same bytes does: a faulty message is rejected alone, and a faulty group or interchange
-rejects the whole body. The codes are those of data element 0085 (EDIFACT) and of 716, 718 and I18 (X12).
+The acknowledgement matches a split of the same bytes: a faulty message is rejected alone, and a faulty group or
+interchange rejects the whole body. The codes are those of data element 0085 (EDIFACT) and of 716, 718 and I18 (X12).
 """
 
 from __future__ import annotations
@@ -31,7 +31,8 @@ _VERSION_999: Final = "005010X231A1"
 
 
 class Acknowledge:
-    """Raises DecodeError for a body without a head to answer to, and Dropped for one that is an acknowledgement."""
+    """The step `acknowledge`. Raises DecodeError for a body without a head to answer to, and Dropped for a body that is
+    an acknowledgement."""
 
     def __init__(self, options: AcknowledgeOptions) -> None:
         self._options = options
@@ -72,7 +73,8 @@ class _Findings:
         return unit.refusals(self.options)
 
     def is_answer(self, unit: Unit) -> bool:
-        """Whether the unit has only acknowledgements. Two partners would answer each other for ever."""
+        """Whether the unit has only acknowledgements. They get no answer, or two partners would answer each other
+        endlessly."""
         if unit.level.name == "message":
             return unit.fields["type"] in _ACKNOWLEDGEMENTS
         return bool(self.inner[unit]) and all(map(self.is_answer, self.inner[unit]))
@@ -108,7 +110,7 @@ def _contrl_segments(unit: Unit, findings: _Findings) -> Iterator[Segment]:
 
 
 def _x12(interchange: Unit, findings: _Findings) -> Iterator[dict[str, Any]]:
-    """TA1 for a faulty interchange, or on request; a 997 or 999 for each group of a sound one."""
+    """TA1 for a faulty interchange, or on request; a 997 or 999 for each group of a valid one."""
     head, faults = interchange.fields, findings.faults(interchange)
     groups = [unit for unit in findings.inner[interchange] if not findings.is_answer(unit)]
     if findings.is_answer(interchange):

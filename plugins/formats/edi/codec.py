@@ -1,7 +1,7 @@
 """The codec of both formats.
 
 A body is `{"messages": [...], "faults": [...]}`. Each message has the fields of its own head, `interchange` and `group`
-with those of its envelopes, and `segments`. So a part of a split is complete by itself.
+with the fields of its envelopes, and `segments`. So a part of a split is complete by itself.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from esb_plugins.formats.edi.writer import envelope_writer, write_tree
 from esb import BadPart, Decoded, DecodeError, EncodeError, Envelope, Part
 
 _OF_ONE_SENDING = ("reference", "date", "time")
-"""The fields of heads that a batch gets anew."""
+"""The fields of heads that are generated anew for a batch."""
 
 
 class Original(NamedTuple):
@@ -61,7 +61,7 @@ class EdiCodec:
         return Decoded(tree, memory=Original(tree, body, units[0].head.style), plain=True)
 
     def decode_part(self, raw: bytes, /) -> Decoded:
-        """The one message of an interchange."""
+        """The only message of an interchange."""
         units = list(read_units([raw], self._standard, self._options))
         for fault in (fault for unit in units for fault in unit.refusals(self._options)):
             raise fault.error()
@@ -101,7 +101,7 @@ class EdiCodec:
         return write_tree(tree, self._standard, options, memory.style)
 
     def keeps(self, codec: object) -> bool:
-        """`encode` decides that: the bytes of a part that was taken from a tree are JSON."""
+        """Always False; `encode` decides instead, because the bytes of a part that was taken from a tree are JSON."""
         return False
 
     def join(self, bodies: Sequence[bytes], envelope: Envelope, /) -> bytes:

@@ -13,12 +13,14 @@ Tolerated = Literal["count", "reference", "end"]
 
 
 class ReadOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """`encoding` replaces the character set that an interchange declares. `tolerate` are the faults of envelopes that
-    are only noted. `line_breaks`: what happens to a line break within a segment."""
+    """The options for reading."""
 
     encoding: Encoding | None = None
+    """Replaces the character set that an interchange declares."""
     tolerate: tuple[Tolerated, ...] = ()
+    """The faults of envelopes that are only recorded."""
     line_breaks: Literal["refuse", "remove", "keep"] | None = None
+    """The handling of a line break within a segment."""
     max_size: Size = Size(16_000_000)
 
 
@@ -36,13 +38,14 @@ class EdifactOptions(CodecOptions, frozen=True, kw_only=True):
 
 
 class X12Options(CodecOptions, frozen=True, kw_only=True):
-    """`separators` are those of elements, components, repetitions and segments."""
+    """`separators` are the separators of elements, components, repetitions and segments."""
 
     format: Literal["x12"] = "x12"
 
 
 class AcknowledgeOptions(ReadOptions, frozen=True, kw_only=True):
-    """`kind` is the message that is made. The other options should be those of the read of the same interchange."""
+    """`kind` is the type of acknowledgement. The other options should equal the options of the `read` of the same
+    interchange."""
 
     kind: Literal["contrl", "997", "999"]
 

@@ -106,7 +106,8 @@ def find_all(within: Any, path: Any) -> list[Any]:
 
 
 def find_loops(within: Any, first: Any, *ends: Any) -> list[list[Segment]]:
-    """`ediLoops`: each segment that fits with those after it, up to the next one of its tag or one of `ends`."""
+    """`ediLoops`: each segment that fits with the following segments, up to the next one of its tag or one
+    of `ends`."""
     start, stops = _segment_path(first), [_segment_path(end) for end in ends]
     loops: list[list[Segment]] = []
     for run in _runs(within):

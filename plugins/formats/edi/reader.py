@@ -1,4 +1,4 @@
-"""Puts segments into their envelopes, and compares each foot with what was there."""
+"""Puts segments into their envelopes, and checks each foot against the content."""
 
 from __future__ import annotations
 
@@ -14,25 +14,29 @@ from esb_plugins.formats.edi.standards import X12, Level, Standard
 from esb import DecodeError, shown
 
 MAX_FAULTS: Final = 20
-"""Faults that are kept for one envelope, beside those of its foot."""
+"""Faults that are recorded for one envelope, in addition to the faults of its foot."""
 
 
 @dataclass(eq=False, slots=True)
 class Unit:
-    """An interchange, a group or a message. `count` is what its foot must say, `stated` what it says. `inner` is the
-    level of the units in it. Only a message has `segments`, without its head and foot, and `raw`, with them."""
+    """An interchange, a group or a message."""
 
     level: Level
     head: Scanned
     fields: dict[str, str]
     parent: Unit | None
     count: int = 0
+    """The actual count, which the foot must state."""
     stated: str = ""
+    """The count in the foot."""
     size: int = 0
     inner: Level | None = None
+    """The level of the units in it."""
     faults: list[Fault] = field(default_factory=list)
     segments: list[Segment] = field(default_factory=list)
+    """The segments of a message, without its head and foot."""
     raw: list[str] = field(default_factory=list)
+    """The bytes of a message, with its head and foot."""
 
     @property
     def title(self) -> str:
@@ -112,7 +116,7 @@ class _Nesting:
         yield from self._abandon(0, last)
 
     def _abandon(self, depth: int, at: Scanned) -> Iterator[Unit]:
-        """Ends the units of this depth, and those in them, without their feet."""
+        """Ends the units of this depth and their inner units, without their feet."""
         while self._open and self._open[-1].level in self._levels[depth:]:
             kind: FaultKind = "cut" if self.is_in_message else "end"
             unit = self._open.pop()

@@ -29,7 +29,7 @@ FaultKind = Tolerated | Literal["cut", "syntax", "letter"]
 
 
 class Fault(NamedTuple):
-    """What is wrong at a segment. "end" is a group or an interchange without its foot, "cut" such a message."""
+    """A fault at a segment. "end" is a group or an interchange without its foot, "cut" a message without its foot."""
 
     kind: FaultKind
     text: str
@@ -54,18 +54,20 @@ class Style(Struct, frozen=True):
 
 
 class Scanned(NamedTuple):
-    """One segment. `raw` has its bytes with the gap, and the UNA, before it. `fields` are those of a head. `run`
-    has the sound segments of a message that follow directly; `raw` has their bytes too."""
+    """One segment."""
 
     tag: str
     segment: Segment
     raw: str
+    """The bytes of the segment, of the gap and the UNA before it, and of `run`."""
     number: int
     line: int
     style: Style
     fields: dict[str, str] | None = None
+    """The named fields, if the segment is a head."""
     fault: Fault | None = None
     run: Sequence[Segment] = ()
+    """The valid segments of the same message that follow directly."""
 
 
 class Scanner:
@@ -82,7 +84,7 @@ class Scanner:
         self._has_mark = self._keeps_breaks = False
 
     def __iter__(self) -> Iterator[Scanned]:
-        """Raises DecodeError when the rest cannot be divided."""
+        """Yields the segments. Raises DecodeError when the rest cannot be divided."""
         gap = self._take_gap()
         self._require_opener()
         while self._at < len(self._text):
@@ -98,7 +100,7 @@ class Scanner:
         self._patterns = _patterns(style.separators, self._without_run | {self._standard.message.head})
 
     def _fill(self) -> bool:
-        """Appends a chunk to what is not read yet. False at the end of the body."""
+        """Appends a chunk to the unread bytes. Returns False at the end of the body."""
         if len(self._text) - self._at > MAX_SEGMENT_BYTES:
             raise self._too_long()
         chunk = next(self._chunks, None)
@@ -215,13 +217,13 @@ class Scanner:
 
 
 def head_separators(standard: Standard, separators: Separators) -> Separators:
-    """The separators within a head. No head has repetitions, and those of X12 have no components."""
+    """The separators within a head. No head has repetitions, and X12 heads have no components."""
     return replace(separators, repetition="", component="" if standard is X12 else separators.component)
 
 
 def _interchange_fields(standard: Standard, fields: dict[str, str], separators: Separators) -> dict[str, str]:
-    """ISA loses its padding. The tree gets what its values depend on: the separators of X12, which no value can
-    contain, and the decimal mark of EDIFACT."""
+    """The fields of an interchange head, for ISA without padding. They include the context of the values: the
+    separators of X12, which no value can contain, and the decimal mark of EDIFACT."""
     if standard is not X12:
         return {**fields, "decimal_mark": separators.decimal_mark}
     named = {name: fields[name].strip(" ") for name in standard.interchange.positions}
@@ -232,7 +234,8 @@ def _interchange_fields(standard: Standard, fields: dict[str, str], separators: 
 
 
 class _Patterns(NamedTuple):
-    """Any `segment`; a `run` of sound segments in ASCII that belong to no envelope; the text of its `member`."""
+    """The patterns of any `segment`, of a `run` of valid ASCII segments that belong to no envelope, and of a run's
+    `member`."""
 
     segment: re.Pattern[str]
     run: re.Pattern[str]

@@ -40,7 +40,7 @@ class Separators(Struct, frozen=True, kw_only=True):
         return [item.split(mark) if mark and mark in item else item for item in text.split(self.element)]
 
     def split_all(self, texts: list[str], joined: str) -> list[Segment]:
-        """The same for many texts. `joined` contains them all."""
+        """Splits many texts at once. `joined` contains them all."""
         if (self.release and self.release in joined) or (self.repetition and self.repetition in joined):
             return [self.split(text) for text in texts]
         mark, element = self.component, self.element

@@ -1,4 +1,4 @@
-"""What differs between EDIFACT (ISO 9735) and X12 (X12.5, X12.6): the segments of envelopes, and the separators."""
+"""The differences between EDIFACT (ISO 9735) and X12 (X12.5, X12.6): the segments of envelopes, and the separators."""
 
 from __future__ import annotations
 
@@ -42,8 +42,8 @@ class Level(Struct, frozen=True):
 
 
 def _level(name: str, head: str, foot: str, layout: str) -> Level:
-    """`layout` has the names of the elements in order; `:` separates those of components, `-` is a place without a
-    name."""
+    """Builds a Level. `layout` has the element names in order; `:` separates component names, `-` is a position without
+    a name."""
     names = (
         (field, (element, component))
         for element, item in enumerate(layout.split(), 1)
@@ -60,9 +60,7 @@ class Opening(Struct, frozen=True):
 
 
 class Standard(Struct, frozen=True, kw_only=True):
-    """`openers` are the tags that can begin an interchange. `open` finds the separators in its first characters, and
-    raises ValueError. `repeats` tells from the head of an interchange whether its elements can be repeated. `lone` is
-    a segment that is a message by itself."""
+    """EDIFACT or X12."""
 
     name: str
     media_type: str
@@ -70,11 +68,15 @@ class Standard(Struct, frozen=True, kw_only=True):
     group: Level
     message: Level
     openers: tuple[str, ...]
+    """The tags that can begin an interchange."""
     usual: Separators
     open: Callable[[str], Opening]
+    """Finds the separators in the first characters of an interchange. Raises ValueError."""
     repeats: Callable[[Mapping[str, str]], bool]
+    """Returns, for the head of an interchange, whether its elements can be repeated."""
     reference_digits: int
     lone: str = ""
+    """A segment that is a message by itself."""
 
     @property
     def envelope_tags(self) -> frozenset[str]:

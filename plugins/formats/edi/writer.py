@@ -141,7 +141,7 @@ def _joined(separator: str, texts: list[str]) -> str:
 
 
 def _choose_style(standard: Standard, head: Head, options: CodecOptions, read: Style | None) -> Style:
-    """An option counts first, then the tree, then the body that was read, then what is usual."""
+    """Chooses the style. The precedence is: options, the tree, the body that was read, the defaults."""
     style = read or Style(standard.usual, "utf-8" if standard is X12 else "ascii")
     signs: Separators = style.separators
     if options.separators is not None:
@@ -196,7 +196,8 @@ class _InterchangeWriter:
         return self._heads.line(signs.element.join(["ISA", *padded, signs.component]), place)
 
     def _group(self, head: Head, messages: Sequence[_Message], number: int) -> list[bytes]:
-        """A 997 names only the group, so the reference of an X12 group follows from that of its interchange."""
+        """A 997 names only the group, so the reference of an X12 group is derived from the reference of its
+        interchange."""
         first = int(self._head["reference"]) if self._standard is X12 else 1
         head = {**head, "reference": head["reference"] or str((first + number) % 10**9)}
         level, place = self._standard.group, f"{messages[0].place}.group"
@@ -239,6 +240,6 @@ class _InterchangeWriter:
 
 
 def envelope_writer(standard: Standard, style: Style) -> SegmentWriter:
-    """The writer of heads and feet. Those of X12 have no components, so their values may contain that separator."""
+    """The writer of heads and feet. In X12 they have no components, so their values may contain that separator."""
     signs = head_separators(standard, style.separators) if standard is X12 else style.separators
     return SegmentWriter(replace(style, separators=signs))

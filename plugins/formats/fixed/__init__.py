@@ -36,17 +36,20 @@ from esb import (
 
 
 class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """`layout`: the TOML file with the fields. `count`: whether widths are characters (the default) or bytes. `lines =
-    false`: records follow each other without a line end. `short`: what happens to a line without its blanks at the end.
-    `newline`: the line end for writing."""
+    """The options of the codec `fixed`."""
 
     format: Literal["fixed"] = "fixed"
     layout: str
+    """The TOML file with the fields."""
     encoding: Encoding = Encoding("utf-8")
     count: Literal["characters", "bytes"] | None = None
+    """Whether widths are characters (the default) or bytes."""
     lines: bool = True
+    """With false, records follow each other without a line end."""
     short: Literal["error", "pad"] = "error"
+    """The handling of a line that lacks its trailing blanks."""
     newline: Literal["\r\n", "\n"] = "\n"
+    """The line end for writing."""
     max_size: Size = Size(64_000_000)
 
 
@@ -111,7 +114,7 @@ class FixedCodec:
                 yield BadPart(raw, error, line)
 
     def _read_records(self, chunks: Iterable[bytes]) -> Iterator[tuple[int, bytes]]:
-        """The numbered records. A rejected line that comes back loses the line number and the reason behind it."""
+        """The numbered records. A rejected line that was put back loses the line number and the reason behind it."""
         widths = {record.width for record in self._records.values()}
         for line, raw in read_records(chunks, self._form, self._width):
             if len(raw) in widths:

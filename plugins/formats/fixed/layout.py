@@ -35,7 +35,7 @@ class Field(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 class Record(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """One kind of line. `begins` is the text that tells it from the others."""
+    """One kind of line. `begins` is the prefix that identifies it."""
 
     field: list[Field]
     begins: str = ""

@@ -16,7 +16,7 @@ _MAX_LINE_BYTES: Final = 1_000_000
 
 
 class TextForm(Struct, frozen=True):
-    """How records are encoded, and what their widths count.
+    """How records are encoded, and the unit of their widths.
 
     With `counts_bytes` a record is handled as a text with one character for each byte (`to_units`), so that the same
     code cuts and fills both kinds.
@@ -27,7 +27,7 @@ class TextForm(Struct, frozen=True):
 
     @property
     def unit(self) -> str:
-        """What widths count, for messages."""
+        """The unit of widths, for error messages."""
         return "bytes" if self.counts_bytes else "characters"
 
     def to_units(self, text: str) -> str:
@@ -81,7 +81,8 @@ def _read_lines(chunks: Iterable[bytes]) -> Iterator[tuple[int, bytes]]:
 
 
 def _read_decoded(chunks: Iterable[bytes], encoding: str, width: int | None) -> Iterator[tuple[int, bytes]]:
-    """For encodings in which a byte does not show the end of a line or of a character."""
+    """Reads records from the decoded text, for encodings in which a byte does not show the end of a line or of a
+    character."""
     file, number = TextIOWrapper(file_of(chunks), encoding, newline="\n"), 0
     while True:
         number += 1

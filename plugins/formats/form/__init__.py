@@ -54,7 +54,7 @@ class FormCodec:
         )
 
     def keeps(self, codec: object) -> bool:
-        """Never: the original bytes may be the other kind of form."""
+        """Always False: the original bytes may be the other kind of form."""
         return False
 
 

@@ -18,7 +18,7 @@ URLENCODED: Final = "application/x-www-form-urlencoded"
 MULTIPART: Final = "multipart/form-data"
 MAX_DEPTH: Final = 20
 _ESCAPES: Final = str.maketrans({'"': "%22", "\r": "%0D", "\n": "%0A", "\\": "%5C", "\0": "%00"})
-"""Browsers write the first three so in a name. Some servers would take a backslash for an escape."""
+"""Browsers escape the first three characters like this in a name. Some servers would take a backslash for an escape."""
 
 
 class FormField(Struct, frozen=True):

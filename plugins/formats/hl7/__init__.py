@@ -40,16 +40,19 @@ from esb import (
 
 
 class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """`encoding` counts where MSH-18 names none, or always without `use_msh_18`. `many`: the tree has `messages` also
-    for a single one. `newline`: the end of written segments. `file_header`: a batch gets FHS and FTS too."""
+    """The options of the codec `hl7`."""
 
     format: Literal["hl7"] = "hl7"
     form: Literal["er7", "xml"] = "er7"
     encoding: Encoding | None = None
+    """Applies where MSH-18 names none, or always without `use_msh_18`."""
     use_msh_18: bool = True
     many: bool = False
+    """Whether the tree has `messages` also for a single message."""
     newline: Literal["\r", "\r\n", "\n"] | None = None
+    """The end of written segments."""
     file_header: bool = False
+    """Whether a batch gets FHS and FTS too."""
     max_size: Size = Size(64_000_000)
 
 
@@ -150,7 +153,7 @@ class Hl7Codec:
             yield Part(fields, raw, segment[POSITION], tree)
 
     def join(self, bodies: Sequence[bytes], envelope: Envelope, /) -> bytes:
-        """A batch of these messages. Sender and receiver in its header are those of the first message."""
+        """A batch of these messages. Its header has the sender and the receiver of the first message."""
         if self._is_xml:
             raise EncodeError('a batch is joined in ER7, not with form = "xml"')
         blocks = [block for body in bodies for block in read_blocks([body], len(body))]

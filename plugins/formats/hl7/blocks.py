@@ -49,7 +49,7 @@ class Block(NamedTuple):
 
 
 class Lines(NamedTuple):
-    """A decoded block: the `texts` of its segments, what `ends` each of them, and the bytes before the first."""
+    """A decoded block: the `texts` of its segments, their line `ends`, and the bytes before the first segment."""
 
     lead: bytes
     texts: list[str]

@@ -1,4 +1,4 @@
-"""Chooses the encoding of a message by its MSH-18. The names are those of HL7 table 0211."""
+"""Chooses the encoding of a message by its MSH-18. The names are from HL7 table 0211."""
 
 from __future__ import annotations
 

@@ -29,7 +29,7 @@ class Header:
 
     @classmethod
     def read(cls, message: bytes) -> Header:
-        """The header of a message, or that of the first message of a batch. Raises DecodeError."""
+        """The header of a message; for a batch, the header of its first message. Raises DecodeError."""
         block = Block(message, 1)
         if block.name in ("BHS", "FHS"):
             block = next((item for item in read_blocks([message], len(message)) if item.name == "MSH"), block)
@@ -50,7 +50,7 @@ class Header:
         return Charsets().encoding(self.field(18).split(self.separators.repetition))
 
     def readable(self, text: str) -> str:
-        """A written text of this message for people."""
+        """Decodes and unescapes a text of this message for display."""
         return self.separators.unescape(text.encode("latin-1").decode(self.encoding, "replace"))
 
     def written(self, text: str) -> str:

@@ -19,7 +19,7 @@ _PREDECESSORS: Final = {
     "BTS": ("BHS", "MSH"),
     "FTS": ("FHS", "BHS", "MSH", "BTS"),
 }
-"""What may stand before a block; "" is the beginning of the body."""
+"""The blocks that may precede each block; "" is the beginning of the body."""
 
 
 def read_message(block: Block, charsets: Charsets) -> dict[str, Any]:
@@ -83,7 +83,7 @@ class BatchReader:
             raise DecodeError("the last batch has no BTS; the file seems to be cut off")
 
     def tree(self, messages: list[dict[str, Any]], *, many: bool) -> dict[str, Any]:
-        """The tree of the body: that of its only message, or the envelope with the list of messages."""
+        """The tree of the body: its only message, or the envelope with the list of messages."""
         if len(messages) == 1 and not self.envelope and not many:
             return messages[0]
         return {**self.envelope, MESSAGES: messages}

@@ -1,5 +1,4 @@
-"""The side that receives HL7 messages: what is stored, and which acknowledgements the sender gets. Nothing here
-waits."""
+"""The receiving side of HL7: decides which messages are stored and which acknowledgements are sent. No I/O."""
 
 from __future__ import annotations
 
@@ -28,11 +27,12 @@ from esb import (
 
 
 class ReceiverOptions(PortOptions, frozen=True, kw_only=True):
-    """`mode`: whether MSH-15 and MSH-16 choose the acknowledgements, or each message gets exactly one. `repeats`: what
-    happens to a message that comes again with the same MSH-10 and the same bytes."""
+    """The options of a receiver."""
 
     mode: Literal["as asked", "original"] = "as asked"
+    """Whether MSH-15 and MSH-16 choose the acknowledgements, or each message gets exactly one."""
     repeats: Literal["recognise", "accept"] = "recognise"
+    """The handling of a message that comes again with the same MSH-10 and the same bytes."""
 
 
 class _Failure(msgspec.Struct):
@@ -65,7 +65,7 @@ class Receiver:
         fields = {"type": kind, "event": event, "control_id": header.field(10)}
         fields |= {"application": header.components(3)[0], "facility": header.components(4)[0]}
         about = {name: header.readable(text[:200]) for name, text in fields.items()}
-        # Counters start again, and several senders count alike: only the same bytes are the same message.
+        # Control ids restart, and several senders use the same ones: only equal bytes are the same message.
         once = f"{about['control_id']}:{sha256(self._message).hexdigest()[:32]}"
         return Incoming(
             body=self._message,
@@ -95,7 +95,8 @@ class Receiver:
         self._is_stored = True
 
     def has_expired(self, accepted: Accepted) -> bool:
-        """Whether the delivery has ended with the wait of its sender. Only a repeat can then bring the message."""
+        """Whether the delivery expired when its sender stopped waiting. The message is then delivered only if it is
+        sent again."""
         failure = _failure(accepted.reply or Reply()) if self._relays else _Failure()
         return (failure.id, failure.state) == (accepted.id, "expired")
 

@@ -1,4 +1,4 @@
-"""The side that sends HL7 messages: what is sent, and what the answers mean. Nothing here waits."""
+"""The sending side of HL7: prepares the message and interprets the acknowledgements. No I/O."""
 
 from __future__ import annotations
 
@@ -14,12 +14,14 @@ MAX_FOREIGN_ANSWERS: Final = 100
 
 
 class SenderOptions(PoolOptions, frozen=True, kw_only=True):
-    """`control_id`: whether MSH-10 stays as it is, or is made of the delivery id. `later`: the codes after which the
-    delivery is tried again. `result_wait`: how long the acknowledgement of the application may take after a CA."""
+    """The options of a sender."""
 
     control_id: Literal["message", "delivery"] = "message"
+    """Whether MSH-10 stays as it is, or is made of the delivery id."""
     later: tuple[Literal["AE", "AR", "CE", "CR"], ...] = ("AR", "CE")
+    """The codes after which the delivery is tried again."""
     result_wait: Duration = Duration(2)
+    """How long the acknowledgement of the application may take after a CA."""
 
 
 class Sender:
@@ -41,7 +43,8 @@ class Sender:
         if options.control_id == "delivery" or not header.field(10).strip():
             header = header.with_field(10, control_id_of(delivery_id))
         if header.is_enhanced and not (header.asks_for(15, success=True) or header.asks_for(16, success=True)):
-            header = header.with_field(15, "AL")  # without an answer nobody knows that the message has arrived
+            # without an acknowledgement the arrival of the message would be unknown
+            header = header.with_field(15, "AL")
         self._header = header
         self._control_id = header.separators.unescape(header.field(10)).strip()
         self.message = bytes(header) + b"\r" + with_carriage_returns(block).partition(b"\r")[2]

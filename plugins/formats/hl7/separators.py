@@ -20,8 +20,8 @@ _CONTROLS: Final = "".join(chr(code) for code in range(32) if code != 9)
 
 
 class Separators:
-    """`field` is MSH-1 and `marks` is MSH-2. `encoding` is that of the bytes in an escape such as `\\XC4\\`. Raises
-    ValueError for characters that cannot separate."""
+    """The separators of a message: `field` is MSH-1, `marks` is MSH-2. `encoding` applies to the bytes in an escape
+    such as `\\XC4\\`. Raises ValueError for characters that cannot separate."""
 
     def __init__(self, field: str, marks: str, encoding: str) -> None:
         distinct = "".join(dict.fromkeys(marks))  # some senders double the backslash

@@ -93,7 +93,7 @@ def _checked_segments(name: Any, value: Any, place: str, allowed: tuple[str, ...
 
 def ordered_blocks(tree: Any) -> Iterator[tuple[str, Any, str]]:
     """The messages and envelope segments of a body, each with its name and place. The counts in BTS-1 and FTS-1 are
-    those of the tree. Raises EncodeError."""
+    computed from the tree. Raises EncodeError."""
     if isinstance(tree, list):
         tree = {MESSAGES: tree}
     if not isinstance(tree, Mapping) or MESSAGES not in tree:

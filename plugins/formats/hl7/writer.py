@@ -95,5 +95,5 @@ def _encode(text: str, encoding: str, place: str) -> bytes:
 
 
 def _ended(block: bytes) -> bytes:
-    """A block that another one follows."""
+    """The block with a line end, because another one follows."""
     return block if block.endswith((b"\r", b"\n", b"\x1c")) else block + b"\r"

@@ -38,26 +38,27 @@ MAX_DEPTH = 200
 
 
 class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """How JSON is read and written.
-
-    `encoding`: the character encoding; a BOM is accepted. `depth`: the most nested levels (up to 200). `duplicates`: a
-    key that occurs twice in an object is an error; with `"last"` the last value counts. `max_number`: the most
-    characters of a number, and its largest exponent. `max_size`: the largest document that is read as a whole; a
-    `split` has no such limit. `nulls`: `"omit"` leaves out fields with null when writing. `indent`: spaces per level
-    when writing; 0 writes one line. `many`: JSON Lines, a document in each line: `{"rows": [...]}`. `arrays`: paths
-    that are always lists.
-    """
+    """How JSON is read and written."""
 
     format: Literal["json"] = "json"
     encoding: Encoding = Encoding("utf-8")
+    """The character encoding; a BOM is accepted."""
     depth: int = 100
+    """The most nested levels (up to 200)."""
     duplicates: Literal["refuse", "last"] = "refuse"
+    """A key that occurs twice in an object is an error; with `"last"` the last value counts."""
     max_number: int = 1000
+    """The most characters of a number, and its largest exponent."""
     max_size: Size = Size(64_000_000)
+    """The largest document that is read as a whole; a `split` has no such limit."""
     nulls: Literal["keep", "omit"] = "keep"
+    """`"omit"` leaves out fields with null when writing."""
     indent: int = 0
+    """Spaces per level when writing; 0 writes one line."""
     many: bool = False
+    """JSON Lines, a document in each line: `{"rows": [...]}`."""
     arrays: list[str] = []
+    """Paths that are always lists."""
 
 
 class LineOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):

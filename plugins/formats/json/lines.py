@@ -15,7 +15,7 @@ from esb import BadPart, DecodeError, Part, as_declared, file_of
 
 
 def read_lines(reader: Reader, chunks: Iterable[bytes], encoding: str) -> Iterator[Part | BadPart]:
-    """Yields a part for each line that is not blank. `reader` reads UTF-8, `encoding` is that of the stream."""
+    """Yields a part for each line that is not blank. `reader` reads UTF-8, `encoding` is the encoding of the stream."""
     is_recoded = not is_utf8(encoding)
     chunks = as_declared(chunks, encoding)
     outer: dict[str, Any] = {"rows": []}

@@ -21,7 +21,7 @@ _NOT_ASCII: Final = re.compile(r"[^\x00-\x7f]")
 _EXPONENT: Final = re.compile(rb"E[+-](?<=\d..)\d++(?![^,\]}])")
 _TEXT_OR_NUMBER: Final = re.compile(rb'"[^"\\]*+(?>\\.[^"\\]*+)*+"|[\d.]++(?:E[+-](\d++))?')
 _N, _I, _E = b"NIE"
-"""A search for one byte, given as a number, takes a fraction of the time of any other."""
+"""A search for one byte given as an int is several times faster than a search for a bytes object."""
 MAX_ZEROS: Final = 40
 """A decimal with a larger exponent keeps it: a few bytes must not become a thousand."""
 

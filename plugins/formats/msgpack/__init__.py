@@ -39,15 +39,17 @@ _encode_msgpack: Final = msgspec.msgpack.Encoder().encode
 
 
 class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """`many`: the body has several documents, one after the other: `{"rows": [...]}`. `depth`: the most nested levels.
-    `max_size`: the largest body that is read as a whole. `decimals`: MessagePack has no decimals. One that a double
-    cannot hold exactly is an error, or it is written as text."""
+    """The options of the codec `msgpack`."""
 
     format: Literal["msgpack"] = "msgpack"
     many: bool = False
+    """Whether the body has several documents, one after the other: `{"rows": [...]}`."""
     depth: int = 100
+    """The most nested levels."""
     max_size: Size = Size(64_000_000)
+    """The largest body that is read as a whole."""
     decimals: Literal["exact", "text"] = "exact"
+    """MessagePack has no decimals. A decimal that a double cannot hold exactly is an error, or is written as text."""
 
 
 class MsgpackCodec:

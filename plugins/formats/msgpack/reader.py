@@ -149,7 +149,8 @@ class Reader:
         items: list[Any] = []
         try:
             for _ in range(count):
-                items.append(self._read_value(stream, depth))  # noqa: PERF401  # the place of a fault is how many there are
+                # on a fault, the length of `items` is its index
+                items.append(self._read_value(stream, depth))  # noqa: PERF401
         except Fault as fault:
             fault.keys.append(f"[{len(items)}]")
             raise

@@ -34,13 +34,15 @@ MAX_DEPTH: Final = 200
 
 
 class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """`many`: the body has several documents, each after `---`: `{"rows": [...]}`. `depth`: the most nested levels.
-    `max_size`: the largest body that is read as a whole."""
+    """The options of the codec `yaml`."""
 
     format: Literal["yaml"] = "yaml"
     many: bool = False
+    """Whether the body has several documents, each after `---`: `{"rows": [...]}`."""
     depth: int = 100
+    """The most nested levels."""
     max_size: Size = Size(16_000_000)
+    """The largest body that is read as a whole."""
 
 
 class YamlCodec:
@@ -136,7 +138,7 @@ class YamlCodec:
         self._check_rest(reader, keys)
 
     def _check_rest(self, reader: Reader, keys: list[str]) -> None:
-        """Reads what follows the list under these names. Raises DecodeError for a second list or document."""
+        """Reads the content after the list under these names. Raises DecodeError for a second list or document."""
         for taken in reversed(keys):
             while (key := reader.read_key("body")) is not None:
                 if key == taken:

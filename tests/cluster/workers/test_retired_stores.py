@@ -6,7 +6,7 @@ from pathlib import Path
 
 from support.store_builders import NOW, accept, opened, settle
 
-from esb.cli.supervisor import copy_source_places, find_retired_workers
+from esb.cli.supervisor import copy_source_positions, find_retired_workers
 from esb.cluster.workers.retired_stores import count_contents
 from esb.cluster.workers.worker_group import WorkerGroup
 from esb.store.sqlite.locations import find_stores, worker_folder
@@ -51,9 +51,9 @@ async def test_workers_know_where_a_source_stood_in_the_time_without_them_r28(tm
         await store.write(
             lambda transaction: transaction.db.execute("INSERT INTO cursor (source, value) VALUES ('timer', x'07')")
         )
-    copy_source_places(tmp_path, 2)
+    copy_source_positions(tmp_path, 2)
     crew = WorkerGroup(2, 2, tmp_path)
     assert crew.read_checkpoint("timer") == b"\x07"
     crew.save_checkpoint("timer", b"\x08")
-    copy_source_places(tmp_path, 2)
+    copy_source_positions(tmp_path, 2)
     assert crew.read_checkpoint("timer") == b"\x08"
