@@ -63,7 +63,9 @@ def read_other_nodes(data: Path) -> list[str]:
         if record_bytes is not None:
             member_list = MemberList(Member("", ""))
             member_list.load(record_bytes)
-            names |= {item.name for item in member_list.members.values() if not (group_id and item.machine_id == group_id)}
+            names |= {
+                item.name for item in member_list.members.values() if not (group_id and item.machine_id == group_id)
+            }
     return sorted(names)
 
 

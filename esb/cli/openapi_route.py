@@ -113,8 +113,8 @@ def format_route(operation: Operation, file: Path, name: str, target: str | None
     route = {"from": {"http": f"{operation.method} {path}"}, "do": steps, "to": [target]}
     test = {"name": f"{name}: delivered to {target}", "route": name, "given": given}
     return (
-        f"{section}[route.{format_key(name)}]\n{_format_table({key: value for key, value in route.items() if value})}"
-        f"\n[[test]]\n{_format_table({**test, 'expect': {'delivered': {target: 1}}})}"
+        f"{section}[route.{format_key(name)}]\n{_format_keys({key: value for key, value in route.items() if value})}"
+        f"\n[[test]]\n{_format_keys({**test, 'expect': {'delivered': {target: 1}}})}"
     )
 
 

@@ -51,5 +51,7 @@ def replay_subscription(
     again; a route with `once` recognizes duplicates."""
     request = {"name": name, "since": since, "reason": reason}
     response = call_api(file or context.obj, "POST", "/topics/replay", request)
-    print_response(response, as_json, lambda result: print_line(f"{result['replayed']} gets {result['events']} events again"))
+    print_response(
+        response, as_json, lambda result: print_line(f"{result['replayed']} gets {result['events']} events again")
+    )
     print_next(response)

@@ -43,19 +43,20 @@ def bus_data_folder(data: Path) -> Path:
 
 
 def find_config(given: Path | None, environ: Mapping[str, str]) -> Path:
-    """Returns the main file: `-f`, else `$ESB_TABLE`, else `./routes.toml`, else `/etc/esb/routes.toml`. A folder
-    stands for the routes.toml in it. Raises ConfigError when there is none."""
-    named = given if given is not None else Path(environ["ESB_TABLE"]) if environ.get("ESB_TABLE") else None
+    """Returns the main file: `-f`, else `$ESB_CONFIG` (or its older name `$ESB_TABLE`), else `./routes.toml`, else
+    `/etc/esb/routes.toml`. A folder stands for the routes.toml in it. Raises ConfigError when there is none."""
+    variable = next((name for name in ("ESB_CONFIG", "ESB_TABLE") if environ.get(name)), None)
+    named = given if given is not None else Path(environ[variable]) if variable else None
     if named is not None:
         place = named / "routes.toml" if named.is_dir() else named
         if place.is_file():
             return place
-        hint = "this is the path from -f" if given is not None else "this is the path from ESB_TABLE"
+        hint = f"this is the path from {'-f' if given is not None else variable}"
         raise ConfigError(Problem("E103", f"configuration not found: {place}", hint))
     for place in (Path("routes.toml"), SYSTEM_WIDE):
         if place.is_file():
             return place
-    hint = f"name one with -f or ESB_TABLE, or create one with esb init shop; {SYSTEM_WIDE} does not exist either"
+    hint = f"name one with -f or ESB_CONFIG, or create one with esb init shop; {SYSTEM_WIDE} does not exist either"
     raise ConfigError(Problem("E103", "there is no routes.toml here", hint))
 
 

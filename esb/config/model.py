@@ -288,7 +288,9 @@ class Canary(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """A configuration that is tried beside the running one. It plans a `share` of the messages; messages with the
     same `sticky_by` are planned by the same one. For all other messages its result is only compared."""
 
-    table: str
+    config: str = ""
+    table: str = ""
+    """The older name of `config`."""
     share: Percent = Percent(0.05)
     sticky_by: Template | None = None
     undo_if: tuple[str, ...] = ("errors > 1%",)
@@ -296,9 +298,14 @@ class Canary(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     promote: Literal["manual", "auto"] = "manual"
 
     @property
+    def candidate(self) -> str:
+        """The file name or the hash of the configuration to try."""
+        return self.config or self.table
+
+    @property
     def is_config_hash(self) -> bool:
-        """Whether `table` is the beginning of a former configuration's hash, not a file name."""
-        return re.fullmatch(r"[0-9a-f]{8,64}", self.table) is not None
+        """Whether `candidate` is the beginning of a former configuration's hash, not a file name."""
+        return re.fullmatch(r"[0-9a-f]{8,64}", self.candidate) is not None
 
 
 Role = Literal["viewer", "operator", "admin"]

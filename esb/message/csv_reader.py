@@ -58,11 +58,14 @@ class CsvDialect(NamedTuple):
         cells = [cell for cell in self._replace(skip_spaces=True).split_raw(text)[1:] if cell]
         return bool(cells) and all(cell[0] == " " for cell in cells)
 
-    def is_plain(self, text: str, null: str | None, comment: str) -> bool:
+    def never_needs_quotes(self, text: str, null: str | None, comment: str) -> bool:
         """Whether a column name never needs quotes. A header with such a name can be recognised between the rows."""
         special = (self.delimiter, self.quote, self.escape, "\r", "\n", "\ufeff", "\x1a")
         is_special = any(mark and mark in text for mark in special) or text != text.strip()
         return not is_special and text != null and not (comment and text.startswith(comment))
+
+    is_plain = never_needs_quotes
+    """The name of `never_needs_quotes` in 0.2."""
 
     def guard_formulas(self, text: str) -> str:
         """The text of a rejected row with an apostrophe before each cell that a spreadsheet would run."""

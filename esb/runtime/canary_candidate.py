@@ -20,7 +20,7 @@ async def load_candidate(bus: Bus, config: Config, spec: Canary, registry: Regis
     promoted. `config_hash` is the full hash of a configuration that was tried before; then its file is not read. Raises
     ConfigError when it is wrong or missing, or changes more than planning."""
     if config_hash or spec.is_config_hash:
-        own = tried = await _load_version(bus, config, config_hash or spec.table, registry)
+        own = tried = await _load_version(bus, config, config_hash or spec.candidate, registry)
     else:
         own, tried = await asyncio.to_thread(_load_file, config, spec, registry)
     tried = bus.adapt_config(tried)
@@ -32,7 +32,7 @@ async def load_candidate(bus: Bus, config: Config, spec: Canary, registry: Regis
 
 def _load_file(config: Config, spec: Canary, registry: Registry) -> tuple[Config, Config]:
     """The configuration of the file, once in its own place and once in that of the running configuration."""
-    file = config.folder / spec.table
+    file = config.folder / spec.candidate
     own = load(file, registry)
     texts = {config.file.name if name == file.name else name: text for name, text in own.file_texts.items()}
     return own, load(config.file, registry, text_overrides=texts)

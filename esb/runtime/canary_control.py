@@ -65,11 +65,11 @@ async def start(bus: Bus, act: OperatorAction, table: str = "", *, dry: bool = F
                 Problem(
                     "E292",
                     "the configuration names no other configuration to try",
-                    "write [bus] canary = { table = ... }",
+                    "write [bus] canary = { config = ... }",
                 )
             )
         if table and table != trial.config.hash:
-            raise TrialChanged(f"{trial.spec.table} has changed in the meantime: esb canary start")
+            raise TrialChanged(f"{trial.spec.candidate} has changed in the meantime: esb canary start")
         if not dry:
             install(bus, trial)
             bus.cluster.membership.announce(UNDONE, trial.config.hash, act.why, act.actor, on=False)

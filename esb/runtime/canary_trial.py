@@ -270,7 +270,7 @@ class CanaryTrial:
 
     def mark_undone(self, act: OperatorAction) -> None:
         """When the bus itself ends a trial, status shows an alarm until another configuration or another trial runs."""
-        alarm = f"the trial of {self.spec.table} was undone: {act.why}; esb canary status"
+        alarm = f"the trial of {self.spec.candidate} was undone: {act.why}; esb canary status"
         self.alarm = alarm if act.actor == "bus" else ""
         self._end("undone", act.why)
 

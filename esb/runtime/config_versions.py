@@ -296,7 +296,7 @@ async def promote(bus: Bus, act: OperatorAction, *, dry: bool = False) -> Plan:
     plan = trial.plan
     await check_approved(bus, trial.requested_plan, act)
     remarked = VERSION_PROMOTED if trial.spec.is_config_hash else FILE_PROMOTED
-    notice = remarked.format(trial.spec.table, bus.config.file.name)
+    notice = remarked.format(trial.spec.candidate, bus.config.file.name)
     await _apply(bus, trial.config, bus.registry, plan, act, notice=notice, trial=trial, dry=dry)
     if not dry:
         trial.group.promote(act)

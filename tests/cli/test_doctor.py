@@ -36,6 +36,7 @@ def doctor(*words: str) -> tuple[Result, dict[str, str]]:
 
 def test_without_a_table_it_tells_about_the_machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("ESB_CONFIG", raising=False)
     monkeypatch.delenv("ESB_TABLE", raising=False)
     _, found = doctor()
     assert {"disk", "file system", "open files", "clock", "SQLite"} <= found.keys()

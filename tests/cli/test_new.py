@@ -60,7 +60,7 @@ def test_a_name_that_a_route_has_is_refused_in_words(file: Path) -> None:
 
 WRONG = {
     "esb new csv-to-htp --target erp": 'unknown template "csv-to-htp"; did you mean "csv-to-http"?',
-    "esb new csv-to-http": "target is missing (who gets the rows): --target NAME",
+    "esb new csv-to-http": "target is missing (the target that gets the rows): --target NAME",
     "esb new csv-to-http --target epr": 'no target named "epr"',
     "esb new csv-to-http --target erp --with foldr=x": 'unknown key "foldr"; did you mean "folder"?',
     "esb new csv-to-http --target erp --with folder": "--with folder: write NAME=VALUE",

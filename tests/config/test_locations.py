@@ -24,6 +24,7 @@ def test_the_table_is_the_one_that_is_named_else_that_of_the_environment_else_th
     environ = {"ESB_TABLE": "environment.toml"}
     assert places.find_config(Path("named.toml"), environ) == Path("named.toml")
     assert places.find_config(None, environ) == Path("environment.toml")
+    assert places.find_config(None, {**environ, "ESB_CONFIG": "named.toml"}) == Path("named.toml")
     assert places.find_config(None, {}) == Path("routes.toml")
     (tmp_path / "routes.toml").unlink()
     assert places.find_config(None, {}) == tmp_path / "etc.toml"

@@ -80,7 +80,7 @@ ENDS = {
     "esb apply HASH --probe": 1,
     "esb plan --move": 2,
     "esb parked release GROUP": 1,
-    "esb messages replay --route ROUTE --target TARGET --table HASH --diff": 1,
+    "esb messages replay --route ROUTE --target TARGET --config-hash HASH --diff": 1,
     "esb waiting replay erp --through now --diff": 1,
     "esb replays show NAME": 1,
     "esb replays stop NAME": 1,

@@ -225,7 +225,7 @@ class Reader:
         assert good, f"{command.place} {line}\nis shown as\n{chr(10).join(command.shown)}\nbut printed\n{output.text}"
         if found := re.findall(ID, output.text):
             self.newest = found[0]
-        if plans := re.findall(r"next: esb (?:apply|messages .*--table) (\w+)", output.text):
+        if plans := re.findall(r"next: esb (?:apply|messages .*--config-hash) (\w+)", output.text):
             self.words["HASH"] = plans[-1]
         if "KEY" in command.shown:
             self.words["KEY"] = output.text.splitlines()[0].strip()

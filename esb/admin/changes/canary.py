@@ -67,7 +67,7 @@ async def canary_status(control: ControlBus, request: Withholding) -> CanaryStat
     return {
         "state": trial.state,
         "why": trial.why,
-        "file": trial.spec.table,
+        "file": trial.spec.candidate,
         "table": trial.config.hash,
         "tables": [trial.config.hash],
         "plan": trial.requested_plan.hash,
@@ -86,7 +86,7 @@ async def canary_status(control: ControlBus, request: Withholding) -> CanaryStat
 def _sent_row(item: TargetMessages, trial: CanaryTrial) -> SentMessages:
     """How many messages went to a target, and the command that sends them again as the running configuration plans
     them."""
-    again = f"esb messages replay --route {item.route} --target {item.target} --table {trial.config.hash[:12]}"
+    again = f"esb messages replay --route {item.route} --target {item.target} --config-hash {trial.config.hash[:12]}"
     return {"route": item.route, "target": item.target, "messages": item.messages, "again": again}
 
 
@@ -98,7 +98,9 @@ def _next_command(bus: Bus, trial: CanaryTrial, sent: list[TargetMessages]) -> s
     if sent:
         return f"{_sent_row(sent[0], trial)['again']} --diff"
     return (
-        f"esb messages --table {trial.config.hash[:12]}" if bus.cluster.membership.is_clustered else "esb canary start"
+        f"esb messages --config-hash {trial.config.hash[:12]}"
+        if bus.cluster.membership.is_clustered
+        else "esb canary start"
     )
 
 

@@ -295,7 +295,9 @@ class Membership:
         workers of this machine are left out."""
         excluded_workers = "" if include_workers else self.member_list.local.machine_id
         others = [
-            item for item in self.member_list.members.values() if not excluded_workers or item.machine_id != excluded_workers
+            item
+            for item in self.member_list.members.values()
+            if not excluded_workers or item.machine_id != excluded_workers
         ]
         if not self._control_channel.connected:
             return NodeReplies({}, self._missing(others, {}), away=True)

@@ -56,8 +56,8 @@ class News(Struct, frozen=True, array_like=True):
 
 
 class Request(Struct, frozen=True, array_like=True):
-    """A call of the admin API with its parameters as JSON. Nodes with the same `machine_id` do not reply: they are reached
-    over local sockets."""
+    """A call of the admin API with its parameters as JSON. Nodes with the same `machine_id` do not reply: they are
+    reached over local sockets."""
 
     version: int
     node: str

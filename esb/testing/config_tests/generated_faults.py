@@ -44,7 +44,9 @@ async def generate_fault_tests(config: Config, registry: Registry, route: str, b
     if not targets:
         raise _sample_error(f'no target of route "{route}" gets this message')
     faults = [
-        Fault(f"{name} {fault_name}", sample, {name: [answer]}) for name in targets for fault_name, answer in TARGET_FAULTS.items()
+        Fault(f"{name} {fault_name}", sample, {name: [answer]})
+        for name in targets
+        for fault_name, answer in TARGET_FAULTS.items()
     ]
     faults.append(Fault("the message ends in the middle", sample[: len(sample) // 2]))
     async with BusServices(config, registry, VirtualClock()) as services:

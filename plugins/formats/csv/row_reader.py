@@ -111,12 +111,12 @@ class RowReader:
     def _rows_of_block(self, cells: list[list[str]], texts: list[str]) -> Iterator[Row | BadRow]:
         """The rows of the lines that the reader has just read."""
         lines = count(self._reader.line - len(texts) + 1)
-        if not self._are_plain_rows(cells, "".join(texts)):
+        if not self._are_simple_rows(cells, "".join(texts)):
             return map(self._noted, map(self._make_row, self._without_blanks(map(CsvRecord, cells, texts, lines))))
         self.row_count += len(texts)
         return map(Row, map(dict, map(zip, repeat(self.columns), cells)), texts, lines)
 
-    def _are_plain_rows(self, cells: list[list[str]], text: str) -> bool:
+    def _are_simple_rows(self, cells: list[list[str]], text: str) -> bool:
         """Whether each record is certainly a row, and its cells are its values."""
         options = self._options
         if self.sums or options.types or set(map(len, cells)) != {len(self.columns)}:
@@ -174,8 +174,8 @@ class RowReader:
         elif not (options.columns or options.types or options.sums):
             header.check_header_is_no_row(record, self._above, first)
         self._set_columns(record, () if self._added_at else first)
-        is_plain = not options.row_names and not self._unnamed_count
-        self._has_row_names = is_plain and header.has_row_names(len(self.columns), first)
+        has_regular_header = not options.row_names and not self._unnamed_count
+        self._has_row_names = has_regular_header and header.has_row_names(len(self.columns), first)
         return records
 
     def _take_header(self, records: Iterator[CsvRecord]) -> CsvRecord:
@@ -190,7 +190,7 @@ class RowReader:
             self._dialect = self._dialect._replace(skip_spaces=True)
         self._reader.width = len(record.cells) + self._lacks_first_name(record)
         if any(
-            options.dialect.is_plain(name, options.null, options.comment)
+            options.dialect.never_needs_quotes(name, options.null, options.comment)
             for name in _names_of(record, self._saved_dialect)
             if name
         ):

@@ -91,7 +91,8 @@ class Writer:
         unless all its names need quotes."""
         options, dialect = self._options, self._options.dialect
         at = next(
-            (at for at, name in enumerate(columns) if dialect.is_plain(name, options.null, options.comment)), None
+            (at for at, name in enumerate(columns) if dialect.never_needs_quotes(name, options.null, options.comment)),
+            None,
         )
         if at is None:
             return line

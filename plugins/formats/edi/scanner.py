@@ -247,9 +247,9 @@ def _patterns(separators: Separators, envelope_tags: frozenset[str]) -> _Pattern
     end, release, element = map(re.escape, (separators.terminator, separators.release, separators.element))
     special = r"\r\n\x80-\xff"
     anything = f"(?>[^{end}{release}]++|{release}.)*+" if release else f"[^{end}]*+"
-    plain = f"(?>[^{end}{release}{special}]++|{release}[^{special}])*+" if release else f"[^{end}{special}]*+"
+    content = f"(?>[^{end}{release}{special}]++|{release}[^{special}])*+" if release else f"[^{end}{special}]*+"
     other = "|".join(sorted(filter(None, envelope_tags)))
-    sound = rf"[ \r\n]*+(?!(?:{other})[{element}{end}]){TAG.pattern}(?=[{element}{end}]){plain}{end}"
+    valid = rf"[ \r\n]*+(?!(?:{other})[{element}{end}]){TAG.pattern}(?=[{element}{end}]){content}{end}"
     return _Patterns(
-        re.compile(anything + end, re.DOTALL), re.compile(f"(?>{sound})++"), re.compile(rf"[ \r\n]*+({anything}){end}")
+        re.compile(anything + end, re.DOTALL), re.compile(f"(?>{valid})++"), re.compile(rf"[ \r\n]*+({anything}){end}")
     )

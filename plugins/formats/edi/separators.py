@@ -52,9 +52,9 @@ class Separators(Struct, frozen=True, kw_only=True):
 
     def _split_released(self, text: str) -> Segment:
         """Moves the separators that count to lone surrogates, which no decoded text contains, and splits there."""
-        moved, table = _moved(self)
+        moved, translation = _moved(self)
         pieces = re.split(f"{re.escape(self.release)}(.)", text, flags=re.DOTALL)
-        pieces[::2] = [piece.translate(table) for piece in pieces[::2]]
+        pieces[::2] = [piece.translate(translation) for piece in pieces[::2]]
         return moved.split("".join(pieces))
 
 

@@ -57,7 +57,7 @@ def read_layout(path: Path) -> dict[str, Record]:
         given = tomli.loads(path.read_text("utf-8-sig"))
         file = msgspec.convert(given, _File)
     except (tomli.TOMLDecodeError, UnicodeError, msgspec.ValidationError) as error:
-        raise _layout_error(path, str(error).replace("Object", "A table")) from error
+        raise _layout_error(path, str(error).replace("Object", "A section or { ... }")) from error
     if bool(file.field) == bool(file.record):
         raise _layout_error(path, "it has either [[field]] or [record.NAME]")
     records = file.record or {"": Record(field=file.field)}

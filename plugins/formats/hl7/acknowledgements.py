@@ -112,8 +112,8 @@ class Acknowledgement(NamedTuple):
     def reason(self) -> str:
         """The code with the texts of MSA and ERR."""
         texts = [self._msa(3), *(text or " ".join(condition[:2]) for condition, text in self._errors())]
-        said = "; ".join(self.header.readable(text) for text in dict.fromkeys(texts) if text.strip())
-        return f"{self.code}: {said[:500]}" if said else self.code
+        detail = "; ".join(self.header.readable(text) for text in dict.fromkeys(texts) if text.strip())
+        return f"{self.code}: {detail[:500]}" if detail else self.code
 
     def for_sender(self, header: Header, code: str) -> bytes:
         """This answer with another code, as the answer to the message of that header."""

@@ -72,7 +72,7 @@ class Receiver:
             about={**about, "peer": peer},
             once=once if header.field(10) and self._options.repeats == "recognise" and not as_new else None,
             media_type=Header.MEDIA_TYPE,
-            can_reject=self._hears_errors,
+            can_reject=self._accepts_error_acks,
             on_stored=self._on_stored,
         )
 
@@ -82,7 +82,7 @@ class Receiver:
         return self._header
 
     @property
-    def _hears_errors(self) -> bool:
+    def _accepts_error_acks(self) -> bool:
         return self._asks_for(15, success=False) or self._asks_for(16, success=False)
 
     def _asks_for(self, number: int, *, success: bool) -> bool:
@@ -119,7 +119,7 @@ class Receiver:
         """Answers a message that was not stored, or may not be. Raises the error when the sender has asked for no such
         answer, and a StoreError unless the sender would take silence for a success."""
         awaits_success = self._asks_for(15, success=True) or self._asks_for(16, success=True)
-        if not self._hears_errors or (isinstance(error, StoreError) and awaits_success):
+        if not self._accepts_error_acks or (isinstance(error, StoreError) and awaits_success):
             raise error
         is_final = isinstance(error, MessageError)
         problems = error.errors if isinstance(error, MessageError) else [Problem(error.code, str(error))]

@@ -81,8 +81,8 @@ def write_segment(name: str, fields: Mapping[str, Any], separators: Separators, 
         texts, values, olds, first = [name, separators.marks], values[2:], olds[1:], 3
     for at in range(max(len(values), len(olds))):
         value = values[at] if at < len(values) else ""
-        is_kept = at < len(olds) and separators.read(olds[at]) == ("" if value is None else value)
-        texts.append(olds[at] if is_kept else separators.write(value, f"{place}.{at + first}"))
+        is_unchanged = at < len(olds) and separators.read(olds[at]) == ("" if value is None else value)
+        texts.append(olds[at] if is_unchanged else separators.write(value, f"{place}.{at + first}"))
     return separators.field.join(texts)
 
 
