@@ -27,35 +27,35 @@ class Headers(dict[str, str]):
 
 
 class Decoded(Struct, frozen=True):
-    """The result of a codec's `decode`.
-
-    `about` is merged into `source.*` (CSV: `head`, `foot`). `memory` is passed to `encode` of a codec of the same name:
-    it keeps what a tree cannot hold, such as comments, for a document that is not or hardly changed. `plain` promises
-    that the tree consists only of dicts with text keys, lists, texts, whole numbers, decimals, booleans and null, so
-    that it need not be checked.
-    """
+    """The result of a codec's `decode`."""
 
     tree: Any
     about: Mapping[str, Any] = {}
+    """Merged into `source.*` (CSV: `head`, `foot`)."""
     memory: Any = None
+    """Passed to `encode` of a codec of the same name. It holds the details that a tree cannot, such as comments, for a
+    document that is not or hardly changed."""
     plain: bool = False
+    """Promises that the tree consists only of dicts with text keys, lists, texts, whole numbers, decimals, booleans and
+    null, so that it need not be checked."""
 
 
 class Part(Struct, frozen=True):
-    """One part of a split body.
-
-    `raw` is a complete document that `decode_part` of the same codec can read again. `line` counts from 1 in the whole
-    input. `outer` is the tree of the content before the first part (for `carry`). `count` is the number of parts, None
-    while it is unknown. `about` and `memory` have the same meaning as in `Decoded`.
-    """
+    """One part of a split body."""
 
     tree: Any
     raw: bytes
+    """A complete document that `decode_part` of the same codec can read again."""
     line: int | None = None
+    """Counts from 1 in the whole input."""
     outer: Any = None
+    """The tree of the content before the first part (for `carry`)."""
     count: int | None = None
+    """The number of parts; None while it is unknown."""
     about: Mapping[str, Any] = {}
+    """See `Decoded.about`."""
     memory: Any = None
+    """See `Decoded.memory`."""
 
 
 class BadPart(Struct, frozen=True):
@@ -111,43 +111,46 @@ Told = ReplyMark
 class Message(Struct, frozen=True, kw_only=True):
     """Headers and a body inside a route. Immutable: steps return new messages through `with_...`.
 
-    `body` is bytes before a `read` and a plain tree (dict, list, str, int, bool, None, Decimal) after it. `raw` is the
-    body as it was received. `format` names the codec of the last read ("" before the first one), `codec` is that codec.
-    `changed` means that the tree differs from `raw`. `tree` is the tree that a `write` has encoded, so that cases and
-    templates still see it. `head` is the number of leading bytes that are written only once to a file that joins
-    several
-    bodies (the header line of a CSV). `aside` is set in the extra messages of a step.
-
-    `accepted_at`, `due` and `expires` are in seconds since the epoch, UTC, and the same on every attempt: a message is
-    not sent before `due` and not tried after `expires`. `plain` has the same meaning as in `Decoded`, and is true only
-    while the body certainly is plain. `decimal_mark` is that of the file that a mapped body was made of.
-    `raw_is_json`: the message is a part of a tree, and `raw` is that part as JSON whatever `format` is.
+    Times are in seconds since the epoch, UTC, and the same on every attempt.
     """
 
     uid: str
     route: str
     accepted_at: float
     body: Any
+    """Bytes before a `read`; a plain tree (dict, list, str, int, bool, None, Decimal) after it."""
     raw: bytes
+    """The body as it was received."""
     headers: Headers
     source: Mapping[str, Any] = {}
     part: Mapping[str, Any] | None = None
     parent: Mapping[str, Any] | None = None
     format: str = ""
+    """The name of the codec of the last read; "" before the first one."""
     codec: Any = None
+    """The codec of the last read."""
     memory: Any = None
     media_type: str = ""
     changed: bool = False
+    """Whether the tree differs from `raw`."""
     tree: Any = None
+    """The tree that a `write` has encoded, so that cases and templates still see it."""
     head: int = 0
+    """The number of leading bytes that are written only once to a file that joins several bodies (a CSV header)."""
     hops: int = 0
     caller: str = ""
     aside: Copy | ReplyMark | None = None
+    """Set in the extra messages of a step."""
     due: float | None = None
+    """The message is not sent before this time."""
     expires: float | None = None
+    """The message is not tried after this time."""
     plain: bool = False
+    """See `Decoded.plain`. True only while the body certainly is a plain tree."""
     decimal_mark: str = ""
+    """The decimal mark of the file that a mapped body was made of."""
     raw_is_json: bool = False
+    """Set for a part of a tree: `raw` is that part as JSON, whatever `format` is."""
 
     def with_body(self, body: Any) -> Message:
         """The same message with another tree, or other bytes, as its body."""
