@@ -218,7 +218,8 @@ class Bus:
     def _make_maintenance(self) -> Maintenance:
         store, clock = self.store, self.clock
         jobs: dict[str, Job] = {
-            "pruning": lambda: store.run_maintenance(retention_by_name(self.config), self.config.defaults.retain.space),
+            "pruning": self._prune,
+            "retain.space": store.check_space,
             "data quality figures": lambda: self.counters.save(store),
             "sender digests": lambda: self.sender_digests.send_due(self.config),
             "changes in the messages": self.drift_detector.check,
@@ -231,6 +232,10 @@ class Bus:
             "the clock": partial(check_clock, clock),
         }
         return Maintenance(clock, jobs, self._wake_idle)
+
+    async def _prune(self) -> None:
+        config = self.config
+        await self.store.run_maintenance(retention_by_name(config), config.defaults.retain.space)
 
     def _wake_idle(self) -> None:
         """Deliveries and events that came by another way than the usual one wait no longer than one interval."""

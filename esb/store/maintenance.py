@@ -5,14 +5,16 @@ from __future__ import annotations
 
 import asyncio
 import sqlite3
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from functools import partial
+from math import inf
 from pathlib import Path
 from typing import Any, Protocol
 
-from esb.store import retention
+from esb.store import old_records, retention, source_ids
+from esb.store.space_limit import SpaceLimit, SpaceRun
 from esb.store.operator import old_configs
-from esb.store.outbox.transaction import Transaction
+from esb.store.outbox.transaction import RunTransaction, Transaction
 from esb.store.reader import Readers
 from esb.store.retention import Pruned, RetentionTimes, WaitingParents
 from esb.store.sqlite.migrations import last_row_numbers
@@ -21,7 +23,7 @@ from esb.store.sqlite.open_checks import DATABASE_NAME, PAGE_BYTES, WAL_PAGES
 PRUNE_TIME_S = 60.0
 """Seconds that one run of pruning takes at most."""
 RARE_INTERVAL_S = 3600.0
-"""Seconds between two runs of what is seldom needed."""
+"""Seconds between two runs of the hourly jobs."""
 MAX_WAL_BYTES = 8 * WAL_PAGES * PAGE_BYTES
 """A WAL that has grown beyond this is emptied: some reader has kept it open for long."""
 IDLE_WAL_BYTES = 1_000_000
@@ -47,9 +49,6 @@ class RetentionRule(Protocol):
     def space(self) -> int | None: ...
 
 
-RunTransaction = Callable[[Callable[[Transaction], Any]], Awaitable[Any]]
-
-
 class StoreMaintenance:
     """Prunes the store. `write` runs a function in a transaction, `run_outside` outside of any."""
 
@@ -65,19 +64,31 @@ class StoreMaintenance:
         self._write = write
         self._run_outside = run_outside
         self._waiting_parents = WaitingParents()
-        self._compacted_at = -RARE_INTERVAL_S
+        self._hourly_at = -inf
+        self._id_deletion: AsyncIterator[None] | None = None
         self._last_rows = (0, 0, 0)
+        self.space_limit = SpaceLimit(readers, write, self._waiting_parents)
 
-    async def run(self, retains: Mapping[str, RetentionRule], now: float, space: int | None = None) -> Pruned:
-        """Prunes once; returns what was removed. `space` is what the store may take, in bytes.
+    async def run(
+        self,
+        retains: Mapping[str, RetentionRule],
+        id_lifetimes: Mapping[str, float],
+        now: float,
+        space: int | None,
+        *,
+        is_disk_full: bool,
+    ) -> Pruned:
+        """Prunes once. `id_lifetimes` are those of source message ids, by source. `space` is the limit of the store in
+        bytes.
 
-        The WAL is emptied also when pruning fails: on a full disk that is what gives room again.
+        The WAL is emptied also when pruning fails: on a full disk that gives room again.
         """
         is_idle = False
         try:
             before, self._last_rows = self._last_rows, await self._readers.read(last_row_numbers)
             is_idle = before == self._last_rows
-            pruned = await self._prune(retains, now, space or retention.default_space_bytes(self._folder))
+            limit = space or retention.default_space_bytes(self._folder)
+            pruned = await self._prune(retains, id_lifetimes, now, limit, is_disk_full)
             if is_idle:
                 await self._run_outside(retention.release_cache)
             return pruned
@@ -86,46 +97,78 @@ class StoreMaintenance:
             if wal.exists() and wal.stat().st_size > (IDLE_WAL_BYTES if is_idle else MAX_WAL_BYTES):
                 await self._run_outside(retention.checkpoint_wal)
 
-    async def _prune(self, retains: Mapping[str, RetentionRule], now: float, space: int) -> Pruned:
-        loop = asyncio.get_running_loop()
-        until = loop.time() + PRUNE_TIME_S
-        saved_times = await self._readers.read(retention.read_times)
-        keeps = {**saved_times, **{name: _retention_times(item) for name, item in retains.items()}}
-        after = dict(keeps)
-        for name in await self._readers.read(retention.known_routes):
-            keeps.setdefault(name, RetentionTimes())
+    async def _prune(
+        self,
+        retains: Mapping[str, RetentionRule],
+        id_lifetimes: Mapping[str, float],
+        now: float,
+        space: int,
+        is_disk_full: bool,
+    ) -> Pruned:
+        """Deletes everything that is over its time, and only then the oldest messages that do not fit."""
+        until = asyncio.get_running_loop().time() + PRUNE_TIME_S
+        keeps = await self._update_times(retains)
         pruned = Pruned()
         for route in await self._readers.read(retention.routes_to_prune, keeps, now):
-            pruned = _add_counts(pruned, await self._prune_route(route, keeps[route], now, until))
-        await self._prune_oldest_sent(keeps, space, now, until)
-        pruned = _add_counts(pruned, await self._prune_oldest(list(keeps), space, now, until))
-        if after != saved_times:
-            await self._write(partial(retention.save_times, times=after))
-        await self._write(retention.delete_expired)
-        if loop.time() - self._compacted_at > RARE_INTERVAL_S:
-            self._compacted_at = loop.time()
+            pruned += await self._prune_route(route, keeps[route], now, until)
+        await self._repeat(retention.delete_expired, until)
+        if abs(now - self._hourly_at) >= RARE_INTERVAL_S:
+            self._hourly_at = now
+            if self._id_deletion is None:
+                self._id_deletion = source_ids.delete_outlived(self._readers, self._write, id_lifetimes, now)
             for name, item in retains.items():
                 if item.space is not None and item.space < space:
-                    pruned = _add_counts(pruned, await self._prune_to_size(name, item.space, until))
-            await self._write(retention.compact_accounting)
-            if names := await self._readers.with_reader(
-                lambda reader: reader.query(old_configs.find_outdated), seconds=PRUNE_TIME_S
-            ):
-                await self._write(partial(old_configs.delete_configs, names=names))
+                    pruned += await self._prune_to_size(name, item.space, until)
+            await self._trim_records(keeps, now, until)
+        await self._continue_id_deletion(until)
+        await self._prune_oldest_sent(keeps, space, now, until)
+        run = SpaceRun(list(keeps), space, now, until)
+        await self.space_limit.enforce(run, is_disk_full=is_disk_full)
         await self._run_outside(retention.release_free_pages)
-        return pruned
+        return pruned + run.pruned
+
+    async def _update_times(self, retains: Mapping[str, RetentionRule]) -> dict[str, RetentionTimes]:
+        """Saves the configured retention times. Returns the times of every route that the store knows."""
+        saved = await self._readers.read(retention.read_times)
+        keeps = {**saved, **{name: _retention_times(item) for name, item in retains.items()}}
+        if keeps != saved:
+            await self._write(partial(retention.save_times, times=keeps))
+        return dict.fromkeys(await self._readers.read(retention.known_routes), RetentionTimes()) | keeps
+
+    async def _repeat(self, delete_chunk: Callable[[Transaction], bool], until: float) -> None:
+        """Repeats a transaction while it returns True and there is time."""
+        while await self._write(delete_chunk) and asyncio.get_running_loop().time() < until:
+            pass
+
+    async def _continue_id_deletion(self, until: float) -> None:
+        """Goes on until the time is over. Nothing is pruned for space in such a run: the ids may make room enough."""
+        pages, self._id_deletion = self._id_deletion, None
+        if pages is not None:
+            async for _ in pages:
+                if asyncio.get_running_loop().time() > until:
+                    self._id_deletion = pages
+                    return
+
+    async def _trim_records(self, keeps: Mapping[str, RetentionTimes], now: float, until: float) -> None:
+        """Merges old accounting entries, and deletes old configurations and actions. An action stays at least as long
+        as any journey."""
+        accounts, size = await self._readers.read(old_records.read_accounts), old_records.CHUNK_ACCOUNTS
+        for at in range(0, len(accounts), size):
+            await self._write(partial(old_records.merge_accounting, accounts=accounts[at : at + size]))
+        if names := await self._readers.with_reader(
+            lambda reader: reader.query(old_configs.find_outdated), seconds=PRUNE_TIME_S
+        ):
+            await self._write(partial(old_configs.delete_configs, names=names))
+        age_s = max([old_records.HISTORY_S, *(max(keep.journey, keep.dead or 0.0) for keep in keeps.values())])
+        await self._repeat(partial(old_records.delete_actions, before=now - age_s), until)
 
     async def _prune_route(self, route: str, keep: RetentionTimes, now: float, until: float) -> Pruned:
         prune_bodies = partial(retention.prune_bodies, keep_sent=keep.sent_s > keep.body)
         pruned = await self._prune_in_chunks(prune_bodies, route, now - keep.body, until)
         await self._prune_in_chunks(retention.prune_sent, route, now - keep.sent_s, until)
-        pruned = _add_counts(
-            pruned, await self._prune_in_chunks(retention.prune_journeys, route, now - keep.journey, until)
-        )
+        pruned += await self._prune_in_chunks(retention.prune_journeys, route, now - keep.journey, until)
         if keep.dead is not None:
-            pruned = _add_counts(
-                pruned, await self._prune_in_chunks(retention.prune_held_messages, route, now - keep.dead, until)
-            )
+            pruned += await self._prune_in_chunks(retention.prune_held_messages, route, now - keep.dead, until)
         return pruned
 
     async def _prune_in_chunks(
@@ -161,30 +204,9 @@ class StoreMaintenance:
                 if await self._readers.read(retention.count_used_bytes) <= space or not (await self._write(prune)).more:
                     break
 
-    async def _prune_oldest(self, routes: list[str], space: int, now: float, until: float) -> Pruned:
-        """Prunes the oldest closed bodies while the store takes more than `space`, before any source is refused."""
-        pruned = Pruned()
-        while asyncio.get_running_loop().time() < until:
-            if await self._readers.read(retention.count_used_bytes) <= space:
-                break
-            route = await self._readers.read(retention.oldest_route, routes)
-            if route is None:
-                break
-            chunk: Pruned = await self._write(_prune_bodies_call(route, now, self._waiting_parents))
-            pruned = _add_counts(pruned, chunk)
-            if not chunk.bodies:
-                routes = [name for name in routes if name != route]
-        return pruned
-
-
-def _prune_bodies_call(route: str, before: float, parents: WaitingParents) -> Callable[[Transaction], Pruned]:
-    return lambda transaction: retention.prune_bodies(transaction, route, before, parents)
-
 
 def _retention_times(rule: RetentionRule) -> RetentionTimes:
     dead, sent = (None if time is None else float(time) for time in (rule.dead, rule.sent))
     return RetentionTimes(float(rule.body), float(rule.journey), dead, sent)
 
 
-def _add_counts(one: Pruned, other: Pruned) -> Pruned:
-    return Pruned(one.bodies + other.bodies, one.journeys + other.journeys, one.more or other.more)

@@ -35,8 +35,8 @@ DEFAULT_SPACE_BYTES = 10_000_000_000
 """Bytes that a store may take without a configured limit, or a tenth of the disk when that is less."""
 MAX_FREE_PAGES = 2000
 """Free pages that stay in the file for new rows, and how many are given back at a time."""
-COMPACT_AFTER_HOURS = 100 * 24
-"""Hours after which the accounting is kept by day."""
+CHUNK_KEYS = 5000
+"""Expired keys that one transaction deletes."""
 
 _PRUNABLE = "state NOT IN ('quarantined', 'unmatched', 'dead') AND open = 0"
 _WITH_BODY = f"""SELECT id, parts FROM message m WHERE route = :route AND closed_at IS NOT NULL AND body IS NOT NULL
@@ -50,14 +50,13 @@ AND closed_at <= ? ORDER BY closed_at LIMIT ?"""
 _HELD_MESSAGES = f"""SELECT id, parts FROM message m INDEXED BY message_held_age
 WHERE {IS_HELD} AND route = ? AND closed_at <= ? AND open = 0
 ORDER BY closed_at LIMIT ?"""
-_OLDEST_WITH_BODY = f"""SELECT min(closed_at) FROM message WHERE route = ? AND closed_at IS NOT NULL
-AND body IS NOT NULL
-AND {_PRUNABLE}"""
+FINISHED_WITH_BODY = f"closed_at IS NOT NULL AND body IS NOT NULL AND {_PRUNABLE}"
+FINISHED_WITHOUT_BODY = f"closed_at IS NOT NULL AND body IS NULL AND {_PRUNABLE}"
+_OLDEST = "SELECT min(closed_at) FROM message WHERE route = ? AND "
 _SIZES = f"""SELECT m.closed_at, b.size + coalesce((SELECT sum(o.size) FROM delivery d JOIN body o ON o.id = d.body
 WHERE d.message = m.id AND d.body <> m.body), 0) FROM message m JOIN body b ON b.id = m.body
 WHERE m.route = ? AND m.closed_at IS NOT NULL AND m.body IS NOT NULL AND m.{_PRUNABLE} ORDER BY m.closed_at DESC"""
 _TIMES = ("table", "retain")
-_OLDEST_WITHOUT_BODY = _OLDEST_WITH_BODY.replace("body IS NOT NULL", "body IS NULL")
 _PARTS_WITH_BODY = """SELECT 1 FROM message WHERE parent = ? AND made = 'part' AND (closed_at IS NULL
 OR body IS NOT NULL)
 LIMIT 1"""
@@ -96,11 +95,14 @@ _decode_times = msgspec.json.Decoder(dict[str, RetentionTimes]).decode
 
 
 class Pruned(Struct, frozen=True):
-    """What one chunk removed, and whether more may be left."""
+    """The number of messages that lost their body or their journey, and whether more may be left."""
 
     bodies: int = 0
     journeys: int = 0
     more: bool = False
+
+    def __add__(self, other: Pruned) -> Pruned:
+        return Pruned(self.bodies + other.bodies, self.journeys + other.journeys, self.more or other.more)
 
 
 class WaitingParents:
@@ -221,8 +223,8 @@ def _delete_messages(transaction: Transaction, messages: Sequence[int]) -> None:
             add_pruned_probe(transaction.entries, PROBED_DELIVERIES, target, hour, state, n)
     part_keys.save_unsent(transaction, given["ids"])
     idempotency.save_end_states(transaction, given["ids"])
-    tried = f"SELECT id FROM delivery WHERE message IN {_IN_IDS} AND attempts > 0"
-    db.execute(f"DELETE FROM attempt WHERE delivery IN ({tried})", given)
+    # A delivery with `attempts = 0` may have attempts too: a release or a move begins the count anew.
+    db.execute(f"DELETE FROM attempt WHERE delivery IN (SELECT id FROM delivery WHERE message IN {_IN_IDS})", given)
     db.execute(f"DELETE FROM delivery WHERE message IN {_IN_IDS}", given)
     keyed = db.execute(f"SELECT id, keys FROM message WHERE id IN {_IN_IDS} AND keys IS NOT NULL", given).fetchall()
     db.executemany(
@@ -242,19 +244,18 @@ def _save_row_numbers(transaction: Transaction) -> None:
     transaction.db.execute("UPDATE node SET body = ?, message = ?, delivery = ?", unused)
 
 
-def oldest_route(db: sqlite3.Connection, routes: Sequence[str]) -> str | None:
-    """The route whose closed bodies are the oldest; None when no closed message has one."""
-    ages = [(db.execute(_OLDEST_WITH_BODY, (route,)).fetchone()[0], route) for route in routes]
-    known = [(at, route) for at, route in ages if at is not None]
-    return min(known)[1] if known else None
+def find_oldest(db: sqlite3.Connection, condition: str, routes: Sequence[str]) -> tuple[float, str] | None:
+    """End and route of the oldest finished message with this condition; None when there is none."""
+    ends = [(db.execute(_OLDEST + condition, (route,)).fetchone()[0], route) for route in routes]
+    return min(((at, route) for at, route in ends if at is not None), default=None)
 
 
 def routes_to_prune(db: sqlite3.Connection, times: Mapping[str, RetentionTimes], now: float) -> list[str]:
     """The routes that have something to prune. Read on a reading connection, so that the others cost no transaction."""
     found: list[str] = []
     for route, keep in times.items():
-        full = db.execute(_OLDEST_WITH_BODY, (route,)).fetchone()[0]
-        bare = db.execute(_OLDEST_WITHOUT_BODY, (route,)).fetchone()[0]
+        full = db.execute(_OLDEST + FINISHED_WITH_BODY, (route,)).fetchone()[0]
+        bare = db.execute(_OLDEST + FINISHED_WITHOUT_BODY, (route,)).fetchone()[0]
         if (
             (full is not None and full <= now - keep.body)
             or (bare is not None and bare <= now - keep.journey)
@@ -267,7 +268,7 @@ def routes_to_prune(db: sqlite3.Connection, times: Mapping[str, RetentionTimes],
 
 def known_routes(db: sqlite3.Connection) -> list[str]:
     """Every route that a message of this store may name."""
-    return [name for (name,) in db.execute("SELECT DISTINCT name FROM account WHERE book = 'messages'")]
+    return [name for (name,) in db.execute("SELECT DISTINCT name FROM account_total WHERE book = 'messages'")]
 
 
 def read_times(db: sqlite3.Connection) -> dict[str, RetentionTimes]:
@@ -324,28 +325,8 @@ def checkpoint_wal(db: sqlite3.Connection) -> None:
     db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
 
 
-def delete_expired(transaction: Transaction) -> None:
-    """Deletes expired idempotency keys, and crash counts after a week."""
-    idempotency.delete_expired(transaction, 5000)
-    cluster_keys.delete_expired(transaction, 5000)
+def delete_expired(transaction: Transaction) -> bool:
+    """Deletes a chunk of expired keys, and crash counts after a week. True when more keys may be left."""
     transaction.db.execute("DELETE FROM crash WHERE at < ?", (transaction.now - 7 * 86400,))
-
-
-def compact_accounting(transaction: Transaction) -> None:
-    """Merges old accounting entries by day instead of by hour: the sums stay."""
-    before = hour_of(transaction.now) - COMPACT_AFTER_HOURS
-    rows: Mapping[tuple[str, str, int, str], int] = {
-        (book, name, hour, entry): n
-        for book, name, hour, entry, n in transaction.db.execute(
-            "SELECT book, name, hour, entry, n FROM account WHERE hour < ? AND hour % 24 <> 0 LIMIT 1000", (before,)
-        )
-    }
-    for (book, name, hour, entry), n in rows.items():
-        transaction.db.execute(
-            "DELETE FROM account WHERE book = ? AND name = ? AND hour = ? AND entry = ?", (book, name, hour, entry)
-        )
-        transaction.db.execute(
-            "INSERT INTO account VALUES (?, ?, ?, ?, ?) ON CONFLICT (book, name, hour, entry) DO UPDATE SET"
-            " n = n + excluded.n",
-            (book, name, hour - hour % 24, entry, n),
-        )
+    counts = (idempotency.delete_expired(transaction, CHUNK_KEYS), cluster_keys.delete_expired(transaction, CHUNK_KEYS))
+    return CHUNK_KEYS in counts

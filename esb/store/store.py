@@ -565,14 +565,23 @@ class Store:
 
     # Maintenance
 
-    async def run_maintenance(self, retains: Mapping[str, RetentionRule], space: int | None = None) -> Pruned:
-        """Prunes and tidies once, and records the time. `space` is what the store may take, in bytes. Nothing is pruned
-        while the clock is unconfirmed."""
-        is_paused = self._writer.clock_unconfirmed
-        pruned = Pruned() if is_paused else await self._maintenance.run(retains, self.clock.now(), space)
+    async def run_maintenance(
+        self, retains: Mapping[str, RetentionRule], space: int | None = None, id_lifetimes: Mapping[str, float] = {}
+    ) -> Pruned:
+        """Prunes and tidies once, and records the time. `space` is the limit of the store in bytes, `id_lifetimes` are
+        the lifetimes that sources declare for their ids. Nothing is pruned while the clock is unconfirmed."""
+        pruned = Pruned()
+        if not self._writer.clock_unconfirmed:
+            is_full = self._parts.space.is_full
+            pruned = await self._maintenance.run(retains, id_lifetimes, self.clock.now(), space, is_disk_full=is_full)
         await self._remove_orphaned_bodies()
         await self.write(save_clock)
         return pruned
+
+    async def check_space(self) -> None:
+        """Raises EsbError while the space of the store is too small for the configured retention times."""
+        if warning := self._maintenance.space_limit.warning:
+            raise EsbError(warning)
 
     @property
     def is_clock_unconfirmed(self) -> bool:

@@ -90,9 +90,9 @@ def release_all(transaction: Transaction) -> int:
     ).rowcount
 
 
-def delete_expired(transaction: Transaction, limit: int) -> None:
-    """Deletes keys that have expired."""
-    transaction.db.execute(
+def delete_expired(transaction: Transaction, limit: int) -> int:
+    """Deletes keys that have expired, `limit` at most; returns how many."""
+    return transaction.db.execute(
         "DELETE FROM keyring WHERE (scope, key) IN (SELECT scope, key FROM keyring WHERE expires <= ? LIMIT ?)",
         (transaction.now, limit),
-    )
+    ).rowcount

@@ -20,7 +20,7 @@ _NEWEST = f"""SELECT route, max(id), accepted_at FROM (
 SELECT id, route, accepted_at, {IS_PROBE} AS is_probe FROM message ORDER BY id DESC LIMIT ?
 ) WHERE NOT is_probe GROUP BY route"""
 _LAST_HOURS = f"""SELECT name, {HOUR_S} * (SELECT hour FROM account a WHERE book = 'messages' AND a.name = t.name
-AND (entry = 'accepted' OR entry LIKE 'made %') AND n > 0 ORDER BY hour DESC LIMIT 1) AS at
+AND (entry = 'accepted' OR entry LIKE 'made %') AND n > 0 AND hour > 0 ORDER BY hour DESC LIMIT 1) AS at
 FROM account_total t WHERE book = 'messages' GROUP BY name"""
 _PROBED_ROUTES = f"""SELECT route FROM message WHERE {IS_PROBE}
 UNION ALL SELECT name FROM account_total WHERE book = '{PROBED_MESSAGES}'"""
@@ -28,7 +28,7 @@ _PROBES = f"""SELECT CAST(accepted_at / {HOUR_S} AS INTEGER), count(*) FROM mess
 WHERE {IS_PROBE} AND route = ? GROUP BY 1"""
 _HOURS = f"""SELECT hour, sum(n) - (
     SELECT total(n) FROM account p WHERE p.book = '{PROBED_MESSAGES}' AND p.name = a.name AND p.hour = a.hour
-) FROM account a WHERE book = 'messages' AND name = ? AND (entry = 'accepted' OR entry LIKE 'made %')
+) FROM account a WHERE book = 'messages' AND name = ? AND hour > 0 AND (entry = 'accepted' OR entry LIKE 'made %')
 GROUP BY hour ORDER BY hour DESC"""
 
 

@@ -11,10 +11,10 @@ from typing import Final
 from msgspec import Struct
 
 from esb.config.contracts.waivers import broken_rules
+from esb.store.old_records import HOURLY_HOURS
 from esb.store.outbox.accounting import IS_PROBE, PROBED_DELIVERIES, PROBED_MESSAGES, PRUNED_PREFIX, hour_of
 from esb.store.outbox.rows import IS_HELD, unpack_values
 from esb.store.quality.daily_figures import BOOK, REFUSED
-from esb.store.retention import COMPACT_AFTER_HOURS
 
 DELAY_BOUNDS_S: Final = (0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2, 5, 10, 30, 60, 300, 900, 3600, 21_600, 86_400)
 
@@ -74,7 +74,7 @@ class PeriodFigures(Struct, frozen=True, kw_only=True):
 def period_start(since: float, now: float) -> int:
     """The latest time, not after `since`, at which an entry of the accounting begins."""
     hour = hour_of(since)
-    return (hour if hour - hour % 24 >= hour_of(now) - COMPACT_AFTER_HOURS else hour - hour % 24) * 3600
+    return (hour if hour - hour % 24 >= hour_of(now) - HOURLY_HOURS else hour - hour % 24) * 3600
 
 
 def read_period(db: sqlite3.Connection, since: int, now: float) -> PeriodFigures:
@@ -92,7 +92,7 @@ def read_period(db: sqlite3.Connection, since: int, now: float) -> PeriodFigures
     cases: Counter[tuple[str, str]] = Counter()
     for route, trace, count in db.execute(_DECISIONS, given):
         cases.update({(route, case): count for case in unpack_values(trace).get("cases", ())})
-    first = db.execute("SELECT min(hour) * 3600 FROM account WHERE book = 'messages'").fetchone()[0]
+    first = db.execute("SELECT min(hour) * 3600 FROM account WHERE book = 'messages' AND hour > 0").fetchone()[0]
     causes += _causes_of_messages(db.execute(_HELD_MESSAGES, given))
     return PeriodFigures(first=first, routes=routes, targets=targets, causes=causes, delays=delays, cases=cases)
 

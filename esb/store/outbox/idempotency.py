@@ -16,7 +16,7 @@ from esb.store.sqlite.bulk_insert import MAX_STATEMENT_ROWS, BulkInsert, padded_
 
 SOURCE_ID_SCOPE = "claim"
 SOURCE_ID_LIFETIME_S = 90 * 86400.0
-"""Seconds for which a source message id is kept at least: a source may be stopped for long before it acknowledges."""
+"""Seconds for which a source message id is kept, unless its source declares a lifetime (`esb.store.source_ids`)."""
 IS_KEY = f"scope <> '{SOURCE_ID_SCOPE}'"
 """The condition of the ledger's index by uid, word for word: SQLite uses the index only then. Source message ids are
 found by `message_row`."""

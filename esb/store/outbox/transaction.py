@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import sqlite3
 from collections import Counter, defaultdict
-from collections.abc import Generator, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping, Sequence
 from contextlib import closing
 from operator import itemgetter
+from typing import Any
 
 import msgspec
 
@@ -169,6 +170,10 @@ class Transaction:
     def read_deliveries(self, numbers: Iterable[int]) -> list[StoredDelivery]:
         """Delivery rows with their bytes, in the given order."""
         return read_deliveries(self.db, numbers)
+
+
+RunTransaction = Callable[[Callable[[Transaction], Any]], Awaitable[Any]]
+"""Runs a function in a transaction of its own, and gives its result."""
 
 
 def read_deliveries(db: sqlite3.Connection, numbers: Iterable[int]) -> list[StoredDelivery]:

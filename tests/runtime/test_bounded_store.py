@@ -1,0 +1,126 @@
+"""Under steady traffic no table of the store grows for ever (R10)."""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from esb.config.loader import load
+from esb.plugin.interfaces import Reply
+from esb.plugin.registry import load_plugins
+from esb.store import OperatorAction, old_records
+from esb.store.cluster import broker_sent, cluster_keys
+from esb.store.cluster.cluster_keys import ClusterKey
+from esb.store.operator import config_history, dead_letters
+from esb.store.operator.config_history import Plan
+from esb.store.outbox.transaction import Transaction
+from esb.store.retention import count_used_bytes
+from esb.testing.harness import Harness, open_config_harness, write_config
+
+HOUR, DAY = 3600.0, 86400.0
+ROUND_S, ROUNDS_A_YEAR = 73 * DAY, 5
+UNUSED_TABLES = {"timer"}
+BEGIN = 'esb = 1\n[defaults]\nowner = "tests@example.org"\n'
+CONFIG = f"""{BEGIN}retain = {{ dead = "30d" }}
+[target.erp]
+memory = "erp"
+[target.faulty]
+memory = "faulty"
+[target.catalogue]
+http = "GET http://127.0.0.1:1/products/{{body}}"
+[target.old]
+memory = "old"
+[target.new]
+memory = "new"
+[target.both]
+any_of = ["old", "new"]
+by = "share:{{body.id}}"
+shares = {{ new = "100%" }}
+compare = true
+[route.orders]
+from = {{ memory = "orders" }}
+do = [{{ read = "json" }}, {{ enrich = "catalogue", with = "{{body.id}}", into = "body.product" }}, {{ write = "json" }}]
+once = "{{header['id']}}"
+keys = {{ order = "{{body.id}}" }}
+to = ["both", "topic:order.created"]
+[route.billing]
+from = {{ topic = "order.*" }}
+to = ["erp"]
+[route.lines]
+from = {{ memory = "lines" }}
+do = [{{ read = "json" }}, {{ split = "body.lines" }}, {{ gather = "{{body.order}}", until = {{ idle = "1h" }} }}]
+to = ["erp"]
+[route.faults]
+from = {{ memory = "faults" }}
+to = ["faulty"]
+"""
+
+
+def count_rows(db: sqlite3.Connection) -> dict[str, int]:
+    tables = [name for (name,) in db.execute("SELECT name FROM sqlite_master WHERE type = 'table'")]
+    return {name: db.execute(f"SELECT count(*) FROM {name}").fetchone()[0] for name in tables}
+
+
+def write_side_records(transaction: Transaction, name: str) -> None:
+    """Writes the rows of a cluster, a crash and a lookup database, with the functions that these use."""
+    sent = [number for number, *_ in broker_sent.read_receipts(transaction.db)]
+    broker_sent.add_receipts(transaction, [("other node", b"receipts")], sent)
+    cluster_keys.claim_keys(transaction, [ClusterKey("once:orders:", name, "node", b"", transaction.now + 7 * DAY)])
+    dead_letters.count_crashes(transaction, [], [("body", name)])
+    for half in "ab":
+        config_history.save_plan(transaction, Plan("", name + half), OperatorAction(what=config_history.LOOKUP_CHANGE))
+
+
+async def send_round(bus: Harness, name: str) -> None:
+    """Sends messages that are delivered, retried, dead, and released; each round has new ids and keys."""
+    store, faulty = bus.bus.store, bus.targets["faulty"]
+    bus.targets["catalogue"].answer(Reply(body=b"{}"))
+    order = json.dumps({"id": name})
+    await bus.send(
+        "orders", order, headers={"id": name}, source_id=name, checkpoint=name.encode(), about={"name": name}
+    )
+    await bus.send("lines", json.dumps({"lines": [{"order": name}, {"order": name}]}))
+    faulty.answer("400", "400", "down")
+    for _ in range(3):
+        await bus.send("faults", name)
+        await bus.settled()
+    released = (await store.with_reader(lambda reader: reader.deliveries(state="dead")))[0]
+    await store.write(
+        lambda transaction: dead_letters.release_deliveries(transaction, [released.row], OperatorAction(what="release"))
+    )
+    bus.bus.outbound.wake()
+    await bus.settled()
+    await store.clear_pause("route", name)
+    await store.set_pause("route", str(int(name) + 1), reason="night")
+    for half in "ab":
+        await store.save_definition(name + half, "table", b"rows of a lookup database")
+    await store.write(partial(write_side_records, name=name))
+
+
+async def test_every_table_is_bounded_over_five_years(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(broker_sent, "KEPT_BUNDLES", 3)
+    monkeypatch.setattr(old_records, "MIN_KEPT_ACTIONS", 10)
+    registry = load_plugins()
+    config = load(write_config(tmp_path, CONFIG, {}), registry)
+    counts: list[dict[str, int]] = []
+    sizes: list[int] = []
+    async with open_config_harness(config, registry, tmp_path, maintenance_s=1e12) as bus:
+        store = bus.bus.store
+        for number in range(5 * ROUNDS_A_YEAR):
+            await send_round(bus, str(1000 + number))
+            counts.append(await store.query(count_rows))
+            sizes.append(await store.query(count_used_bytes))
+            for seconds in (2 * HOUR, ROUND_S - 2 * HOUR):
+                bus.clock.advance(seconds)
+                await bus.settled()
+                await bus.bus.maintenance.run_once()
+                assert bus.bus.maintenance.errors == {}
+        assert (await store.check_accounting()).balanced
+    third_year, last = counts[3 * ROUNDS_A_YEAR], counts[-1]
+    assert {name for name, rows in last.items() if not rows} == UNUSED_TABLES, "the traffic must fill each table"
+    assert {name: (third_year[name], rows) for name, rows in last.items() if rows > third_year[name]} == {}
+    assert sizes[-1] <= 1.05 * sizes[3 * ROUNDS_A_YEAR]
