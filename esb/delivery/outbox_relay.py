@@ -332,10 +332,10 @@ class OutboxRelay:
     """Passes committed rows to the window of their target. `on_key_request` is called for a message whose idempotency
     key another node decides on."""
 
-    def __init__(self, windows: dict[str, PrefetchWindow], staged: asyncio.Event) -> None:
+    def __init__(self, windows: dict[str, PrefetchWindow]) -> None:
         self.windows = windows
-        self._staged = staged
-        self.on_key_request: Callable[[], None] = staged.set
+        self.on_staged: Callable[[NewMessage], None] = lambda message: None
+        self.on_key_request: Callable[[], None] = lambda: None
         """Called for a message that waits for the decision on its idempotency key."""
 
     def enqueue(self, rows: Sequence[StoredDelivery]) -> None:
@@ -361,8 +361,8 @@ class OutboxRelay:
             window.reschedule()
 
     def on_stored(self, message: NewMessage, stored: Stored) -> None:
-        """A message is on disk: its deliveries go to the lanes. A message whose planning is not finished wakes the
-        splitter."""
+        """A message is on disk: its deliveries go to the lanes. A message whose planning is not finished goes to
+        `on_staged`."""
         rows = stored.deliveries
         if len(rows) > 1:
             self.enqueue(rows)
@@ -371,4 +371,4 @@ class OutboxRelay:
         if message.stage == KEY_PENDING:
             self.on_key_request()
         elif has_unplanned((message,)) and not stored.duplicate:
-            self._staged.set()
+            self.on_staged(message)

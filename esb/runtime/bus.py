@@ -99,7 +99,7 @@ class Bus:
         lanes: dict[str, Lane] = {}
         sources: list[SourceState] = []
         staged = asyncio.Event()
-        relay = OutboxRelay({}, staged)
+        relay = OutboxRelay({})
         self.replies, self.policies = replies_of(config), policies_of(config)
         self.pending_replies = PendingReplies(clock)
         self.planners = PlanRegistry(config, running.registry, store, clock)
@@ -130,13 +130,14 @@ class Bus:
             enqueue=relay.enqueue,
             send_unsaved=self._send_unsaved,
             wait_for_lanes=relay.wait_for_room,
-            planning_wakeup=staged,
+            planning_wakeup=asyncio.Event(),
             aggregation_wakeup=asyncio.Event(),
             request_wakeup=asyncio.Event(),
             tracer=tracer,
             watchdog=self.watchdog,
         )
-        self.staged = StagedWork(stage, self.pending_replies, self.replies, self.canary, self.cluster)
+        self.staged = StagedWork(stage, self.pending_replies, self.replies, self.canary, self.cluster, staged)
+        relay.on_staged = self.staged.on_staged
         delivery = LaneContext(
             store=store,
             pause_store=membership,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
 
 from esb.cluster.cluster import Cluster
@@ -14,10 +15,13 @@ from esb.routing.stateful.splitter import Splitter
 from esb.routing.stateful.stage_context import StageContext
 from esb.runtime.canary_slot import CanarySlot
 from esb.runtime.tasks import Tasks
+from esb.store.records import NewMessage
+from esb.store.stages import stages_of
 
 
 class StagedWork:
-    """The tasks that process staged messages."""
+    """The tasks that process staged messages. `recheck` is set after a change that may concern messages at any stage,
+    such as a reload or the action of an operator."""
 
     def __init__(
         self,
@@ -26,7 +30,10 @@ class StagedWork:
         replies: Mapping[str, ReplySpec],
         canary: CanarySlot,
         cluster: Cluster,
+        recheck: asyncio.Event,
     ) -> None:
+        self._context = context
+        self._recheck = recheck
         self.splitter = Splitter(context, cluster.has_shared_keys, cluster.wake_key_requests)
         notify = self.splitter.notify
         self.request_reply = RequestReply(context, notify, canary.on_answered, pending_replies, replies)
@@ -40,11 +47,24 @@ class StagedWork:
         tasks.start(self.splitter.run(), name="splitter")
         tasks.start(self.aggregator.run(), name="aggregator")
         tasks.start(self.request_reply.run(), name="request and reply")
+        tasks.start(self._wake_all_on_recheck(), name="recheck of staged messages")
+
+    async def _wake_all_on_recheck(self) -> None:
+        context = self._context
+        while await self._recheck.wait():
+            self._recheck.clear()
+            for wakeup in (context.planning_wakeup, context.aggregation_wakeup, context.request_wakeup):
+                wakeup.set()
+
+    def on_staged(self, message: NewMessage) -> None:
+        """Wakes the tasks that continue a message which has just been stored."""
+        self._context.wake_for(stages_of([message]))
 
     @property
     def is_idle(self) -> bool:
         """Whether every staged message waits for something from outside."""
-        return self.splitter.is_idle and self.aggregator.is_idle and self.request_reply.is_idle
+        tasks = (self.splitter, self.aggregator, self.request_reply)
+        return not self._recheck.is_set() and all(task.is_idle for task in tasks)
 
     async def wait_planned(self, uid: str) -> PlanResult:
         """Returns when the planning of a message has ended."""

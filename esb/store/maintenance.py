@@ -9,14 +9,14 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from functools import partial
 from math import inf
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Protocol
 
 from esb.store import old_records, retention, source_ids
-from esb.store.space_limit import SpaceLimit, SpaceRun
 from esb.store.operator import old_configs
 from esb.store.outbox.transaction import RunTransaction, Transaction
 from esb.store.reader import Readers
 from esb.store.retention import Pruned, RetentionTimes, WaitingParents
+from esb.store.space_limit import SpaceLimit, SpaceRun
 from esb.store.sqlite.migrations import last_row_numbers
 from esb.store.sqlite.open_checks import DATABASE_NAME, PAGE_BYTES, WAL_PAGES
 
@@ -208,5 +208,3 @@ class StoreMaintenance:
 def _retention_times(rule: RetentionRule) -> RetentionTimes:
     dead, sent = (None if time is None else float(time) for time in (rule.dead, rule.sent))
     return RetentionTimes(float(rule.body), float(rule.journey), dead, sent)
-
-

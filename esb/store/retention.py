@@ -20,7 +20,6 @@ from esb.store.outbox.accounting import (
     PROBED_MESSAGES,
     PRUNED_PREFIX,
     add_pruned_probe,
-    hour_of,
 )
 from esb.store.outbox.rows import IS_HELD, keyed_rows, unpack_keys
 from esb.store.outbox.transaction import Transaction

@@ -40,7 +40,8 @@ from esb.routing.stateful.stage_loop import StageLoop, process_isolated
 from esb.routing.step_runner import PlanEnded
 from esb.store.outbox import aggregates, engine_queries, step_requests
 from esb.store.outbox.aggregates import AggregationGroup, GroupKey, LostPart
-from esb.store.records import MessageState, NewDelivery, OpenMessage, Progress, has_unplanned
+from esb.store.records import MessageState, NewDelivery, OpenMessage, Progress
+from esb.store.stages import stages_of
 
 log = logging.getLogger("esb.routing")
 T = TypeVar("T")
@@ -249,9 +250,9 @@ class Aggregator:
         if deliveries:
             self._context.enqueue(deliveries)
         made = [new for _, new in changes.made]
-        if any(item.stage or has_unplanned(item.made) for item in changes.progress) or has_unplanned(made):
-            self._context.planning_wakeup.set()
+        self._context.wake_for(stages_of(made))
         for progress in changes.progress:
+            self._context.wake_for({progress.stage, *stages_of(progress.made)})
             self._on_progress(progress.message.uid)
         for new in made:
             self._on_made(new.route, new.uid)

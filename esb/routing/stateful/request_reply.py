@@ -28,6 +28,7 @@ from esb.store.outbox.accounting import ENDED_STATES
 from esb.store.outbox.sequential_requests import SequenceState
 from esb.store.outbox.step_requests import RequestState, RequestTurn, StepPlace
 from esb.store.records import OpenMessage, Progress, StoredDelivery, has_unplanned
+from esb.store.stages import Stage, stages_of
 
 log = logging.getLogger("esb.routing")
 
@@ -129,7 +130,7 @@ class RequestReply:
 
     async def _process_rows(self, numbers: Sequence[int]) -> None:
         rows = await self._store.read(engine_queries.stored_messages, numbers, self._store.bodies.path)
-        await self._process_page([row for row in reversed(rows) if row.stage.startswith("remote:")])
+        await self._process_page([row for row in reversed(rows) if Stage.parse(row.stage).kind == "remote"])
 
     async def _process_page(self, rows: Sequence[OpenMessage]) -> None:
         """Processes one page. A message that was being processed at a crash is processed alone, so that it cannot
@@ -222,21 +223,19 @@ class RequestReply:
     def _notify(self, progress: Progress) -> None:
         """Wakes other tasks and waiting senders after a message's progress is on disk."""
         message = progress.message
+        self._context.wake_for(stages_of(progress.made))
         if progress.stage == message.stage:
             if any(request.state in ENDED_STATES for request in progress.deliveries):
                 self.wake(message.row)  # a test message's request is not sent, so no outcome will wake it
-            if has_unplanned(progress.made):
-                self._context.planning_wakeup.set()
             return
         spec = self._reply_specs.get(message.route) or ReplySpec()
         if progress.stage or has_unplanned(progress.made):
-            self._context.planning_wakeup.set()
+            self._context.wake_for([progress.stage])
         elif reply := immediate_reply(spec, message.uid, progress, progress.made):
             self._pending_replies.resolve(message.uid, reply)
         self._on_progress(message.uid)
-        if message.made == "part":
-            self._context.aggregation_wakeup.set()  # it may be the last part that its group waits for
-        if not progress.stage.startswith("remote:"):
+        self._context.wake_group_of(message)
+        if Stage.parse(progress.stage).kind != "remote":
             self._on_answered(message.route, message.uid)
 
 

@@ -21,6 +21,7 @@ from esb.routing.decimal_marks import with_marks
 from esb.routing.planner import Planner
 from esb.routing.step_runner import DecisionLog, PlanListener
 from esb.store.records import NewBody, NewMessage, OpenMessage, Progress
+from esb.store.stages import Stage
 
 OWNED_FOLD = "fold-here"
 """The stage of a message in front of an aggregating step, at the node that owns its key."""
@@ -39,7 +40,7 @@ def decisions_of(row: OpenMessage) -> DecisionLog:
 
 def step_index(stage: str) -> int:
     """The index of the step that a message of this stage stands in front of."""
-    return int(stage.partition(":")[2])
+    return int(Stage.parse(stage).detail)
 
 
 def message_at_stage(planner: Planner, row: OpenMessage, data: bytes, json: Codec) -> Message:

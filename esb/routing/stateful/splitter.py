@@ -23,7 +23,6 @@ from esb.routing.stateful.quarantine_log import log_quarantined
 from esb.routing.stateful.resume import replan, stored_message, to_progress
 from esb.routing.stateful.stage_context import StageContext, config_lost, failure_reason, is_poison
 from esb.routing.stateful.stage_loop import RETRY_DELAY_S, StageLoop
-from esb.store.cluster.cluster_keys import KEY_CONFLICT, KEY_DUPLICATE, KEY_OWNED
 from esb.store.outbox import faulty_files
 from esb.store.records import (
     NewBody,
@@ -32,8 +31,8 @@ from esb.store.records import (
     Progress,
     SplitFile,
     file_name,
-    has_unplanned,
 )
+from esb.store.stages import Stage, stages_of
 
 log = logging.getLogger("esb.routing")
 
@@ -75,13 +74,7 @@ class Splitter:
     async def run(self) -> None:
         """Processes the staged messages, then waits for more. Runs until cancelled."""
         async with asyncio.TaskGroup() as tasks:
-            await self._loop.run(partial(self._process, tasks))
-
-    async def _process(self, tasks: asyncio.TaskGroup) -> None:
-        """Starts the planning of all staged messages, and wakes the tasks of the other stages."""
-        self._context.aggregation_wakeup.set()
-        self._context.request_wakeup.set()
-        await self._start_all(tasks)
+            await self._loop.run(partial(self._start_all, tasks))
 
     async def _start_all(self, tasks: asyncio.TaskGroup) -> None:
         after = 0
@@ -135,9 +128,8 @@ class Splitter:
     async def _quarantine(self, row: OpenMessage, reason: str) -> StoreError | None:
         progress = Progress(message=row, state="quarantined", reason=reason, next_index=row.parts_done)
         try:
-            planner = (
-                await self._context.find_planner(row.route, row.config_hash) if row.stage.startswith("split:") else None
-            )
+            is_split = Stage.parse(row.stage).kind == "split"
+            planner = await self._context.find_planner(row.route, row.config_hash) if is_split else None
             if planner is not None and row.parts_done and not self._holds_shared_keys(planner):
                 hint = f"{row.parts_done} parts are made already: release it, a new message would make them again"
                 progress = replace(progress, reason=f"{reason}; {hint}")
@@ -151,21 +143,22 @@ class Splitter:
         planner = await self._context.find_planner(row.route, row.config_hash)
         if planner is None and self._context.is_stopped(row.route, row.config_hash):
             return
-        if planner is None:
-            await self._commit(config_lost(row))
-        elif row.stage in ("release", KEY_OWNED):
-            with self._context.track(row):
-                await self._replan(planner, row)
-        elif row.stage.startswith(KEY_DUPLICATE):
-            reason = f"duplicate: node {row.stage.removeprefix(KEY_DUPLICATE)} has this key already"
-            parks = planner.spec.duplicate == "park"
-            await self._commit(Progress(message=row, state="unmatched" if parks else "dropped", reason=reason))
-        elif row.stage.startswith(KEY_CONFLICT):
-            reason = f"conflict: node {row.stage.removeprefix(KEY_CONFLICT)} has this key with another body"
-            await self._commit(Progress(message=row, state="quarantined", reason=reason))
-        else:
-            await self._split(planner, row)
+        await (self._commit(config_lost(row)) if planner is None else self._continue_at_stage(planner, row))
         self.notify(row.uid)
+
+    async def _continue_at_stage(self, planner: Planner, row: OpenMessage) -> None:
+        match Stage.parse(row.stage):
+            case Stage("release" | "plan"):
+                with self._context.track(row):
+                    await self._replan(planner, row)
+            case Stage("taken", node):
+                reason, parks = f"duplicate: node {node} has this key already", planner.spec.duplicate == "park"
+                await self._commit(Progress(message=row, state="unmatched" if parks else "dropped", reason=reason))
+            case Stage("conflict", node):
+                reason = f"conflict: node {node} has this key with another body"
+                await self._commit(Progress(message=row, state="quarantined", reason=reason))
+            case _:
+                await self._split(planner, row)
 
     async def wait_planned(self, uid: str) -> PlanResult:
         """Waits until the message is fully planned. Returns its state and its rejected parts."""
@@ -191,8 +184,6 @@ class Splitter:
             f"route {row.route}", row.size, self._plan_again, planner, row, await self._read_body(row)
         )
         await self._commit(to_progress(row, new))
-        if new.stage:
-            self._context.planning_wakeup.set()
 
     def _plan_again(self, planner: Planner, row: OpenMessage, data: bytes) -> NewMessage:
         if row.made in ("part", "gathered"):
@@ -308,14 +299,11 @@ class Splitter:
         log_quarantined(progress)
         if progress.shares_keys:
             self._request_keys()
-        if progress.stage.startswith("split:") and not any(new.stage or new.made_messages for new in progress.made):
-            return  # the split goes on, and these parts are fully planned
-        self._context.aggregation_wakeup.set()
-        self._context.request_wakeup.set()
-        if has_unplanned(
-            [item for new in progress.made for item in ((new,) if new.made == "route" else new.made_messages)]
-        ):
-            self._context.planning_wakeup.set()
+        stages = stages_of(progress.made)
+        if progress.stage != progress.message.stage:  # else the split goes on
+            stages.add(progress.stage)
+            self._context.wake_group_of(progress.message)
+        self._context.wake_for(stages)
 
 
 def _next_chunk(reader: PartReader, row: OpenMessage, done: int) -> tuple[list[NewMessage], MessageError | None, bool]:

@@ -20,6 +20,7 @@ from esb.store import Store
 from esb.store.outbox import engine_queries
 from esb.store.records import OpenMessage, Progress, StoredDelivery
 from esb.store.sqlite.inflight_journal import MAX_CRASHES, InflightBlock
+from esb.store.stages import Stage
 from esb.store.unsaved_messages import SendUnsaved
 
 _SPAN_NAMES = {"split": "split", "fold": "aggregate", OWNED_FOLD: "aggregate", "remote": "request"}
@@ -56,6 +57,29 @@ class StageContext(Struct, frozen=True, kw_only=True):
     request_wakeup: asyncio.Event
     watchdog: Watchdog
     tracer: Tracer | None = None
+
+    def wake_for(self, stages: Iterable[str]) -> None:
+        """Wakes the tasks that continue messages at these stages."""
+        for stage in stages:
+            match Stage.parse(stage).kind:
+                case "fold" | "fold-here" | "parts":
+                    self.aggregation_wakeup.set()
+                case "remote":
+                    self.request_wakeup.set()
+                case "split" | "release" | "plan" | "taken" | "conflict":
+                    self.planning_wakeup.set()
+                case "" | "key":
+                    pass
+
+    def wake_group_of(self, row: OpenMessage) -> None:
+        """Wakes the aggregator after the progress of a part or a tapped copy: a split message that is aggregated again
+        waits for both."""
+        if row.made == "part":
+            known = [item.route for item in self.current_planners(row.route)]
+            if any(route.config_hash == row.config_hash and route.rejoin_index() is None for route in known):
+                return
+        if row.made in ("part", "tap"):
+            self.aggregation_wakeup.set()
 
     async def find_planners(
         self, rows: Sequence[OpenMessage]
@@ -102,7 +126,7 @@ class StageContext(Struct, frozen=True, kw_only=True):
 
 @contextmanager
 def _in_span(block: InflightBlock, tracer: Tracer, row: OpenMessage) -> Iterator[None]:
-    name = _SPAN_NAMES.get(row.stage.partition(":")[0], "plan")
+    name = _SPAN_NAMES.get(Stage.parse(row.stage).kind, "plan")
     attributes = {"esb.route": row.route, "messaging.message.id": row.uid}
     with ending(tracer.start(f"{name} {row.route}", "internal", row.headers, attributes)), block:
         yield

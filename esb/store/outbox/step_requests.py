@@ -19,6 +19,7 @@ from esb.store.outbox.rows import pack
 from esb.store.outbox.sequential_requests import AnswerRow, RequestRow
 from esb.store.outbox.transaction import Transaction
 from esb.store.records import FIRST_REQUEST_NR, OpenMessage, Progress, StoredDelivery
+from esb.store.stages import Stage
 
 _answer = msgspec.msgpack.Decoder(Answer).decode
 _ids = msgspec.json.Encoder().encode
@@ -192,7 +193,7 @@ def commit_turns(transaction: Transaction, turns: Sequence[RequestTurn]) -> list
     over: dict[int, tuple[int, OpenMessage]] = {}
     for turn in turns:
         message = turn.progress.message
-        step = int(message.stage.partition(":")[2])
+        step = int(Stage.parse(message.stage).detail)
         rows += [(message.row, step, target, about, None) for target, about in turn.requests.items()]
         rows += [(message.row, step, target, item.about, pack(item)) for target, item in turn.answers.items()]
         if turn.sequence is not None:

@@ -342,6 +342,7 @@ async def test_a_message_that_crashed_the_process_goes_on_when_it_is_released_r1
         assert await send(bus, body) == [uid]
         assert (await fate(bus, uid))[0] == "quarantined"
         await held_items.release(bus.bus.store, "quarantine", Selection(), OperatorAction(what="release"))
+        bus.bus.outbound.wake()
         await send(bus, {**body, "n": 2})
         assert (await fate(bus, uid))[0] == "gathered"
         assert len(bodies(bus)) == 1
