@@ -1,4 +1,4 @@
-"""What a route accepts, for its senders: the format that it reads, and the contract that it checks first."""
+"""The input of a route, as its senders see it: the format that it reads, and the contract that it checks first."""
 
 from __future__ import annotations
 

@@ -72,7 +72,7 @@ class Acceptor:
     async def many_after(
         self, messages: Sequence[Incoming], earlier: Callable[[], Awaitable[object]], /
     ) -> Sequence[Accepted | Exception]:
-        """Like `many`, but commits only when `earlier` has returned, and raises what that raises. Small messages are
+        """Like `many`, but commits only when `earlier` has returned, and passes on its error. Small messages are
         planned meanwhile, so that a source can plan one batch while the store writes the one before."""
         planner = self._find_planner(self._route)
         if not self._is_alone or self._spans is not None or not self._preparer.plans_at_once(messages):

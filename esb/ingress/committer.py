@@ -156,7 +156,7 @@ class Committer:
     def _result(
         self, message: Incoming, acceptance: Acceptance, stored: Stored, started: float, reply: Reply | None
     ) -> Accepted:
-        """Counts a message that is on disk. Returns what its source gets."""
+        """Counts a message that is on disk. Returns the result for its source."""
         context = self._context
         if message.checkpoint is not None:
             context.forwarding.save_checkpoint(self._name, message)

@@ -1,4 +1,4 @@
-"""What the parts that accept messages need from their bus."""
+"""The dependencies of the parts that accept messages."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class IngressCounters(Protocol):
 
 
 class IngressContext(Struct, frozen=True, kw_only=True):
-    """What the acceptors of one bus share.
+    """The dependencies that the acceptors of one bus share.
 
     `wait_planned` waits until a message is planned completely. `watchdog` limits the time of planning. `forwarding`
     leads to the other workers of this machine. `mark` marks probe messages. `has_shared_keys` tells whether other nodes

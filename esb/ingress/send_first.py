@@ -34,7 +34,7 @@ class FirstSender:
         earlier: Callable[[], Awaitable[object]] | None,
     ) -> Sequence[Accepted | Exception] | None:
         """Returns a result for each message; None when nothing was sent. Commits only when `earlier` has returned, and
-        raises what that raises."""
+        passes on its error."""
         context, now = self._context, self._context.clock.now()
         candidates = list(map(_candidate, messages, prepared))
         if abs(now - self._sampled_at) >= SAMPLE_S:

@@ -70,9 +70,10 @@ class SourceState(msgspec.Struct):
 
 
 class SourceRunner(msgspec.Struct, frozen=True, kw_only=True):
-    """What running a source needs. `planner` finds that of a route, `make_acceptor` makes the source's `accept`,
-    `end_pause` is called when a pause is over. `lease` waits while another worker runs the source, and gives the share
-    that this one runs. `config` returns the running configuration, which may be newer than that of `services`."""
+    """The dependencies of a running source. `planner` finds the planner of a route, `make_acceptor` makes the source's
+    `accept`, `end_pause` is called when a pause is over. `lease` waits while another worker runs the source, and gives
+    the share that this one runs. `config` returns the running configuration, which may be newer than that of
+    `services`."""
 
     services: BusServices
     clock: Clock
@@ -252,8 +253,8 @@ async def _run_opened(state: SourceState, runner: SourceRunner, source: Source, 
 
 
 async def _report_recovery(state: SourceState, runner: SourceRunner, failure: object) -> None:
-    """Reports a source as up when it has run for a while, unless it has reported its health itself. That it is open
-    proves nothing: most sources take their port only when they run."""
+    """Reports a source as up when it has run for a while, unless it has reported its health itself. An open source may
+    still fail: most sources take their port only when they run."""
     await runner.clock.sleep(RECOVERY_S)
     if runner.services.healths.get(state.name) is failure:
         runner.services.health(state.name, "up", "")

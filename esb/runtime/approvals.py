@@ -60,7 +60,7 @@ async def check_approved(bus: Bus, plan: Plan, act: OperatorAction) -> None:
     raise NotApproved(f"the plan has {len(signed)} of {needed} signatures{by}: esb approve {plan.hash[:12]}")
 
 
-def set_alarm(bus: Bus, plan: Plan, act: OperatorAction) -> None:
+def set_approval_warning(bus: Bus, plan: Plan, act: OperatorAction) -> None:
     """Shows a problem in status and metrics for as long as a configuration runs that was applied without its
     signatures."""
     bus.alarm = ""

@@ -66,8 +66,8 @@ MIN_LANE_DRAIN_S = 1.0
 
 
 class Bus:
-    """A bus with its parts, made by `open_bus`. `files_notice` says what an operator must know of a configuration on
-    disk that does not run, `alarm` what is wrong with the one that does."""
+    """A bus with its parts, made by `open_bus`. `files_notice` explains why the configuration on disk does not run.
+    `alarm` is set when the running configuration lacks approvals."""
 
     def __init__(
         self,
@@ -213,7 +213,7 @@ class Bus:
 
     @property
     def services(self) -> BusServices:
-        """What the running configuration offers to components."""
+        """The services of the running configuration for components."""
         return self.running.services
 
     def _make_maintenance(self) -> Maintenance:
@@ -239,7 +239,7 @@ class Bus:
         await self.store.run_maintenance(retention_by_name(config), config.defaults.retain.space)
 
     def _wake_idle(self) -> None:
-        """Deliveries and events that came by another way than the usual one wait no longer than one interval."""
+        """Polls the store for rows that were written without a notification."""
         self.outbound.wake_idle()
         self.subscriptions.wake()
 

@@ -55,9 +55,9 @@ async def start_configured(bus: Bus) -> None:
         bus.services.health("canary", "down", f"not tried: {error.problems[0]}")
 
 
-async def start(bus: Bus, act: OperatorAction, table: str = "", *, dry: bool = False) -> CanaryTrial:
-    """Starts a new trial of what the file says now, also after one that was undone. `table` is the hash that the
-    workers agreed on. With `dry`, only checks whether a trial could start. Raises ConfigError and TrialChanged."""
+async def start(bus: Bus, act: OperatorAction, config_hash: str = "", *, dry: bool = False) -> CanaryTrial:
+    """Starts a new trial of the file's present content, also after one that was undone. `config_hash` is the hash that
+    the workers agreed on. With `dry`, only checks whether a trial could start. Raises ConfigError and TrialChanged."""
     async with bus.change_lock:
         trial = await prepare(bus, bus.config, bus.registry, bus.services, bus.planners.all(), act)
         if trial is None:
@@ -68,7 +68,7 @@ async def start(bus: Bus, act: OperatorAction, table: str = "", *, dry: bool = F
                     "write [bus] canary = { config = ... }",
                 )
             )
-        if table and table != trial.config.hash:
+        if config_hash and config_hash != trial.config.hash:
             raise TrialChanged(f"{trial.spec.candidate} has changed in the meantime: esb canary start")
         if not dry:
             install(bus, trial)
@@ -76,11 +76,11 @@ async def start(bus: Bus, act: OperatorAction, table: str = "", *, dry: bool = F
         return trial
 
 
-async def discard(bus: Bus, table: str, act: OperatorAction) -> None:
+async def discard(bus: Bus, config_hash: str, act: OperatorAction) -> None:
     """Deletes the trial of a configuration that an operator has rolled back. It does not start again by itself."""
 
     def write(transaction: Transaction) -> None:
-        log_action(transaction, replace(act, what="canary undo"), f"canary {table}")
+        log_action(transaction, replace(act, what="canary undo"), f"canary {config_hash}")
         canary.delete_trial(transaction)
 
     await bus.store.write(write)
@@ -94,7 +94,7 @@ def install(bus: Bus, trial: CanaryTrial | None) -> None:
     bus.canary.trial = trial
     if trial is None:
         return
-    trial.on_end = partial(bus.outbound.wake, ())  # groups of steps that only this table has are let out
+    trial.on_end = partial(bus.outbound.wake, ())  # ends the groups of steps that only the canary has
     CanarySync(trial, bus.cluster.membership, bus.tasks).open()
     if trial.state == "tried":
         bus.tasks.start(trial.run(), name="canary trial")
@@ -137,14 +137,14 @@ def _sticky(spec: Canary, services: BusServices) -> TemplateProgram | None:
     return None if spec.sticky_by is None else services.environment.compile_template(spec.sticky_by)
 
 
-async def _undone(bus: Bus, table: str) -> OperatorAction | None:
+async def _undone(bus: Bus, config_hash: str) -> OperatorAction | None:
     """The action that ended the trial of a configuration, here or at another node. None when there is none, or when the
     trial was started again."""
-    notice = bus.cluster.membership.member_list.active_notice(UNDONE, table)
+    notice = bus.cluster.membership.member_list.active_notice(UNDONE, config_hash)
     if notice is not None:
         return OperatorAction(what="canary undo", actor=notice.by, why=notice.reason)
     ended, begun = [
-        await bus.store.query(message_queries.last_action, what, f"canary {table}")
+        await bus.store.query(message_queries.last_action, what, f"canary {config_hash}")
         for what in ("canary undo", "canary start")
     ]
     if ended is None or (begun is not None and begun.at > ended.at):

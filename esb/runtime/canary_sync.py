@@ -58,7 +58,7 @@ class CanarySync:
         self._trial.group = TrialGroup(self._share, partial(self._announce, UNDONE), partial(self._announce, PROMOTED))
         known = self._membership.member_list.active_notice(PROMOTED, self._trial.config.hash)
         if known is not None:
-            self._on_promoted(known)  # heard before this start
+            self._on_promoted(known)  # the notice came before this start
 
     async def _share(self, seen: Evidence) -> None:
         plan = self._trial.plan

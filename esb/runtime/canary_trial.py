@@ -150,7 +150,7 @@ class CanaryTrial:
         tried = self._configs.tried.planners.get(message.route)
         if self.state != "tried" or tried is None or message.route not in self.routes:
             return planner
-        # A body that was not read is one that the running table never looks at.
+        # A body that was not read is one that the running configuration ignores.
         sends = self.is_signed and (len(message.raw) == size or tried.route.ignores_body)
         chosen = tried if sends and self._position(planner, message) < self.spec.share else planner
         if not compared and (len(message.raw) != size or size > MAX_BODY_BYTES):
@@ -228,7 +228,7 @@ class CanaryTrial:
         if comparison is None:
             return
         if self.evidence.compared == 1:
-            await self.group.share(self.evidence.summary)  # from now on something speaks for it, or against it
+            await self.group.share(self.evidence.summary)  # from now on its messages count as evidence
         await self._check_limits()
         await asyncio.sleep(min(sum(comparison.planning_s) * REST_FACTOR, 1.0))
 
@@ -239,7 +239,7 @@ class CanaryTrial:
     async def update(self) -> None:
         """Reads the outcomes of the messages that were sent, shares them with the group, and checks the limits."""
         if self.state == "tried":
-            self.evidence.delivery_counts = await self._store.query(canary.read_fates, self.row, self.routes)
+            self.evidence.delivery_counts = await self._store.query(canary.read_outcomes, self.row, self.routes)
             await self.group.share(self.evidence.summary)
             await self._check_limits()
             await self._save()

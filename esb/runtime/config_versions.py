@@ -30,7 +30,7 @@ from esb.config.tools.hot_reload_rules import find_restart_problems
 from esb.errors import ConfigError, EsbError, StoreError, describe
 from esb.plugin.registry import Registry, is_unchanged, load_plugins
 from esb.runtime import canary_control as canary
-from esb.runtime.approvals import NotApproved, check_approved, set_alarm
+from esb.runtime.approvals import NotApproved, check_approved, set_approval_warning
 from esb.runtime.bus import Bus
 from esb.runtime.canary_trial import CanaryTrial
 from esb.runtime.gc_tuning import building_config
@@ -272,7 +272,7 @@ async def _apply(
 
     await switch_config(bus, config, registry, plan.moved, with_canary=not notice, commit=sealed)
     set_files_notice(bus, notice)
-    set_alarm(bus, plan, act)
+    set_approval_warning(bus, plan, act)
 
 
 def running_trial(bus: Bus) -> CanaryTrial:
@@ -324,7 +324,7 @@ async def promote_automatically(bus: Bus) -> None:
             continue
         except (EsbError, OSError) as error:
             if trial is None or bus.canary.trial is not trial:
-                continue  # another table came to run meanwhile
+                continue  # another configuration was applied meanwhile
             await trial.undo(
                 OperatorAction(what="canary undo", actor="bus", why=f"{CANNOT_PROMOTE}: {describe(error)}")
             )
@@ -372,7 +372,7 @@ async def begin(bus: Bus) -> None:
     made = await bus.store.query(config_history.history, 1)
     last = made[0].plan if made else Plan("", "")
     if made and last.after == bus.config.hash:
-        set_alarm(bus, last, OperatorAction(what=made[0].what, actor=made[0].actor, why=made[0].why))
+        set_approval_warning(bus, last, OperatorAction(what=made[0].what, actor=made[0].actor, why=made[0].why))
     else:
         await save_change(
             bus,

@@ -11,7 +11,7 @@ from esb.store import Store
 from esb.store.operator import disk_usage
 
 FIRST_SAMPLE_S: Final = 600.0
-"""After the start: what waited for the bus comes in first, and is no trend."""
+"""Delay after the start: the backlog of the senders comes in first, and is no trend."""
 SAMPLE_INTERVAL_S: Final = 3600.0
 
 

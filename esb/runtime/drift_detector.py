@@ -45,7 +45,7 @@ class DriftDetector:
         self._checked_row = 0
 
     async def check(self) -> None:
-        """Updates the baselines, and records what is new."""
+        """Updates the baselines, and records the deviations."""
         known = await self._store.query(field_profile.read_baselines)
         before = {route: set(item.news) for route, item in known.items()}
         now, hour = self._clock.now(), hour_of(self._clock.now()) - 1
@@ -58,7 +58,7 @@ class DriftDetector:
             await self._store.write(lambda transaction: field_profile.save_baselines(transaction, changed, before))
 
     async def _learn(self, known: dict[str, field_profile.Baseline], now: float) -> dict[str, field_profile.Baseline]:
-        """Adds new messages to the baselines, and returns those that have changed."""
+        """Adds new messages to the baselines, and returns the changed baselines."""
         last_row = await self._store.query(step_requests.last_message_row)
         rows = _choose_rows(await self._store.query(engine_queries.read_newest, MAX_MESSAGES, self._checked_row), known)
         changed, size = {}, 0
@@ -85,7 +85,7 @@ class DriftDetector:
         if planner is None or message.body is None or message.size > MAX_BODY_BYTES:
             return
         tree, contract = _read(planner, message)
-        if contract != baseline.contract:  # another one describes other messages: it is learnt anew
+        if contract != baseline.contract:  # another contract describes other messages: start a new baseline
             baseline.contract, baseline.count, baseline.fields = contract, 0, {}
         if not isinstance(tree, bytes):
             baseline.learn(tree, self._key, now)
@@ -120,6 +120,6 @@ def _read(planner: Planner, stored: OpenMessage) -> tuple[Any, str]:
             break
         try:
             [message] = step.step.apply(message)
-        except Exception:  # a codec's own fault was told when the message came
+        except Exception:  # the codec's error was reported when the message came
             return b"", ""
     return message.body, ""

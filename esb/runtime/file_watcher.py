@@ -26,7 +26,7 @@ async def watch_files(current: Callable[[], Config], apply: Callable[[], Awaitab
     stays. After Busy it tries again. Runs until cancelled."""
     from watchfiles import awatch
 
-    # What was written since the start read the table is another state too; what somebody went back from is none.
+    # A write since the configuration was loaded counts as a change. Files that were rolled back from do not.
     known = await _stable(current().file) if rejection_reason(current().file) else ""
     while True:
         found = await _stable(current().file)
@@ -40,7 +40,7 @@ async def watch_files(current: Callable[[], Config], apply: Callable[[], Awaitab
             except (EsbError, OSError) as error:
                 log.error("the configuration on disk is not applied, the previous one continues:\n%s", describe(error))
         try:
-            # The folders are asked for anew each time: another table may have others.
+            # The folders are listed each time: another configuration may have other folders.
             async for _ in awatch(
                 *_folders(current()), recursive=False, rust_timeout=CHECK_INTERVAL_MS, yield_on_timeout=True
             ):

@@ -26,7 +26,7 @@ def building_config() -> Iterator[None]:
     if gc.get_threshold() != GC_THRESHOLDS:
         yield
         return
-    gc.collect(1)  # what messages have left so far would never go otherwise
+    gc.collect(1)  # Collect first: freeze() would keep this garbage for ever.
     gc.disable()
     try:
         yield

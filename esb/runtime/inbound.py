@@ -29,7 +29,7 @@ from esb.runtime.tasks import Tasks
 
 
 class Inbound:
-    """Runs the sources of a bus and makes their acceptors. `sources` are those that run."""
+    """Runs the sources of a bus and makes their acceptors. `sources` are the running sources."""
 
     def __init__(
         self,
@@ -91,7 +91,7 @@ class Inbound:
         return Acceptor(route, self._planners.current, reply, replace(context, can_reject=can_reject), name)
 
     def acceptor_for_worker(self, route: str, source: str) -> Acceptor:
-        """Accepts here what another worker received. Raises KeyError for a route that does not run."""
+        """Accepts messages that another worker received. Raises KeyError for a route that does not run."""
         sources = self._running.config.routes[route].sources
         replies = {source_name(route, number): item.reply for number, item in enumerate(sources)}
         context = replace(self._context, forwarding=NoForwarding())
@@ -104,8 +104,8 @@ class Inbound:
         return self._make_acceptor(route, ReplySpec(), self._context, name)
 
     async def inject(self, route: str, message: Incoming, mark: ProbeMark | None = None) -> Accepted:
-        """Hands a message to a route as a source would. Raises what `accept` raises, KeyError for an unknown route. A
-        message with a `mark` is a test: it is not counted, and its sender waits only until it is accepted."""
+        """Hands a message to a route as a source would. Raises the errors of `accept`, and KeyError for an unknown
+        route. A message with a `mark` is a test: it is not counted, and its sender waits only until it is accepted."""
         config = self._running.config
         if route in config.stopped_routes:
             raise Closing(f"route {route} is stopped: {config.stopped_routes[route]}")

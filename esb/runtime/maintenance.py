@@ -1,4 +1,4 @@
-"""Periodic jobs beside the messages: pruning, figures, digests, and a second look at what was missed."""
+"""Periodic jobs beside the messages: pruning, figures, digests, and polling for rows without a notification."""
 
 from __future__ import annotations
 

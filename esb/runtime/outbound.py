@@ -27,8 +27,8 @@ log = logging.getLogger("esb.delivery")
 
 
 class Outbound:
-    """`lanes` are those of the running configuration, by target. `moved_targets` says where the deliveries of removed
-    targets go. `staged` wakes the planning of stored messages."""
+    """The delivering side of a bus. `lanes` are the lanes of the running configuration, by target. `moved_targets` says
+    where the deliveries of removed targets go. `staged` wakes all tasks that plan stored messages."""
 
     def __init__(
         self,
@@ -77,7 +77,7 @@ class Outbound:
         self.relay.windows[lane.name] = self._cluster.node.window_of(lane)
 
     def remove_lane(self, lane: Lane) -> None:
-        """The lane gets no more deliveries. Those that are due wait in the store."""
+        """The lane gets no more deliveries. Due deliveries wait in the store."""
         del self.lanes[lane.name]
         self.relay.windows.pop(lane.name, None)
 
@@ -103,7 +103,7 @@ class Outbound:
         return lane.queue is window and lane.spec.batch is None and not lane.spec.members and window.has_room_for(rows)
 
     def wake(self, targets: Iterable[str] | None = None) -> None:
-        """Something else has changed the store: its lanes, or those of some targets, read it again."""
+        """Makes all lanes, or the lanes of some targets, read the store again after a change from outside."""
         for name in self.lanes if targets is None else targets:
             if name in self.lanes:
                 self.lanes[name].queue.refresh()
@@ -114,8 +114,8 @@ class Outbound:
         self.wake([name for name, lane in self.lanes.items() if lane.queue.idle])
 
     async def park_orphans(self, absent_targets: Collection[str]) -> None:
-        """Moves the deliveries of removed targets to where the operator wants them, and parks the others. Those of
-        targets that only this machine lacks wait."""
+        """Moves the deliveries of removed targets to where the operator wants them, and parks the others. Deliveries
+        for targets that only this machine lacks wait."""
         known = {*self.lanes, *self.manager.names, *absent_targets, *self._cluster.node.removed_targets}
         for old, new in self.moved_targets.items():
             lane = self.lanes.get(new)

@@ -198,7 +198,7 @@ class Pauses:
         write = pause_store.clear_pause(scope, name, by=by)
         self._remove_restored(scope, name)
         if scope == "target":
-            if name in self._lanes:  # a restore may hold one that another table has taken away
+            if name in self._lanes:  # a restore may pause a target that the configuration no longer has
                 self._lanes[name].flow.resume()
         elif scope == "route":
             self._set_route_pause(name, None, None)
@@ -209,8 +209,8 @@ class Pauses:
         return write
 
     def apply_notice(self, notice: Notice) -> None:
-        """Applies a pause or its end from another member, without sending it on. Pauses of a restore stay. Those of the
-        configuration stay unless they were ended after this start. A probe does not end a pause by an operator."""
+        """Applies a pause or its end from another member, without sending it on. Pauses of a restore stay. Pauses of
+        the configuration stay unless they were ended after this start. A probe does not end a pause by an operator."""
         key = (notice.scope, notice.name)
         specs: Mapping[str, RouteSpec | TargetSpec] = (
             self._config.targets if notice.scope == "target" else self._config.routes

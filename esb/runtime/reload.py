@@ -91,7 +91,7 @@ async def build_config(
     services = bus.services.for_config(config, registry)
     try:
         services.open_auths()
-        # Beside the loop: a thousand cases take half a second, which the first message would wait for, and all others.
+        # In a thread: a thousand cases take half a second, which would block the event loop at the first message.
         conditions = [case.when for route in config.routes.values() for case in route.cases if case.when is not None]
         await asyncio.to_thread(services.environment.precompile, conditions)
         planners = await bus.planners.build(config, services)
@@ -171,10 +171,15 @@ def _swap_sources(
     }
     for state in bus.inbound.sources:
         route, source = wanted.get(state.name, (None, None))
-        heard = declared_encoding(bus.planners.current(state.route.name)) == declared_encoding(
+        has_same_encoding = declared_encoding(bus.planners.current(state.route.name)) == declared_encoding(
             ready.planners.get(state.route.name)
         )
-        if route is None or source is None or not heard or not same_source(before, state.spec, ready.config, source):
+        if (
+            route is None
+            or source is None
+            or not has_same_encoding
+            or not same_source(before, state.spec, ready.config, source)
+        ):
             ended.append(state)
             continue
         del wanted[state.name]

@@ -14,7 +14,7 @@ KEPT_MINUTES: Final = 30
 RECENT_MINUTES: Final = 5
 
 Event = tuple[Literal["accepted", "delivered", "failed"], str, str]
-"""What happened, on which route, at which target ("" for an accepted message)."""
+"""An event with its route and its target ("" for an accepted message)."""
 
 
 class TrafficMeter:
@@ -67,8 +67,8 @@ class TrafficMeter:
         return _add_up([self._present(), *self._minutes.values()])
 
     def series(self, component: str) -> dict[str, int]:
-        """What `route.NAME` has accepted or `target.NAME` has got in each complete minute, by the number of the minute
-        since 1970. The component "" stands for all routes."""
+        """The messages that `route.NAME` has accepted or `target.NAME` has got in each complete minute, by the number
+        of the minute since 1970. The component "" stands for all routes."""
         self._present()
         return dict(self._series.get(component, {}))
 

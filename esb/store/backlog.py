@@ -55,7 +55,7 @@ class Backlog:
             self.add(target, rows, size)
 
     def add(self, target: str, rows: int, size: int) -> None:
-        """Adds what a commit changed."""
+        """Adds the rows and bytes of a commit."""
         self.rows[target] = self.rows.get(target, 0) + rows
         self.size[target] = self.size.get(target, 0) + size
         self.all_rows += rows

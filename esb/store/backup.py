@@ -25,7 +25,7 @@ _PARTIAL_NAME = f"{DATABASE_NAME}.restored"
 
 
 class Restored(Struct, frozen=True):
-    """What a restore has put in place, how many large bodies are among it, and whether its accounting balances."""
+    """The result of a restore: its place, the number of large bodies, and whether its accounting balances."""
 
     copied: CopyMark
     bodies: int

@@ -1,5 +1,4 @@
-"""Maintenance of a running store: prunes what is over its time, removes its files, and keeps the WAL and the file
-small."""
+"""Maintenance of a running store: prunes expired rows, removes their files, and keeps the WAL and the file small."""
 
 from __future__ import annotations
 

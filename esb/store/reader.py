@@ -1,4 +1,4 @@
-"""Reading connections: one for a stopped bus or a second process, and those of a running store."""
+"""Reading connections: one for a stopped bus or a second process, and two for a running store."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ class Reader:
         return message_queries.deliveries(self._db, **wanted)
 
     def targets(self) -> list[TargetFigures]:
-        """What waits, is parked or is dead, by target."""
+        """The waiting, parked and dead deliveries, by target."""
         return message_queries.targets(self._db)
 
     def routes(self) -> list[RouteFigures]:
@@ -68,7 +68,7 @@ class Reader:
         return message_queries.routes(self._db)
 
     def actions(self, limit: int = 100) -> list[ActionRow]:
-        """What people did, the newest first."""
+        """The log of actions, the newest first."""
         return message_queries.actions(self._db, limit)
 
     def pauses(self) -> list[StoredPause]:
@@ -122,8 +122,8 @@ def _as_query_error(error: sqlite3.Error, file: Path) -> Exception:
 
 
 class Readers:
-    """The reading connections of a running store: one for lanes and planning, one for people, so that no query of a
-    person delays a delivery."""
+    """The reading connections of a running store: one for lanes and planning, one for admin queries, so that these
+    never delay a delivery."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -147,7 +147,7 @@ class Readers:
             raise as_store_error(error, self._file) from error
 
     async def with_reader(self, query: Callable[[Reader], T], *, seconds: float = QUERY_TIMEOUT_S) -> T:
-        """Runs a query for people. Raises Busy when it takes longer than `seconds`."""
+        """Runs an admin query. Raises Busy when it takes longer than `seconds`."""
         assert self._operators is not None
 
         def answer(db: sqlite3.Connection) -> T:

@@ -14,7 +14,7 @@ from esb.plugin.remote_steps import Answer
 
 MessageOrigin = Literal["source", "part", "gathered", "replay", "route", "call", "tap", "event"]
 SUCCESSOR_ORIGINS = ("part", "gathered", "route")
-"""Messages that replace the one they were made of: whoever waits for its outcome waits for theirs."""
+"""Messages that replace the one they were made of: a caller that waits for its outcome waits for theirs."""
 AWAITED_ORIGINS = (*SUCCESSOR_ORIGINS, "call")
 """Messages whose deliveries may be awaited by somebody who did not send them."""
 MessageState = Literal[
@@ -24,7 +24,7 @@ DeliveryState = Literal["due", "forwarded", "parked", "delivered", "dead", "expi
 
 
 SLIP_PREFIX = "slip:"
-"""What the key of a slip's stops begins with, before the uid of its message."""
+"""The prefix of the order key of a routing slip's stops. The uid of the message follows."""
 FIRST_REQUEST_NR = 1000
 """Deliveries with numbers from here on are requests of a message: 3000 is that of the route's third step, 3001 its
 repeat."""
@@ -41,7 +41,7 @@ def is_slip(key: str | None) -> bool:
 
 
 DuplicatePolicy = Literal["answer", "drop", "park"]
-"""What happens to a message whose idempotency key is known: its sender gets the result of the first, or it is kept as
+"""The handling of a message whose idempotency key is known: its sender gets the result of the first, or it is kept as
 dropped or parked."""
 
 
@@ -119,8 +119,8 @@ class NewMessage(Struct, frozen=True, kw_only=True):
     stage into "done". `parent` and `part` are the parent's uid and the index of this part (from 1); `part` of a "call"
     is the number of the request. `made_messages` are messages for other routes in the same commit, and tapped copies.
     `once` is the idempotency key of such a message, from which its uid comes, and `once_for` the seconds for which a
-    second one is a duplicate. `answer` is what its planning has replied to a waiting caller. `must_be_kept`: a
-    reference to its body may be sent, so that it is stored whatever `keep` says.
+    second one is a duplicate. `answer` is the reply of its steps to a waiting caller. `must_be_kept`: a reference to
+    its body may be sent, so that it is stored whatever `keep` says.
     """
 
     uid: str
@@ -160,14 +160,15 @@ class NewMessage(Struct, frozen=True, kw_only=True):
 
 
 def has_unplanned(messages: Sequence[NewMessage]) -> bool:
-    """Whether any of these messages, or of those they hand to other routes, is still to be planned from the store."""
+    """Whether any of these messages, or of the messages they hand to other routes, is still to be planned from the
+    store."""
     return any(new.stage or (new.made_messages and has_unplanned(new.made_messages)) for new in messages)
 
 
 class Acceptance(Struct, frozen=True, kw_only=True):
-    """What one `accept` commits. `key` is the idempotency key, `sender_key` the sender's own where that is another.
+    """The commit of one `accept`. `key` is the idempotency key, `sender_key` the sender's own where that is another.
     `claim` is the source message id, by which a repeated read is recognised. `payload` is the SHA-256 that reveals a
-    conflict. `once_for` is in seconds; `duplicate` is what happens to a repeat."""
+    conflict. `once_for` is in seconds; `duplicate` is the handling of a repeat."""
 
     message: NewMessage
     key: str | None = None
@@ -214,9 +215,9 @@ class StoredDelivery(Struct):
     holder: str = ""  # the queue that this run sent it to
     since: float = 0.0  # when it was released, or due at first: its age and attempts count from there; 0: acceptance
     batch: str = ""  # the batch it was sent in, where its target takes several at once
-    is_released: bool = False  # released by a person, and not tried since
+    is_released: bool = False  # released by an operator, and not tried since
     maybe_received: bool = False  # the target may have it: no response came, or the node that sent it was lost
-    exchange: Exchange | None = None  # what the adapter has told about the attempt that is under way
+    exchange: Exchange | None = None  # the adapter's report on the running attempt
     trace_headers: Mapping[str, str] | None = None  # the trace context of that attempt
 
     @property
@@ -342,7 +343,7 @@ class MessageStatus(Struct, frozen=True):
 
 
 class SenderStatus(Struct, frozen=True):
-    """What a sender may know of its message: the route and the caller it came by, its state, and the reply made for
+    """The status of a message for its sender: the route and the caller it came by, its state, and the reply made for
     it."""
 
     route: str

@@ -29,7 +29,7 @@ from esb.store.sqlite.bulk_select import select_rows
 _ids = msgspec.json.Encoder().encode
 
 CHUNK_MESSAGES = 500
-"""Messages of one transaction: a chunk must not delay those that wait to be accepted."""
+"""Messages of one transaction: a chunk must not delay new messages."""
 DEFAULT_SPACE_BYTES = 10_000_000_000
 """Bytes that a store may take without a configured limit, or a tenth of the disk when that is less."""
 MAX_FREE_PAGES = 2000
@@ -72,12 +72,12 @@ _SENT_OF = f"FROM sent WHERE delivery IN (SELECT id FROM delivery WHERE message 
 _OLD_SENT = """SELECT s.delivery, m.id, m.body IS NULL AND m.open = 0 AND m.state <> 'dead' AS is_bare FROM sent s
 LEFT JOIN delivery d ON d.id = s.delivery LEFT JOIN message m ON m.id = d.message
 WHERE s.route = ? AND s.delivered_at <= ? ORDER BY s.delivered_at LIMIT ?"""
-"""Records of what was sent, each with its message and whether that needs none of its bodies any more."""
+"""Sent records, each with its message and whether that needs none of its bodies any more."""
 
 
 class RetentionTimes(Struct, frozen=True):
     """How long a route's closed messages stay, in seconds. `dead`: messages that need attention; None: for ever.
-    `sent`: what was sent; None: as long as the body."""
+    `sent`: the sent records; None: as long as the body."""
 
     body: float = 7 * 86400.0
     journey: float = 90 * 86400.0
@@ -113,7 +113,7 @@ class WaitingParents:
 
     @property
     def chunk_size(self) -> int:
-        """How many messages to read, so that those that wait for their parts never block all others."""
+        """The number of messages to read, so that parents that wait for their parts never block all others."""
         return CHUNK_MESSAGES + len(self._checked_at)
 
     def has_parts(self, db: sqlite3.Connection, message: int, query: str, now: float) -> bool:
@@ -128,7 +128,7 @@ class WaitingParents:
 
 
 def prune_sent(transaction: Transaction, route: str, before: float, parents: WaitingParents) -> Pruned:
-    """Deletes the records of what a route delivered before this time, and bodies that were kept only for them."""
+    """Deletes the sent records of a route's deliveries before this time, and bodies that were kept only for them."""
     found = select_rows(transaction.db, "delivery, id, is_bare", _OLD_SENT, (route, before, CHUNK_MESSAGES))
     transaction.db.execute(f"DELETE FROM sent WHERE delivery IN {_IN_IDS}", {"ids": _ids([row[0] for row in found])})
     _delete_bodies(transaction, [message for _, message, is_bare in found if is_bare], keep_sent=True)
@@ -138,8 +138,8 @@ def prune_sent(transaction: Transaction, route: str, before: float, parents: Wai
 def prune_bodies(
     transaction: Transaction, route: str, before: float, parents: WaitingParents, *, keep_sent: bool = False
 ) -> Pruned:
-    """Prunes the bodies of a route's messages that ended before this time; of a topic, those that every subscriber
-    has. With `keep_sent` what was delivered stays."""
+    """Prunes the bodies of a route's messages that ended before this time; of a topic, only events that every
+    subscriber has. With `keep_sent` the delivered bodies stay."""
     if route.startswith(TOPIC_PREFIX):
         consumed = topic_events.find_consumed(transaction.db, route, before, CHUNK_MESSAGES)
         _delete_bodies(transaction, consumed)

@@ -56,7 +56,8 @@ _MEASURE = f"""WITH page AS MATERIALIZED (
 
 @dataclass
 class _Share:
-    """One kind of finished messages. Those that ended after `cutoff` filled `size` bytes at the last measurement."""
+    """One kind of finished messages. The messages that ended after `cutoff` filled `size` bytes at the last
+    measurement."""
 
     condition: str
     prune: Callable[[Transaction, str, float, WaitingParents], Pruned]

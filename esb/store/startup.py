@@ -1,4 +1,5 @@
-"""The start of a store, before it is used: is the file sound, what was in progress, has the clock jumped."""
+"""The start of a store, before it is used: checks the file, counts the work that was in progress, and detects a jump of
+the clock."""
 
 from __future__ import annotations
 
@@ -22,7 +23,7 @@ from esb.store.sqlite.inflight_journal import InflightJournal, decode_row, encod
 log = logging.getLogger("esb.store")
 
 CRASH_MEMORY_S = {"claim": 7 * 86400.0, "body": 3600.0, "member": 90 * 86400.0}
-"""Seconds for which a crash counts against what was in progress."""
+"""Seconds for which a crash counts against the item that was in progress."""
 MIN_CLOCK_JUMP_S = 3600.0
 """Seconds by which the clock must differ to count as a jump."""
 TOLERATED_STEP_BACK_S = 10.0
@@ -34,7 +35,7 @@ _BOOT_ID_FILE = Path("/proc/sys/kernel/random/boot_id")
 
 
 class StartReport(Struct, frozen=True, kw_only=True):
-    """What was found at the start."""
+    """The findings of the start."""
 
     clean: bool
     check_later: bool
@@ -55,7 +56,8 @@ class StartReport(Struct, frozen=True, kw_only=True):
 def begin_run(
     db: sqlite3.Connection, folder: Path, journal: InflightJournal, clock: Clock, numbers: RowNumbers
 ) -> StartReport:
-    """Checks the file and counts what was in progress. From now on the end is unclean until it is recorded as clean.
+    """Checks the file and counts the work that was in progress. From now on the end is unclean until it is recorded as
+    clean.
 
     Raises StoreCorrupt: the file is kept, nothing is accepted.
     """

@@ -94,16 +94,15 @@ class StoreParts:
 
 
 class Store:
-    """One open store, made by `open_store`. Its public methods are what the layers above may use.
+    """One open store, made by `open_store`. The layers above use only its public methods.
 
     `on_stored` is called for each acceptance that is on disk, in the order of the commits: before its sender gets the
     result, and also when the sender no longer waits. `on_delayed` gets the target of new deliveries that are not due
     yet, `on_answer` the row of a message whose request a route has answered, `on_reply` each reply for a sender,
-    `on_counted` the accounting entries of each commit,
-    `on_published` is called for new events. `clock_jump` is the number of seconds that the wall clock jumped while the
-    store was closed. `clean_start` tells whether the last run ended cleanly. The bus sets `is_draining` when it stops:
-    then no new message is admitted. `inflight` records what is in progress, so
-    that the next start knows what the process died of.
+    `on_counted` the accounting entries of each commit, `on_published` is called for new events. `clock_jump` is the
+    number of seconds that the wall clock jumped while the store was closed. `clean_start` tells whether the last run
+    ended cleanly. The bus sets `is_draining` when it stops: then no new message is admitted. `inflight` records the
+    work in progress, so that the next start can find the cause of a crash.
     """
 
     def __init__(self, parts: StoreParts, start: StartReport) -> None:
@@ -242,7 +241,7 @@ class Store:
         return stored
 
     async def write_bodies(self, message: NewMessage) -> NewMessage:
-        """Writes the large bodies of a planned message to files. Those that are written already stay as they are."""
+        """Writes the large bodies of a planned message to files. Bodies that are written already stay as they are."""
         if not has_large_bodies(message):
             return message
         try:
@@ -304,7 +303,7 @@ class Store:
         self._backlog.set_limit(target, rows, size)
 
     def has_waiting(self, target: str) -> bool:
-        """Whether any delivery waits for this target, those that wait for a person included."""
+        """Whether any delivery waits for this target, parked ones included."""
         return self._backlog.rows.get(target, 0) > 0
 
     def count_waiting(self) -> dict[str, int]:
@@ -443,7 +442,7 @@ class Store:
         return await self.write(lambda transaction: step_requests.commit_turns(transaction, ready))
 
     async def save_aggregation(self, change: AggregationCommit) -> list[StoredDelivery]:
-        """Commits what stateful steps made of messages; returns the deliveries that are due."""
+        """Commits the results of stateful steps; returns the deliveries that are due."""
         prepared = [await self._prepare_progress(progress) for progress in change.progress]
         made = [(parent, await self._write_bodies(new)) for parent, new in change.made]
         ready = replace(change, progress=prepared, made=made)
@@ -452,8 +451,7 @@ class Store:
     async def read(
         self, query: Callable[Concatenate[sqlite3.Connection, P], T], *arguments: P.args, **named: P.kwargs
     ) -> T:
-        """Runs a query of `esb.store.outbox` on the connection reserved for the engine: no query of a person delays
-        it."""
+        """Runs a query of `esb.store.outbox` on the connection reserved for the engine: no admin query delays it."""
         return await self._readers.read(query, *arguments, **named)
 
     async def open_messages(self, limit: int, after: int = 0) -> list[OpenMessage]:
@@ -465,7 +463,7 @@ class Store:
         return await self._readers.read(engine_queries.message_state, uid)
 
     async def sender_status(self, uid: str) -> SenderStatus | None:
-        """What a sender may know of its message; None when there is none (any more)."""
+        """The status of a message for its sender; None when there is none (any more)."""
         return await self._readers.read(engine_queries.sender_status, uid)
 
     async def rejected_parts(self, uid: str) -> list[tuple[int | None, bytes, str]]:
@@ -522,15 +520,15 @@ class Store:
 
         return _log_failure(self.write(write))
 
-    # People
+    # Admin queries
 
     async def with_reader(self, question: Callable[[Reader], T], *, seconds: float = 10.0) -> T:
-        """Runs a query on the connection for people, so that no lane waits for it. Raises Busy when it takes longer
-        than `seconds`."""
+        """Runs a query on the admin connection, so that no lane waits for it. Raises Busy when it takes longer than
+        `seconds`."""
         return await self._readers.with_reader(question, seconds=seconds)
 
     async def query(self, call: Callable[..., T], /, *arguments: Any, **options: Any) -> T:
-        """Runs a query function of `esb.store` on the connection for people."""
+        """Runs a query function of `esb.store` on the admin connection."""
         return await self._readers.with_reader(
             lambda reader: reader.query(call, *arguments, **options), seconds=RECOUNT_TIMEOUT_S
         )

@@ -1,4 +1,4 @@
-"""What waits for the writer, and what goes into its next transaction. No acceptance waits for a timer."""
+"""The queue of the writer, and the choice of its next transaction. No acceptance waits for a timer."""
 
 from __future__ import annotations
 
@@ -48,8 +48,8 @@ class Job(Generic[T]):
 
 
 class Batch:
-    """What one transaction commits: acceptances and outcomes (plain deliveries apart). `is_isolated`: one item alone,
-    after its batch has failed."""
+    """The contents of one transaction: acceptances and outcomes (plain deliveries apart). `is_isolated`: one item
+    alone, after its batch has failed."""
 
     __slots__ = ("delivered", "drafts", "is_isolated", "settlements")
 
@@ -151,7 +151,7 @@ class WriteQueue:
         return True
 
     def take_batch(self) -> Batch:
-        """Takes what has arrived, up to the size of one transaction. An acceptance whose sender has gone is written all
+        """Takes the queued items, up to the size of one transaction. An acceptance whose sender has gone is written all
         the same: the sender may have read the loss of the connection as success."""
         drafts: list[Draft] = []
         size = 0

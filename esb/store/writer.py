@@ -43,7 +43,7 @@ class CommitUnknown(Exception):
 
 
 class Writer:
-    """Commits what is queued. Opened by `open_store`; runs until it is closed and everything submitted is on disk or
+    """Commits the queued writes. Opened by `open_store`; runs until it is closed and everything submitted is on disk or
     refused.
 
     `on_commit` is called on the event loop for each transaction that is on disk, before its callers get their results;
@@ -92,7 +92,7 @@ class Writer:
         return self._enqueue_job(call, outside_transaction=False)
 
     def run_outside_transaction(self, call: Callable[[sqlite3.Connection], T]) -> asyncio.Future[T]:
-        """Queues a function of the bare connection, for what SQLite does only outside a transaction."""
+        """Queues a function of the bare connection, for statements that SQLite runs only outside a transaction."""
         return self._enqueue_job(call, outside_transaction=True)
 
     def _enqueue_job(self, call: Callable[..., T], *, outside_transaction: bool) -> asyncio.Future[T]:
@@ -242,7 +242,7 @@ class Writer:
         return draft_acceptance(item.acceptance, self._connection.numbers, self._clock.now(), item.future)
 
     async def _handle_error(self, batch: Batch, error: sqlite3.Error) -> None:
-        """Decides what follows an SQLite error. Nothing of the batch is on disk."""
+        """Handles an SQLite error. Nothing of the batch is on disk."""
         kind = primary_code(error)
         if kind == sqlite3.SQLITE_FULL:
             await self._handle_full_disk(batch, as_store_error(error))
@@ -316,7 +316,7 @@ class Writer:
         return False
 
     async def _resolve_unknown_commit(self, batch: Batch, unknown: CommitUnknown) -> None:
-        """Finds out what a COMMIT with an unknown outcome has written, on a new connection.
+        """Checks on a new connection which rows a COMMIT with an unknown outcome has written.
 
         An acceptance counts as stored only when its message is found by its uid, so that no sender gets a false
         confirmation. Outcomes are settled again, because settling twice changes nothing.

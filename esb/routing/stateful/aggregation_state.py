@@ -135,7 +135,7 @@ def group_name(planner: Planner, stop: int, key: str) -> GroupKey:
 
 
 class AggregationBatch:
-    """The changes of one transaction. Messages and expired groups are added; `changes` returns what to commit.
+    """The changes of one transaction. Messages and expired groups are added; `changes` returns the commit.
 
     `standing` are the groups on disk. `lasts` tells whether the running configuration continues the state of a step;
     otherwise its groups end at once. `current` returns the planners that a route's messages are planned with now."""

@@ -153,8 +153,10 @@ class Aggregator:
             if self._is_local(route, None) and self._has_step(GroupKey(route, step, "", version)):
                 continue
             log.info("route %s has no such %s any more: its open groups are finished", route, step)
-            let_out = partial(aggregates.end_step_groups, route=route, step=step, version=version, limit=PAGE_MESSAGES)
-            while await self._store.write(let_out) == PAGE_MESSAGES:
+            end_groups = partial(
+                aggregates.end_step_groups, route=route, step=step, version=version, limit=PAGE_MESSAGES
+            )
+            while await self._store.write(end_groups) == PAGE_MESSAGES:
                 pass
 
     def _is_continued(self, name: GroupKey) -> bool:

@@ -62,7 +62,7 @@ class PartReader:
         self._parts: Iterator[tuple[Part | BadPart, bool]] = iter(())
         self._carry_cache: tuple[Any, Mapping[str, Any], bytes] | None = None
         self._raw_json = False
-        self._pattern = self._message  # what all parts have in common
+        self._pattern = self._message  # the values that all parts share
         is_file = bool(file_name(row.source)) and row.made == "source" and PROBE_HEADER not in row.headers
         self.has_digests = is_file and planner.route.part_once is None and planner.route.rejoin_index() is None
         self.digests = bytearray()

@@ -16,7 +16,7 @@ _EVENT: Final = "message.quarantined"
 
 
 def log_quarantined(progress: Progress) -> None:
-    """Logs what a committed chunk has quarantined. The lines have no reasons, which may quote hidden values."""
+    """Logs the quarantined messages of a committed chunk. The lines have no reasons, which may quote hidden values."""
     whole, parts = progress.message, [item for item in progress.made if item.state == "quarantined"]
     for part in parts[:MAX_NAMED_PARTS]:
         text = "a part of %s is quarantined: esb quarantine show %s"

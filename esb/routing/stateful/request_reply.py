@@ -160,8 +160,8 @@ class RequestReply:
         await self._commit([RequestTurn(Progress(message=row, state="quarantined", reason=reason))])
 
     async def _plan_and_commit(self, rows: Sequence[OpenMessage]) -> Sequence[OpenMessage]:
-        """Plans the messages one after the other in one thread, and commits them together. Returns those that were not
-        planned because an earlier one took long."""
+        """Plans the messages one after the other in one thread, and commits them together. Returns the messages that
+        were not planned because an earlier one took long."""
         found, lost = await self._context.find_planners(rows)
         found.sort(key=lambda item: is_slow(*item))
         now = 0.0 if self._store.is_clock_unconfirmed else self._context.clock.now()  # at 0 no request is overdue

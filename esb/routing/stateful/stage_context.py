@@ -1,4 +1,4 @@
-"""The dependencies of the tasks that process staged messages, and what all of them do with a message."""
+"""The dependencies of the tasks that process staged messages, and the operations that they share."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ class StageContext(Struct, frozen=True, kw_only=True):
     async def find_planners(
         self, rows: Sequence[OpenMessage]
     ) -> tuple[list[tuple[Planner, OpenMessage]], list[Progress]]:
-        """The messages with their planners, and the progress of those whose configuration can no longer be built.
+        """The messages with their planners, and the progress of messages whose configuration can no longer be built.
         Messages of a stopped route are left out: they wait."""
         planned: list[tuple[Planner, OpenMessage]] = []
         lost: list[Progress] = []

@@ -1,4 +1,4 @@
-"""What the store keeps for a RabbitMQ group: forwarded deliveries, shared idempotency keys, members.
+"""The records of a RabbitMQ group: forwarded deliveries, shared idempotency keys, members.
 
 Begin with `broker_sent.py`.
 """

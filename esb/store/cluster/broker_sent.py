@@ -95,8 +95,8 @@ def _sending_state(found: tuple[int, float, str, int | None] | None, attempts: f
 
 
 def read_followers(db: sqlite3.Connection, heads: Sequence[StoredDelivery], limit: int) -> list[list[StoredDelivery]]:
-    """For each of these first deliveries those of its order key that only wait for their turn, in order, `limit` at
-    most."""
+    """For each of these first deliveries, the deliveries of its order key that only wait for their turn, in order,
+    `limit` at most."""
     return [read_deliveries(db, _ready_followers(db, head, limit)) for head in heads]
 
 

@@ -32,7 +32,7 @@ def plan_hash(running: str, wanted: str, moved: Mapping[str, str]) -> str:
 
 class Plan(Struct, frozen=True):
     """A change from one configuration to another, by their hashes ("" before the first), and where the deliveries of
-    removed targets go. `name` is the hash that people know it by, where that is another."""
+    removed targets go. `name` is the hash that operators see, if it differs."""
 
     before: str
     after: str
@@ -45,7 +45,7 @@ class Plan(Struct, frozen=True):
 
 
 def requested_plan(running: Config, wanted: Config, moved: Mapping[str, str] = {}) -> Plan:
-    """A plan as people name and sign it. New rows of a lookup database do not change it, because they are applied
+    """A plan as operators name and sign it. New rows of a lookup database do not change it, because they are applied
     automatically."""
     return Plan(running.stable_hash, wanted.stable_hash, dict(moved))
 
@@ -70,10 +70,10 @@ _SIGNED = """SELECT d.hash, a.actor, d.body FROM action a JOIN definition d ON d
 WHERE a.what = 'approve' AND a.object LIKE 'plan %'"""
 _SIGNATURES = """SELECT a.at, a.actor, a.what, a.object, a.why, d.hash, d.kind, d.body, d.at FROM action a
 JOIN definition d ON d.hash = substr(a.object, 6) WHERE a.what = 'approve' AND a.object LIKE 'plan %'"""
-_CARRY = """INSERT INTO action (at, actor, what, object, why) SELECT ?1, ?2, ?3, ?4, ?5
+_COPY_ACTION = """INSERT INTO action (at, actor, what, object, why) SELECT ?1, ?2, ?3, ?4, ?5
 WHERE NOT EXISTS (SELECT 1 FROM action WHERE (at, actor, what, object) = (?1, ?2, ?3, ?4))"""
-_KEEP = "INSERT OR IGNORE INTO definition (hash, kind, body, at) VALUES (?, 'plan', ?, ?)"
-_SINCE = """SELECT a.at, a.actor, a.what, a.object, a.why FROM action a
+_SAVE_PLAN = "INSERT OR IGNORE INTO definition (hash, kind, body, at) VALUES (?, 'plan', ?, ?)"
+_CHANGES_SINCE = """SELECT a.at, a.actor, a.what, a.object, a.why FROM action a
 JOIN definition d ON d.hash = substr(a.object, 6)
 WHERE a.object LIKE 'plan %' AND a.what != 'approve' AND a.at > ? ORDER BY a.rowid"""
 _LAST = """SELECT at, what, object FROM action WHERE object LIKE 'plan %' AND what != 'approve'
@@ -86,7 +86,7 @@ WHERE a.object LIKE 'plan %' AND a.what != 'approve' AND a.at <= ? ORDER BY a.ro
 
 def save_plan(transaction: Transaction, plan: Plan, act: OperatorAction) -> None:
     """Saves a plan with an action on it: the change itself, or a signature."""
-    transaction.db.execute(_KEEP, (plan.hash, msgspec.msgpack.encode(plan), transaction.now))
+    transaction.db.execute(_SAVE_PLAN, (plan.hash, msgspec.msgpack.encode(plan), transaction.now))
     log_action(transaction, act, f"plan {plan.hash}")
 
 
@@ -98,7 +98,7 @@ def save_change(transaction: Transaction, plan: Plan, act: OperatorAction, moved
 
 
 def read_signers(db: sqlite3.Connection, before: str, after: str) -> dict[str, set[str]]:
-    """Who has signed the plans from one configuration to another, by the plan's hash."""
+    """The signers of the plans from one configuration to another, by the plan's hash."""
     found: dict[str, set[str]] = {}
     for name, actor, body in db.execute(_SIGNED):
         plan = msgspec.msgpack.decode(body, type=Plan)
@@ -117,8 +117,8 @@ def history(db: sqlite3.Connection, limit: int = 100, until: float = inf) -> lis
 
 def find_config(changes: Sequence[Change], name: str) -> str | None:
     """The newest configuration in a history whose hash begins with `name`."""
-    hashes = (table for item in changes for table in (item.plan.after, item.plan.before))
-    return next((table for table in hashes if table and table.startswith(name)), None)
+    hashes = (found for item in changes for found in (item.plan.after, item.plan.before))
+    return next((found for found in hashes if found and found.startswith(name)), None)
 
 
 ChangeMark = tuple[float, str, str]
@@ -146,7 +146,7 @@ def read_last_change(db: sqlite3.Connection) -> ChangeMark:
 def read_changes_since(db: sqlite3.Connection, known: ChangeMark) -> ChangeRecords:
     """The changes after one that another store has. Each worker records a change at its own moment, so the same change
     is not a later one."""
-    actions = db.execute(_SINCE, known[:1]).fetchall()
+    actions = db.execute(_CHANGES_SINCE, known[:1]).fetchall()
     while actions and (actions[0][2], actions[0][3]) == known[1:]:
         del actions[0]
     plans = [item.plan for item in history(db, len(actions))] if actions else []
@@ -166,7 +166,7 @@ def import_changes(transaction: Transaction, found: ChangeRecords) -> None:
     transaction.db.executemany(
         "INSERT OR IGNORE INTO definition (hash, kind, body, at) VALUES (?, ?, ?, ?)", found.definitions
     )
-    transaction.db.executemany(_CARRY, found.actions)
+    transaction.db.executemany(_COPY_ACTION, found.actions)
 
 
 def read_moved_targets(db: sqlite3.Connection) -> Mapping[str, str]:

@@ -1,4 +1,4 @@
-"""What a person does with dead letters: release, send again, edit, discard.
+"""Actions of an operator on dead letters: release, send again, edit, discard.
 
 Functions of one transaction. Each writes the log of actions, and a reopened message is corrected in the accounting.
 """
@@ -39,8 +39,8 @@ params, since) VALUES (?, ?, ?, ?, ?, 'due', ?, ?, ?, ?, ?, ?, ?, ?, ?)"""
 
 
 class OperatorAction(Struct, frozen=True, kw_only=True):
-    """Who does what, and why. `ahead` is how many things the same action has changed before: the due times go on from
-    there."""
+    """An action with its actor and its reason. `ahead` is the number of items that the same action has changed before:
+    the due times go on from there."""
 
     what: str
     actor: str = ""

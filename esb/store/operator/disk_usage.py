@@ -28,7 +28,7 @@ _SAMPLES = ("table", "disk")
 
 
 class DiskSample(Struct, frozen=True, array_like=True):
-    """Bytes at one time: those that the store takes, and the free and total ones of its disk."""
+    """The size of the store, and the free and total bytes of its disk, at one time."""
 
     at: float
     used: int

@@ -1,5 +1,4 @@
-"""What people read: messages with everything made of them, deliveries, figures, and the log of actions. Never
-writes."""
+"""Admin queries: messages with everything made of them, deliveries, figures, and the log of actions. Never writes."""
 
 from __future__ import annotations
 
@@ -45,7 +44,7 @@ class MessageRow(Struct, frozen=True, kw_only=True):
 
 
 class AttemptRow(Struct, frozen=True, kw_only=True):
-    """A failed attempt. `params` has what the target responded: `text`, `evidence`."""
+    """A failed attempt. `params` has the target's response: `text`, `evidence`."""
 
     n: int
     at: float
@@ -113,8 +112,8 @@ class RouteFigures(Struct, frozen=True, kw_only=True):
 
 
 class TargetFigures(Struct, frozen=True, kw_only=True):
-    """What waits for a target (without parked deliveries), its bytes (with them), and since when the oldest waits.
-    `forwarded` is how many of the waiting ones the broker has."""
+    """The backlog of a target: its deliveries (without parked ones), its bytes (with them), and the time of the oldest.
+    `forwarded` counts the deliveries that the broker has."""
 
     target: str
     waiting: int
@@ -128,7 +127,7 @@ class TargetFigures(Struct, frozen=True, kw_only=True):
 
 
 class ActionRow(Struct, frozen=True):
-    """What somebody did to which thing, and why."""
+    """One entry of the log of actions."""
 
     at: float
     actor: str
@@ -243,7 +242,7 @@ def journey(db: sqlite3.Connection, uid: str) -> Journey | None:
 
 
 def parts(db: sqlite3.Connection, uid: str, limit: int) -> list[MessageRow]:
-    """The parts of a message; those that were not simply delivered come first."""
+    """The parts of a message. Parts that were not simply delivered come first."""
     query = f"""{MESSAGE} JOIN message p ON p.id = m.parent WHERE p.uid = ? AND m.made = 'part' AND m.state %s 'done'
 ORDER BY m.part LIMIT ?"""
     found = db.execute(query % "<>", (uid, limit)).fetchall()
@@ -331,7 +330,7 @@ def attempts(db: sqlite3.Connection, delivery: int) -> tuple[AttemptRow, ...]:
 
 
 def targets(db: sqlite3.Connection) -> list[TargetFigures]:
-    """What waits, is parked or is dead, for each target that has anything."""
+    """The waiting, parked and dead deliveries of each target that has any."""
     rows = {name: (n, size) for name, n, size in db.execute("SELECT target, rows, bytes FROM waiting")}
     held: dict[tuple[str, str], int] = {
         (state, name): n
@@ -387,7 +386,7 @@ def actions(
     since: float | None = None,
     until: float | None = None,
 ) -> list[ActionRow]:
-    """What people did, the newest first. `text` is a part of the object or of the reason."""
+    """The log of actions, the newest first. `text` is a part of the object or of the reason."""
     rows = db.execute(_ACTIONS, (actor, what, text, since, until, limit))
     return [ActionRow(*row) for row in rows]
 

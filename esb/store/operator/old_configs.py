@@ -23,8 +23,8 @@ MAX_HASH_LAG_S: Final = 60.0
 """Seconds for which a message may still name a configuration after the next one was applied."""
 
 _NAMED: Final = "SELECT 1 FROM message WHERE id BETWEEN ? AND ? AND table_hash = ? AND body IS NOT NULL LIMIT 1"
-_STANDING: Final = "SELECT table_hash FROM state UNION SELECT table_hash FROM message WHERE stage <> ''"
-_FROM: Final = "SELECT accepted_at FROM message WHERE id >= ? ORDER BY id LIMIT 1"
+_IN_USE: Final = "SELECT table_hash FROM state UNION SELECT table_hash FROM message WHERE stage <> ''"
+_ACCEPTED_AT: Final = "SELECT accepted_at FROM message WHERE id >= ? ORDER BY id LIMIT 1"
 
 
 def find_outdated(db: sqlite3.Connection) -> list[str]:
@@ -35,7 +35,7 @@ def find_outdated(db: sqlite3.Connection) -> list[str]:
     changes = history(db, MAX_CHANGES)
     used = {name for item in changes[:KEPT_CHANGES] for name in (item.plan.before, item.plan.after)}
     used |= {item.plan.after for item in changes if item.what != LOOKUP_CHANGE}
-    used |= {name for (name,) in db.execute(_STANDING)}
+    used |= {name for (name,) in db.execute(_IN_USE)}
     ran: dict[str, list[tuple[float, float]]] = {}
     until = inf
     for item in changes:
@@ -64,7 +64,7 @@ def _first_row_since(db: sqlite3.Connection, at: float) -> int:
     low, high = 0, int(db.execute("SELECT coalesce(max(id), 0) + 1 FROM message").fetchone()[0])
     while low < high:
         middle = (low + high) // 2
-        found = db.execute(_FROM, (middle,)).fetchone()
+        found = db.execute(_ACCEPTED_AT, (middle,)).fetchone()
         if found is None or found[0] >= at:
             high = middle
         else:

@@ -9,7 +9,7 @@ from esb.store.operator.message_queries import AttemptRow
 from esb.store.outbox.rows import unpack_values
 
 SEARCHED_ATTEMPTS: Final = 5000
-"""Attempts have no index by target or time, so that only those of the newest deliveries are searched."""
+"""Attempts have no index by target or time, so only the attempts of the newest deliveries are searched."""
 SEARCHED_RETRIES: Final = 200
 """Deliveries that wait for a retry whose attempts are searched too, at each end of the backlog."""
 

@@ -48,6 +48,6 @@ def read_family(db: sqlite3.Connection, uid: str) -> ProbeFamily:
 
 
 def discard_family(transaction: Transaction, found: ProbeFamily, act: OperatorAction) -> ActionResult:
-    """Discards what a probe left in the dead letter queues, so that nobody is alerted by it."""
+    """Discards the dead letters of a probe, so that they raise no alert."""
     stuck = [row.row for row in found.rows if row.state in ("dead", "parked")]
     return discard_deliveries(transaction, stuck, act) + discard_messages(transaction, found.held, act)

@@ -55,8 +55,8 @@ class EncodedOutput(Struct, frozen=True, array_like=True):
 
 
 class Output(Struct, frozen=True):
-    """What a target is to get in place of what it got, or refused. `target` is set where that is another one: such a
-    delivery is new, the `nr`-th of its message there."""
+    """The content that replaces a delivery in a replay. `target` is set when it goes to another target: it is then a
+    new delivery, the `nr`-th of its message there."""
 
     body: NewBody
     params: DeliveryParams = DeliveryParams()
@@ -69,7 +69,7 @@ def read_delivered(
     db: sqlite3.Connection, which: Selection, limit: int, *, first_time: bool = False, table: str | None = None
 ) -> Sequence[int]:
     """Delivered deliveries, the oldest first: the last round of each, or only those of one round (`first_time`).
-    `table`: only those that this configuration planned, by the beginning of its hash."""
+    `table`: only deliveries that this configuration planned, by the beginning of its hash."""
     given = {name: getattr(which, name) for name in ("route", "target", "since", "until")}
     given |= {"limit": limit, "rounds": 0 if first_time else 1_000_000, "table": table}
     if not which.ids:
@@ -79,8 +79,8 @@ def read_delivered(
 
 
 def read_unsent(db: sqlite3.Connection, target: str, limit: int) -> Sequence[int]:
-    """Deliveries that wait for a target and were never sent, or were refused; the oldest first. Those that the broker
-    has are left out."""
+    """Deliveries that wait for a target and were never sent, or were refused; the oldest first. Deliveries that the
+    broker has are left out."""
     found = [
         row
         for state in ("due", "parked")
@@ -172,7 +172,7 @@ def _replace_output(transaction: Transaction, number: int, output: Output) -> No
 
 
 def _redirect(transaction: Transaction, number: int, outputs: Sequence[Output], act: OperatorAction) -> list[str]:
-    """Sends a delivery's message to other targets instead, except those that have it or will get it."""
+    """Sends a delivery's message to other targets instead, except targets that have it or will get it."""
     row, target, _, state, size = transaction.db.execute(_ROW, (number,)).fetchone()
     known = set(transaction.db.execute("SELECT target, nr FROM delivery WHERE message = ?", (row,)).fetchall())
     made = [

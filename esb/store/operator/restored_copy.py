@@ -31,7 +31,7 @@ reason = excluded.reason, until = NULL, by = excluded.by WHERE until IS NOT NULL
 
 
 class CopyMark(Struct, frozen=True):
-    """What a copy holds that the original may have sent since: waiting `deliveries`, and `messages` that were not
+    """The contents of a copy that the original may have sent since: waiting `deliveries`, and `messages` that were not
     planned to the end."""
 
     taken: str
@@ -52,7 +52,7 @@ def mark_copy(db: sqlite3.Connection, at: float) -> None:
 
 
 def read_copy_mark(db: sqlite3.Connection) -> CopyMark | None:
-    """What a copy holds that was not started yet; None for any other store."""
+    """The contents of a restored copy that was not started yet; None for any other store."""
     found = db.execute("SELECT reason FROM pause WHERE scope = ?", (_COPY,)).fetchone()
     if found is None:
         return None

@@ -31,8 +31,8 @@ def count_duplicates(db: sqlite3.Connection, old: str, new: str) -> int:
 def move_deliveries(transaction: Transaction, old: str, new: str, ordered: bool, limit: int) -> int:
     """Moves deliveries in their order, `limit` at most; returns how many.
 
-    At an `ordered` target they go behind what waits there, by their order key. A message that the new target has, or
-    will get, is not sent there again.
+    At an `ordered` target they go behind the waiting deliveries, by their order key. A message that the new target has,
+    or will get, is not sent there again.
     """
     found = transaction.db.execute(_WAITING, (old, limit)).fetchall()
     for row, message, nr, round_, key, size, accepted_at in found:

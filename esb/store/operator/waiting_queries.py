@@ -1,5 +1,5 @@
-"""What waits, for people: deliveries that are due or in the broker, messages whose planning is not finished, and the
-last responses of targets. Never writes."""
+"""Admin queries on waiting work: deliveries that are due or in the broker, messages whose planning is not finished, and
+the last responses of targets. Never writes."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
-"""The accounting of messages and deliveries. Each entry is written in the transaction of what it counts, so that every
-accepted message can be traced to its end."""
+"""The accounting of messages and deliveries. Each entry is written in the transaction of the change that it counts, so
+that every accepted message can be traced to its end."""
 
 from __future__ import annotations
 
@@ -117,7 +117,7 @@ def add_pruned_probe(entries: AccountingEntries, book: str, name: str, hour: int
 
 
 class AccountSums(Struct, frozen=True):
-    """The sums of one route or target: what came in, how it ended, and what is left."""
+    """The sums of one route or target: the counts of received, ended and open items."""
 
     book: str
     name: str
@@ -132,7 +132,7 @@ class AccountSums(Struct, frozen=True):
 
 
 class AccountingCheck(Struct, frozen=True):
-    """The accounting compared with a recount. `differences` names every entry whose recount (plus what was pruned) is
+    """The accounting compared with a recount. `differences` names every entry whose recount (plus the pruned rows) is
     not its sum."""
 
     sums: tuple[AccountSums, ...]
@@ -144,8 +144,8 @@ class AccountingCheck(Struct, frozen=True):
 
 
 def check_accounting(db: sqlite3.Connection, since: float | None = None) -> AccountingCheck:
-    """Compares the sums with a recount: of everything, or of what was created on that day and later (old entries are
-    kept by day). Call it inside one read transaction."""
+    """Compares the sums with a recount: of all rows, or of the rows created on that day and later (old entries are kept
+    by day). Call it inside one read transaction."""
     hour = -1 if since is None else hour_of(since) // 24 * 24
     written, pruned = _read_sums(db, hour)
     counted = count_rows(db, 0.0 if since is None else hour * 3600.0)
@@ -208,7 +208,7 @@ def count_rows(db: sqlite3.Connection, since: float = 0.0) -> Counts:
 
 
 def _compare_received(written: Counts, pruned: Counts, received: Mapping[tuple[str, str, str], int]) -> Iterable[str]:
-    """Compares what came in with all rows, pruned ones included."""
+    """Compares the received counts with all rows, pruned ones included."""
     names = {(book, name) for book, name, _ in (*written, *received)}
     for book, name in sorted(names):
         entries = tuple(ORIGIN_ENTRIES.values()) if book == "messages" else PLANNED_ENTRIES

@@ -1,5 +1,5 @@
-"""What stateful steps keep between messages: aggregation groups and their items. The groups, the fate of the messages
-and what was made of them are one transaction."""
+"""The state of stateful steps: aggregation groups and their items. The groups, the states of the messages and the
+aggregated messages are written in one transaction."""
 
 from __future__ import annotations
 
@@ -51,8 +51,8 @@ class GroupKey(NamedTuple):
 
 class AggregationGroup(Struct, frozen=True, kw_only=True):
     """One aggregation group as it is stored. `number` is the row of the message that began it. `state` is the step's
-    packed state (None: nothing, and the row is deleted). `held` is how much it holds, since when. `about` is what the
-    message made of it inherits."""
+    packed state (None: nothing, and the row is deleted). `held` is the amount that it holds, `since` the start of that.
+    `about` has the values that the aggregated message inherits."""
 
     name: GroupKey
     number: int
@@ -75,9 +75,9 @@ class GroupItem(Struct, frozen=True, kw_only=True):
 
 
 class AggregationCommit(Struct, frozen=True, kw_only=True):
-    """What one transaction commits. `progress` is how messages go on, in order. `made` are the messages made of groups,
-    each with the row of the last message that it was made of. `groups` are saved; `emptied` ones lose all items,
-    `items` are added and `removed_items` deleted."""
+    """The changes of one transaction. `progress` has the progress of each message, in order. `made` are the messages
+    made of groups, each with the row of the last message that it was made of. `groups` are saved; `emptied` ones lose
+    all items, `items` are added and `removed_items` deleted."""
 
     progress: Sequence[Progress] = ()
     made: Sequence[tuple[int, NewMessage]] = ()
@@ -262,7 +262,7 @@ def read_split_messages(
 
 
 def find_planned(db: sqlite3.Connection, uids: Sequence[str]) -> set[str]:
-    """Those of these messages whose planning is over, or that are gone."""
+    """The uids of the given messages that are fully planned or pruned."""
     query = "SELECT 1 FROM message WHERE uid = ? AND stage <> ''"
     return {uid for uid in uids if db.execute(query, (uid,)).fetchone() is None}
 
@@ -283,7 +283,7 @@ def read_lost_parts(db: sqlite3.Connection, whole: int) -> tuple[str, list[LostP
 
 
 def read_open_groups(db: sqlite3.Connection) -> list[OpenGroups]:
-    """Open groups by route and step, for people; empty in a store last written by an older esb."""
+    """Open groups by route and step, for the admin API; empty in a store last written by an older esb."""
     if db.execute("SELECT 1 FROM pragma_table_info('state') WHERE name = 'held'").fetchone() is None:
         return []
     return [

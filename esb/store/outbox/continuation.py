@@ -180,8 +180,8 @@ def _save_new_plan(db: sqlite3.Connection, progress: Progress) -> None:
 
 
 def _skip_planned(db: sqlite3.Connection, progress: Progress) -> tuple[Progress, list[str]]:
-    """Of a message that is planned again: what was not planned the first time, and the states of what was. A target
-    that has the message, or will get it, gets no second one."""
+    """The deliveries of a replanned message that are new, and the states of its earlier ones. A target that has the
+    message, or will get it, gets no second one."""
     rows = db.execute("SELECT target, nr, state FROM delivery WHERE message = ?", (progress.message.row,)).fetchall()
     known = {(target, nr) for target, nr, _ in rows}
     uids = msgspec.json.encode([item.uid for item in progress.made])

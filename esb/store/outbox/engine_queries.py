@@ -29,14 +29,14 @@ ON p.id = m.parent"""
 _OPEN = f"""{_PLANNED} WHERE m.stage <> '' AND m.stage <> 'key' AND m.stage NOT GLOB 'fold*'
 AND m.stage NOT GLOB 'parts*' AND m.stage NOT GLOB 'remote*' AND m.id > ? ORDER BY m.id LIMIT ?"""
 _STAGED = f"{_PLANNED} WHERE m.stage <> '' AND m.stage GLOB ? AND m.id > ? ORDER BY m.id LIMIT ?"
-_SOME = f"{_PLANNED} WHERE m.id IN (SELECT value FROM json_each(?)) ORDER BY m.id DESC"
+_BY_ROWS = f"{_PLANNED} WHERE m.id IN (SELECT value FROM json_each(?)) ORDER BY m.id DESC"
 _NEWEST = f"""SELECT id, route, accepted_at FROM message WHERE made = 'source'
 AND NOT ({IS_PROBE}) AND id > ? ORDER BY id DESC LIMIT ?"""
 _REJECTED = f"""SELECT m.id, m.trace, b.data, b.file, m.reason FROM message p JOIN message m ON m.parent = p.id
 LEFT JOIN body b ON b.id = m.body WHERE p.uid = ? AND m.made = 'part' AND m.state = 'quarantined'
 AND NOT {HAS_RECIPIENTS}
 ORDER BY m.part"""
-_HOW_MANY = f"""SELECT count(*) FROM message p JOIN message m ON m.parent = p.id WHERE p.uid = ?
+_COUNT_REJECTED = f"""SELECT count(*) FROM message p JOIN message m ON m.parent = p.id WHERE p.uid = ?
 AND m.made = 'part' AND m.state = 'quarantined' AND NOT {HAS_RECIPIENTS}"""
 _OLDEST = """SELECT min(at) FROM (
 SELECT m.accepted_at AS at FROM (SELECT message FROM delivery WHERE target = :t AND state = 'due' AND due IS NOT NULL
@@ -104,7 +104,7 @@ def read_newest(db: sqlite3.Connection, limit: int, after: int = 0) -> list[tupl
 
 def stored_messages(db: sqlite3.Connection, rows: Sequence[int], path: Callable[[str], Path]) -> list[OpenMessage]:
     """Messages with their bytes, ready to be planned, the newest first."""
-    return _open_messages(db, db.execute(_SOME, (msgspec.json.encode(rows).decode(),)).fetchall(), path)
+    return _open_messages(db, db.execute(_BY_ROWS, (msgspec.json.encode(rows).decode(),)).fetchall(), path)
 
 
 def messages_with_answers(
@@ -164,7 +164,7 @@ def message_state(db: sqlite3.Connection, uid: str) -> MessageStatus | None:
 
 
 def sender_status(db: sqlite3.Connection, uid: str) -> SenderStatus | None:
-    """What a sender may know of a message; None when there is none (any more)."""
+    """The status of a message for its sender; None when there is none (any more)."""
     found = db.execute("SELECT route, caller, state, id FROM message WHERE uid = ?", (uid,)).fetchone()
     if found is None:
         return None
@@ -184,7 +184,11 @@ def rejected_parts(
         (_part_line(trace), data if data is not None else read(file) if file is not None else b"", reason)
         for _, trace, data, file, reason in rows
     ]
-    more = db.execute(_HOW_MANY, (uid,)).fetchone()[0] - MAX_REJECTED_PARTS if len(found) == MAX_REJECTED_PARTS else 0
+    more = (
+        db.execute(_COUNT_REJECTED, (uid,)).fetchone()[0] - MAX_REJECTED_PARTS
+        if len(found) == MAX_REJECTED_PARTS
+        else 0
+    )
     if more > 0:
         found.append((None, b"", f"and {more} more, which are not in this file: esb quarantine export"))
     return found

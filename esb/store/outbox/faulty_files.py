@@ -169,7 +169,7 @@ def find_by_rows(db: sqlite3.Connection, origin: str, digests: Collection[bytes]
 
 
 def find_by_name(db: sqlite3.Connection, origin: str, name: str, now: float) -> list[FaultyFile]:
-    """The newest faulty files, first those of this name."""
+    """The newest faulty files. Files of this name come first."""
     return _find(db, _BY_NAME, _key_ending(name), origin, now)
 
 

@@ -104,7 +104,7 @@ def register(transaction: Transaction, drafts: Sequence[Draft]) -> list[Draft]:
 
 
 def _known_keys(transaction: Transaction, keys: Sequence[ScopedKey]) -> set[ScopedKey]:
-    """Those of the keys that are on disk, expired ones included. Most are new, and need no query of their own."""
+    """The given keys that are on disk, expired ones included. Most are new, and need no query of their own."""
     known: set[ScopedKey] = set()
     for at in range(0, len(keys), MAX_STATEMENT_ROWS):
         size, values = padded_values(list(zip(*keys[at : at + MAX_STATEMENT_ROWS], strict=True)))
@@ -143,8 +143,8 @@ def _find_first(
 
 
 def _is_redelivered(transaction: Transaction, keys: Sequence[ScopedKey], inside: Mapping[ScopedKey, Draft]) -> bool:
-    """Whether a source brings again what it has not acknowledged yet: that completes the first read and is no
-    duplicate."""
+    """Whether a source repeats a message that it has not acknowledged yet. The repeat completes the first read and is
+    no duplicate."""
     name = keys[0]
     return name[0] == SOURCE_ID_SCOPE and (name in inside or transaction.db.execute(_FIND, name).fetchone() is not None)
 

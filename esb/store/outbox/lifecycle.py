@@ -71,7 +71,7 @@ def accept(transaction: Transaction, drafts: Sequence[Draft]) -> None:
 
 
 def is_plain(item: Settlement) -> bool:
-    """Whether a settlement is a plain "delivered" with nothing else to write than its note and what was sent."""
+    """Whether a settlement is a plain "delivered" with nothing else to write than its note and its sent record."""
     return (
         item.state == "delivered"
         and item.reply is None
@@ -119,7 +119,7 @@ def record_nodes(transaction: Transaction, rows: Sequence[StoredDelivery]) -> No
 
 
 def _close_messages(transaction: Transaction, rows: Sequence[StoredDelivery]) -> dict[int, str]:
-    """Updates messages with several deliveries; returns the state of those that are not done now."""
+    """Updates messages with several deliveries; returns the states of the messages that are not done now."""
     counts: dict[int, int] = {}
     for row in rows:
         if not row.is_only:
@@ -229,7 +229,8 @@ def _close_delivery(transaction: Transaction, row: StoredDelivery, after: str, f
 
 
 def record_attempt(transaction: Transaction, delivery: int, attempt: AttemptRecord) -> None:
-    """Saves a failed attempt after those before a release. Of very many, the first and the last are kept."""
+    """Saves a failed attempt. Its number follows the attempts before a release. Of very many, the first and the last
+    are kept."""
     params = pack(attempt.params) if attempt.params else None
     known = transaction.db.execute("SELECT max(n) FROM attempt WHERE delivery = ?", (delivery,)).fetchone()[0]
     n = max(attempt.n, (known or 0) + 1)
@@ -253,7 +254,7 @@ def reopen_message(transaction: Transaction, message: int) -> None:
     left = sum(n for name, n in counts if name in WAITING_STATES) + (1 if stage else 0)
     worst = max((END_SEVERITY[name] for name, _ in counts if name in END_SEVERITY), default=0)
     after = "open" if left else STATE_BY_SEVERITY[worst]
-    # A message held by planning stays held, whatever its other deliveries do, until a person acts.
+    # A message held by planning stays held, whatever its other deliveries do, until an operator acts.
     if after == state or held:
         transaction.db.execute("UPDATE message SET open = ?, worst = ? WHERE id = ?", (left, worst, message))
         return

@@ -29,7 +29,7 @@ _DOWN = f"""WITH RECURSIVE down (id, made, route, stage, state, reason) AS (
 SELECT id, made, route, stage, state, reason FROM message WHERE id = :top
 UNION ALL SELECT m.id, m.made, m.route, m.stage, m.state, m.reason FROM message m JOIN down ON m.parent = down.id
 WHERE m.made IN {SUCCESSOR_ORIGINS})"""
-_GOES_ON = f"""{_DOWN} SELECT 1 FROM down WHERE stage <> ''
+_HAS_OPEN_WORK = f"""{_DOWN} SELECT 1 FROM down WHERE stage <> ''
 OR (state = 'open' AND NOT EXISTS (SELECT 1 FROM delivery WHERE message = down.id AND ended_at IS NULL))
 OR (state = 'gathered' AND NOT EXISTS (SELECT 1 FROM down WHERE made = 'gathered'))
 OR EXISTS (SELECT 1 FROM delivery WHERE message = down.id AND target = :target AND nr < {FIRST_REQUEST_NR}
@@ -59,7 +59,7 @@ _reply = msgspec.msgpack.Decoder(Reply).decode
 
 
 class Senders(Protocol):
-    """What the senders of routes wait for."""
+    """The replies that the senders of routes wait for."""
 
     def has_waiting(self) -> bool:
         """Whether the sender of any route waits for a reply."""
@@ -120,7 +120,7 @@ def answer_from_reply(reply: bytes) -> Answer:
 
 
 def deliver_replies(transaction: Transaction, senders: Senders) -> None:
-    """Delivers the answers of this transaction's messages to whoever waits for them, and reports missing ones."""
+    """Delivers the answers of this transaction's messages to their waiting callers, and reports missing ones."""
     is_awaited = senders.has_waiting() or any(name.startswith(ROUTE_PREFIX) for name in transaction.entries.waiting)
     is_awaited = is_awaited or transaction.db.execute(_OPEN).fetchone() is not None
     unanswered: dict[int, RootMessage] = {}
@@ -242,8 +242,8 @@ def _report_no_reply(transaction: Transaction, senders: Senders, root: RootMessa
 
 
 def no_reply_reason(db: sqlite3.Connection, uid: str, spec: ReplySpec) -> str | None:
-    """Why the sender of an ended message gets no reply from what was made of it ("": nothing failed); None while one
-    may come."""
+    """Why the sender of an ended message gets no reply from the messages made of it ("": nothing failed); None while
+    one may come."""
     found = db.execute("SELECT id FROM message WHERE uid = ?", (uid,)).fetchone()
     return "" if found is None else _no_reply_reason(db, found[0], spec)
 
@@ -252,7 +252,10 @@ def _no_reply_reason(db: sqlite3.Connection, top: int, spec: ReplySpec) -> str |
     """The same by the message's row, whether it has ended or not; None also when there was an answer."""
     route = requested_route(spec.target or "")
     given = {"top": top, "target": spec.target, "route": route}
-    if step_requests.read_sender_answer(db, top) is not None or db.execute(_GOES_ON, given).fetchone() is not None:
+    if (
+        step_requests.read_sender_answer(db, top) is not None
+        or db.execute(_HAS_OPEN_WORK, given).fetchone() is not None
+    ):
         return None
     ends = dict(db.execute(_CAME_TO, given).fetchall())
     if "delivered" in ends:
@@ -295,7 +298,8 @@ def _match_reply(transaction: Transaction, senders: Senders, row: int, answer: A
 def _assign_reply(
     transaction: Transaction, senders: Senders, root: RootMessage, answer: Answer, spec: ReplySpec
 ) -> str:
-    """Gives the answer to whoever waits for this message; returns the reason when that was in vain, else ""."""
+    """Gives the answer to the caller that waits for this message; returns the reason when no caller takes it, else
+    ""."""
     call = _read_call(transaction.db, root) if root.made == "call" else None
     if step_requests.read_sender_answer(transaction.db, root.row) is not None or (
         call is not None and call.state == "delivered"

@@ -82,7 +82,7 @@ class HandoverKey(NamedTuple):
 
 
 ReplyNotice = tuple[int, Answer | None, str]
-"""A message's answer to whoever waits for it, from this target ("": from a step); None: its planning is over."""
+"""A message's answer to its waiting caller, from this target ("": from a step); None: its planning is over."""
 
 
 class Draft(Struct, eq=False):
@@ -123,7 +123,7 @@ def add_messages(
     parent: int | None = None,
     root: int | None = None,
 ) -> None:
-    """Adds the rows of messages, each followed by those that it hands to other routes."""
+    """Adds the rows of messages, each followed by the messages that it hands to other routes."""
     headers = source = packed_headers = packed_source = None
     for new in messages:
         row = numbers.next_message()
@@ -245,8 +245,8 @@ def due_delivery(
 
 
 class DeliveryParams(Struct, frozen=True, array_like=True):
-    """What a delivery has of its own: the values of the target's `{CEL}` parts and the head; headers and media type
-    where they differ from the message's."""
+    """A delivery's own values: the values of the target's `{CEL}` parts and the head; headers and media type where they
+    differ from the message's."""
 
     values: Mapping[str, str] = {}
     headers: Mapping[str, str] | None = None

@@ -1,4 +1,4 @@
-"""What each delivery sent in its last attempt, and the response. A record refers to the body of its delivery, so that
+"""The request and the response of each delivery's last attempt. A record refers to the body of its delivery, so that
 the bytes are stored once."""
 
 from __future__ import annotations

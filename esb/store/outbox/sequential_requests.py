@@ -55,9 +55,9 @@ class RequestRow(NamedTuple):
 
 
 class RequestSequence(Struct, frozen=True):
-    """What a commit says of the requests that one step makes in turn: the step's `name`, by which they are recognised,
-    and the `number` of the new delivery. Their answers stay valid when the message is planned anew, unless the sequence
-    `ends` with nothing done."""
+    """The commit of the requests that one step makes in turn: the step's `name`, by which they are recognised, and the
+    `number` of the new delivery. Their answers stay valid when the message is planned anew, unless the sequence `ends`
+    with nothing done."""
 
     name: str
     number: int | None = None
@@ -65,7 +65,7 @@ class RequestSequence(Struct, frozen=True):
 
 
 class SequenceState(Struct, frozen=True):
-    """How far a message has come: the answers on disk, those `unsaved`, the requests it waits for, the targets and
+    """The progress of a message: the answers on disk, the `unsaved` answers, the requests it waits for, the targets and
     numbers of its `requests`, and the `last` number."""
 
     answers: Mapping[str, Answer]
@@ -125,7 +125,7 @@ def _may_have_acted(db: sqlite3.Connection, row: RequestRow) -> bool:
 
 
 def save_sequences(transaction: Transaction, courses: Sequence[tuple[int, int, RequestSequence]]) -> None:
-    """Saves how the requests of steps go on (of a message, at a step), in the transaction of what they cause."""
+    """Saves the progress of sequential requests, by message and step, in the transaction of their effects."""
     numbers = [(item.number, message, step) for message, step, item in courses if item.number is not None]
     transaction.db.executemany(_NUMBER, numbers)
     names = [(None if item.ends else item.name, message, step) for message, step, item in courses]

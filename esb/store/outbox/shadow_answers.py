@@ -1,4 +1,5 @@
-"""Responses of an old and a new target to the same message: kept until both are there, then counted by what differs."""
+"""Responses of an old and a new target to the same message: kept until both are there, then counted by their
+difference."""
 
 from __future__ import annotations
 
@@ -22,18 +23,18 @@ NOT_COMPARED: Final = "not compared"
 OTHER_DIFFERENCES: Final = "other differences"
 """Counts the kinds beyond MAX_DIFFERENCES."""
 
-_HEAR = """INSERT INTO heard (pair, old, target, message, at, answer) VALUES (?, ?, ?, ?, ?, ?)
+_SAVE_ANSWER = """INSERT INTO heard (pair, old, target, message, at, answer) VALUES (?, ?, ?, ?, ?, ?)
 ON CONFLICT (pair, old) DO UPDATE SET answer = excluded.answer"""
 _PAIRS = """SELECT a.pair, a.target, a.message, a.answer, b.answer FROM heard a JOIN heard b
 ON b.pair = a.pair AND b.old = 0 WHERE a.old = 1 ORDER BY a.at LIMIT ?"""
-_FORGET = "DELETE FROM heard WHERE pair = ?"
+_DELETE_PAIR = "DELETE FROM heard WHERE pair = ?"
 _WAITING = "SELECT target, count(*) FROM heard GROUP BY target"
-_OLDEST = """DELETE FROM heard WHERE pair IN (SELECT pair FROM heard WHERE target = ? ORDER BY at LIMIT ?)"""
+_DELETE_OLDEST = """DELETE FROM heard WHERE pair IN (SELECT pair FROM heard WHERE target = ? ORDER BY at LIMIT ?)"""
 _COUNT = """INSERT INTO comparison (target, what, n, first, last, example, message) VALUES (?, ?, ?, ?, ?, ?, ?)
 ON CONFLICT (target, what) DO UPDATE SET n = n + excluded.n, last = excluded.last, example = excluded.example,
 message = excluded.message"""
 _KNOWN = "SELECT what FROM comparison WHERE target = ?"
-_TOLD = "SELECT target, what, n, first, last, example, message FROM comparison ORDER BY target, n DESC, what"
+_DIFFERENCES = "SELECT target, what, n, first, last, example, message FROM comparison ORDER BY target, n DESC, what"
 
 
 class AnswerPair(Struct, frozen=True):
@@ -59,10 +60,10 @@ class Difference(Struct, frozen=True):
     message: str = ""
 
 
-def save_answer(transaction: Transaction, heard: ShadowAnswer, message: str) -> None:
+def save_answer(transaction: Transaction, side: ShadowAnswer, message: str) -> None:
     """Saves one side's response, in the transaction of its outcome."""
-    answer = msgspec.msgpack.encode(heard.answer)
-    transaction.db.execute(_HEAR, (heard.pair, heard.old, heard.target, message, transaction.now, answer))
+    answer = msgspec.msgpack.encode(side.answer)
+    transaction.db.execute(_SAVE_ANSWER, (side.pair, side.old, side.target, message, transaction.now, answer))
 
 
 def read_pairs(db: sqlite3.Connection, limit: int) -> list[AnswerPair]:
@@ -74,7 +75,7 @@ def count_differences(transaction: Transaction, found: Sequence[tuple[AnswerPair
     """Counts each pair under its difference ("alike": none) with an example, and deletes the pair."""
     known: dict[str, set[str]] = {}
     for pair, what, example in found:
-        if transaction.db.execute(_FORGET, (pair.pair,)).rowcount:
+        if transaction.db.execute(_DELETE_PAIR, (pair.pair,)).rowcount:
             names = known.get(pair.target)
             if names is None:
                 names = known[pair.target] = {name for (name,) in transaction.db.execute(_KNOWN, (pair.target,))}
@@ -100,14 +101,14 @@ def trim_waiting(transaction: Transaction) -> None:
     missed = Counter[str]()
     for target, number in transaction.db.execute(_WAITING).fetchall():
         if number > MAX_WAITING_ANSWERS:
-            missed[target] = transaction.db.execute(_OLDEST, (target, number - MAX_WAITING_ANSWERS)).rowcount
+            missed[target] = transaction.db.execute(_DELETE_OLDEST, (target, number - MAX_WAITING_ANSWERS)).rowcount
     for target, number in missed.items():
         transaction.db.execute(_COUNT, (target, NOT_COMPARED, number, transaction.now, transaction.now, "", ""))
 
 
 def read_differences(db: sqlite3.Connection) -> list[Difference]:
     """All differences, by target, the most frequent first."""
-    return [Difference(*row) for row in db.execute(_TOLD)]
+    return [Difference(*row) for row in db.execute(_DIFFERENCES)]
 
 
 def read_totals(db: sqlite3.Connection) -> dict[str, dict[str, int]]:

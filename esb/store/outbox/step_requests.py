@@ -25,7 +25,7 @@ _answer = msgspec.msgpack.Decoder(Answer).decode
 _ids = msgspec.json.Encoder().encode
 _ASK = """INSERT INTO answer (message, step, target, about, data) VALUES (?, ?, ?, ?, ?)
 ON CONFLICT (message, step, target) DO UPDATE SET about = excluded.about, data = excluded.data"""
-_KEEP = "INSERT OR IGNORE INTO answer (message, step, target, about, data) VALUES (?, ?, '', x'', ?)"
+_SAVE_SENDER_ANSWER = "INSERT OR IGNORE INTO answer (message, step, target, about, data) VALUES (?, ?, '', x'', ?)"
 SENDER_STEP = -1
 """The step number under which the answer for the message's own sender is stored."""
 _ANSWER = """UPDATE answer SET data = ? WHERE message = ? AND step = ? AND data IS NULL
@@ -144,7 +144,7 @@ def read_answers(db: sqlite3.Connection, messages: Sequence[int]) -> dict[int, d
 
 def save_sender_answer(transaction: Transaction, message: int, answer: Answer) -> bool:
     """Saves the answer for a message's own sender; False where there was one already."""
-    return transaction.db.execute(_KEEP, (message, SENDER_STEP, pack(answer))).rowcount > 0
+    return transaction.db.execute(_SAVE_SENDER_ANSWER, (message, SENDER_STEP, pack(answer))).rowcount > 0
 
 
 def read_sender_answer(db: sqlite3.Connection, message: int) -> Answer | None:
@@ -187,7 +187,7 @@ def next_overdue(db: sqlite3.Connection, now: float) -> float | None:
 
 def commit_turns(transaction: Transaction, turns: Sequence[RequestTurn]) -> list[StoredDelivery]:
     """Saves the turn of each message; returns the deliveries that are due. Requests that are still open are cancelled
-    when the message goes on, or when what was done is undone."""
+    when the message goes on, or when its finished requests are undone."""
     rows: list[tuple[int, int, str, bytes, bytes | None]] = []
     courses: list[tuple[int, int, sequential_requests.RequestSequence]] = []
     over: dict[int, tuple[int, OpenMessage]] = {}

@@ -1,4 +1,4 @@
-"""One transaction: the writing connection, the time, and what it adds to the accounting."""
+"""One transaction: the writing connection, the time, and its accounting entries."""
 
 from __future__ import annotations
 

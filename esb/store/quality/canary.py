@@ -1,4 +1,4 @@
-"""What became of the messages that a configuration planned: the figures by which a canary is judged."""
+"""The outcomes of the messages that a configuration planned: the figures by which a canary is judged."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from esb.store.sqlite import cursor_table
 MAX_MESSAGES: Final = 10_000
 """The newest messages that are counted for a judgement."""
 
-_FATES = """SELECT m.table_hash, count(*), sum(m.state IN ('quarantined', 'dead')
+_OUTCOMES = """SELECT m.table_hash, count(*), sum(m.state IN ('quarantined', 'dead')
 OR EXISTS (SELECT 1 FROM delivery d WHERE d.message = m.id AND d.state = 'dead')),
 sum(m.state = 'unmatched' OR EXISTS (SELECT 1 FROM delivery d WHERE d.message = m.id AND d.state = 'parked'))
 FROM message m WHERE m.id > max(?, (SELECT coalesce(max(id), 0) FROM message) - ?)
@@ -55,12 +55,12 @@ def last_row(db: sqlite3.Connection) -> int:
     return int(found)
 
 
-def read_fates(db: sqlite3.Connection, after: int, routes: Iterable[str]) -> Mapping[str, DeliveryCounts]:
-    """The ends of the newest messages of these routes after a row, by the hash of their configuration."""
+def read_outcomes(db: sqlite3.Connection, after: int, routes: Iterable[str]) -> Mapping[str, DeliveryCounts]:
+    """The outcomes of the newest messages of these routes after a row, by the hash of their configuration."""
     parameters = (after, MAX_MESSAGES, msgspec.json.encode(sorted(routes)).decode())
-    return {name: DeliveryCounts(*counts) for name, *counts in db.execute(_FATES, parameters)}
+    return {name: DeliveryCounts(*counts) for name, *counts in db.execute(_OUTCOMES, parameters)}
 
 
-def count_sent(db: sqlite3.Connection, after: int, table: str) -> list[TargetMessages]:
+def count_sent(db: sqlite3.Connection, after: int, config_hash: str) -> list[TargetMessages]:
     """Where the messages after a row go that this configuration planned."""
-    return [TargetMessages(*row) for row in db.execute(_SENT, (after, table))]
+    return [TargetMessages(*row) for row in db.execute(_SENT, (after, config_hash))]

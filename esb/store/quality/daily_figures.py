@@ -1,4 +1,5 @@
-"""The data quality of each route and source by day: what came, what was refused, quarantined and repaired."""
+"""The data quality of each route and source by day: the counts of received, refused, quarantined and repaired
+messages."""
 
 from __future__ import annotations
 

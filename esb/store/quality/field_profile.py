@@ -1,4 +1,4 @@
-"""The usual fields of a route's messages, and what is new about them. Stores names, types and keyed hashes, no
+"""The usual fields of a route's messages, and the deviations from them. Stores names, types and keyed hashes, no
 payload."""
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class Field(Struct, omit_defaults=True):
 
 
 class Baseline(Struct, omit_defaults=True):
-    """The baseline of one route: the fields, the number of messages, the row of the last one, and what is new, each
+    """The baseline of one route: the fields, the number of messages, the row of the last one, and the deviations, each
     with its time."""
 
     contract: str = ""
@@ -168,7 +168,7 @@ def read_baselines(db: sqlite3.Connection) -> dict[str, Baseline]:
 
 
 def read_news(db: sqlite3.Connection) -> dict[str, dict[str, float]]:
-    """What is new, for each route that has anything. Baselines without that field are not decoded."""
+    """The deviations of each route that has any. Baselines without that field are not decoded."""
     rows = cursor_table.read_unnamed(db, _SOURCE, containing=b"news").items()
     return {source.removeprefix(_SOURCE): news for source, value in rows if (news := _decode(value).news)}
 
@@ -179,11 +179,12 @@ def read_volumes(db: sqlite3.Connection, route: str, hour: int) -> dict[int, int
 
 
 def save_baselines(
-    transaction: Transaction, learnt: Mapping[str, Baseline], previous_news: Mapping[str, set[str]]
+    transaction: Transaction, baselines: Mapping[str, Baseline], previous_news: Mapping[str, set[str]]
 ) -> None:
-    """Saves baselines. `told` is what was new before: entries that a person has accepted meanwhile are removed."""
+    """Saves baselines. `previous_news` are the earlier deviations: entries that an operator has accepted meanwhile are
+    removed."""
     now = read_baselines(transaction.db)
-    for route, baseline in learnt.items():
+    for route, baseline in baselines.items():
         for text in previous_news.get(route, ()):
             if route in now and text not in now[route].news:
                 baseline.news.pop(text, None)
@@ -191,7 +192,7 @@ def save_baselines(
 
 
 def accept_news(transaction: Transaction, route: str) -> int:
-    """Accepts what is new about a route as usual from now on; returns how many entries that were."""
+    """Accepts the deviations of a route as usual from now on; returns their number."""
     known = read_baselines(transaction.db).get(route)
     if known is None or not known.news:
         return 0

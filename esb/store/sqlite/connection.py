@@ -90,10 +90,10 @@ class Connection:
         return await run_in_thread(self._open, call, *arguments)
 
     async def reopen(self) -> None:
-        """Opens a new connection, then copies the WAL into the file and fsyncs it, so that whatever is read there is on
+        """Opens a new connection, then copies the WAL into the file and fsyncs it, so that every row it reads is on
         disk.
 
-        Raises what `open` raises, and sqlite3.Error.
+        Raises the errors of `open`, and sqlite3.Error.
         """
         await self.close()
         await self.open()

@@ -1,8 +1,7 @@
-"""A journal of what is in progress, in a mapped file without fsync.
+"""A journal of the work in progress, in a mapped file without fsync.
 
-A killed process leaves it in the page cache, so that the next start knows what the bus was doing when it died. Each
-thing in progress has a slot. The head has the last committed row numbers, by which a store that lost its newest
-transactions is recognised.
+A killed process leaves it in the page cache, so that the next start knows the work that was in progress. Each item has
+a slot. The head has the last committed row numbers, by which a store that lost its newest transactions is recognised.
 """
 
 from __future__ import annotations
@@ -118,7 +117,7 @@ class InflightJournal:
                 free.append(slot)
 
     def is_inflight(self, kind: str, key: int | str | bytes) -> bool:
-        """Whether something is in progress, for people who ask."""
+        """Whether an item is in progress, for admin queries."""
         return self._map.find(encode_entry(kind, key), _HEAD.size) >= 0
 
     def track(self, kind: str, key: int | str | bytes) -> InflightBlock:

@@ -133,8 +133,9 @@ def create_database(folder: Path, node: str) -> bool:
 
 
 def _build_database(new_file: Path, node: str) -> None:
-    """Builds the new file. The order matters: auto_vacuum would silently stay off once there are tables, and what is
-    still in the -wal file when the last connection closes may stay there, while the file gets its name without it."""
+    """Builds the new file. The order matters: auto_vacuum would silently stay off once there are tables, and pages that
+    are still in the -wal file when the last connection closes may stay there, while the file gets its name without
+    it."""
     db = sqlite3.connect(new_file, isolation_level=None)
     try:
         db.execute(f"PRAGMA page_size = {PAGE_BYTES}")
