@@ -63,9 +63,9 @@ async def check_approved(bus: Bus, plan: Plan, act: OperatorAction) -> None:
 def set_approval_warning(bus: Bus, plan: Plan, act: OperatorAction) -> None:
     """Shows a problem in status and metrics for as long as a configuration runs that was applied without its
     signatures."""
-    bus.alarm = ""
+    bus.approval_warning = ""
     if act.what == BREAK_GLASS:
-        bus.alarm = (
+        bus.approval_warning = (
             f"configuration {plan.after[:12]} was applied without the required signatures by {act.actor}: {act.why}"
         )
-        log.critical("%s", bus.alarm)
+        log.critical("%s", bus.approval_warning)

@@ -67,7 +67,7 @@ MIN_LANE_DRAIN_S = 1.0
 
 class Bus:
     """A bus with its parts, made by `open_bus`. `files_notice` explains why the configuration on disk does not run.
-    `alarm` is set when the running configuration lacks approvals."""
+    `approval_warning` is set when the running configuration lacks approvals."""
 
     def __init__(
         self,
@@ -90,7 +90,7 @@ class Bus:
         self.started = clock.now()
         self.accepting = True
         self.change_lock = asyncio.Lock()
-        self.files_notice, self.alarm = FilesNotice(), ""
+        self.files_notice, self.approval_warning = FilesNotice(), ""
         self.probes: dict[str, ProbeResult] = {}
         self.traffic = TrafficMeter(counters, clock)
         self.counters = QualityCounters(self.traffic)

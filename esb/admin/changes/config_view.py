@@ -127,7 +127,7 @@ async def show_config(control: ControlBus, request: NoParameters) -> ConfigJson:
         "hash": config.hash, "file": str(config.file), "files": list(config.file_texts),
         "environment": config.environment, "reload": config.bus.reload, "approve": config.bus.approve,
         "approvers": config.bus.approvers, "routes": len(config.routes), "targets": len(config.targets),
-        "changed": await asyncio.to_thread(differs_from_disk, config, bus.registry), "alarm": bus.alarm,
+        "changed": await asyncio.to_thread(differs_from_disk, config, bus.registry), "alarm": bus.approval_warning,
         "notice": _mask_of(bus).text(await asyncio.to_thread(bus.files_notice.text_for, config.file)),
     }  # fmt: skip
 

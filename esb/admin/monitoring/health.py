@@ -75,7 +75,7 @@ async def _disk_config_problems(control: ControlBus) -> list[ProblemJson]:
     """The reasons why the configuration on disk is not the running one. The bus stays ready."""
     remark = rejection_reason if control.bus is None else control.bus.files_notice.text_for
     reason = await asyncio.to_thread(remark, control.config.file)
-    alarm = "" if control.bus is None else control.bus.alarm
+    alarm = "" if control.bus is None else control.bus.approval_warning
     reasons = {"table": reason, "approval": alarm}
     return [{"component": name, "state": "degraded", "reason": text} for name, text in reasons.items() if text]
 

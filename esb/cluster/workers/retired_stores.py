@@ -8,6 +8,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from esb.store.sqlite import cursor_table
 from esb.store.sqlite.locations import find_stores
 from esb.store.sqlite.open_checks import DATABASE_NAME, as_store_error, connect_read_only
 
@@ -59,7 +60,7 @@ def read_checkpoints(data: Path) -> dict[str, bytes]:
         return {}
     try:
         with closing(connect_read_only(data / DATABASE_NAME)) as db:
-            return dict(db.execute("SELECT source, value FROM cursor WHERE name = ''").fetchall())
+            return cursor_table.read_unnamed(db)
     except sqlite3.Error as error:
         raise as_store_error(error, data / DATABASE_NAME) from error
 

@@ -1,0 +1,37 @@
+"""Rules for the way in which the source code uses SQLite."""
+
+import ast
+import re
+import tomllib
+from importlib.metadata import version
+
+import aiosqlite
+from support.paths import ROOT
+
+SOURCES = {
+    str(path.relative_to(ROOT)): path.read_text() for top in ("esb", "plugins") for path in (ROOT / top).rglob("*.py")
+}
+
+
+def test_one_module_has_all_sql_on_the_table_cursor() -> None:
+    statement = re.compile(r"\b(FROM|INTO|UPDATE|JOIN)\s+cursor\b|BulkInsert\(\s*\"+cursor\b")
+    assert [name for name, text in SOURCES.items() if statement.search(text)] == ["esb/store/sqlite/cursor_table.py"]
+
+
+async def test_two_private_members_of_aiosqlite_are_used_in_one_module() -> None:
+    async with aiosqlite.connect(":memory:") as connection:
+        private = {name for name in dir(connection) if re.match("_[a-z]", name)}
+    used = {
+        (name, node.attr)
+        for name, text in SOURCES.items()
+        if "aiosqlite" in text
+        for node in ast.walk(ast.parse(text))
+        if isinstance(node, ast.Attribute) and node.attr in private and ast.unparse(node.value) != "self"
+    }
+    assert used == {("esb/store/sqlite/connection.py", "_execute"), ("esb/store/sqlite/connection.py", "_conn")}
+
+
+def test_only_the_tested_minor_version_of_aiosqlite_is_allowed() -> None:
+    major, minor = map(int, version("aiosqlite").split(".")[:2])
+    required = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
+    assert f"aiosqlite>={major}.{minor},<{major}.{minor + 1}" in required
