@@ -137,7 +137,7 @@ class Preparer:
         body = replace(await self._store.write_body(incoming.body), media=incoming.media_type)
         message = self._build_message(incoming, await self._store.read_new_body(body), now)
         new = self._current_planner().end_with_error(message, body, "source", DecisionLog(), error)
-        return Acceptance(message=new, claim=incoming.source_id, source=self._name)
+        return Acceptance(message=new, source_id=incoming.source_id, source=self._name)
 
     def _admit(self, incoming: Incoming) -> Planner:
         """Returns the planner for a message that may be accepted now."""
@@ -258,7 +258,7 @@ class Preparer:
             message=planned,
             key=plan.key,
             sender_key=None if incoming.once == plan.key else incoming.once,
-            claim=incoming.source_id,
+            source_id=incoming.source_id,
             payload=item.payload,
             once_for=float(spec.once_for),
             duplicate=spec.duplicate,

@@ -67,9 +67,9 @@ class SubscriptionReader(Events):
         """Confirms the events of `next`: they are on disk as messages of the subscriber, and are not returned again."""
         state, page = self._state, self._page
         assert state is not None
-        claims = [f"{self._source}:{event_source_id(state.name, state.round, event.uid)}" for event in page]
+        source_ids = [f"{self._source}:{event_source_id(state.name, state.round, event.uid)}" for event in page]
         await self._store.write(
-            lambda transaction: topic_events.save_position(transaction, state, page[-1].seq, claims)
+            lambda transaction: topic_events.save_position(transaction, state, page[-1].seq, source_ids)
         )
 
 

@@ -198,7 +198,7 @@ async def _switch_sources(bus: Bus, left: Leftovers) -> None:
             await stop_sources(left.sources)
     except TimeoutError:
         log.error("a source of the previous configuration does not close; the new sources are opened anyway")
-    claimed = {claim for _, _, source, _ in left.opening for claim in _exclusive_names(source)}
+    claimed = {name for _, _, source, _ in left.opening for name in _exclusive_names(source)}
     for state in left.sources:
         if not claimed & _exclusive_names(state.spec):
             await _notify_removed(bus, state)
@@ -226,8 +226,8 @@ async def _notify_removed(bus: Bus, state: SourceState) -> None:
 
 def _exclusive_names(source: SourceSpec) -> set[str]:
     """The paths, ports and folders that only one source may use."""
-    claims = source.component.exclusive_names
-    return set() if claims is None else set(claims(source.options))
+    names_of = source.component.exclusive_names
+    return set() if names_of is None else set(names_of(source.options))
 
 
 def _remove_old_health(bus: Bus) -> None:

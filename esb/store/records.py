@@ -167,13 +167,13 @@ def has_unplanned(messages: Sequence[NewMessage]) -> bool:
 
 class Acceptance(Struct, frozen=True, kw_only=True):
     """The commit of one `accept`. `key` is the idempotency key, `sender_key` the sender's own where that is another.
-    `claim` is the source message id, by which a repeated read is recognised. `payload` is the SHA-256 that reveals a
-    conflict. `once_for` is in seconds; `duplicate` is the handling of a repeat."""
+    `source_id` is the source message id, by which a repeated read is recognised. `payload` is the SHA-256 that reveals
+    a conflict. `once_for` is in seconds; `duplicate` is the handling of a repeat."""
 
     message: NewMessage
     key: str | None = None
     sender_key: str | None = None
-    claim: str | None = None
+    source_id: str | None = None
     payload: bytes = b""
     once_for: float = 7 * 86400.0
     duplicate: DuplicatePolicy = "answer"

@@ -555,9 +555,9 @@ class Store:
         """Whether the last run did not end cleanly, and this time is not of the present run."""
         return not self.clean_start and at <= self._opened_at
 
-    async def forget_crashes(self, claim: str) -> None:
-        """Clears the crash count of a source message id: when a person releases its message, counting begins anew."""
-        key = StartReport.crash_key(claim)
+    async def forget_crashes(self, work_id: str) -> None:
+        """Clears the crash count of a message in planning. After its release the count begins anew."""
+        key = StartReport.crash_key(work_id)
         if self._crashes.pop(("claim", key), None) is not None:
             await self.write(lambda transaction: dead_letters.forget_crashes(transaction, "claim", key))
 

@@ -114,19 +114,19 @@ async def test_a_key_is_free_again_after_its_time_and_its_message_gets_a_uid_of_
 
 async def test_a_claim_read_again_is_finished_and_not_accepted_again_r2(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
-        first = await accept(store, "erp", claim="f1", source="route.files")
-        again = await accept(store, "erp", claim="f1", source="route.files", payload=b"other")
+        first = await accept(store, "erp", source_id="f1", source="route.files")
+        again = await accept(store, "erp", source_id="f1", source="route.files", payload=b"other")
         assert (again.duplicate, again.uid) == (True, first.uid)
-        other = await accept(store, "erp", claim="f1", source="route.mails")
+        other = await accept(store, "erp", source_id="f1", source="route.mails")
         assert not other.duplicate
 
 
 async def test_a_claim_that_meets_a_known_key_is_remembered_too_r2(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
-        first = await accept(store, "erp", key="k", claim="f1", source="s")
-        again = await accept(store, "erp", key="k", claim="f2", source="s")
+        first = await accept(store, "erp", key="k", source_id="f1", source="s")
+        again = await accept(store, "erp", key="k", source_id="f2", source="s")
         assert (again.duplicate, again.uid) == (True, first.uid)
-        late = await accept(store, "erp", key="other", claim="f2", source="s")
+        late = await accept(store, "erp", key="other", source_id="f2", source="s")
         assert (late.duplicate, late.uid) == (True, first.uid)
 
 

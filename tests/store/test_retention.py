@@ -318,7 +318,7 @@ async def test_a_source_id_remembers_the_reply_and_the_end_of_its_pruned_message
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:
         thanks = encode_reply(Reply(status=200, body=b"thanks"))
-        first, repeat = await asyncio.gather(*(accept(store, "erp", key="k", claim=claim) for claim in ("a", "b")))
+        first, repeat = await asyncio.gather(*(accept(store, "erp", key="k", source_id=claim) for claim in ("a", "b")))
         assert repeat.duplicate
         await settle(store, first.deliveries[0], reply=thanks)
         clock.advance(80 * DAY)
@@ -326,5 +326,5 @@ async def test_a_source_id_remembers_the_reply_and_the_end_of_its_pruned_message
             await store.run_maintenance({"orders": Retain(body=DAY, journey=DAY)})
         assert await store.message_state(first.uid) is None
         for claim in ("a", "b"):
-            again = await accept(store, "erp", claim=claim)
+            again = await accept(store, "erp", source_id=claim)
             assert (again.duplicate, again.uid, again.state, again.answer) == (True, first.uid, "done", thanks)

@@ -26,7 +26,7 @@ def small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
 
 async def is_known(store: Store, source_id: str, source: str = QUEUE) -> bool:
     """Offers a message. Its uid is new each time, so that only the id can recognise it."""
-    return (await accept(store, claim=source_id, source=source)).duplicate
+    return (await accept(store, source_id=source_id, source=source)).duplicate
 
 
 async def work(store: Store, clock: VirtualClock, hours: Iterable[int], *sources: str) -> None:

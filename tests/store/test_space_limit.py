@@ -59,7 +59,7 @@ async def test_journeys_that_would_fill_the_space_give_way_to_bodies_and_that_is
         await store.check_space()
 
 
-@pytest.mark.parametrize("field", ["claim", "key"])
+@pytest.mark.parametrize("field", ["source_id", "key"])
 async def test_ids_or_keys_that_fill_the_space_stay_beside_the_bodies_and_that_is_reported(
     tmp_path: Path, field: str
 ) -> None:
@@ -76,9 +76,9 @@ async def test_ids_or_keys_that_fill_the_space_stay_beside_the_bodies_and_that_i
 async def test_a_store_that_is_full_of_ids_recovers_when_their_source_declares_a_lifetime(tmp_path: Path) -> None:
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:
-        await run_hours(store, clock, 50, "claim")
+        await run_hours(store, clock, 50, "source_id")
         assert await store.query(retention.count_used_bytes) > 1.5 * SPACE
-        await run_hours(store, clock, 1, "claim", id_lifetimes={"route.orders": HOUR})
+        await run_hours(store, clock, 1, "source_id", id_lifetimes={"route.orders": HOUR})
         assert await store.query(retention.count_used_bytes) <= SPACE
         assert_newest_bodies_have_their_share(tmp_path, clock)
 

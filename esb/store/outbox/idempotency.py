@@ -56,8 +56,8 @@ def keys_of(acceptance: Acceptance) -> list[ScopedKey]:
     """The keys by which an acceptance is recognised: its source message id, the sender's own key, its idempotency
     key."""
     found: list[ScopedKey] = []
-    if acceptance.claim is not None:
-        found.append((SOURCE_ID_SCOPE, f"{acceptance.source or acceptance.message.route}:{acceptance.claim}"))
+    if acceptance.source_id is not None:
+        found.append((SOURCE_ID_SCOPE, f"{acceptance.source or acceptance.message.route}:{acceptance.source_id}"))
     if acceptance.sender_key is not None:
         found.append((sender_key_scope(acceptance.message.route, acceptance.message.caller), acceptance.sender_key))
     if acceptance.key is not None:
@@ -82,7 +82,7 @@ def register(transaction: Transaction, drafts: Sequence[Draft]) -> list[Draft]:
     rows: list[KeyRow] = []
     for item, keys in zip(drafts, all_keys, strict=True):
         acceptance = item.acceptance
-        if acceptance is None or (acceptance.key is None and acceptance.claim is None):
+        if acceptance is None or (acceptance.key is None and acceptance.source_id is None):
             fresh.append(item)
             continue
         first = None if known.isdisjoint(keys) else _find_first(transaction, acceptance, keys, inside)

@@ -117,7 +117,7 @@ def rewind(transaction: Transaction, name: str, start: str | float) -> int:
     return next((item.lag for item in read_subscriptions(transaction.db) if item.name == name), 0)
 
 
-def save_position(transaction: Transaction, state: SubscriptionState, position: int, claims: Sequence[str]) -> None:
+def save_position(transaction: Transaction, state: SubscriptionState, position: int, source_ids: Sequence[str]) -> None:
     """Saves the position of a subscription and deletes the source message ids that protected the events before it. Does
     nothing when the subscription was set back meanwhile."""
     found = transaction.db.execute(
@@ -126,7 +126,7 @@ def save_position(transaction: Transaction, state: SubscriptionState, position: 
     )
     if found.rowcount:
         transaction.db.executemany(
-            "DELETE FROM ledger WHERE scope = ? AND key = ?", [(SOURCE_ID_SCOPE, claim) for claim in claims]
+            "DELETE FROM ledger WHERE scope = ? AND key = ?", [(SOURCE_ID_SCOPE, key) for key in source_ids]
         )
 
 
