@@ -276,6 +276,8 @@ def _fill_path(path: str, request: Mapping[str, Any]) -> tuple[str, dict[str, An
 
 def _select_fields(path: str, fields: dict[str, Any]) -> dict[str, Any]:
     """Only the fields that the endpoint accepts; not every endpoint has `actor`."""
+    if not fields:
+        return fields  # the endpoints import the whole bus, which would double the time of `esb status`
     from esb.admin.endpoints import ENDPOINTS
 
     names = {item.name for endpoint in ENDPOINTS if endpoint.path == path for item in endpoint.parameters}

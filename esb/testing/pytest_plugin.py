@@ -12,7 +12,6 @@ import asyncio
 import threading
 from collections.abc import Callable, Iterator, Mapping
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -63,9 +62,10 @@ def bus(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[TestBus]:
         raise pytest.UsageError('the configuration is missing: @pytest.mark.esb(CONFIG, plugins=[...], real=["..."])')
     given = {"folder": tmp_path, **marker.kwargs}
     # pytest loads this module in every project; the bus is imported only for tests that use it.
-    running = import_module("esb.testing.harness").open_harness
+    from esb.testing.harness import open_harness
+
     with asyncio.Runner() as runner:
-        opened = running(*marker.args, **given)
+        opened = open_harness(*marker.args, **given)
         harness = runner.run(opened.__aenter__())
         try:
             yield TestBus(harness, runner)

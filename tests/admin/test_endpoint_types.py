@@ -12,7 +12,7 @@ from esb.admin.changes.config_plan import OrphanedDeliveries, OrphanedJson
 from esb.admin.changes.impact_view import ChangeJson, DifferenceGroupJson, ImpactJson
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import ENDPOINTS, Endpoint
-from esb.admin.endpoints.endpoint import LateHandler, Parameter
+from esb.admin.endpoints.endpoint import Parameter
 from esb.admin.messages.step_view import ExplanationJson
 from esb.admin.monitoring.health import read_health
 from esb.admin.monitoring.recent_log import LEVELS
@@ -29,7 +29,7 @@ def types_within(kind: Any) -> Iterator[Any]:
 
 @pytest.mark.parametrize("endpoint", ENDPOINTS, ids=lambda item: f"{item.method} {item.path}")
 def test_a_handler_takes_the_request_of_its_endpoint_and_returns_typed_fields(endpoint: Endpoint) -> None:
-    handler = endpoint.handler.resolve() if isinstance(endpoint.handler, LateHandler) else endpoint.handler
+    handler = endpoint.handler
     hints = get_type_hints(handler)
     response = hints.pop("return")
     assert hints == {"control": ControlBus, "request": endpoint.request}

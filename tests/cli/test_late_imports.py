@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import inspect
 import json
+import subprocess
+import sys
 from pathlib import Path
 
 import aiohttp
@@ -15,9 +16,6 @@ from support.certificates import Authority
 from support.ports import free_port
 from support.waiting import until
 
-from esb.admin.endpoints import ENDPOINTS
-from esb.admin.endpoints.endpoint import LateHandler
-from esb.admin.page.site import PAGES
 from esb.plugin.registry import load_plugins
 
 LARGE_LIBRARIES = {
@@ -26,7 +24,7 @@ LARGE_LIBRARIES = {
     "httptools", "pamqp", "tarfile",
 }  # fmt: skip
 UNUSED_PARTS = {
-    "esb.admin.page.overview", "esb.admin.held.replays", "esb.cli.supervisor", "esb.testing.harness",
+    "esb.cli.supervisor", "esb.testing.harness",
     "esb_plugins.adapters.file.source", "esb_plugins.adapters.http.target", "esb_plugins.formats.csv",
     "esb_plugins.steps.saga",
 }  # fmt: skip
@@ -101,10 +99,8 @@ def test_plugins_on_demand_are_valid_and_have_exactly_the_listed_components(monk
     ]
 
 
-def test_every_function_that_is_named_by_a_text_exists_and_takes_its_arguments() -> None:
-    handlers = [item.handler.resolve() for item in ENDPOINTS if isinstance(item.handler, LateHandler)]
-    assert handlers
-    for handler in handlers:
-        assert inspect.iscoroutinefunction(handler) and inspect.signature(handler).bind("control", "request")
-    for view in (page.view.resolve() for page in PAGES):
-        assert inspect.iscoroutinefunction(view) and inspect.signature(view).bind("visit")
+@pytest.mark.slow
+def test_a_request_of_esb_status_imports_neither_the_engine_nor_the_endpoints() -> None:
+    code = "import sys, esb.cli.status, esb.cli.client as client; client._fill_path('/status', {}); print(*sys.modules)"
+    modules = subprocess.run([sys.executable, "-c", code], check=True, capture_output=True, text=True).stdout.split()
+    assert {"esb.cli.status", "esb.admin.endpoints", "esb.runtime.bus"} & set(modules) == {"esb.cli.status"}

@@ -49,6 +49,7 @@ IMPORTED_LATE = (
     "esb.config.contracts.xsd_checker",
     "esb.config.contracts.xsd_converter",
     "esb.testing.config_tests",
+    "esb.testing.harness",
 )
 """They load a large library or many modules, and so are imported when a configuration needs them."""
 

@@ -14,15 +14,17 @@ from esb.admin.changes.config_versions import (
     replan_deliveries,
     roll_back_config,
 )
+from esb.admin.changes.config_view import compare_earlier, show_config, show_config_text, show_route, show_target
+from esb.admin.changes.plan_process import show_plan
 from esb.admin.changes.shadow_comparison import list_comparisons, reset_comparison
-from esb.admin.endpoints.endpoint import Endpoint, LateHandler
+from esb.admin.endpoints.endpoint import Endpoint
 
 CONFIGURATION_ENDPOINTS: Final = (
     Endpoint(
         method="GET",
         path="/config",
         about="The running configuration: its hash, its files, and the rules for changing it",
-        handler=LateHandler("changes.config_view:show_config"),
+        handler=show_config,
         is_local=True,
     ),
     Endpoint(
@@ -30,7 +32,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         path="/config/text",
         role="admin",
         about="The running configuration with all defaults and the origin of each value, masked",
-        handler=LateHandler("changes.config_view:show_config_text"),
+        handler=show_config_text,
         request=requests.ConfigTextRequest,
         is_local=True,
     ),
@@ -38,7 +40,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         method="GET",
         path="/config/route",
         about="Sources, steps, cases and settings of a running route",
-        handler=LateHandler("changes.config_view:show_route"),
+        handler=show_route,
         request=requests.Named,
         is_local=True,
     ),
@@ -46,7 +48,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         method="GET",
         path="/config/target",
         about="Address, steps, routes and settings of a running target",
-        handler=LateHandler("changes.config_view:show_target"),
+        handler=show_target,
         request=requests.Named,
         is_local=True,
     ),
@@ -55,7 +57,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         path="/config/earlier",
         role="admin",
         about="What a rollback to the configuration with this hash would change",
-        handler=LateHandler("changes.config_view:compare_earlier"),
+        handler=compare_earlier,
         request=requests.EarlierRequest,
         is_local=True,
     ),
@@ -66,7 +68,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         payloads="partly",
         payload_field="details",
         about="What the configuration on disk would change; move is OLD=NEW, several with commas between them",
-        handler=LateHandler("changes.plan_process:show_plan"),
+        handler=show_plan,
         request=requests.PlanRequest,
         is_local=True,
     ),

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from pkgutil import resolve_name
 from typing import Annotated, Any, Literal, NotRequired, Required, get_args, get_origin
 
 from msgspec import Struct
@@ -17,20 +16,6 @@ from esb.config.model import Role
 
 Handler = Callable[[ControlBus, Any], Awaitable[Mapping[str, object]]]
 """Takes the request type of its endpoint and returns a TypedDict."""
-
-
-class LateHandler(Struct, frozen=True):
-    """The handler `MODULE:FUNCTION` in `esb.admin`, imported at its first request. For one that needs many modules, but
-    not for those that watch, back up or stop a bus: they must work after a new version was installed over it."""
-
-    function: str
-
-    def resolve(self) -> Handler:
-        handler: Handler = resolve_name(f"esb.admin.{self.function}")
-        return handler
-
-    def __call__(self, control: ControlBus, request: Mapping[str, Any]) -> Awaitable[Any]:
-        return self.resolve()(control, request)
 
 
 class Parameter(Struct, frozen=True):

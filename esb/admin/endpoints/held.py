@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from esb.admin import request_types as requests
-from esb.admin.endpoints.endpoint import Endpoint, LateHandler
+from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.held.dead_letter_commands import (
     discard_held,
     edit_held,
@@ -17,6 +17,7 @@ from esb.admin.held.dead_letter_commands import (
     show_held,
     waive_rule,
 )
+from esb.admin.held.replays import list_replays, preview_replay, show_replay, start_replay, stop_replay
 
 HELD_ENDPOINTS: Final = (
     Endpoint(
@@ -76,7 +77,7 @@ HELD_ENDPOINTS: Final = (
         method="GET",
         path="/held/{kind}/preview",
         about="What a replay would send now; nothing is changed",
-        handler=LateHandler("held.replays:preview_replay"),
+        handler=preview_replay,
         request=requests.PreviewRequest,
         payloads="partly",
     ),
@@ -84,27 +85,27 @@ HELD_ENDPOINTS: Final = (
         method="POST",
         path="/replays",
         about="Starts a replay at a rate, slowly at first; the same name starts it only once",
-        handler=LateHandler("held.replays:start_replay"),
+        handler=start_replay,
         request=requests.StartReplayRequest,
     ),
     Endpoint(
         method="GET",
         path="/replays",
         about="The replays with their progress",
-        handler=LateHandler("held.replays:list_replays"),
+        handler=list_replays,
     ),
     Endpoint(
         method="GET",
         path="/replays/{name}",
         about="The progress of one replay",
-        handler=LateHandler("held.replays:show_replay"),
+        handler=show_replay,
         request=requests.Named,
     ),
     Endpoint(
         method="POST",
         path="/replays/{name}/stop",
         about="Stops a replay; what was sent is still delivered",
-        handler=LateHandler("held.replays:stop_replay"),
+        handler=stop_replay,
         request=requests.StopReplayRequest,
     ),
     Endpoint(

@@ -5,9 +5,13 @@ from __future__ import annotations
 from typing import Final
 
 from esb.admin import request_types as requests
-from esb.admin.endpoints.endpoint import Endpoint, LateHandler
+from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.messages.inject import inject_message
+from esb.admin.messages.message_trace import explain_message, trace_message
 from esb.admin.messages.message_view import list_messages, list_waiting, show_message
+from esb.admin.messages.playground import explain_pasted
+from esb.admin.messages.run_test import run_test
+from esb.admin.messages.search import search_messages
 
 MESSAGES_ENDPOINTS: Final = (
     Endpoint(
@@ -23,7 +27,7 @@ MESSAGES_ENDPOINTS: Final = (
         payloads="partly",
         payload_field="match",
         about="Finds messages by id, business key, file name, text of a reason, route, target, state and time",
-        handler=LateHandler("messages.search:search_messages"),
+        handler=search_messages,
         request=requests.SearchRequest,
     ),
     Endpoint(
@@ -31,7 +35,7 @@ MESSAGES_ENDPOINTS: Final = (
         path="/playground",
         about="Explains how a route would treat a message (base64), with the output of each step; nothing is stored "
         "or sent",
-        handler=LateHandler("messages.playground:explain_pasted"),
+        handler=explain_pasted,
         request=requests.PastedMessage,
         is_local=True,
     ),
@@ -49,7 +53,7 @@ MESSAGES_ENDPOINTS: Final = (
         payloads="partly",
         about="Explains the route of a message, with the configuration that accepted it, the one on "
         "disk, or that of a time",
-        handler=LateHandler("messages.message_trace:explain_message"),
+        handler=explain_message,
         request=requests.ExplainRequest,
     ),
     Endpoint(
@@ -57,7 +61,7 @@ MESSAGES_ENDPOINTS: Final = (
         path="/trace/{id}",
         payloads="partly",
         about="The way of one message over all workers and nodes",
-        handler=LateHandler("messages.message_trace:trace_message"),
+        handler=trace_message,
         request=requests.TraceRequest,
     ),
     Endpoint(
@@ -85,7 +89,7 @@ MESSAGES_ENDPOINTS: Final = (
         path="/try",
         payloads="always",
         about="Runs a test in the running bus: its message (base64) is sent to other targets, or to none",
-        handler=LateHandler("messages.run_test:run_test"),
+        handler=run_test,
         request=requests.TryRequest,
         is_local=True,
     ),

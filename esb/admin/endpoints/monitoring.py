@@ -7,12 +7,13 @@ from typing import Final
 from esb.admin import request_types as requests
 from esb.admin.alerts.api import list_alerts, send_test
 from esb.admin.alerts.figures import read_figures
-from esb.admin.endpoints.endpoint import Endpoint, LateHandler
+from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.monitoring.accounting import check_accounting
 from esb.admin.monitoring.data_quality import accept_drift, score_routes
 from esb.admin.monitoring.health import read_health, read_readiness
 from esb.admin.monitoring.journal import list_actions
 from esb.admin.monitoring.part_activity import show_activity
+from esb.admin.monitoring.period_report import report_period
 from esb.admin.monitoring.recent_log import list_log_lines
 from esb.admin.monitoring.status import read_status
 from esb.admin.monitoring.system_view import show_system
@@ -58,7 +59,7 @@ MONITORING_ENDPOINTS: Final = (
         method="GET",
         path="/report",
         about="Volume, failures, causes, delays and cases since a time or a duration",
-        handler=LateHandler("monitoring.period_report:report_period"),
+        handler=report_period,
         request=requests.ReportRequest,
     ),
     Endpoint(

@@ -13,7 +13,6 @@ from esb.admin.request_types import TryRequest
 from esb.config.model import ScenarioSpec
 from esb.config.sections.tests import stand_in_conflicts
 from esb.errors import EsbError, describe
-from esb.testing.config_tests.live import run_live_test
 
 
 class InvalidStandIn(EsbError):
@@ -28,6 +27,8 @@ class TestResult(TypedDict):
 
 async def run_test(control: ControlBus, request: TryRequest) -> TestResult:
     """Sends a marked message through a route and compares the outcome with the expected one."""
+    from esb.testing.config_tests.live import run_live_test
+
     bus = control.require_bus()
     route, stand_ins = check_name("route", request["route"], bus.config.routes), dict(request.get("to") or {})
     for name, to in stand_ins.items():

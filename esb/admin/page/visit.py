@@ -5,7 +5,6 @@ from __future__ import annotations
 import secrets
 from collections.abc import Awaitable, Callable, Mapping
 from datetime import tzinfo
-from pkgutil import resolve_name
 from typing import Any, Final, Literal
 
 from aiohttp import web
@@ -129,19 +128,6 @@ class Visit:
 
 
 View = Callable[[Visit], Awaitable[web.Response]]
-
-
-class LateView(Struct, frozen=True):
-    """The view `MODULE:FUNCTION` in this package, imported at its first request: most buses show few pages."""
-
-    function: str
-
-    def resolve(self) -> View:
-        view: View = resolve_name(f"esb.admin.page.{self.function}")
-        return view
-
-    def __call__(self, visit: Visit) -> Awaitable[web.Response]:
-        return self.resolve()(visit)
 
 
 class Page(Struct, frozen=True):

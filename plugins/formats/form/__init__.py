@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from contextlib import AbstractAsyncContextManager, nullcontext
-from importlib import import_module
 from typing import Any, Final, Literal
 
+from esb_plugins.formats.form import reader
 from esb_plugins.formats.form.writer import MULTIPART, URLENCODED, fields_of, write_multipart, write_pairs
 from msgspec import Struct
 
@@ -30,13 +30,12 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 class FormCodec:
     def __init__(self, options: Options) -> None:
         self._options = options
-        self._reader = import_module(f"{__name__}.reader")
         self.media_type = f"{MULTIPART}; boundary={BOUNDARY}" if options.multipart else URLENCODED
 
     def decode(self, body: bytes, /) -> Decoded:
         if len(body) > self._options.max_size:
             raise DecodeError(f"a form of over {self._options.max_size} (option max_size)", code="M215", offset=0)
-        return Decoded(self._reader.read_untyped(body, self._options.encoding), plain=True)
+        return Decoded(reader.read_untyped(body, self._options.encoding), plain=True)
 
     def decode_part(self, raw: bytes, /) -> Decoded:
         return self.decode(raw)
