@@ -57,7 +57,7 @@ def hash_password(password: str, cost: ScryptCost = ScryptCost()) -> str:
 
 
 def _scrypt(password: str, salt: bytes, cost: ScryptCost) -> bytes:
-    """Keyboards differ in how they compose an accented letter, so that the password is normalised."""
+    """Hashes a password after normalising it: keyboards differ in how they compose an accented letter."""
     encoded = unicodedata.normalize("NFKC", password).encode("utf-8", "surrogatepass")
     return hashlib.scrypt(encoded, salt=salt, n=cost.n, r=cost.r, p=cost.p, maxmem=2 * MAX_SCRYPT_BYTES, dklen=32)
 

@@ -49,12 +49,13 @@ def load(
     snapshot_folder: Path | None = None,
     include_tests: bool = False,
 ) -> Config:
-    """Loads the configuration. Raises ConfigError with every error found. What only this machine lacks is no error: it
-    stops the routes that need it (`Config.stopped_routes`).
+    """Loads the configuration. Raises ConfigError with every error found. A plugin or package that only this machine
+    lacks is no error: it stops the routes that need it (`Config.stopped_routes`).
 
     `text_overrides` replaces files, by their name relative to the main file's folder (an older configuration is
     loaded from its stored texts); `snapshot_folder` has its contracts. `include_tests` also reads the files of
-    tests, which a running bus does not need."""
+    tests, which a running bus does not need.
+    """
     config, problems, errors = _load(file, registry, text_overrides, snapshot_folder, include_tests=include_tests)
     if errors or config is None:
         raise ConfigError([problem for problem in problems if problem.severity == "error"])
@@ -69,8 +70,8 @@ def find_problems(file: Path, registry: Registry) -> list[Problem]:
 def load_with_problems(
     file: Path, registry: Registry, text_overrides: Mapping[str, str], snapshot_folder: Path | None = None
 ) -> tuple[Config | None, list[Problem]]:
-    """Returns the configuration as far as it could be built, and every problem, those of plugins that were left out
-    included."""
+    """Returns the configuration as far as it could be built, and every problem, including plugins that were
+    left out."""
     config, problems, _ = _load(file, registry, text_overrides, snapshot_folder, include_tests=not text_overrides)
     left_out = [problem for plugin in registry.plugins for problem in plugin.problems]
     return config, [*dict.fromkeys(left_out), *problems]
@@ -84,7 +85,7 @@ def _load(
     *,
     include_tests: bool,
 ) -> tuple[Config | None, list[Problem], list[Problem]]:
-    """Returns the configuration, all problems, and those problems that make it invalid on every machine."""
+    """Returns the configuration, all problems, and the problems that make it invalid on every machine."""
     diagnostics = Diagnostics(SourceMap())
     files = ConfigFiles(file, diagnostics, text_overrides, snapshot_folder)
     try:
@@ -218,7 +219,7 @@ class ConfigBuilder:
                 )
 
     def _section(self, key: str) -> Mapping[str, Any]:
-        """The TOML table under a top-level key; {} when it is missing or no table."""
+        """The section under a top-level key; {} when it is missing or is not a section."""
         value = self._merged.get(key, {})
         if isinstance(value, dict):
             return value
@@ -227,7 +228,7 @@ class ConfigBuilder:
         return {}
 
     def _subsections(self, key: str) -> list[tuple[str, Mapping[str, Any]]]:
-        """The tables under `[key.NAME]`, by name."""
+        """The sections `[key.NAME]`, by name."""
         found: list[tuple[str, Mapping[str, Any]]] = []
         for name, value in self._section(key).items():
             if isinstance(value, dict):
@@ -257,7 +258,7 @@ class ConfigBuilder:
         return {name: item for name, item in result.items() if item is not None}
 
     def _convert(self, value: Mapping[str, Any], kind: type[S], place: Place, fallback: S) -> S:
-        """Converts a table to its Struct. Invalid fields are reported and keep the value of `fallback`."""
+        """Converts a section to its Struct. Invalid fields are reported and keep the value of `fallback`."""
         result = values.convert(value, kind, place, self._diagnostics)
         return values.convert_valid_fields(value, kind, fallback) if result is None else result
 
@@ -278,7 +279,7 @@ class ConfigBuilder:
             self._diagnostics.add(("defaults", "retry"), "E208", message, suggest_name(defaults.retry, retry), offset=0)
 
     def _read_list(self, key: str, read: Callable[[Any, Place], S | None]) -> tuple[S, ...]:
-        """Reads the tables of `[[key]]`, and leaves out the invalid ones."""
+        """Reads the sections `[[key]]`, and leaves out the invalid ones."""
         value = self._merged.get(key, [])
         if not isinstance(value, list):
             self._diagnostics.add((key,), "E112", f"{key} must be a list of sections", f"write [[{key}]]", key=True)

@@ -1,5 +1,5 @@
-"""Where the configuration and its data lie on disk, what is read from it before loading, and the snapshots of
-configurations that ran before."""
+"""Finds the configuration and its data on disk, reads the keys that are needed before loading, and keeps snapshots of
+configurations that ran."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ _DATA_KEY: Final = re.compile(r"""^\s*data\s*=\s*(?:"([^"\n]+)"|'([^'\n]+)')""",
 
 
 def bus_data_folder(data: Path) -> Path:
-    """The data folder of the whole bus, also when `data` is that of one of its workers."""
+    """The data folder of the whole bus, also when `data` is the folder of one of its workers."""
     return data.parent.parent if data.parent.name == "workers" else data
 
 
@@ -74,7 +74,7 @@ def library_folders(file: Path) -> list[Path]:
 
 
 def _read_bus_section(file: Path, text: str | None = None) -> Mapping[str, Any]:
-    """The table `[bus]`; {} when the file cannot be read."""
+    """The section `[bus]`; {} when the file cannot be read."""
     found = _read_head(file, text).get("bus", {})
     return found if isinstance(found, Mapping) else {}
 
@@ -89,7 +89,8 @@ def _read_head(file: Path, text: str | None = None) -> Mapping[str, Any]:
 
 @lru_cache(4)
 def _parse_head(text: str) -> Mapping[str, Any]:
-    """Each status asks for these keys, and a large file takes longer to parse than all the rest of a status."""
+    """Parses and caches these keys. Each status asks for them, and parsing a large file takes longer than the rest of a
+    status."""
     return {key: value for key, value in syntax.parse(text, "").items() if key in ("bus", "include")}
 
 

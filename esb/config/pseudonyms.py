@@ -36,7 +36,7 @@ def blank_pseudonyms(text: bytes) -> bytes:
 
 class Pseudonyms:
     """Makes a pseudonym from the value and the class of its field. Values without a class, such as passwords, become
-    `***`: nobody needs to tell them apart."""
+    `***`: they need not be distinguished."""
 
     def __init__(self, classes: Mapping[str, str], key: bytes) -> None:
         self._classes = {name.lower(): kind for name, kind in classes.items()}

@@ -13,7 +13,7 @@ from esb.plugin.registry import Registry, load_plugins
 
 
 def load_config_plugins(file: Path, text: str | None = None) -> Registry:
-    """The plugins for a configuration that is not loaded yet, including those of `[bus] plugins`. `text` replaces the
+    """The plugins for a configuration that is not loaded yet, including the folder `[bus] plugins`. `text` replaces the
     content of the file."""
     folder = plugins_folder(file, text)
     return load_plugins(folder if folder is not None and folder.is_dir() else None)

@@ -38,7 +38,7 @@ def source_files(plugin: Path) -> list[Path]:
 
 
 def folder_files(folder: Path) -> list[Path]:
-    """The Python files at the top of the folder, and those of its plugins of several files."""
+    """The Python files at the top of the folder, and in the subfolders that are plugins."""
     packages = (plugin for plugin in find_plugins(folder) if plugin.is_dir())
     return [*sorted(folder.glob("*.py")), *(path for plugin in packages for path in source_files(plugin))]
 

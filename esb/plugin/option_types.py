@@ -34,7 +34,7 @@ _TIME_WORDS: Final = {
     "w": ("w", "wk", "wks", "week", "weeks"),
 }
 _TIME_UNITS: Final = {word: unit for unit, words in _TIME_WORDS.items() for word in words}
-"""Units as people type them. Only the short ones are accepted; the error for the others has the right spelling."""
+"""Units as users type them. Only the short ones are accepted; the error for the others has the right spelling."""
 
 
 class Duration(float):

@@ -60,11 +60,12 @@ class Question(Struct, frozen=True):
 
 
 class Answer(Struct, frozen=True, kw_only=True):
-    """The reply to a request, with an HTTP status; status 0 means that there is none, for this `reason`.
+    """The reply to a request, with an HTTP status. Status 0 means that there is none, for this `reason`.
 
     `about` is the fingerprint of the request: equal requests have the same one. `to` is the id of the message that the
     reply is for, when that message is not on its way here. `taken`: the target accepted the request without a reply.
-    `unsure`: the target may have accepted it, although there is no reply."""
+    `unsure`: the target may have accepted it, although there is no reply.
+    """
 
     status: int = 0
     body: bytes = b""
@@ -126,7 +127,7 @@ class RemoteStep(Protocol, metaclass=EitherName):
         ...
 
     def answered(self, message: Message, answers: Mapping[str, Answer], /) -> Sequence[Message]:
-        """The message with the replies worked in."""
+        """The message with the replies added."""
         ...
 
     def reuse_seconds(self, answer: Answer, /) -> float:
@@ -147,5 +148,5 @@ class SerialStep(Protocol):
         ...
 
     def answered(self, message: Message, answers: Mapping[str, Answer], /) -> Sequence[Message]:
-        """The message with the replies worked in. After an error the whole sequence may begin again."""
+        """The message with the replies added. After an error the whole sequence may begin again."""
         ...

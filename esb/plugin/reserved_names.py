@@ -1,6 +1,6 @@
 """The names of shipped components and functions that no other plugin may use.
 
-The list is closed. A name that esb ships beyond it may be in use by somebody's plugin already, which then keeps it.
+The list is closed. A name that esb ships beyond it may be in use by another plugin already, which then keeps it.
 """
 
 from __future__ import annotations

@@ -1,5 +1,4 @@
-"""What a component brings so that `esb plugin check` can play the other side: a message, and a stand-in for its
-peer."""
+"""The sample of a component for `esb plugin check`: a message, and a stand-in for its peer."""
 
 from __future__ import annotations
 
@@ -14,13 +13,13 @@ from typing import Any, Final, Literal, get_args
 from msgspec import Struct
 
 Move = Literal["yes", "no", "later", "silence", "close", "late", "other"]
-"""What the peer of a target does with a message. It accepts it ("yes"), refuses it for good ("no") or for now
+"""The reaction of a target's peer to a message. It accepts it ("yes"), refuses it permanently ("no") or for now
 ("later"), never answers ("silence"), closes the connection ("close"), accepts it after the target has given up
 ("late"), or sends the acceptance of another message ("other")."""
 ALL_MOVES: Final[tuple[Move, ...]] = get_args(Move)
 
 Verdict = Literal["yes", "no", "later", "none"]
-"""What the peer of a source learns: its message is accepted, refused for good or for now, or the connection ended
+"""The response to a source's peer: its message is accepted, refused permanently or for now, or the connection ended
 without an answer."""
 
 
@@ -36,7 +35,7 @@ class Script:
         self.overdue = asyncio.Event()
 
     def receive(self, message: bytes) -> Move:
-        """Records a message that has arrived whole, and returns what to do with it."""
+        """Records a message that has arrived whole, and returns the move for it."""
         move = self.moves.popleft() if self.moves else "yes"
         self.seen.append((message, move))
         return move
@@ -57,31 +56,32 @@ class SourcePeer(Struct, frozen=True):
 
 
 class Sample(Struct, frozen=True, kw_only=True):
-    """What `esb plugin check` tries a component with.
-
-    `body` is a message that the component takes; a codec must read it and write it again unchanged.
-
-    `target_peer(script)` starts a stand-in on the loopback, and yields the options that lead the target to it, as in
-    the configuration. `moves` are those that the protocol has. `source_peer(folder)` does the same for a source.
-
-    `other` is a second message with another id. `files` are written beside the configuration. `options` change those
-    of the example, before those of a peer do; None removes one. For codecs: `parts` is a path at which the body can be
-    split, and `writes` is False for a format that is only read. `secret` is the value of each `secret:NAME`,
-    unless the peer writes the file `secrets/NAME` into the folder. `verdicts` are the answers that the protocol of a
-    source has: without "later" its one refusal asks for a repeat too, and without any it acknowledges nothing."""
+    """The material with which `esb plugin check` tries a component."""
 
     body: bytes
+    """A message that the component takes. A codec must read it and write it again unchanged."""
     other: bytes = b""
+    """A second message with another id."""
     files: Mapping[str, str | bytes] = {}
+    """Written beside the configuration."""
     options: Mapping[str, Any] = {}
+    """Override the options of the example, and are overridden by the peer's. None removes an option."""
     parts: str | None = None
+    """Codecs: a path at which the body can be split."""
     writes: bool = True
+    """Codecs: False for a format that is only read."""
     secret: str = "sample-secret-7Qx2"
+    """The value of each `secret:NAME`, unless the peer writes the file `secrets/NAME` into the folder."""
     verdicts: tuple[Verdict, ...] = ("yes", "no", "later")
+    """The answers that the protocol of a source has. Without "later" its only refusal asks for a repeat too; without
+    any it acknowledges nothing."""
     media_type: str = ""
     target_peer: Callable[[Script], AbstractAsyncContextManager[Mapping[str, Any]]] | None = None
+    """Starts a stand-in on the loopback, and yields the options that lead the target to it, as in the configuration."""
     moves: tuple[Move, ...] = ALL_MOVES
+    """The moves that the protocol has."""
     source_peer: Callable[[Path], AbstractAsyncContextManager[SourcePeer]] | None = None
+    """Like `target_peer`, for a source. It gets the folder of the configuration."""
 
 
 def lazy_peer(reference: str) -> Callable[[Any], Any]:

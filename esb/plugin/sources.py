@@ -1,4 +1,4 @@
-"""The interface of a source: how it passes messages to the bus, and what it gets back."""
+"""The interface of a source: how it passes messages to the bus, and the results."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ class PipelinedAccept(Accept, Protocol):
     async def many_after(
         self, messages: Sequence[Incoming], earlier: Callable[[], Awaitable[object]], /
     ) -> Sequence[Accepted | Exception]:
-        """Like `many`, but commits only when `earlier` has returned, and raises what that raises."""
+        """Like `many`, but commits only when `earlier` has returned, and passes on its error."""
         ...
 
 

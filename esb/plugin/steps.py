@@ -30,8 +30,8 @@ class Folded(Struct, frozen=True, kw_only=True):
     due: float | None = None
     """When `on_timeout` is called, in seconds since the epoch."""
     fate: Fate = "taken"
-    """The message's future. "taken" stores its `item` until the aggregation group ends, "waits" holds it until it is
-    released, "passes" lets it continue, "dropped" and "parked" end it."""
+    """The handling of the message. "taken" stores its `item` until the aggregation group ends, "waits" holds it until
+    it is released, "passes" lets it continue, "dropped" and "parked" end it."""
     reason: str = ""
     """Why the message is dropped or parked."""
     item: Any = None

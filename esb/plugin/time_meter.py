@@ -21,8 +21,8 @@ class Times(NamedTuple):
 
 
 def counted_seconds(passed: Times, interval_s: float, limit_s: float) -> float:
-    """The seconds that count of those between two samples, which were meant to be `interval_s` apart. One sample never
-    uses up the limit: a virtual machine may report its pause as processor time."""
+    """The seconds between two samples that count against the limit. The samples were meant to be `interval_s` apart.
+    One sample never uses up the limit: a virtual machine may report its pause as processor time."""
     wall = min(passed.wall, 1.5 * interval_s)
     is_waiting = not passed.thread or passed.process < IDLE_SHARE * wall
     return min(wall if is_waiting else max(passed.thread, MIN_SHARE * wall), limit_s / 2)

@@ -9,11 +9,11 @@ from esb.store.records import NewMessage, OpenMessage, StoredDelivery
 def about_message(
     message: Message | NewMessage | OpenMessage | StoredDelivery, event: str, code: str = ""
 ) -> dict[str, str]:
-    """`event` is the event code of the line, `code` that of its error."""
+    """The log fields for a message. `event` is the event code of the line, `code` the error code."""
     trace = message.headers.get("traceparent", "")
     return {"route": message.route, "message_id": message.uid, "traceparent": trace, "event": event, "code": code}
 
 
 def about_delivery(row: StoredDelivery, event: str, code: str = "") -> dict[str, str]:
-    """The same for a delivery."""
+    """The log fields for a delivery."""
     return {**about_message(row, event, code), "target": row.target, "delivery_id": row.id}

@@ -294,7 +294,7 @@ def compile_mapping(spec: MapSpec, environment: Environment, find_map: Callable[
 
 
 def _flatten(fields: Mapping[str, Any], above: tuple[str, ...] = ()) -> list[tuple[tuple[str, ...], Any]]:
-    """The fields with their paths. Dotted keys and sub-tables of TOML both mean nested objects."""
+    """The fields with their paths. Dotted keys and `{ ... }` both mean nested objects."""
     found: list[tuple[tuple[str, ...], Any]] = []
     for key, value in fields.items():
         path = (*above, *key.split("."))

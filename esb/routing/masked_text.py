@@ -1,4 +1,4 @@
-"""Fills templates whose text people read, such as log lines: pseudonyms stand in the place of hidden values."""
+"""Fills templates for display, such as log lines: pseudonyms stand in the place of hidden values."""
 
 from __future__ import annotations
 

@@ -26,7 +26,7 @@ from esb.store import Store
 log = logging.getLogger("esb.routing")
 
 MAX_OLDER_CONFIGS = 8
-"""Older configurations whose planners stay in memory. Those of others are built again when needed."""
+"""Older configurations whose planners stay in memory. Other planners are built again when needed."""
 
 
 class RoutePlanners(dict[str, Planner]):

@@ -57,7 +57,7 @@ def mark_headers(headers: Mapping[str, str]) -> dict[str, str]:
 
 
 def probe_targets(headers: Mapping[str, str]) -> dict[str, str]:
-    """For each target the one that gets its test deliveries."""
+    """For each target, the target that gets its test deliveries."""
     return dict(item.split("=", 1) for item in headers.get(TARGETS_HEADER, "").split())
 
 

@@ -278,7 +278,7 @@ class RecipientList:
 
 
 def _holds_back(recipients: Sequence[CompiledRecipients], context: PlanContext) -> bool:
-    """Whether one of the recipients has failed before. Then its failure is that of all."""
+    """Whether one of the recipients has failed before. Then all of them fail with it."""
     names, failed = [to.name for to in recipients], context.failed_recipients
     earlier = next((failed[name] for name in names if name in failed), None)
     if earlier is not None:

@@ -17,7 +17,7 @@ Attributes = Mapping[str, str | int | bool]
 
 
 class Span(Protocol):
-    """One stage of one message. `headers` name it as the parent of what follows."""
+    """One stage of one message. `headers` name it as the parent of later spans."""
 
     @property
     def headers(self) -> Mapping[str, str]: ...

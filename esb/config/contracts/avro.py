@@ -31,8 +31,8 @@ _MAX_DEPTH: Final = 30
 
 
 class AvroField(Struct, frozen=True):
-    """A field of a record. `names` are its own name and its aliases. `default` tells whether it has a default value,
-    which a reader uses when the writer has no such field."""
+    """A field of a record. `names` are its own name and its aliases. `default`: whether it has a default value, which a
+    reader uses when the writer has no such field."""
 
     names: tuple[str, ...]
     type: AvroType

@@ -1,4 +1,5 @@
-"""Compares two versions of a contract: finds the fields for which the new one refuses what the old one accepted."""
+"""Compares two versions of a contract: finds the fields for which the new one refuses values that the old
+one accepted."""
 
 from __future__ import annotations
 
@@ -14,12 +15,12 @@ from esb.config.contracts.schema_expander import ExpandedSchema, merge_schemas
 Path = tuple[str, ...]
 """The names that lead to a field, without the indexes of lists: `("lines", "qty")`."""
 SchemaReader = Callable[[Any], ExpandedSchema]
-"""Expands a schema: inserts all that it refers to."""
+"""Expands a schema by inserting its references."""
 
 
 class Incompatibility(Struct, frozen=True):
-    """A rule that a formerly valid message may break. `is_certain` is False when a person has to compare the
-    schemas."""
+    """A rule that a formerly valid message may break. `is_certain` is False when the schemas must be
+    compared by hand."""
 
     place: str
     message: str
@@ -217,7 +218,7 @@ _TYPE_NAMES: Final = {
 
 
 def _describe_types(types: frozenset[str]) -> str:
-    """The types in words, without those that a wider type includes."""
+    """The types in words, without the types that a wider type includes."""
     if types >= set(_JSON_TYPES) or "text" in types:
         return "a text" if "text" in types else "anything"
     named = types - {"integer"} if "number" in types else types

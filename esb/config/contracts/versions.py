@@ -89,7 +89,7 @@ class AcceptedVersion(Struct, frozen=True):
 def accepted_versions(
     policy: VersionPolicy, names: Sequence[str], get: Callable[[str], Contract]
 ) -> tuple[AcceptedVersion, ...]:
-    """The newest version and those that the policy names, the newest first."""
+    """The newest version and the versions that the policy names, the newest first."""
     accepted: list[AcceptedVersion] = []
     upcasts: tuple[str, ...] = ()
     for name in reversed(sort_versions(names)):

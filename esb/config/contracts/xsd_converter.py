@@ -1,4 +1,4 @@
-"""Converts an XML Schema to JSON Schema, as far as that can express it. The result tells which fields expressions can
+"""Converts an XML Schema to JSON Schema, as far as that can express it. The result shows which fields expressions can
 use and how two versions differ."""
 
 from __future__ import annotations

@@ -27,7 +27,7 @@ class Shape(Struct, frozen=True):
     type: str = ""
 
     def item_shape(self) -> Shape:
-        """The shape in which a path continues: that of the items for a list."""
+        """The shape in which a path continues: for a list, the shape of its items."""
         return self.items.item_shape() if self.items is not None and not self.fields else self
 
     def at(self, keys: Sequence[str]) -> Shape | None:

@@ -1,4 +1,4 @@
-"""`[alert.NAME]` and `[notify.NAME]` as typed values: what is watched, and who is notified."""
+"""`[alert.NAME]` and `[notify.NAME]` as typed values: the watched conditions and the notified channels."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ CONDITIONS: Final = (
     "down", "errors", "age", "dead", "parked", "quarantined", "silent", "volume", "certificate", "disk", "disk_free",
     "review", "problems",
 )  # fmt: skip
-"""The keys of an alert that say what is watched."""
+"""The keys of an alert that name a condition."""
 
 
 class Escalation(Struct, frozen=True, forbid_unknown_fields=True):

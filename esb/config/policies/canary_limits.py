@@ -39,19 +39,20 @@ class DeliveryCounts(Struct, frozen=True):
 
 
 class Evidence(Struct, frozen=True, kw_only=True):
-    """The measurements of a trial.
-
-    `compared` messages were planned by both configurations: `fails` of them failed only with the one on trial, `differ`
-    of them came out differently. `took` are the seconds that planning took, the running configuration first. `own`
-    counts the messages sent as the one on trial planned them, `others` those of the running configuration.
-    """
+    """The measurements of a trial."""
 
     compared: int = 0
+    """Messages that both configurations planned."""
     fails: int = 0
+    """Compared messages that failed only with the configuration on trial."""
     differ: int = 0
+    """Compared messages with different results."""
     took: Sequence[tuple[float, float]] = ()
+    """The seconds that planning took, the running configuration first."""
     own: DeliveryCounts = DeliveryCounts()
+    """Messages that were sent as the configuration on trial planned them."""
     others: DeliveryCounts = DeliveryCounts()
+    """Messages that were sent as the running configuration planned them."""
 
 
 def merge_evidence(parts: Iterable[Evidence]) -> Evidence:
@@ -103,7 +104,7 @@ def _check_limit(limit: CanaryLimit, evidence: Evidence) -> str:
 
 
 def _compare_rates(limit: CanaryLimit, evidence: Evidence, outcome: Literal["failed", "parked"]) -> str:
-    """Compares the rate with that of the running configuration: failures that both have do not count."""
+    """Compares the rate with the rate of the running configuration: failures that both have do not count."""
     bad, usual = getattr(evidence.own, outcome), getattr(evidence.others, outcome) / max(evidence.others.sent, 1)
     return _report_if_over(
         limit, _share_of(bad, evidence.own.sent) - usual, f"{bad} of the {evidence.own.sent} messages it sent {outcome}"

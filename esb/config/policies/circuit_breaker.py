@@ -1,4 +1,4 @@
-"""The circuit breaker of a target: counts failures and says when to pause the target."""
+"""The circuit breaker of a target: counts failures and decides when to pause the target."""
 
 from __future__ import annotations
 

@@ -14,7 +14,8 @@ ErrorClass = Literal["transient", "throttled", "auth", "permanent", "unknown", "
 
 
 class TransientPolicy(Struct, frozen=True, forbid_unknown_fields=True):
-    """Errors that may pass. The first limit that is reached makes the delivery a dead letter. Times in seconds."""
+    """The policy for temporary errors. The first limit that is reached makes the delivery a dead letter. Times in
+    seconds."""
 
     attempts: int | Literal["forever"] = "forever"
     first: Duration = Duration(2)

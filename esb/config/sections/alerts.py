@@ -37,7 +37,7 @@ Mistake = tuple[Place, str, str]
 
 
 def read_alerts(found: Sections, channels: Collection[str], context: ParseContext) -> dict[str, Alert]:
-    """The alerts whose values have the right types. One without `notify` gets all channels but those of its
+    """The alerts whose values have the right types. One without `notify` gets all channels except the channels of its
     escalation."""
     alerts = {}
     for name, value in found:
@@ -68,7 +68,7 @@ def read_channels(found: Sections, secrets: Mapping[str, str], diagnostics: Diag
 
 
 def check_alerts(config: Config, diagnostics: Diagnostics) -> None:
-    """Reports what does not fit the rest of the configuration: names, owners, files and the address of the page."""
+    """Reports conflicts with the rest of the configuration: names, owners, files and the address of the page."""
     for alert in config.alerts.values():
         mistakes = [*_unknown_names(alert.spec, config), *_owners_without_address(alert.spec, config)]
         _report(("alert", alert.name), mistakes, diagnostics)

@@ -73,7 +73,8 @@ def _find_conflicts(config: Config, target: TargetSpec) -> Iterator[tuple[str, s
 
 
 def _depends_on_message(value: object, batch: BatchSpec | None) -> bool:
-    """The file of an envelope needs a name of its own, which `{message.id}` of its first message gives."""
+    """Whether the options use the message. The file of an envelope may: it needs a unique name, which `{message.id}` of
+    its first message gives."""
     if isinstance(value, NameTemplate) and batch is not None and batch.form not in BATCH_FORMS:
         return "{" in value.replace("{message.id}", "")
     return isinstance(value, Template) and "{" in value

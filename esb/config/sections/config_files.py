@@ -53,9 +53,8 @@ class ConfigFiles:
         self._overlay = overlay_path(file, self.environment) if self.environment else None
 
     def merge(self, components: ComponentNames = (), *, include_tests: bool = False) -> dict[str, Any]:
-        """Returns all values by section and name, with `include_tests` those of the files of tests too. Raises
-        ConfigError when a file cannot be read or is not valid TOML. `components` are the kinds and names of all
-        adapters."""
+        """Returns all values by section and name, with `include_tests` also from the test files. Raises ConfigError
+        when a file cannot be read or is not valid TOML. `components` are the kinds and names of all adapters."""
         main, source = self._parse(self._file)
         self._diagnostics.source_map.main = source
         merged: dict[str, Any] = {}
@@ -79,7 +78,7 @@ class ConfigFiles:
         return merged if self._overlay is None else self._apply_environment(merged, self._overlay, components)
 
     def _apply_environment(self, merged: dict[str, Any], path: Path, components: ComponentNames) -> dict[str, Any]:
-        """Returns the values with those of the environment applied."""
+        """Returns the values with the environment applied."""
         if relative_name(path, self._file.parent) not in self._overrides and not path.is_file():
             raise missing_overlay_error(self._file, self.environment)
         content, source = self._parse(path)
@@ -196,9 +195,9 @@ class ConfigFiles:
 
 
 def compute_hashes(file: Path, folder: Path, texts: Mapping[str, str], registry: Registry) -> tuple[str, str, str]:
-    """The SHA-256 of every file that shapes the configuration (the files themselves, local plugins, companion files),
-    the same without the rows that came from databases, and that of the contracts alone. `folder` has the companion
-    files of the main file; those of an included one lie beside it."""
+    """Three SHA-256 hashes: of every file that shapes the configuration (the files themselves, local plugins, companion
+    files), of the same without the rows from databases, and of the contracts alone. `folder` has the companion files of
+    the main file; an included file has its own beside it."""
     digest = hashlib.sha256()
     for name, text in sorted(texts.items()):
         digest.update(f"{name}\0{len(text)}\0{text}\0".encode())

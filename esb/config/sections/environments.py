@@ -48,8 +48,8 @@ def missing_overlay_error(file: Path, environment: str) -> ConfigError:
 
 
 class Overlay:
-    """The values of one environment, applied to those of the configuration. `components` are the kinds and names of
-    all adapters."""
+    """The values of one environment, which override the configuration. `components` are the kinds and names of all
+    adapters."""
 
     def __init__(self, source: TomlFile, diagnostics: Diagnostics, components: ComponentNames) -> None:
         self._source = source

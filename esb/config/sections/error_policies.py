@@ -17,8 +17,7 @@ _POLICY_KEYS: Final = {
 
 
 def apply_policies(merged: Mapping[str, Any], diagnostics: Diagnostics) -> Mapping[str, Any]:
-    """Returns the values with those of the policies added to the routes and targets that name one. Their own
-    settings win."""
+    """Returns the values with each policy applied to the routes and targets that name it. Their own settings win."""
     policies = merged.get("policy", {})
     known = policies if isinstance(policies, Mapping) else {}
     for name, policy in known.items():

@@ -159,8 +159,8 @@ class ExpressionChecker:
             self._check_map_fields(spec.fields, ("map", name), scope)
 
     def _check_map_fields(self, fields: Mapping[str, Any], place: Place, scope: Scope) -> None:
-        """Checks map fields: a string is CEL, `{ text = }` a text, `{ each = CEL, map = NAME }` a list, any other
-        table an object."""
+        """Checks map fields: a string is CEL, `{ text = }` a text, `{ each = CEL, map = NAME }` a list, any other `{
+        ... }` an object."""
         for key, value in fields.items():
             here: Place = (*place, key)
             if isinstance(value, str):

@@ -113,7 +113,7 @@ def _build_lookup(file: CsvFile, name: str, options: LookupOptions, diagnostics:
 
 
 def _check_source(options: LookupOptions, place: Place, diagnostics: Diagnostics) -> bool:
-    """Whether the options say clearly where the rows come from. Reports what is wrong."""
+    """Whether the options say clearly where the rows come from. Reports any error."""
     message, hint = "", 'write csv = "FILE", or sql = "SELECT ..." with its url'
     if bool(options.csv) == bool(options.sql):
         message = "a lookup needs either csv or sql"

@@ -1,4 +1,4 @@
-"""Overlays values: those of an environment on the configuration, those of a route on its template."""
+"""Overlays values: an environment on the configuration, a route on its template."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def overlay_values(
     source_map: SourceMap,
     components: ComponentNames,
 ) -> dict[str, Any]:
-    """Returns `below` with the values of `above`. Tables are merged key by key; any other value is replaced."""
+    """Returns `below` with the values of `above`. Dicts are merged key by key; any other value is replaced."""
     result = dict(below)
     for key, value in above.items():
         here = (*place, key)
@@ -46,7 +46,7 @@ def _without_replaced_adapter(
 
 
 def _component_kind(place: Place) -> Kind | None:
-    """The kind of component that a table at this place defines, if any."""
+    """The kind of component that the keys at this place define, if any."""
     match place:
         case ("target", _):
             return "target"

@@ -1,4 +1,4 @@
-"""What the readers of routes, targets and steps share while they build the specs."""
+"""The state that the readers of routes, targets and steps share while they build the specs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads single values from a TOML table by key, and checks their type."""
+"""Reads single values of a section by key, and checks their type."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ Quantity = type[Duration] | type[Size] | type[Rate] | type[OpenAfter]
 
 
 class SectionReader:
-    """One TOML table. An invalid value is reported, and the default is returned instead."""
+    """Reads one section or `{ ... }`. An invalid value is reported, and the default is returned instead."""
 
     def __init__(self, value: Mapping[str, Any], place: Place, diagnostics: Diagnostics) -> None:
         self._value = value

@@ -130,7 +130,7 @@ class SettingsChecker:
                     )
 
     def _check_unmasking(self, bus: BusSettings) -> None:
-        """`unmask` must name the login with the keys of those who may see hidden values."""
+        """Checks that `unmask` names the login with the keys for seeing hidden values."""
         login = self._config.auth.get(bus.unmask)
         if bus.unmask and (login is None or login.kind != "api-key"):
             hint = f'write [auth.{bus.unmask}] with api-key = "file:KEYS"'

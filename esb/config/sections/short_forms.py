@@ -1,4 +1,4 @@
-"""Parsers for values with a short text form and a long table form: outcomes, replies, rate limits. Errors carry the
+"""Parsers for values with a short text form and a long form in braces: outcomes, replies, rate limits. Errors carry the
 position inside the text."""
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _REPLY_HINT: Final = (
 
 
 class ShortFormError(Exception):
-    """An invalid value: at the character `offset` of its text, or at one `key` of its table."""
+    """An invalid value: at the character `offset` of its text, or at one `key` of its long form."""
 
     def __init__(self, code: str, message: str, hint: str = "", *, offset: int | None = None, key: str = "") -> None:
         super().__init__(message)

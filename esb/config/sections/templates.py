@@ -100,7 +100,7 @@ class RouteTemplates:
     def _check_parameters(
         self, spec: TemplateSpec, given: Mapping[str, Any], place: Place, *, preset: bool = False
     ) -> bool:
-        """Whether the values have the types of their parameters. Reports what is wrong at each value."""
+        """Whether the values have the types of their parameters. Reports each error at its value."""
         fields = [
             (key, _PARAMETER_TYPES[one.type], NODEFAULT if one.default is None and not preset else None)
             for key, one in spec.params.items()

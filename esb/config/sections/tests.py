@@ -175,7 +175,7 @@ def _check_answers(scenario: ScenarioSpec) -> Iterator[Fault]:
 
 
 def _scripted_answers(scenario: ScenarioSpec) -> Mapping[str, Any]:
-    """The answers of its targets. Those of a probe are real, so it has none."""
+    """The scripted answers of the targets. A probe has none: its answers are real."""
     return scenario.answers if isinstance(scenario, TestSpec) else {}
 
 

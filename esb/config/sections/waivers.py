@@ -39,7 +39,7 @@ def read_waiver(value: Any, place: Place, diagnostics: Diagnostics) -> Waiver | 
 
 
 class WaiverResult(NamedTuple):
-    """The problems that remain, and those that were waived."""
+    """The remaining problems and the waived ones."""
 
     remaining: list[Problem]
     waived: list[Problem]

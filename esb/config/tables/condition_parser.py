@@ -1,4 +1,4 @@
-"""Reads the cells of a decision table as conditions, also in the forms in which people and spreadsheets write them."""
+"""Reads the cells of a decision table as conditions, also in the forms in which users and spreadsheets write them."""
 
 from __future__ import annotations
 

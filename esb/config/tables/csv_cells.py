@@ -28,7 +28,8 @@ def cell_value(
 ) -> Any:
     """The value of a cell as this type. An empty cell is null, except for the type text. Raises ValueError.
 
-    `booleans` are words for true and false in lower case, besides those of spreadsheets."""
+    `booleans` are words for true and false in lower case, besides the words of spreadsheets.
+    """
     if kind == "text":
         return text
     text = text.strip()

@@ -20,7 +20,7 @@ _PREFIXED_TABLES: Final = frozenset(
         "decision", "user", "alert", "notify",
     }
 )  # fmt: skip
-"""Tables whose name stands at the beginning of a message."""
+"""Sections whose name stands at the beginning of a message."""
 
 
 def suggest_name(name: str, known: Iterable[str]) -> str:
@@ -241,7 +241,7 @@ class Diagnostics:
 
 
 def message_prefix(place: Place) -> str:
-    """The beginning of a message about a place in a named table, `route "orders": `; "" for other places."""
+    """The beginning of a message about a place in a named section, `route "orders": `; "" for other places."""
     if len(place) > 1 and place[0] in _PREFIXED_TABLES:
         return f'{place[0]} "{place[1]}": '
     return ""

@@ -23,7 +23,7 @@ class Line(NamedTuple):
     code: str
     comment: str = ""
     column: int = 0
-    inside: bool = False  # a list or table is open that began in an earlier line
+    inside: bool = False  # a `[` or `{` of an earlier line is still open
 
 
 def format_toml(text: str, file: str) -> str:
@@ -75,7 +75,8 @@ def _separator(last: str, token: str, was_blank: bool) -> str:
 
 
 def _space_tables(lines: list[Line]) -> list[Line]:
-    """One blank line before each table and its comment, never two in a row, none at the beginning and the end."""
+    """Puts one blank line before each section and its comment, never two in a row, none at the beginning
+    and the end."""
     spaced: list[Line] = []
     for line in lines:
         if line.code.startswith("[") and not line.inside:

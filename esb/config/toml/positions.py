@@ -25,7 +25,7 @@ _LINE_FOLD: Final = re.compile(r"(?:\\[ \t]*\r?\n[ \t\r\n]*)+")
 
 
 class Offsets(NamedTuple):
-    """The offsets of a key and of its value, in characters. A table with a header begins at its bracket."""
+    """The offsets of a key and of its value, in characters. A section with a header begins at its bracket."""
 
     key: int
     value: int
@@ -34,7 +34,7 @@ class Offsets(NamedTuple):
 class Positions:
     """The offsets of one text by path. Lines and columns count from 1.
 
-    `current_table` is the table in which the text ends, `last_statement` the offset of the last statement. A `broken`
+    `current_table` is the section in which the text ends, `last_statement` the offset of the last statement. A `broken`
     text is scanned up to the error.
     """
 
@@ -57,11 +57,11 @@ class Positions:
         return iter(self._offsets)
 
     def has_header(self, path: KeyPath) -> bool:
-        """Whether this table has a `[header]`."""
+        """Whether this path has a `[header]`."""
         return path in self._headers
 
     def position(self, path: KeyPath, *, key: bool = False) -> tuple[int, int] | None:
-        """Line and column of a value, or of its key. A path that does not exist gives the nearest enclosing table."""
+        """Line and column of a value, or of its key. A path that does not exist gives the nearest enclosing value."""
         for length in range(len(path), 0, -1):
             offsets = self._offsets.get(path[:length])
             if offsets is not None:
@@ -139,7 +139,7 @@ class Positions:
         return match.end()
 
     def _scan_header(self, start: int, brackets: int) -> int:
-        """Scans `[a.b]` or `[[a.b]]`. A table in an array belongs to the last element."""
+        """Scans `[a.b]` or `[[a.b]]`. A section below `[[a]]` belongs to the last element."""
         first = self._skip_spaces(start + brackets)
         names, place = self._scan_key(first)
         path: KeyPath = ()

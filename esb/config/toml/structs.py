@@ -35,7 +35,7 @@ _TYPE_NAMES: Final = {
     "null": "nothing",
 }
 _REFERENCE_KEYS: Final = ("auth", "retry", "policy", "listener")
-"""Keys whose value is the name of another table."""
+"""Keys whose value is the name of another section."""
 _SYNONYMS: Final = {"query": "statement", "body": "text"}
 """Keys that other products use, with ours."""
 _USER_IN_ADDRESS: Final = frozenset({"sql", "sftp", "ftp"})
@@ -86,7 +86,7 @@ def _check_time_limits(options: Struct, place: Place, diagnostics: Diagnostics) 
 
 
 def convert_valid_fields(value: Mapping[str, Any], kind: type[S], fallback: S) -> S:
-    """A Struct of the valid fields of an invalid table, so that the rest of the configuration can be checked too."""
+    """A Struct of the valid fields of an invalid section, so that the rest of the configuration can be checked too."""
     valid: dict[str, Any] = {}
     for field in msgspec.structs.fields(kind):
         with suppress(msgspec.ValidationError):

@@ -56,7 +56,7 @@ def _route_inputs(config: Config, name: str, files_changed: bool) -> Any:
 
 
 def _reachable_places(config: Config, name: str, visited: set[str]) -> Iterator[Place]:
-    """The places that a route uses, and those of the routes that it passes messages to."""
+    """The places that are used by a route and by the routes that it passes messages to."""
     visited.add(name)
     yield ("route", name)
     route = config.routes.get(name)

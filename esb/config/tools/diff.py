@@ -28,7 +28,8 @@ MAX_LOOKUP_ROWS: Final = 10
 
 
 class Change(Struct, frozen=True):
-    """One change: `said` describes it, `kind` (route, target, map, ...) and `name` tell what has changed."""
+    """One change of a route, target, map or other part. `kind` and `name` identify the part, `said` describes the
+    change."""
 
     kind: str
     name: str

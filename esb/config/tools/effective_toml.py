@@ -41,7 +41,7 @@ def _format_entry(key: str, node: Node, indent: str) -> Iterator[str]:
 
 
 def _format_node(begin: str, node: Node, indent: str, end: str) -> Iterator[str]:
-    """A value with its origin on one line. Tables and lists of tables take several lines."""
+    """A value with its origin on one line. Sections and lists of sections take several lines."""
     if isinstance(node, Value):
         origin = f"{node.origin}, not {node.over}" if node.over else node.origin
         yield f"{f'{begin}{format_value(node.value)}{end}':<{_ORIGIN_COLUMN}} # {origin}"

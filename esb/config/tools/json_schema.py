@@ -263,7 +263,7 @@ def _one_or_list(item: Schema) -> Schema:
 
 
 def _closed_object(properties: Schema, required: list[str] | None = None) -> Schema:
-    """The schema of a table that allows no other keys."""
+    """The schema of an object that allows no other keys."""
     schema = {"type": "object", "properties": properties, "additionalProperties": False}
     return {**schema, "required": required} if required else schema
 

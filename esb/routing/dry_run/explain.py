@@ -29,15 +29,12 @@ MAX_PARTS = 10_000
 """Parts of one message that are planned, so that a running bus is not kept busy."""
 
 _is_explaining: ContextVar[bool] = ContextVar("is_explaining", default=False)
-# The line of a `log` step would tell of a message that did not come.
+# A `log` step must not log a message that was never received.
 logging.getLogger("esb.steps").addFilter(lambda record: not _is_explaining.get())
 
 
 class Explanation(Struct, frozen=True):
-    """The explanation of one message: `lines`, the final `state` with its `reason`, and the idempotency `key`.
-
-    `code`: the code of the first error, "" when there is none. `table`: the hash of the configuration. `bare`: the body
-    was pruned, and only the stored decisions are shown. `duplicate`: what happens to a repeat of the key."""
+    """The explanation of one message: `lines`, the final `state` with its `reason`, and the idempotency `key`."""
 
     lines: tuple[ExplainLine, ...]
     state: str
@@ -45,9 +42,13 @@ class Explanation(Struct, frozen=True):
     key: str | None
     retries: tuple[tuple[str, str], ...] = ()
     code: str = ""
+    """The code of the first error; "" when there is none."""
     table: str = ""
+    """The hash of the configuration."""
     bare: bool = False
+    """The body was pruned, and only the stored decisions are shown."""
     duplicate: str = "answer"
+    """The handling of a repeat of the key."""
 
 
 def example_message(route: str, body: bytes, headers: dict[str, str], now: float, name: str = "") -> OpenMessage:

@@ -33,8 +33,8 @@ this configuration does not run the route here."""
 
 class DeliveryTrial(Struct, frozen=True, kw_only=True):
     """One delivery, and the `outputs` that would be sent in its place. `failure` is the reason why it failed, "" when
-    it was delivered. A message that ended in planning has no `target`. `edited_body` is what a person made of the
-    message."""
+    it was delivered. A message that ended in planning has no `target`. `edited_body` is the body after an operator's
+    edit."""
 
     id: str
     route: str
@@ -49,7 +49,7 @@ class DeliveryTrial(Struct, frozen=True, kw_only=True):
 
 
 class StoredItem(Struct, frozen=True):
-    """All that a trial needs of a store. `sent` is None for a message that ended in planning. `edited_at` is the time
+    """The stored data that a trial needs. `sent` is None for a message that ended in planning. `edited_at` is the time
     of the last edit of a delivery."""
 
     letter: DeadLetter
@@ -65,7 +65,7 @@ class StoredItem(Struct, frozen=True):
 
 
 def read_stored(db: sqlite3.Connection, store: Path, rows: Sequence[tuple[int, bool]]) -> list[StoredItem]:
-    """Reads the rows of deliveries, and of messages (True). Those that were pruned are left out."""
+    """Reads the rows of deliveries, and of messages (True). Pruned rows are left out."""
     found = []
     for row, is_message in rows:
         letter = read_by_row(db, "message" if is_message else "delivery", row)

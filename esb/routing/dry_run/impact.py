@@ -58,7 +58,7 @@ class ComparedMessage(Struct, frozen=True):
 
 
 class DifferenceGroup(Struct):
-    """Messages of a route that differ in the same way. `details` are those of the first one."""
+    """Messages of a route that differ in the same way. `details` describe the first one."""
 
     route: str
     owner: str
@@ -70,18 +70,20 @@ class DifferenceGroup(Struct):
 
 
 class Impact(Struct):
-    """The result of comparing the `looked` messages.
-
-    `same`: without difference. `bare`: the body was pruned. `untried`: one configuration does not run their route here.
-    `cut`: only the first parts of the message were compared. `unknown`: planning needs the reply to a request that was
-    never sent."""
+    """The result of comparing messages under two configurations."""
 
     looked: int = 0
+    """The number of messages that were examined."""
     same: int = 0
+    """Messages without a difference."""
     bare: int = 0
+    """Messages whose body was pruned."""
     untried: int = 0
+    """Messages whose route one of the configurations does not run here."""
     cut: int = 0
+    """Messages of which only the first parts were compared."""
     unknown: int = 0
+    """Messages whose planning needs the reply to a request that was never sent."""
     groups: list[DifferenceGroup] = []
 
     @property
@@ -265,7 +267,7 @@ def _failure(result: ReplanResult) -> tuple[str, str, str]:
 
 def _sent_bodies(result: ReplanResult) -> list[tuple[NewDelivery, bytes]]:
     """Every delivery with its bytes, sorted by target, since the order of a `to` makes no difference. An event counts
-    as a delivery to its topic, whoever subscribes."""
+    as a delivery to its topic, regardless of the subscribers."""
     found = [
         (item, made.body if item.body is None else item.body.data or b"")
         for made in result.with_inner()

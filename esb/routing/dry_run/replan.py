@@ -70,7 +70,7 @@ class ReplanResult(Struct, frozen=True):
         return _trace(self.trace) if self.trace else DecisionLog()
 
     def with_inner(self) -> Iterator[ReplanResult]:
-        """Yields this plan and those of all messages that were made of it."""
+        """Yields this plan and the plans of all messages that were made of it."""
         yield self
         for item in self.inner:
             yield from item.with_inner()
@@ -228,7 +228,7 @@ async def open_replanner(
     config: Config, registry: Registry, clock: Clock, watchdog: Watchdog, only: Collection[str] | None = None
 ) -> AsyncIterator[Replanner]:
     """Opens the steps of a configuration for the duration of the block, but not its sources and targets. `only` limits
-    this to some routes and those that their messages enter. Raises ConfigError."""
+    this to some routes and the routes that their messages enter. Raises ConfigError."""
     async with AsyncExitStack() as stack:
         services = await stack.enter_async_context(BusServices(config, registry, clock))
         compiler = RouteCompiler(config, services.environment, services.open, stack)
@@ -238,7 +238,7 @@ async def open_replanner(
 
 
 def _with_entered_routes(config: Config, names: Collection[str]) -> dict[str, RouteSpec]:
-    """These routes and those that their messages may enter, in the order of the configuration."""
+    """These routes and the routes that their messages may enter, in the order of the configuration."""
     found = set(names) & config.routes.keys()
     while more := {route for name in found for route in config.routes[name].next_routes} - found:
         found |= more

@@ -43,7 +43,7 @@ class StepOutput(Struct, frozen=True):
 
 
 class OutputCollector(PlanListener):
-    """Keeps the output of each step, and the body for each target. `left_out` counts those beyond the limit."""
+    """Keeps the output of each step, and the body for each target. `left_out` counts the outputs beyond the limit."""
 
     def __init__(self) -> None:
         self.steps: list[StepOutput] = []

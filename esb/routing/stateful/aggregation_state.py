@@ -135,10 +135,11 @@ def group_name(planner: Planner, stop: int, key: str) -> GroupKey:
 
 
 class AggregationBatch:
-    """The changes of one transaction. Messages and expired groups are added; `changes` returns the commit.
+    """The changes of one transaction. Messages and expired groups are added; `changes` returns the rows to commit.
 
-    `standing` are the groups on disk. `lasts` tells whether the running configuration continues the state of a step;
-    otherwise its groups end at once. `current` returns the planners that a route's messages are planned with now."""
+    `standing` are the groups on disk. `lasts` returns whether the running configuration continues the state of a step;
+    otherwise its groups end at once. `current` returns the planners that a route's messages are planned with now.
+    """
 
     def __init__(
         self,

@@ -58,10 +58,11 @@ INCOMPLETE_RECHECK_S = 3600.0
 class Aggregator:
     """Aggregates the messages of all routes in one task, so that two messages of one group are never applied at once.
 
-    `running_configs` returns the hashes of the configurations that plan messages now. `is_local` tells whether this
+    `running_configs` returns the hashes of the configurations that plan messages now. `is_local` returns whether this
     process aggregates a route, or one group of it. `on_progress` gets the id of each message that continued, `on_made`
     route and id of each aggregated message. `forward` returns the delivery that takes a message to the node that owns
-    its key, None when that is this node."""
+    its key, None when that is this node.
+    """
 
     def __init__(
         self,
@@ -284,7 +285,7 @@ class Aggregator:
         input_error, lost_parts = await self._store.read(aggregates.read_lost_parts, row.row)
         batch = self._new_batch(groups)
         if input_error:
-            # The message lacks parts until somebody has corrected and released it. Its group waits for them.
+            # The message lacks parts until an operator has corrected and released it. Its group waits for them.
             for group in groups.values():
                 batch.keep_incomplete(group, INCOMPLETE_RECHECK_S)
         elif groups or not (

@@ -56,7 +56,7 @@ class ChunkWriter:
         store.inflight.leave(self._sent_unsaved.pop(position, 0))
 
     async def _send_first(self, progress: Progress, position: str) -> None:
-        """Until the commit has succeeded, the journal tells the next start that the chunk may have been sent."""
+        """Sends the chunk before its commit. Until the commit has succeeded, the journal marks it as possibly sent."""
         context, store = self._context, self._context.store
         with store.unsaved.open(progress.made, context.clock.now()) as chunk:
             if not chunk.send(context.send_unsaved):

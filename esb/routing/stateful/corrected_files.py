@@ -29,7 +29,7 @@ MAX_NAMED_ROWS = 10
 class Correction(Struct, frozen=True):
     """How a file corrects the earlier file `name`. `repeated` are the numbers of its parts that were processed before;
     without `is_exact` they are only alike. With a `doubt` it is unknown which parts are new. `replaced`, `corrects` and
-    `resembles` are those of a SplitFile. The default corrects nothing."""
+    `resembles` have the same meaning as in `SplitFile`. The default corrects nothing."""
 
     name: str = ""
     repeated: frozenset[int] = frozenset()
@@ -123,7 +123,7 @@ def _is_reformatted(file: FaultyFile, rows: Rows) -> bool:
 
 
 def _describe_doubt(file: FaultyFile) -> str:
-    """The reason of the parked rows. It names the rows that nobody has got."""
+    """The reason of the parked rows. It names the rows that were never delivered."""
     unsent = [str(part) for part, row in file.bad.items() if row not in file.handled]
     names = [*unsent[:MAX_NAMED_ROWS], *(["and more"] if len(unsent) > MAX_NAMED_ROWS else [])]
     is_cut_off = file.is_cut_off and file.row not in file.handled

@@ -126,7 +126,7 @@ class ParallelRequests:
     def replay(
         self, waiting: WaitingMessage, recorded: Mapping[bytes, Answer]
     ) -> dict[str, Answer] | UnknownReplies | None:
-        """The recorded replies, and those of called routes that send no requests themselves."""
+        """The recorded replies, and the replies of called routes that send no requests themselves."""
         planner, stop = waiting.planner, waiting.stop
         step = planner.route.steps[stop].step
         requests = planner.call_step(stop, waiting.message, step.asks, decisions_of(waiting.row))
@@ -143,8 +143,8 @@ class ParallelRequests:
 
 
 def reply_deadline(planner: Planner, stop: int, name: str, now: float) -> float | None:
-    """The deadline of a request that is sent now, from the step's timeout and from that of a called route. None means
-    no deadline."""
+    """The deadline of a request that is sent now, from the timeouts of the step and of a called route. None means no
+    deadline."""
     step = planner.route.steps[stop]
     limits = [step.step.timeout, None if requested_route(name) is None else step.request_targets[name].expires]
     return min((now + limit for limit in limits if limit is not None), default=None)

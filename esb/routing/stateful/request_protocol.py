@@ -37,7 +37,7 @@ class UnknownReplies(Struct, frozen=True):
 
 
 class StepRequests(Protocol[State]):
-    """Plans the requests of a step and works in their replies. `State` is the stored state of the requests."""
+    """Plans the requests of a step and applies their replies. `State` is the stored state of the requests."""
 
     def plan_turn(self, waiting: WaitingMessage, state: State, now: float, /) -> RequestTurn | None:
         """Plans the next requests, or continues the message with its replies; None: it waits on. Raises PlanEnded or

@@ -47,7 +47,8 @@ class Splitter:
     """Continues every open message whose planning is not finished. It commits a chunk of parts at a time, and processes
     several messages at once. A message that waits for room at a target does not occupy a slot.
 
-    `has_shared_keys` tells whether other nodes may own the idempotency keys of a route; `request_keys` asks them."""
+    `has_shared_keys` returns whether other nodes may own the idempotency keys of a route; `request_keys` asks them.
+    """
 
     def __init__(
         self, context: StageContext, has_shared_keys: Callable[[str], bool], request_keys: Callable[[], None]

@@ -1,4 +1,4 @@
-"""The dependencies of the tasks that process staged messages, and the operations that they share."""
+"""The dependencies and the common operations of the tasks that process staged messages."""
 
 from __future__ import annotations
 

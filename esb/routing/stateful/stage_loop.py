@@ -40,8 +40,8 @@ class StageLoop:
         return not (self._is_busy or self._wakeup.is_set())
 
     async def run(self, process: Callable[[], Awaitable[float | None]]) -> None:
-        """Calls `process`, which works off all that is there and returns the time of the next call, None when only a
-        wake-up needs one. Runs until cancelled."""
+        """Calls `process`, which does all pending work and returns the time of the next call, None when only a wake-up
+        needs one. Runs until cancelled."""
         while True:
             self._is_busy = True
             self._wakeup.clear()
