@@ -15,7 +15,7 @@ from esb.store.records import StoredDelivery
 
 class TracedGrouping:
     """A grouping whose attempts are traced. Each delivery of a batch has a span in the trace of its own message, with a
-    link to that of the first delivery, whose context the request carries."""
+    link to the span of the first delivery, whose context the request carries."""
 
     def __init__(self, grouping: Grouping, tracer: Tracer) -> None:
         self._grouping = grouping

@@ -41,7 +41,7 @@ class BatchCollector:
         return sorted(rows, key=lambda row: abs(row.row)), whole
 
     async def _fill(self, rows: list[StoredDelivery]) -> None:
-        """Adds the deliveries that are ready, and those that arrive in time."""
+        """Adds the deliveries that are ready or arrive in time."""
         form, size, until = self._spec, rows[0].size, self._clock.now() + float(self._spec.wait)
         while len(rows) < form.count and size < form.size:
             row = self._queue.next_ready()

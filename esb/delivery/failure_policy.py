@@ -26,7 +26,7 @@ class LaneSettings(Struct):
     expiry_suspended: bool = False
 
     def policy_of(self, row: StoredDelivery) -> RetryPolicy:
-        """The retry policy of the delivery's route, else that of the target."""
+        """The retry policy of the delivery's route, else the target's."""
         return self.route_policies.get(row.route, self.policy)
 
 

@@ -325,7 +325,7 @@ def total_seconds(spans: Spans) -> float:
 
 
 class TokenBucket:
-    """A rate limit: `rate` per second on average (None: no limit), with bursts of `burst`, by default those of one
+    """A rate limit: `rate` per second on average (None: no limit), with bursts of `burst`, by default the tokens of one
     second."""
 
     def __init__(self, rate: float | None, burst: int | None, clock: Clock) -> None:

@@ -135,7 +135,8 @@ class Lane:
                 await asyncio.sleep(0)
 
     async def _wait_until_open(self) -> None:
-        """Blocks while the target is paused. One worker is let through to probe it. Blocks for good while draining."""
+        """Blocks while the target is paused. One worker is let through to probe it. Blocks permanently
+        while draining."""
         if self._draining:
             await asyncio.get_running_loop().create_future()
         if self.flow.pause is not None:

@@ -46,7 +46,7 @@ class Outcomes(Protocol):
 
 
 class DeliveryQueue(Protocol):
-    """The deliveries of one lane: those that are due in the outbox, or those that a broker delivers."""
+    """The deliveries of one lane: the due rows of the outbox, or the deliveries from a broker."""
 
     async def next(self) -> StoredDelivery: ...
 

@@ -209,7 +209,8 @@ class OutcomeWriter:
         self._collect(settlements)
 
     def _collect(self, settlements: Sequence[Settlement]) -> None:
-        """Collects successes for which no sender waits. Those of one turn of the event loop are written together."""
+        """Collects successes for which no sender waits. The successes of one turn of the event loop are written
+        together."""
         if self._store is None:  # over a broker each has a receipt of its own
             for settlement in settlements:
                 self.settle(settlement)

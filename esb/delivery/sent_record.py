@@ -1,4 +1,4 @@
-"""Makes the stored record of an attempt. Logins and secrets are removed here, for good. The values of hidden fields
+"""Makes the stored record of an attempt. Logins and secrets are removed here, irreversibly. The values of hidden fields
 stay, as they do in bodies, and are masked when they are shown."""
 
 from __future__ import annotations

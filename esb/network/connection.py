@@ -213,7 +213,7 @@ class Connection(asyncio.Protocol):
         return await self.receive(seconds)
 
     def end_sending(self) -> None:
-        """Tells the peer that nothing more comes. Without TLS its answer can still be received."""
+        """Signals the end of sending to the peer. Without TLS its answer can still be received."""
         if self._transport.can_write_eof():
             self._transport.write_eof()
         else:

@@ -30,7 +30,7 @@ def serve_frames(
 ) -> Source:
     """A source that calls `handle(message, connection, accept)` for each frame: in order within a connection, and for
     all connections at once. `refuse(error, connection)` answers a frame that is too large. The limits of `options`
-    replace those of `frames`."""
+    replace the limits of `frames`."""
     options = _with_listener(options, context)
     frames = replace(frames, limit=int(options.max_body), patience=float(options.frame_timeout))
     receiver = Receiver(context, handle, refuse, options.idle_timeout)

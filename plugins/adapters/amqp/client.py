@@ -2,7 +2,7 @@
 never retries.
 
 The adapter does not use aio-pika, for three reasons. aio-pika closes the connection over malformed properties, which
-other systems send (property_parser.py). Its errors do not tell whether a message was sent. And it is slower when each
+other systems send (property_parser.py). Its errors do not show whether a message was sent. And it is slower when each
 message is sent by itself: the same loop from queue to queue reaches twice the rate on this client, with a seventh of
 the CPU time (benchmarks/amqp.py).
 

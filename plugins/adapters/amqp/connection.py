@@ -125,7 +125,7 @@ async def translate_setup_errors(url: str, context: Context) -> AsyncIterator[No
         raise Unavailable(f"{url}: no answer within {seconds:g} s", code="D481") from error
     except ConnectionEnded as end:
         raise delivery_error(end, url) from end
-    except (ssl.SSLError, socket.gaierror) as error:  # their numbers are not those of the operating system
+    except (ssl.SSLError, socket.gaierror) as error:  # their numbers are not errno values
         raise Unavailable(f"{url}: {error.strerror or error}", code="D481") from error
     except OSError as error:
         reason = os.strerror(error.errno).lower() if error.errno else str(error)

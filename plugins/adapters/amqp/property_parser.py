@@ -15,7 +15,7 @@ from esb_plugins.adapters.amqp.properties import Properties
 from msgspec.structs import astuple
 
 MAX_DEPTH: Final = 32
-"""Maximum nesting of tables and lists; a header that is nested deeper is dropped."""
+"""Maximum nesting of AMQP field tables and lists; a header that is nested deeper is dropped."""
 
 _SIZE_AND_FLAGS: Final = struct.Struct(">4xQH")
 _LENGTH: Final = struct.Struct(">I")
@@ -58,7 +58,7 @@ def parse_content_header(data: bytes) -> tuple[int, Properties]:
 
 @cache
 def _places(flags: int) -> tuple[int, ...]:
-    """The indexes of the properties whose flags are set. The highest bit is that of the first property."""
+    """The indexes of the properties whose flags are set. The highest bit stands for the first property."""
     return tuple(place for place in range(_UNREADABLE) if flags >> (_UNREADABLE - 1 - place) & 1)
 
 
@@ -85,7 +85,7 @@ def _parse_headers(data: bytes, at: int, end: int) -> tuple[dict[str, Any], tupl
 
 
 def _parse_value(data: bytes, at: int, depth: int) -> tuple[Any, int]:
-    """Returns a value of a table or list, and the offset behind it. Raises one of _MALFORMED."""
+    """Returns a value of an AMQP field table or list, and the offset behind it. Raises one of _MALFORMED."""
     kind, at = data[at], at + 1
     number = _NUMBERS.get(kind)
     if number is not None:

@@ -1,5 +1,5 @@
-"""Finds files that were read before their sender had finished them. They are remembered until somebody has moved them
-out of the `bad` folder."""
+"""Finds files that were read before their sender had finished them. They are remembered until they are moved out of the
+`bad` folder."""
 
 from __future__ import annotations
 
@@ -49,8 +49,8 @@ class EarlyFiles:
         return due
 
     def refresh(self, bad: Path) -> None:
-        """Forgets the incomplete files that are no longer in their folder. Reads those of earlier runs from a `bad`
-        folder once."""
+        """Forgets the incomplete files that are no longer in their folder. Reads the incomplete files of earlier runs
+        from a `bad` folder once."""
         self.in_bad = {path: reason for path, reason in self.in_bad.items() if path.exists()}
         if bad in self._read_folders:
             return

@@ -219,7 +219,7 @@ def _is_whole(entry: JournalEntry, following: JournalEntry | None, inode: int, s
     """Whether all lines of an entry were written.
 
     If the next entry is in the same file, it begins behind complete lines. Otherwise the file must reach the end of the
-    entry. If the file was moved away, only the confirmation tells whether the very last lines were complete.
+    entry. If the file was moved away, only the confirmation shows whether the very last lines were complete.
     """
     if following is not None and (following.file, following.inode) == (entry.file, entry.inode):
         return following.start >= entry.end

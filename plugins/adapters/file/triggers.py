@@ -1,4 +1,4 @@
-"""Trigger files (option `trigger`): a marker file tells that other files are complete, and is removed with them.
+"""Trigger files (option `trigger`): a marker file signals that other files are complete, and is removed with them.
 
 The released files are recorded before the marker is removed, and the record is deleted after all of them are claimed.
 After a crash in between, the next start claims the same files, and the marker never releases later ones.

@@ -70,7 +70,7 @@ async def read_whole_body(request: web.BaseRequest, limits: BodyLimits) -> bytes
 async def check_beginning(
     body: bytes | AsyncGenerator[bytes, None], check: Callable[[bytes], None]
 ) -> bytes | AsyncGenerator[bytes, None]:
-    """Calls `check` with the beginning of a body, and returns the body. Raises what `check` raises."""
+    """Calls `check` with the beginning of a body, and returns the body. Raises the errors of `check`."""
     begin, whole = await peek(body)
     try:
         check(begin)

@@ -1,4 +1,4 @@
-"""The syntax of headers: strict for the ones that esb sends, lenient for those of old servers. Pure functions."""
+"""The syntax of headers: strict for the requests of esb, lenient for the responses of old servers. Pure functions."""
 
 from __future__ import annotations
 

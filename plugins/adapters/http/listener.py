@@ -94,7 +94,7 @@ class Listener:
         self._router.add(pattern, handler)
 
     def describe(self, description: RouteDescription) -> None:
-        """Adds the route to the OpenAPI document, and removes those that had its path."""
+        """Adds the route to the OpenAPI document, and removes the routes that had its path."""
         self._remove_description(description.pattern)
         self._descriptions.setdefault(description.pattern.shape, []).append(description)
 

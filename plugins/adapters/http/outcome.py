@@ -1,4 +1,4 @@
-"""Decides what an HTTP response means for a delivery. Pure functions."""
+"""Interprets an HTTP response as the outcome of a delivery. Pure functions."""
 
 from __future__ import annotations
 

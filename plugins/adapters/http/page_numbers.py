@@ -88,6 +88,6 @@ def _name(field: str) -> str:
 
 
 def _is_shifted(items: Sequence[str], before: Sequence[str]) -> bool:
-    """Whether a page begins with the second item of the page before. Two items are too few to tell: a new item at the
+    """Whether a page begins with the second item of the page before. Two items are too few to decide: a new item at the
     beginning of the list has the same effect."""
     return len(set(before)) == len(before) > 2 and list(items[: len(before) - 1]) == list(before[1:])

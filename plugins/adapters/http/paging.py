@@ -22,26 +22,28 @@ _REL_NEXT: Final = re.compile(r';\s*rel\s*=\s*(?:"(?:[^"]*\s)?next(?:\s[^"]*)?"|
 
 
 class Progress(Struct, frozen=True):
-    """The position of a source, which is committed with the last item of each page.
-
-    `url` is the page to continue with, or "" for the first page of a new poll. `count` is the number of pages that had
-    items. It is part of the source message ids, so that an equal item of a later page is a new message; only if the
-    state is computed from the items, it is the same one. `first` and `begun` are the values of `count` and `state` at
-    the beginning of this poll. `tagged` is the address of a poll that had one page, which was accepted completely, and
-    `tag` is the ETag of that page. `last_page` has the digests of the items of the last page, if pages are counted,
-    and `last_url` its address. `reset` is id and time of the last reset by an operator.
-    """
+    """The position of a source, which is committed with the last item of each page."""
 
     count: int = 0
+    """The number of pages that had items. It is part of the source message ids, so that an equal item of a later page
+    is a new message, unless the state is computed from the items."""
     state: Mapping[str, Any] = {}
     url: str = ""
+    """The page to continue with, or "" for the first page of a new poll."""
     first: int = 0
+    """The value of `count` at the beginning of this poll."""
     begun: Mapping[str, Any] = {}
+    """The value of `state` at the beginning of this poll."""
     tagged: str = ""
+    """The address of a poll that had one page, which was accepted completely."""
     tag: str = ""
+    """The ETag of the page `tagged`."""
     last_page: tuple[str, ...] = ()
+    """The digests of the items of the last page, if pages are counted."""
     last_url: str = ""
+    """The address of the last page."""
     reset: tuple[str, int] = ("", 0)
+    """The id and time of the last reset by an operator."""
 
     def restarted(self) -> Progress:
         """Returns the position at the beginning of this poll. Items that were accepted already are recognised by their
@@ -57,9 +59,9 @@ def next_link(header: str) -> str | None:
 def next_address(url: str, address: Any) -> str:
     """Resolves the address of the next page, which may be relative; returns "" when there is none.
 
-    Behind a proxy an API often names itself with another scheme or port. Those of `url` are kept, so that a login is
-    never sent without TLS. Raises Rejected for another host: a response must not decide which machine gets our
-    credentials.
+    Behind a proxy an API often names itself with another scheme or port. The scheme and port of `url` are kept, so that
+    a login is never sent without TLS. Raises Rejected for another host: a response must not decide which machine gets
+    our credentials.
     """
     address = element_text(address)
     if address is None or address == "":

@@ -15,24 +15,28 @@ _GET_URL: Final = re.compile(r"GET +(https?://[^/?#{}\s]+[^\s]*)", re.IGNORECASE
 
 
 class HttpPoll(Struct, frozen=True, forbid_unknown_fields=True):
-    """`poll` is `GET` and a URL. `items` is the list in the response whose elements become messages; without it the
-    response is one message. `next` gives the URL of the next page (`Link` reads it from that header); `page` names a
-    query parameter that counts up until a page is empty: from the number in the URL, or from `first`, by `step`
-    (`"items"`: by the number of items of a page). `state` is computed after each page and saved with its last
-    item; `start` has the first values. `pages` limits one poll. `end` are the statuses of a page behind the last
-    one."""
+    """The options of the source `poll`."""
 
     poll: UrlTemplate
+    """`GET` and a URL."""
     headers: dict[str, HeaderTemplate] = {}
     items: Expression | None = None
+    """The list in the response whose elements become messages. Without it the response is one message."""
     next: Expression | None = None
+    """The URL of the next page; `Link` reads it from that header."""
     page: str | None = None
+    """A query parameter that counts up until a page is empty: from the number in the URL, or from `first`, by `step`
+    (`"items"`: by the number of items of a page)."""
     first: int | None = None
     step: int | Literal["items"] | None = None
     end: tuple[int, ...] | None = None
+    """The statuses of a page behind the last one."""
     state: dict[str, Expression] = {}
+    """Computed after each page and saved with its last item."""
     start: dict[str, str | int | float | bool] = {}
+    """The first values of `state`."""
     pages: int = 1000
+    """The most pages of one poll."""
     max_reply: Size = Size(50_000_000)
     ca: str | None = None
     cert: str | None = None

@@ -90,7 +90,7 @@ def build_response(status: int, body: bytes, media: str, headers: Mapping[str, s
 
 
 def error_response(error: Exception, *, has_key: bool = False) -> web.Response:
-    """Returns the response for an error that `accept` raised. A 5xx tells the sender to send the message again.
+    """Returns the response for an error that `accept` raised. A 5xx asks the sender to send the message again.
 
     `has_key`: the request has an Idempotency-Key. Its sender would take a 409 for "in progress", and repeat it.
     """

@@ -1,4 +1,4 @@
-"""Decides what the body of a response is: by its Content-Type, and by its content where servers send JSON as text. Pure
+"""Detects the format of a response body: by its Content-Type, and by its content where servers send JSON as text. Pure
 functions."""
 
 from __future__ import annotations

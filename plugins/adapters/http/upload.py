@@ -14,7 +14,7 @@ from esb import Delivery, EncodeError, Rejected, Template
 
 
 class Upload(Struct, frozen=True, forbid_unknown_fields=True):
-    """`name` is the name of the file, `field` that of its field. `fields` are the other fields of the form."""
+    """`name` is the name of the file, `field` the name of its form field. `fields` are the other fields of the form."""
 
     name: Template
     field: str = "file"

@@ -1,4 +1,4 @@
-"""Reads mail addresses as people write them. Pure functions that raise ValueError."""
+"""Reads mail addresses as users write them. Pure functions that raise ValueError."""
 
 from __future__ import annotations
 

@@ -32,7 +32,7 @@ _ADDRESS_HEADERS: Final = {"from_": "From", "to": "To", "cc": "Cc", "reply_to": 
 
 
 class Mail(Struct, frozen=True):
-    """`sender` and `recipients` are those of the envelope."""
+    """`sender` and `recipients` belong to the envelope."""
 
     sender: str
     recipients: list[str]

@@ -108,7 +108,7 @@ class FolderReader:
         self._problems = {}
         waiting = await session.call(mailbox.waiting)
         self._hang_ups = Counter({uid: self._hang_ups[uid] for uid in waiting if uid in self._hang_ups})
-        with suppress(Refusal):  # later mails must not overtake those that the bus cannot take now
+        with suppress(Refusal):  # later mails must not overtake mails that the bus cannot take now
             uids = iter([uid for uid in waiting if uid not in self._hang_ups])
             while some := list(islice(uids, BATCH_MAILS)):
                 await self._read_mails(session, some, accept)

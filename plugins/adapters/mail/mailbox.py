@@ -126,7 +126,7 @@ class Mailbox:
         return {int(uid[1]): int(size[1]) for uid, size in found if uid and size}
 
     def fetch(self, uids: Sequence[int]) -> dict[int, bytes]:
-        """The mails, each cut off one byte after `max_body`, and still unread. Those that are gone are left out."""
+        """The mails, each cut off one byte after `max_body`, and still unread. Mails that are gone are left out."""
         limit = self._options.max_body + 1
         items = f"(UID BODY.PEEK[]<0.{limit}>)"
         answer = self._call("give the mail", "uid", "FETCH", _set(uids), items, room=limit * min(len(uids), 4))
@@ -169,7 +169,8 @@ class Mailbox:
         return 0
 
     def _delete(self, uids: Sequence[int]) -> None:
-        """Without UIDPLUS the mails only get the flag: a plain EXPUNGE would remove those of other programs too."""
+        """Without UIDPLUS the mails only get the flag: a plain EXPUNGE would also remove the mails that other programs
+        have flagged."""
         self._set_flag(uids, "\\Deleted")
         if "UIDPLUS" in self._client.capabilities:
             self._call("delete the mail", "uid", "EXPUNGE", _set(uids))

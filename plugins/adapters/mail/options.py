@@ -185,8 +185,8 @@ class SmtpSource(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 class ImapSource(ClientOptions, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """The path of `imap` is the folder. `after` says what happens to a mail when its messages are stored: it is moved
-    to the folder `done`, gets the `flag`, or is deleted. A mail that gives no message is moved to the folder `bad`."""
+    """The path of `imap` is the folder. `after` decides about a mail when its messages are stored: it is moved to the
+    folder `done`, gets the `flag`, or is deleted. A mail that gives no message is moved to the folder `bad`."""
 
     imap: str
     user: str

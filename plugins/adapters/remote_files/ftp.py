@@ -198,7 +198,7 @@ class FtpSession:
         return True
 
     async def _listed_size(self, path: str) -> int | None:
-        """For servers without the command SIZE."""
+        """The size of a file from the listing, for servers without the command SIZE."""
         folder, _, name = path.rpartition("/")
         entries = await self.entries(folder or "/", lambda name: False) if await self._is_folder(folder or "/") else []
         return next((entry.size for entry in entries if entry.name == name), None)

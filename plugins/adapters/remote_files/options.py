@@ -49,7 +49,7 @@ class SourceOptions(ServerOptions, frozen=True, kw_only=True):
 
 
 class TargetOptions(ServerOptions, frozen=True, kw_only=True):
-    """`exists` says what happens when the file name exists. `receipts`: a folder that remembers the deliveries."""
+    """`exists` decides about a file name that is in use. `receipts`: a folder that remembers the deliveries."""
 
     name: NameTemplate = NameTemplate("{message.id}")
     exists: Literal["error", "replace", "number"] = "error"

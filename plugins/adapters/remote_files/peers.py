@@ -14,7 +14,7 @@ from esb import Move, Script, SourcePeer, Verdict
 CHECK_INTERVAL_S: Final = 0.01
 
 OnRename = Callable[[Path], Move]
-"""Gets the file that is to be renamed, and returns what the server does."""
+"""Gets the file that is to be renamed, and returns the move of the server."""
 
 
 def _server(protocol: str, folder: Path, on_rename: OnRename) -> AbstractAsyncContextManager[Mapping[str, Any]]:

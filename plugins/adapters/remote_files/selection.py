@@ -33,7 +33,7 @@ class Selection:
         return file_names.matches(name, self._options.match) and not self.is_marker(name)
 
     def in_order(self, files: Sequence[RemoteFile]) -> list[RemoteFile]:
-        """Sorts files by `order`. Sorts files by `order`. Files that were renamed earlier come first."""
+        """Sorts files by `order`. Files that were renamed earlier come first."""
         by_time = self._options.order == "mtime"
         return sorted(files, key=lambda file: (not file.claim, file.mtime if by_time else 0, file.name, file.mtime))
 

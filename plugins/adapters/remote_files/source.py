@@ -142,7 +142,7 @@ class RemoteSource:
                     await self._disposal.recheck_kept(session, file, *stored, now - self._since[file])
 
     async def _list(self, session: Session, folder: str, depth: int) -> list[list[RemoteFile]]:
-        """The files of a folder, and with `recursive` those of each subfolder."""
+        """The files of a folder, and with `recursive` of each subfolder."""
         entries = await session.entries(folder, self._needs_time)
         self._listed += len(entries)
         check_count(self._listed)

@@ -60,7 +60,7 @@ class RemoteTarget:
         name = delivery.values["name"]
         check_name(name)
         delivery.exchange.request(join(str(self._address), name))
-        delivery.exchange.is_unsent = True  # until the rename: nobody reads the temporary file
+        delivery.exchange.is_unsent = True  # until the rename: the receiver ignores the temporary file
         size, sha256 = await _measure(delivery)
         token = hashlib.sha256(delivery.id.encode() + sha256).hexdigest()[:32]
         try:

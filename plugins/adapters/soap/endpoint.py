@@ -171,7 +171,7 @@ def _status(fault: Fault, version: Version) -> int:
 
 
 def _error_response(error: Exception, version: Version) -> web.Response:
-    """The fault for an error. One with the status 503 tells the sender to send the request again."""
+    """The fault for an error. One with the status 503 asks the sender to send the request again."""
     status, headers = 0, {}
     match error:
         case Fault():

@@ -119,7 +119,7 @@ def xml_text(text: str) -> str:
 
 
 def detach(element: Element | None) -> Payload:
-    """An element with the prefixes of its ancestors, which values such as that of xsi:type may use."""
+    """An element with the prefixes of its ancestors, which values such as xsi:type may use."""
     if element is None:
         return Payload()
     xml = etree.tostring(element, encoding="utf-8", with_tail=False)

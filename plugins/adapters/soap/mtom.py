@@ -121,8 +121,8 @@ def find_attachments(body: Element, names: Sequence[str]) -> list[tuple[Element,
 
 
 def join_parts(root: Element, attachments: Sequence[tuple[Element, bytes]], media_type: str) -> tuple[bytes, str]:
-    """Moves the attachments out of the envelope. Returns the multipart body and its Content-Type. `media_type` is that
-    of the envelope, with its action."""
+    """Moves the attachments out of the envelope. Returns the multipart body and its Content-Type. `media_type` is the
+    type of the envelope, with its action."""
     boundary, parts = uuid4().hex, []
     for number, (element, content) in enumerate(attachments, 1):
         element.text = None

@@ -1,4 +1,4 @@
-"""Decides what a SOAP fault means for a delivery. Pure functions."""
+"""Interprets a SOAP fault as the outcome of a delivery. Pure functions."""
 
 from __future__ import annotations
 

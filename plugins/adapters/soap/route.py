@@ -39,7 +39,8 @@ _DIRECT_REPLIES: Final = ("", f"{WSA}/anonymous", f"{WSA}/none")
 
 
 class SoapRoute:
-    """Its methods do not wait, and may run in a thread. Raises OptionError when the options do not fit the WSDL."""
+    """One route of the source `soap`. Its methods do not wait, and may run in a thread. Raises OptionError when the
+    options do not fit the WSDL."""
 
     def __init__(self, options: SoapSource, context: Context) -> None:
         check_source(options)
@@ -57,7 +58,7 @@ class SoapRoute:
         return None if reference is None else self.context.secret(reference)
 
     def _fixed_responses(self) -> dict[str, Payload]:
-        """The responses that need no reply, by their tags: those of `responses`, and elements that may be empty."""
+        """The responses that need no reply, by their tags: the option `responses`, and elements that may be empty."""
         shapes = {item.response.tag: item.response for item in self.service.operations if item.response is not None}
         fixed = {}
         for tag, shape in shapes.items():
@@ -219,7 +220,7 @@ def _refusal(reply: Reply, uid: str) -> Fault:
 
 
 def stored_fault(tag: str, uid: str, reason: str, code: str = "Receiver") -> Fault:
-    """The fault for a request that is on disk. Its detail tells the sender so."""
+    """The fault for a request that is on disk. Its detail states that the request is stored."""
     name = local_name(tag)
     detail = Payload(tag, f'<{name} xmlns="urn:esb"><id>{xml_text(uid)}</id></{name}>'.encode())
     return Fault(code, f"the request is stored as {uid}, but {reason}", (), [detail])

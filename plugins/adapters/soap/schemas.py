@@ -62,8 +62,8 @@ class Schemas:
             raise Invalid(f"the body does not fit the schema: {text}", code="M232")
 
     def _findings(self, xml: bytes) -> list[str]:
-        """The first findings. The check runs within a parser, so that it can stop there: that of a tree goes on, needs
-        quadratic time for many findings, and shares its log among threads."""
+        """The first findings. The check runs within a parser, so that it can stop there: the check of a tree does not
+        stop, needs quadratic time for many findings, and shares its log among threads."""
         parser: Any = etree.XMLParser(schema=self._schema, huge_tree=True, no_network=True)
         fault = ""
         try:
@@ -79,7 +79,7 @@ class Schemas:
 
 
 def _describe_error(error: Any, documents: Sequence[Document]) -> str:
-    """Names the file. The line of the error is that of the prepared schema, and would mislead."""
+    """Names the file. The line of the error refers to the prepared schema, and would mislead."""
     first = next(iter(error.error_log.filter_from_errors()), None)
     names = {name: document.name for name, (document, _) in _schemas(documents)}
     file, message = (None, str(error)) if first is None else (first.filename, first.message)

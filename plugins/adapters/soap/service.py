@@ -14,7 +14,7 @@ from esb import Context, OptionError
 
 
 class Service(Struct, frozen=True):
-    """`operations` are those that the options select; `offered` are all that its ports have."""
+    """A service of a WSDL. `operations` are the selected operations; `offered` are all operations of its ports."""
 
     documents: Sequence[Document]
     operations: Sequence[Operation]

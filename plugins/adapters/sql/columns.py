@@ -30,8 +30,8 @@ _encode: Final = msgspec.json.Encoder(decimal_format="number").encode
 
 class Column(Struct, frozen=True):
     """`scale` is the number of digits after the point, of a number or of the seconds; None if it is not limited.
-    `is_array`: `kind` and `scale` are those of the elements. `is_unique`: the column is known to have a unique index of
-    its own."""
+    `is_array`: `kind` and `scale` describe the elements. `is_unique`: the column is known to have a unique index of its
+    own."""
 
     name: str
     kind: Kind = "any"

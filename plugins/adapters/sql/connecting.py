@@ -42,7 +42,7 @@ async def connected(options: SqlOptions, context: Context) -> AsyncIterator[Data
 
 
 async def probe_database(options: SqlOptions, context: Context) -> str:
-    """Logs in, and looks for the table."""
+    """Logs in, and checks that the table exists."""
     async with connected(options, context) as database:
         if options.table is None:
             return "connected"

@@ -58,7 +58,7 @@ class Database(Protocol):
         ...
 
     async def parameters(self, sql: str, /) -> Sequence[Column]:
-        """The types of a statement's parameters; none if the database does not tell them."""
+        """The types of a statement's parameters; none if the database does not report them."""
         ...
 
     async def begin(self, *, lazily: bool = False) -> None:

@@ -32,7 +32,7 @@ class GrowingColumn:
         self._problem = ""
 
     async def read(self, database: Database, accept: Accept, *, is_poll: bool) -> str:
-        """Hands over all new rows; after a notification only those from the latest value on. Returns the description
+        """Hands over all new rows; after a notification only the rows from the latest value on. Returns the description
         of rows that need attention."""
         pages, begun = Pages(self._options, database), self._context.clock.now()
         bound = self._bound(database, is_poll=is_poll)

@@ -55,8 +55,7 @@ class Mark(Struct, frozen=True):
 
 class Position(Struct, frozen=True, kw_only=True):
     """`latest` is the highest value that was read, `pending` the next floor. `is_closed`: the rows at the floor itself
-    are complete. `column` tells which table and column the values are of. `reset` is the id and time of the last
-    reset."""
+    are complete. `column` names the table and column of the values. `reset` is the id and time of the last reset."""
 
     column: str = ""
     floor: Mark | None = None

@@ -100,7 +100,7 @@ class Intake:
         return await store_patiently(offers, connection, accept, self._context)
 
     async def _answer(self, accepted: Accepted, connection: Connection) -> None:
-        """Every message gets exactly one answer, so that a sender never takes one for that of another message."""
+        """Every message gets exactly one answer, so that a sender never takes it for the answer to another message."""
         ack, nak = self._dialect.ack, self._dialect.nak
         if not self._waits:
             await connection.send_raw(ack)

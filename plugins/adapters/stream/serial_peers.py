@@ -19,7 +19,7 @@ from esb import FrameBuffer, Script, SourcePeer, Verdict
 
 @contextmanager
 def _terminal(on_message: Callable[[bytes], None], on_open: Callable[[], None]) -> Iterator[tuple[int, str]]:
-    """Yields our end of a pseudo-terminal and the name of the other. In packet mode the first byte of each read tells
+    """Yields our end of a pseudo-terminal and the name of the other. In packet mode the first byte of each read signals
     when the other end discards its input, which is the last step of opening a line."""
     ours, theirs = os.openpty()
     tty.setraw(theirs)

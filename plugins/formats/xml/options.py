@@ -13,32 +13,35 @@ Loss = Literal["comments", "pi", "order", "mixed", "namespaces"]
 
 
 class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """How XML is read and written.
-
-    Reading: `encoding` replaces the declared one. `arrays` are paths that are always lists, even with one element.
-    `types` gives elements and attributes (`"Order.@id"`) a type. `prefixes`: names have the prefixes of `[namespaces]`.
-    `mode = "jsonml"` keeps the order of elements and mixed text, as lists. `depth`, `max_attributes` (of one element)
-    and `max_size` (of a document that is read as a whole) are limits.
-
-    Writing: `root` names the root element for a body that has none. `declaration`: whether the XML declaration is
-    written. `encoding`: default is that of the original, else UTF-8. `indent`: spaces per level. `namespaces`: more
-    prefixes than those of `[namespaces]`, and `default`. `empty`: `<a/>` or `<a></a>`. `nulls`: how null is written (no
-    default). `lossy`: which parts of the original document may be lost.
-    """
+    """How XML is read and written."""
 
     format: Literal["xml"] = "xml"
     encoding: Encoding | None = None
+    """Reading: replaces the declared encoding. Writing: the default is the encoding of the original, else UTF-8."""
     arrays: list[str] = []
+    """Reading: paths that are always lists, even with one element."""
     types: dict[str, LeafType] = {}
+    """Reading: the types of elements and attributes (`"Order.@id"`)."""
     prefixes: bool = False
+    """Reading: whether names have the prefixes of `[namespaces]`."""
     mode: Literal["tree", "jsonml"] = "tree"
+    """Reading: "jsonml" keeps the order of elements and mixed text, as lists."""
     depth: int = 100
     max_attributes: int = 256
+    """The most attributes of one element."""
     max_size: Size = Size(64_000_000)
+    """The largest document that is read as a whole."""
     root: str | None = None
+    """Writing: the root element for a body that has none."""
     declaration: bool | None = None
+    """Writing: whether the XML declaration is written."""
     indent: int = 0
+    """Writing: spaces per level."""
     namespaces: dict[str, str] = {}
+    """Writing: prefixes in addition to `[namespaces]`, and `default`."""
     empty: Literal["short", "long"] = "short"
+    """Writing: `<a/>` or `<a></a>`."""
     nulls: Literal["nil", "omit", "empty"] | None = None
+    """Writing: the form of null. It has no default."""
     lossy: list[Loss] = []
+    """Writing: the parts of the original document that may be lost."""

@@ -129,7 +129,7 @@ class _Run:
         return values if self._is_array or len(values) > 1 else values[0]
 
     def entries(self, texts: list[str | None]) -> Iterable[Any]:
-        """Like `entry`, for several parents. Their runs are read at once if a count of start tags tells where each
+        """Like `entry`, for several parents. Their runs are read at once if a count of start tags shows where each
         ends."""
         if not self._is_countable or not any(texts):
             return map(self.entry, texts)

@@ -59,7 +59,8 @@ class TreeKeys(dict[str, str]):
 
 
 def attribute_keys(element: Element, keys: TreeKeys) -> dict[str, str]:
-    """The key of each attribute. When two differ only by namespace, those in a namespace have the document's prefix."""
+    """The key of each attribute. When two differ only by namespace, the attributes in a namespace have the document's
+    prefix."""
     named = {tag: keys[tag] for tag in element.attrib}
     if len(set(named.values())) == len(named):
         return named
