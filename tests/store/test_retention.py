@@ -13,7 +13,7 @@ from esb.clock import VirtualClock
 from esb.plugin.interfaces import Reply
 from esb.routing.reply_correlation import encode_reply
 from esb.store import OperatorAction, Store, maintenance, retention
-from esb.store.operator import config_history
+from esb.store.operator import config_history, dead_letters
 from esb.store.operator.config_history import Plan
 from esb.store.records import OpenMessage, Progress
 from esb.store.retention import RetentionTimes
@@ -328,3 +328,17 @@ async def test_a_source_id_remembers_the_reply_and_the_end_of_its_pruned_message
         for claim in ("a", "b"):
             again = await accept(store, "erp", source_id=claim)
             assert (again.duplicate, again.uid, again.state, again.answer) == (True, first.uid, "done", thanks)
+
+
+async def test_attempts_go_with_a_delivery_that_was_released_and_ended_untried(tmp_path: Path) -> None:
+    clock = VirtualClock(NOW)
+    async with opened(tmp_path, clock) as store:
+        [row] = (await accept(store, "erp")).deliveries
+        await settle(store, row, "dead", attempt=attempt())
+        await store.write(partial(dead_letters.release_deliveries, rows=[row.row], act=OperatorAction(what="release")))
+        await store.park_unknown_targets([])
+        await store.write(partial(dead_letters.discard_deliveries, rows=[row.row], act=OperatorAction(what="discard")))
+        assert rows_of(tmp_path, "SELECT d.attempts, count(*) FROM delivery d, attempt") == [(0, 1)]
+        clock.advance(91 * DAY)
+        assert (await store.run_maintenance({})).journeys == 1
+        assert rows_of(tmp_path, "SELECT count(*) FROM attempt") == [(0,)]
