@@ -53,6 +53,8 @@ from esb.network.pool import ConnectionPool, Heartbeat
 from esb.network.server_tls import ServerTls
 from esb.network.serving import dial_frames, serve_frames
 from esb.network.tls import Tls
+from esb.plugin.component import Trait
+from esb.plugin.effects import StepEffect
 from esb.plugin.hookspecs import blocking, hook
 from esb.plugin.interfaces import (
     Accept,
@@ -89,6 +91,7 @@ from esb.plugin.interfaces import (
     instead,
     value_for_missing,
 )
+from esb.plugin.members import AdapterMembers, CodecMembers, FoldMembers, StepMembers
 from esb.plugin.option_types import (
     Duration,
     Encoding,
@@ -111,6 +114,7 @@ __all__ = [
     "Accept",
     "Accepted",
     "AcceptedFormat",
+    "AdapterMembers",
     "Answer",
     "Auth",
     "BadPart",
@@ -122,6 +126,7 @@ __all__ = [
     "Clock",
     "Closing",
     "Codec",
+    "CodecMembers",
     "Component",
     "ConfigError",
     "Conflict",
@@ -149,6 +154,7 @@ __all__ = [
     "Expression",
     "ExpressionError",
     "Fold",
+    "FoldMembers",
     "Folded",
     "FrameBuffer",
     "Frames",
@@ -200,6 +206,8 @@ __all__ = [
     "Source",
     "SourcePeer",
     "Step",
+    "StepEffect",
+    "StepMembers",
     "StoreError",
     "Target",
     "Template",
@@ -207,6 +215,7 @@ __all__ = [
     "Throttled",
     "Tls",
     "Told",
+    "Trait",
     "TreePath",
     "Unauthorized",
     "Unavailable",

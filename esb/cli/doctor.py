@@ -208,10 +208,7 @@ def _check_node(item: Any, config_hash: str) -> dict[str, str]:
 def _check_ports(config: Config) -> list[dict[str, str]]:
     """Whether the listeners of a stopped bus find their ports free."""
     used = {
-        getattr(source.options, "listener", None)
-        for route in config.routes.values()
-        for source in route.sources
-        if route.off is None
+        source.option("listener") for route in config.routes.values() for source in route.sources if route.off is None
     }
     findings = []
     for name in sorted(set(config.listeners) & used):

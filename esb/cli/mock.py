@@ -28,7 +28,6 @@ from esb.testing.recordings.serving import RecordedAnswers, find_listener, serve
 
 LOCAL_ADDRESS = re.compile(r"(?:^|http://)(?:127\.0\.0\.1|localhost):(\d+)")
 """An address of this machine in a target's URL."""
-HTTP_TARGETS = ("http", "soap")
 SILENCE_S = 3600.0
 """How long a `timeout` answer stays silent."""
 
@@ -65,7 +64,7 @@ def mock(
         if not TARGET_ANSWER.fullmatch(answer):
             raise CommandError(f'"{answer}" is not a response; write one of {TARGET_ANSWER_HINT}', 2)
     spec = config.targets[target]
-    if port is None and spec.component.name != "http":
+    if port is None and "http" not in spec.traits:
         hint = "only HTTP targets can be simulated without a recording (esb record)"
         raise CommandError(f"{spec.name} is a target of type {spec.component.name}; {hint}", 2)
     asyncio.run(_serve_script(_local_port(spec) if port is None else port, script, reply, count))
@@ -89,7 +88,7 @@ def _use_recordings(
         run_in_memory(play(config, registry, recordings, _show))
         return
     spec = config.targets[recordings[0].name]
-    if len(recordings) > 1 or (spec.component.name not in HTTP_TARGETS and find_listener(spec, registry) is None):
+    if len(recordings) > 1 or ("http" not in spec.traits and find_listener(spec, registry) is None):
         what = "several targets" if len(recordings) > 1 else f"a target of type {spec.component.name}"
         raise CommandError(f"{what} can be simulated in memory only; add the folder of a recorded route", 2)
     asyncio.run(_serve_recording(config, registry, recordings[0], _local_port(spec) if port is None else port, count))
@@ -103,7 +102,7 @@ def _show(what: str, body: bytes) -> None:
 
 def _local_port(spec: TargetSpec) -> int:
     """The port of this machine in the target's address."""
-    match = LOCAL_ADDRESS.search(str(getattr(spec.options, spec.component.main)))
+    match = LOCAL_ADDRESS.search(str(spec.main_value))
     if match is None:
         raise CommandError(
             f"{spec.name} is not on this machine; write --port N, and use this port in a test configuration", 2
@@ -137,7 +136,7 @@ async def _serve_recording(
         item = find(await request.read(), request.path_qs)
         return web.Response(status=item.status, body=item.answer, content_type=media_type_of(item.answer))
 
-    if spec.component.name in HTTP_TARGETS:
+    if "http" in spec.traits:
         await _serve_http(port, answer, requests.over)
         return
     try:

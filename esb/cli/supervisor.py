@@ -58,7 +58,7 @@ def worker_config(config: Config, number: int, count: int) -> Config:
 def _internal_sources(route: RouteSpec) -> tuple[SourceSpec, ...]:
     """The sources of a retired worker's route: only those run that read events from the store itself."""
     return tuple(
-        source if source.component.name == "topic" else replace(source, node=NO_NODE) for source in route.sources
+        source if "subscription" in source.traits else replace(source, node=NO_NODE) for source in route.sources
     )
 
 

@@ -18,6 +18,8 @@ from esb.config.tables.decision import Decision
 from esb.config.tables.lookup import Lookup
 from esb.errors import Problem
 from esb.message.topic_names import TOPIC_PREFIX
+from esb.plugin.component import BusOption, Trait
+from esb.plugin.effects import UNKNOWN_EFFECT, StepEffect
 from esb.plugin.interfaces import Component
 from esb.plugin.option_types import Duration, DurationOrOff, Expression, Percent, Rate, Size, Template
 from esb.plugin.remote_steps import requested_route
@@ -63,6 +65,19 @@ class ComponentSpec(Struct, frozen=True, kw_only=True):
     folder: Path | None = None
 
     @property
+    def main_value(self) -> Any:
+        """The value beside the component's key."""
+        return getattr(self.options, self.component.main)
+
+    @property
+    def traits(self) -> frozenset[Trait]:
+        return frozenset(() if self.component.traits is None else self.component.traits(self.options))
+
+    def option(self, name: BusOption, default: Any = None) -> Any:
+        """An option that the bus reads of any component that has it."""
+        return getattr(self.options, name, default)
+
+    @property
     def target_names(self) -> tuple[str, ...]:
         """The names of the targets in its options."""
         return () if self.component.targets is None else tuple(self.component.targets(self.options))
@@ -85,13 +100,18 @@ class SourceSpec(ComponentSpec, frozen=True, kw_only=True):
 
 class StepSpec(ComponentSpec, frozen=True, kw_only=True):
     """One step. `callees` are the targets and routes (as `route:NAME`) that it sends requests to. `inner` are the
-    lists of steps within it."""
+    lists of steps within it. `codec_traits` are the traits of the format that it reads or writes."""
 
     condition: str | None = None  # `if`, CEL
     bad: OutcomeSpec | None = None
     note: str = ""
     callees: tuple[str, ...] = ()
     inner: tuple[tuple[StepSpec, ...], ...] = ()
+    codec_traits: frozenset[Trait] = frozenset()
+
+    @property
+    def effect(self) -> StepEffect:
+        return UNKNOWN_EFFECT if self.component.effect is None else self.component.effect(self.options)
 
 
 class RecipientChoice(Struct, frozen=True, kw_only=True):

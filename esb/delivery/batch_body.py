@@ -39,7 +39,7 @@ def joiner_for(form: str, target: TargetSpec, open_codec: Callable[[str, Mapping
     """The joiner of `as = form`. A format has the options of the target's last `write` of that format."""
     if form in BATCH_FORMS:
         return _Lines() if form == "lines" else _Documents(as_array=form == "json-array")
-    writes = [step.options for step in target.do if step.component.name == "write" and step.options.format == form]
+    writes = [step.options for step in target.do if step.effect.body == "written" and step.main_value == form]
     return _Envelopes(open_codec(form, writes[-1].codec_options if writes else {}))
 
 

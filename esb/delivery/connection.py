@@ -12,7 +12,7 @@ from esb.delivery.timeouts import Deadlines
 from esb.errors import MaybeSent, Unavailable
 from esb.message.message import Delivery
 from esb.plugin.interfaces import Receipt, Target
-from esb.plugin.registry import is_foreign, is_own
+from esb.plugin.members import AdapterMembers
 from esb.plugin.stragglers import Stragglers
 from esb.plugin.watchdog import Watchdog
 
@@ -36,10 +36,10 @@ class TargetConnection:
         self._open_target = open_target
         self._watchdog = watchdog
         self._owner = f"target {spec.name}"
-        self._foreign = False
+        self.members = AdapterMembers()
         self._name = f"target.{spec.name}"
         self._stragglers = stragglers
-        self._is_own = is_own(spec.component)
+        self._is_trusted = spec.component.trusted
         self._deadlines = Deadlines(float(spec.timeout))
         if spec.off is not None:
             self.was_opened.set()
@@ -48,7 +48,9 @@ class TargetConnection:
     async def open(self) -> AsyncIterator[None]:
         """Opens the adapter and closes it afterwards. Raises Unavailable when that takes longer than the timeout."""
         async with AsyncExitStack() as stack:
-            opening = self._open_target() if self._is_own else self._stragglers.hold(self._name, self._open_target())
+            opening = (
+                self._open_target() if self._is_trusted else self._stragglers.hold(self._name, self._open_target())
+            )
             try:
                 async with asyncio.timeout(float(self._timeout)):
                     self.target = await stack.enter_async_context(opening)
@@ -56,7 +58,7 @@ class TargetConnection:
                 raise Unavailable(f"not open within {self._timeout}") from error
             finally:
                 self.was_opened.set()
-            self._foreign = is_foreign(self.target)
+            self.members = AdapterMembers.of(self.target)
             try:
                 yield
             finally:
@@ -67,7 +69,7 @@ class TargetConnection:
         if self.target is None:
             raise Unavailable("it was closed in the meantime")
         calling = self.call(self.target.deliver(delivery), task, (delivery,))
-        return self._checked(calling) if self._foreign else calling
+        return self._checked(calling) if self.members.foreign else calling
 
     async def _checked(self, calling: Awaitable[Receipt | None]) -> Receipt | None:
         receipt = await calling
@@ -82,9 +84,9 @@ class TargetConnection:
         Unavailable if the adapter has sent none of the deliveries."""
         deadline = self._deadlines.start(task)
         try:
-            if not self._is_own:
+            if not self._is_trusted:
                 return await self._call_apart(calling, deliveries)
-            return await (self._watchdog.guard_coroutine(self._owner, calling) if self._foreign else calling)
+            return await (self._watchdog.guard_coroutine(self._owner, calling) if self.members.foreign else calling)
         except asyncio.CancelledError as error:
             if deadline.end():
                 if all(delivery.exchange.is_unsent for delivery in deliveries):

@@ -23,7 +23,6 @@ from esb.delivery.sender import DirectSender, Sender
 from esb.delivery.target_group import TargetGroup
 from esb.delivery.target_limits import LocalLimits
 from esb.plugin import blocking_adapter
-from esb.plugin.registry import is_own
 from esb.routing.component_services import BusServices
 from esb.routing.shadow_comparison import answer_reader
 
@@ -77,5 +76,5 @@ def make_lane(
 def _may_pipeline(spec: TargetSpec, context: LaneContext) -> bool:
     """Whether the deliveries of a target may be pipelined: no limit, group or tracer needs them one by one."""
     is_limited = spec.limit is not None or not isinstance(context.limits, LocalLimits)
-    is_plain = is_own(spec.component) and not spec.members and context.tracer is None
+    is_plain = spec.component.trusted and not spec.members and context.tracer is None
     return is_plain and not is_limited and spec.concurrency >= MIN_CONCURRENCY

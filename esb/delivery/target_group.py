@@ -65,7 +65,7 @@ class TargetGroup:
         self._store = store
         self._lanes = lanes
         self._has_journal = has_journal
-        self._shares_ids = bool(getattr(settings.spec.options, "share_ids", False))
+        self._shares_ids = bool(settings.spec.option("share_ids"))
         self._attempts: dict[str, Attempt] = {}
         self._tried: dict[str, set[str]] = {}
         self._inflight_slots: dict[str, int] = {}
@@ -190,7 +190,8 @@ class TargetGroup:
     @property
     def _receiving_members(self) -> Sequence[str]:
         """Members that may take a delivery. A member that is only compared with the others never does."""
-        return getattr(self._connection.target, "takers", self._settings.spec.members)
+        named = self._connection.members.receiving_members
+        return self._settings.spec.members if named is None else tuple(named)
 
     def _has_untried(self, tried: set[str]) -> bool:
         """Whether a member is left that is open and not paused."""

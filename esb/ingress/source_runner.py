@@ -20,7 +20,7 @@ from esb.ingress.acceptor import Acceptor
 from esb.message.source_names import source_name
 from esb.plugin import blocking_adapter as threads
 from esb.plugin.interfaces import Share, Source
-from esb.plugin.registry import is_foreign, is_own
+from esb.plugin.members import AdapterMembers
 from esb.plugin.watchdog import Watchdog
 from esb.routing.compiled_route import first_read_encoding
 from esb.routing.component_services import BusServices
@@ -202,7 +202,7 @@ async def _run_leased(state: SourceState, runner: SourceRunner) -> None:
         async with runner.lease(state) as share:
             state.is_local = True
             services, acceptor = runner.services, runner.make_acceptor(state)
-            at_least = float(services.config.bus.drain) if is_own(state.spec.component) else 0.0
+            at_least = float(services.config.bus.drain) if state.spec.component.trusted else 0.0
             running = _open_and_run(state, runner, share, acceptor)
             await services.stragglers.run(
                 state.name, running, "the source", at_least=at_least, on_give_up=acceptor.close
@@ -238,15 +238,20 @@ async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share, 
             stack.callback(asyncio.ensure_future(recovery).cancel)
         else:
             runner.services.health(state.name, "up", "")
-        state.schedule = source if isinstance(source, Schedule) and not is_foreign(source) else None
+        state.schedule = source if isinstance(source, Schedule) and not _is_foreign(state, source) else None
         await _run_opened(state, runner, source, acceptor)
+
+
+def _is_foreign(state: SourceState, source: Source) -> bool:
+    return not state.spec.component.trusted or AdapterMembers.of(source).foreign
 
 
 async def _run_opened(state: SourceState, runner: SourceRunner, source: Source, acceptor: Acceptor) -> None:
     state.has_failed = True  # a source that works ends only by its cancellation
     try:
         running = source.run(acceptor)
-        await (runner.watchdog.guard_coroutine(f"route {state.route.name}", running) if is_foreign(source) else running)
+        is_guarded = _is_foreign(state, source)
+        await (runner.watchdog.guard_coroutine(f"route {state.route.name}", running) if is_guarded else running)
     except asyncio.CancelledError:
         state.has_failed = False
         raise

@@ -142,7 +142,7 @@ class Subscriptions:
         self._remote = {
             str(source.name): (source.options.bus, source.options.topic) for _, source in remote_subscriptions(config)
         }
-        found = {str(spec.name): name for name, _, spec in sources_of(config) if spec.component.name == "topic"}
+        found = {str(spec.name): name for name, _, spec in sources_of(config) if "subscription" in spec.traits}
         self._sources, self.sources = found, frozenset(found.values())
         try:
             await self._save()

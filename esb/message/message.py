@@ -169,6 +169,10 @@ class Message(Struct, frozen=True, kw_only=True):
         plain = self.plain and (plain or all(levels_of(value) for _, value in fields))
         return replace(self, body=body, changed=True, head=0, media_type=media_type, plain=plain)
 
+    def mark_of_codec(self, default: str = "") -> str:
+        """The decimal mark of the codec that has read the body (`CodecMembers.decimal_mark`), else the default."""
+        return getattr(self.codec, "decimal_mark", default)
+
     def written(self) -> bytes:
         """The body as bytes: as received, or encoded by its format when it has changed. Raises MessageError."""
         if type(self.body) is bytes:
@@ -218,7 +222,7 @@ class MessageScope(dict[str, Any]):
     @property
     def decimal_mark(self) -> str:
         """The decimal mark of the file that was read, "?" when it is unclear, "" for other messages."""
-        return getattr(self._message.codec, "decimal_mark", "")
+        return self._message.mark_of_codec()
 
     def mark_of_copy(self, text: str) -> str:
         """After a map: the decimal mark of the file, for a text that the map has copied from it unchanged. A large

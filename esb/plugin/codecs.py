@@ -12,15 +12,8 @@ from esb.message.message import BadPart, Decoded, Part
 
 @runtime_checkable
 class Codec(Protocol):
-    """Converts bytes to a plain tree and back. Raises `DecodeError` and `EncodeError` only.
-
-    Two members are optional. `keeps(codec)` tells whether this codec writes the format that `codec` reads, so that an
-    unchanged body is sent as its original bytes; without it they are always sent. `whole = True`: a body is read to its
-    end before its first part is used, because the end can make it invalid.
-
-    `personal` is optional too: the paths of numbered fields about persons (`"PID"`, `"PV1.7"`), for `esb record`.
-    A `?` stands for any character.
-    """
+    """Converts bytes to a plain tree and back. Raises `DecodeError` and `EncodeError` only. `CodecMembers`
+    has its optional members."""
 
     media_type: str
 

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import Any, Final, Generic, Literal, TypeVar
 
 from msgspec import UNSET, Struct, UnsetType
 
+from esb.errors import OptionError
 from esb.plugin.context import Context
+from esb.plugin.effects import StepEffect
 from esb.plugin.old_names import move_old_fields, renamed
 from esb.plugin.samples import Sample
 from esb.plugin.steps import Inner
@@ -33,6 +35,33 @@ RESERVED_KEYS: Final[Mapping[str, frozenset[str]]] = {
 is refused at load. (`bad` of a source belongs to the plugin: it is the file source's folder. The route's own `bad`
 decides what happens to bad messages.)"""
 
+
+Trait = Literal["subscription", "files", "http", "texts", "rows", "lists", "elements", "inferred columns", "own names"]
+"""A property of a source, target or codec that the bus acts on. `TRAITS` has the meanings."""
+TRAITS: Final[Mapping[Trait, str]] = {
+    "subscription": "sources: reads a topic with `Context.events`. Has the options `topic`, `start`, `begin`, `bus`",
+    "files": "sources: a message is a file, which may correct the rows of an earlier file",
+    "http": "targets: sends HTTP requests to the URL in its main option, so `esb mock` can answer them",
+    "texts": "codecs: every value that it reads is a text",
+    "rows": "codecs: the tree that it reads has only the field `rows`",
+    "lists": "codecs: the tree that it reads may be a list without items",
+    "elements": "codecs: a tree has one root, and may have attributes",
+    "inferred columns": "codecs: the header that it writes is taken from the first item",
+    "own names": "codecs: the names in its tree are not those of a contract",
+}
+
+BusOption = Literal["codec_options", "listener", "tls", "miss", "cron", "attributes", "share_ids", "compare"]
+"""An option of a component that the bus reads too, whichever component has it. `BUS_OPTIONS` has the meanings."""
+BUS_OPTIONS: Final[Mapping[BusOption, str]] = {
+    "codec_options": "steps: gets all keys that belong to the format in the main option",
+    "listener": "names a `[listener.NAME]`",
+    "tls": "its certificates are watched for their end",
+    "miss": "steps: the argument of `value_for_missing`; a misspelt keyword is a warning",
+    "cron": "sources: when it is `None`, the source needs `every`",
+    "attributes": 'steps with a map: `None` becomes `"warn"` when no later step can use XML attributes',
+    "share_ids": "groups of targets: all members know a delivery that one of them accepted",
+    "compare": "groups of targets: the answers of its `shadow_targets` are compared",
+}
 
 O = TypeVar("O", bound=Struct)  # noqa: E741
 
@@ -63,12 +92,20 @@ class Component(Struct, Generic[O], frozen=True, kw_only=True):
     blocking: bool = False
     """The component's code blocks. Each opening of a source or target has a thread of its own; a step runs in any
     thread."""
+    trusted: bool = False
+    """The code is known to behave. A step never changes a tree in place, and so gets no copy. A source or target never
+    blocks the event loop, ends when it is cancelled, and reads no map, lookup, decision table or `var` when it is
+    opened; it then runs without a guard, may be pipelined, and stays open when those sections change."""
+    traits: Callable[[O], Iterable[Trait]] | None = None
+    """The properties of a source, target or codec with these options."""
     needs: Mapping[str, str] = {}
     """Import names and the extras that install them: `{"asyncssh": "sftp"}`."""
     needs_with: Callable[[O], Mapping[str, str]] | None = None
     """Like `needs`, for packages that only some options need."""
     check: Callable[[O], None] | None = None
     """Raises OptionError for wrong options before anything is opened."""
+    warnings: Callable[[O], Iterable[OptionError]] | None = None
+    """Yields the warnings of `esb check` about options that are valid, but probably not meant."""
     exclusive_names: Callable[[O], Sequence[str]] | None = None
     """Names that only one place of the configuration may use, such as a path on a port. `*` in a name matches any text,
     `?` any character, and `{here}` is the folder that relative paths count from."""
@@ -126,6 +163,8 @@ class Component(Struct, Generic[O], frozen=True, kw_only=True):
     """The codec is an `EnvelopeCodec`."""
 
     # Steps
+    effect: Callable[[O], StepEffect] | None = None
+    """The step's effect with these options: on the body, on the message, and the sections that it uses."""
     stateful: bool = False
     """The step is a `Fold`."""
     asks: Callable[[O], Sequence[str]] | None = None

@@ -264,7 +264,7 @@ class Context(Struct, frozen=True, kw_only=True):
 
     def body_reference(self, uid: str, data: bytes) -> str:
         """A reference to a body that is stored with the message of this uid. A `Copy("")` with that body stores it.
-        So `keep` stores all messages of a route with a plugin's step, unless that has `sets_aside = False`."""
+        So `keep` stores all messages of a route with a plugin's step, unless that has `stores_bodies = False`."""
         return with_new_names(self.services, Services).body_reference(uid, data)
 
     def load_body(self, reference: str) -> tuple[bytes, str] | None:

@@ -101,15 +101,16 @@ class Registry(Struct, frozen=True, kw_only=True):
         return next(iter([*named, *(plugin for plugin in refused if name in plugin.possible_names)]), None)
 
 
-def is_foreign(component: object) -> bool:
-    """Whether a step, source or target is not trusted, because it comes from a plugin that is not shipped, or calls
-    one."""
-    return getattr(component, "foreign", False) or not type(component).__module__.startswith("esb_plugins")
+def is_shipped_file(file: str) -> bool:
+    """Whether a `PluginFile.file` names a module of the shipped plugins."""
+    return file.startswith("esb_plugins.")
 
 
-def is_own(component: Component[Any]) -> bool:
-    """Whether a source or target is opened by code of esb: it is shipped, or a double of a test."""
-    return component.open.__module__.startswith(("esb_plugins.", "esb."))
+def read_yaml(document: bytes) -> Any:
+    """The tree of a YAML file of the configuration, which is read before any component can be opened. Raises
+    ImportError without the YAML library, and DecodeError."""
+    codec = importlib.import_module("esb_plugins.formats.yaml")
+    return codec.YamlCodec(codec.Options()).decode(document).tree
 
 
 class Candidate(Struct, frozen=True, kw_only=True):
@@ -125,7 +126,7 @@ class Candidate(Struct, frozen=True, kw_only=True):
 
     @property
     def is_shipped(self) -> bool:
-        return self.trusted and self.file.startswith("esb_plugins.")
+        return self.trusted and is_shipped_file(self.file)
 
     @property
     def hash(self) -> str:
@@ -135,13 +136,13 @@ class Candidate(Struct, frozen=True, kw_only=True):
     @property
     def is_local(self) -> bool:
         """Whether it is a file of the folder or was passed by code: neither shipped nor installed."""
-        return not self.distribution and not self.file.startswith("esb_plugins.")
+        return not self.distribution and not is_shipped_file(self.file)
 
 
 class _PluginManager(pluggy.PluginManager):
     def parse_hookimpl_opts(self, plugin: object, name: str) -> pluggy.HookimplOpts | None:
         """pluggy examines every name of a module, slowly. In a shipped one only names with the prefix are hooks."""
-        if not name.startswith("esb_") and getattr(plugin, "__name__", "").startswith("esb_plugins."):
+        if not name.startswith("esb_") and is_shipped_file(getattr(plugin, "__name__", "")):
             return None
         return super().parse_hookimpl_opts(plugin, name)
 
@@ -301,7 +302,7 @@ def _register(manager: pluggy.PluginManager, item: Candidate) -> PluginFile:
     except ConfigError as error:
         problems = error.problems
     except (Exception, SystemExit) as error:
-        if item.file.startswith("esb_plugins."):
+        if is_shipped_file(item.file):
             raise
         text = f"plugin {item.name} cannot be loaded: {type(error).__name__}: {describe(error)}"
         problems = (Problem("E138", text, "fix or remove it; esb plugin list shows the others"),)

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
-from typing import Any, get_args, get_type_hints
+from typing import Any, Final, get_args, get_type_hints
 
+import msgspec
 import pluggy
 from msgspec import Struct
 
 from esb.errors import ConfigError, Problem, describe, failing_line
 from esb.expressions.suggestions import did_you_mean
+from esb.plugin.component import TRAITS
+from esb.plugin.effects import StepEffect
 from esb.plugin.interfaces import RESERVED_KEYS, Component, Kind
 
 PLUGIN_API_VERSION = 1
@@ -117,3 +120,30 @@ def _check_component(component: Component[Any], kind: Kind, plugin: str) -> None
                 "E137", f'{plugin}: "{component.name}" uses {sorted(reserved)}, which belongs to the bus', "rename it"
             )
         )
+
+
+_OPTIONS_NEEDED: Final = {
+    "read": ("codec_options",),
+    "written": ("codec_options",),
+    "parts": ("once", "keys", "keep"),
+    "subscription": ("topic", "start", "begin", "bus"),
+}
+"""The options that the bus reads of a component with this effect on the body, or with this trait."""
+
+
+def declaration_fault(component: Component[Any], options: Any) -> str:
+    """The fault in the traits or the effect that a component declares for these options; "" when there is none."""
+    declared: list[str] = [] if component.traits is None else list(component.traits(options))
+    if unknown := [trait for trait in declared if trait not in TRAITS]:
+        return f'declares the unknown trait "{unknown[0]}"'
+    if component.effect is not None:
+        effect: object = component.effect(options)
+        if not isinstance(effect, StepEffect):
+            return f"declares a {type(effect).__name__} as its effect, not a StepEffect"
+        try:
+            msgspec.convert(msgspec.structs.asdict(effect), StepEffect)
+        except msgspec.ValidationError as error:
+            return f"declares a wrong effect: {error}"
+        declared.append(effect.body)
+    needed = [(word, name) for word in declared for name in _OPTIONS_NEEDED.get(word, ()) if not hasattr(options, name)]
+    return next((f'declares "{word}", but has no option {name}' for word, name in needed), "")

@@ -26,10 +26,11 @@ from esb.config.sections.unavailable import steps_before_delivery
 from esb.errors import ConfigError, OptionError, Problem
 from esb.expressions import Environment, Program, TemplateProgram
 from esb.message.topic_names import topic_matches
-from esb.plugin.interfaces import Fold
+from esb.plugin.effects import StepEffect
+from esb.plugin.interfaces import Block, Fold, Step
+from esb.plugin.members import CodecMembers, FoldMembers, StepMembers, step_members
 from esb.plugin.old_names import with_new_names
 from esb.plugin.option_types import QUOTING, Template
-from esb.plugin.registry import is_foreign
 from esb.plugin.remote_steps import RemoteStep, SerialStep, requested_route
 from esb.routing.content_router import Router
 from esb.routing.map_attributes import with_attribute_defaults
@@ -44,9 +45,9 @@ long or need other messages."""
 class CompiledStep(Struct, frozen=True, kw_only=True):
     """One opened step.
 
-    `foreign`: it comes from a plugin that is not shipped, and gets a copy of the tree. `blocking`: the whole route is
+    `foreign`: it is not trusted, and gets a copy of the tree. `blocking`: the whole route is
     planned in threads. `request_targets`: the targets that it may send requests to, one after the other when `serial`.
-    `inner`: its lists of inner steps."""
+    `inner`: its lists of inner steps. `members`, `fold_members`: its optional members."""
 
     name: str
     kind: StepKind
@@ -58,6 +59,9 @@ class CompiledStep(Struct, frozen=True, kw_only=True):
     request_targets: Mapping[str, CompiledTarget] = {}
     serial: bool = False
     inner: tuple[tuple[CompiledStep, ...], ...] = ()
+    effect: StepEffect
+    members: StepMembers
+    fold_members: FoldMembers
 
 
 class Placeholder(Struct, frozen=True):
@@ -177,9 +181,9 @@ class CompiledRoute(Struct, frozen=True, kw_only=True):
 def first_read_encoding(route: CompiledRoute) -> str | None:
     """The encoding that the route's first step expects; None when that is no read, or its format has no such option."""
     first = route.steps[0] if route.steps else None
-    read = first is not None and first.kind == "read" and first.condition is None
-    found: str | None = getattr(first.step.codec, "encoding", None) if first is not None and read else None
-    return found
+    if first is None or first.kind != "read" or first.condition is not None:
+        return None
+    return CodecMembers.of(first.step.codec).encoding
 
 
 class ComponentOpener(Protocol):
@@ -362,6 +366,8 @@ class RouteCompiler:
             place = f"topic.{spec.place[1]}"  # the check belongs to the topic, not to the publishing route
         try:
             step = await self._opener(spec, f"{place}.{spec.component.name}", self.stack)
+            members = step_members(step, spec.effect, trusted=spec.component.trusted)
+            fold_members = FoldMembers.of(step) if spec.component.stateful else FoldMembers()
         except OptionError as error:
             raise ConfigError([self._locate(spec, error)]) from error
         kind = _step_kind(spec, step)
@@ -377,8 +383,11 @@ class RouteCompiler:
             step=with_new_names(step, Fold if kind == "fold" else RemoteStep) if kind in ("fold", "remote") else step,
             condition=None if spec.condition is None else self._environment.compile(spec.condition),
             bad=spec.bad,
-            foreign=is_foreign(step),
-            blocking=spec.component.blocking or bool(getattr(step, "blocking", False)),
+            effect=spec.effect,
+            members=members,
+            fold_members=fold_members,
+            foreign=members.foreign,
+            blocking=spec.component.blocking or members.blocking,
             request_targets={name: await self._compile_request_target(spec, name) for name in step.targets}
             if kind == "remote"
             else {},
@@ -406,14 +415,15 @@ class RouteCompiler:
 
 
 def _step_kind(spec: StepSpec, step: Any) -> StepKind:
-    match spec.component.name:
-        case "read" | "check" | "split" as name:
-            return name
-        case _ if spec.component.stateful:
-            return "fold"
-        case _:
-            pure = hasattr(step, "around") if spec.inner else hasattr(step, "apply") and not _is_async(step.apply)
-            return "pure" if pure else "remote"
+    effect = spec.effect
+    if effect.is_leading:
+        return "check" if effect.is_check else "read"
+    if effect.body == "parts":
+        return "split"
+    if spec.component.stateful:
+        return "fold"
+    pure = isinstance(step, Block) if spec.inner else isinstance(step, Step) and not _is_async(step.apply)
+    return "pure" if pure else "remote"
 
 
 def _is_async(call: Any) -> bool:
@@ -442,7 +452,7 @@ def hidden_fields(route: CompiledRoute) -> Iterator[str]:
     """The names of fields that are never shown: those of the configuration and of the route's contracts."""
     yield from route.hide
     for step in all_steps(route):
-        contract = getattr(step.step, "contract", None)
+        contract = step.members.contract
         yield from () if contract is None else contract.secret
 
 

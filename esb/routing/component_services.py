@@ -31,6 +31,7 @@ from esb.message.element_text import operand_text
 from esb.message.message import Message, MessageScope
 from esb.plugin.context import DecisionTable
 from esb.plugin.interfaces import Auth, Codec, Context, Events, Services
+from esb.plugin.members import CodecMembers
 from esb.plugin.option_types import decode_option
 from esb.plugin.registry import Registry
 from esb.plugin.stragglers import Stragglers
@@ -269,7 +270,9 @@ class BusServices(Services):
             raise OptionError("", f"codec {name}: {error}") from error
         spec = ComponentSpec(component=component, options=decoded, place=())
         opened = component.open(decoded, self.context(spec, f"codec.{name}"))
-        return _enter_codec(opened)
+        codec = _enter_codec(opened)
+        CodecMembers.of(codec)  # a wrong member fails here, not at a message
+        return codec
 
     def contract(self, name: str, /) -> Contract:
         return self.contracts.get(name)

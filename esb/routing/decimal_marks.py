@@ -13,7 +13,7 @@ NO_MARKS: Marks = ("", "")
 
 def marks_of(message: Message) -> Marks:
     """The marks of a message's body."""
-    return getattr(message.codec, "decimal_mark", ""), message.decimal_mark
+    return message.mark_of_codec(), message.decimal_mark
 
 
 def join_marks(group: Marks | None, message: Message) -> Marks:

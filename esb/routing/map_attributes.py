@@ -11,10 +11,6 @@ from msgspec.structs import replace
 from esb.config.model import CaseSpec, RecipientSpec, StepSpec, TargetSpec
 
 _NAMES_ATTRIBUTE: Final = re.compile(r"""["'.]@""")
-_TRANSPARENT_STEPS: Final = frozenset(
-    {"write", "set", "remove", "keep", "check", "log", "split", "gather", "resequence", "delay", "expire", "sample"}
-)
-"""Steps whose options show all attributes that they read."""
 
 
 def with_attribute_defaults(
@@ -22,7 +18,7 @@ def with_attribute_defaults(
 ) -> Iterator[StepSpec]:
     """The steps, with `attributes = "warn"` in each `map` whose result needs none. `cases` and `to` follow them."""
     for index, step in enumerate(steps):
-        if step.component.name == "map" and getattr(step.options, "attributes", True) is None:
+        if step.effect.map is not None and step.option("attributes", True) is None:
             recipients = [*to, *(item for case in cases for item in case.to)]
             reached = [targets[item.target] for item in recipients if item.target and item.target in targets]
             later = list(steps[index + 1 :])
@@ -37,7 +33,8 @@ def with_attribute_defaults(
 
 
 def _may_use_attributes(steps: Sequence[StepSpec], texts: str) -> bool:
-    formats = {step.options.format for step in steps if step.component.name == "write"}
-    if not formats or "xml" in formats or any(step.component.name not in _TRANSPARENT_STEPS for step in steps):
+    writes = [step for step in steps if step.effect.body == "written"]
+    writes_attributes = not writes or any("elements" in step.codec_traits for step in writes)
+    if writes_attributes or not all(step.effect.reads_only_options for step in steps):
         return True
     return _NAMES_ATTRIBUTE.search(texts + repr([(step.options, step.condition) for step in steps])) is not None

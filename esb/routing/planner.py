@@ -132,7 +132,7 @@ class Planner:
         self._remaining_steps = [] if route.stops else [(step,) for step in route.steps[route.prefix_length :]]
         self._has_keys = route.once is not None or bool(route.keys)
         self._has_part_keys = route.part_once is not None or bool(route.part_keys)
-        self._sets_aside = any(getattr(step.step, "sets_aside", step.foreign) for step in all_steps(route))
+        self._stores_bodies = any(step.members.stores_bodies for step in all_steps(route))
         self._sections = {after: route.section_after(after) for after in route.stops}
 
     def plan(
@@ -317,7 +317,8 @@ class Planner:
     def _with_answers(self, stop: int, answers: Mapping[str, Answer]) -> CompiledStep:
         """A step that sends requests, together with its replies."""
         step = self.route.steps[stop]
-        return replace(step, step=AnsweredStep(step.step, answers))
+        answered = AnsweredStep(step.step, answers)
+        return replace(step, step=answered, members=replace(step.members, explain_result=answered.explain_result))
 
     def key_scope(self, message: Message) -> MessageScope:
         """The variables for `once`, after the leading read and check steps. Raises the error that ends a message
@@ -536,11 +537,11 @@ class Planner:
             made_messages=made_messages,
         )
         lifetime_s = self.spec.expires
-        if lifetime_s is None and context.reply is None and not self._sets_aside:
+        if lifetime_s is None and context.reply is None and not self._stores_bodies:
             return new
         return replace(
             new,
             expires=None if lifetime_s is None else message.accepted_at + lifetime_s,
             answer=None if state in HELD_STATES else context.reply,
-            must_be_kept=self._sets_aside,
+            must_be_kept=self._stores_bodies,
         )

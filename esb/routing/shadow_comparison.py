@@ -65,7 +65,7 @@ def answer_to_compare(
 
 def compared_targets(config: Config) -> list[str]:
     """The targets whose old and new members are compared."""
-    return [name for name, spec in config.targets.items() if getattr(spec.options, "compare", False)]
+    return [name for name, spec in config.targets.items() if spec.option("compare")]
 
 
 class ShadowComparer:

@@ -201,7 +201,7 @@ class AnsweredStep:
     def apply(self, message: Message) -> Sequence[Message]:
         return self._step.answered(message, self._answers)
 
-    def tells(self, message: Message) -> str:
+    def explain_result(self, message: Message) -> str:
         """For `esb explain`: which targets replied, and why the others did not."""
         texts = (f"{name} {'answered' if item.found else item.missing}" for name, item in self._answers.items())
         return ", ".join(texts)

@@ -116,7 +116,7 @@ def _read(planner: Planner, stored: OpenMessage) -> tuple[Any, str]:
     for step in planner.route.steps:
         if step.kind == "check":
             return message.body, step.step.contract.name
-        if step.name != "read" or step.condition is not None:
+        if step.kind != "read" or step.condition is not None:
             break
         try:
             [message] = step.step.apply(message)

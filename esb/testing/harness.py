@@ -90,6 +90,8 @@ class Script:
 class Double:
     """A target that records each delivery and answers by its script. Without a script it accepts every delivery."""
 
+    foreign = True  # an answer may be a function of the test
+
     def __init__(self, name: str, clock: Clock | None = None) -> None:
         self.name = name
         self.received: list[Received] = []
@@ -327,7 +329,7 @@ def with_doubles(config: Config, doubles: Mapping[str, Double]) -> Config:
 
 
 def _double_component(double: Double, real: Component[Any]) -> Component[Any]:
-    return replace(real, open=double.open, probe=None)
+    return replace(real, open=double.open, probe=None, trusted=True)
 
 
 def without_sources(config: Config) -> Config:
@@ -338,11 +340,11 @@ def without_sources(config: Config) -> Config:
 def _close_sources(route: RouteSpec) -> RouteSpec:
     """The route with its sources closed, except those that read a topic: their messages come from the bus itself."""
     silent = [replace(source, component=replace(source.component, on_closed=None)) for source in route.sources]
-    if not any(source.component.name == "topic" for source in silent):
+    if not any("subscription" in source.traits for source in silent):
         return replace(route, paused="in a test", sources=tuple(silent))
     sources = [
         source
-        if source.component.name == "topic"
+        if "subscription" in source.traits
         else replace(source, component=replace(source.component, open=_open_silent_source))
         for source in silent
     ]

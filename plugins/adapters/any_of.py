@@ -38,7 +38,7 @@ class AnyOf:
         self._cycle = [name for name in options.members for _ in range(options.weights.get(name, 1))]
         self._turn_counter = count()
         self._options = options
-        self.takers = [name for name in options.members if not (options.compare and name in options.shares)]
+        self.receiving_members = [name for name in options.members if not (options.compare and name in options.shares)]
 
     def order(self, delivery: Delivery) -> Sequence[str]:
         """Returns the members in the order in which they are to be tried."""
@@ -48,7 +48,7 @@ class AnyOf:
         if mode == "sticky":
             return sorted(self._members, key=lambda name: hashlib.sha256(f"{name} {key}".encode()).digest())
         if self._options.compare:
-            return self.takers
+            return self.receiving_members
         if mode == "share":
             return list(dict.fromkeys((member_for_key(self._options, key), *self._members)))
         turn = next(self._turn_counter) % len(self._cycle)
@@ -115,6 +115,7 @@ def esb_targets() -> Iterable[Component[Any]]:
             options=AnyOfOptions,
             main="members",
             open=_open,
+            trusted=True,
             example="""[target.erp1]
 http = "POST https://erp1.example.org/orders"
 

@@ -68,6 +68,7 @@ SOURCE = Component(
     options=MemoryOptions,
     main="name",
     open=_open_source,
+    trusted=True,
     example='from = { memory = "in" }',
     answers=True,
 )
@@ -78,6 +79,7 @@ TARGET = Component(
     options=MemoryOptions,
     main="name",
     open=_open_target,
+    trusted=True,
     example='[target.out]\nmemory = "out"',
     idempotent="yes",
 )

@@ -124,6 +124,13 @@ def check_options(options: TimerOptions) -> None:
         raise OptionError("zone", f'no time zone "{options.zone}"', "write Europe/Berlin", code="E173") from error
 
 
+def _warnings(options: TimerOptions) -> Iterable[OptionError]:
+    """Warns of six fields: one `*` too many turns a daily timer into an hourly one."""
+    if len((options.cron or "").split()) == 6:
+        text = "cron has six fields, so the first is the second, not the minute"
+        yield OptionError("cron", text, "write minute hour day month weekday", code="W368")
+
+
 TIMER = Component(
     kind="source",
     name="timer",
@@ -131,6 +138,8 @@ TIMER = Component(
     options=TimerOptions,
     main="name",
     open=_open,
+    warnings=_warnings,
+    trusted=True,
     check=check_options,
     example='from = { timer = "nightly", cron = "0 2 * * *", zone = "Europe/Berlin" }',
     placement="one node",

@@ -81,6 +81,8 @@ TOPIC = Component(
     options=TopicOptions,
     main="topic",
     open=_open,
+    traits=lambda options: ["subscription"],
+    trusted=True,
     check=check_options,
     example='from = { topic = "order.*", name = "billing", start = "earliest" }',
 )

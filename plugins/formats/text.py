@@ -133,6 +133,7 @@ def esb_codecs() -> list[Component[Any]]:
             about="A text in any encoding, as a whole or line by line",
             options=Options,
             main="format",
+            traits=lambda options: ["rows"] if options.many else [],
             reading=frozenset({"max_size"}),
             writing=frozenset({"newline"}),
             open=lambda options, context: nullcontext(TextCodec(options)),

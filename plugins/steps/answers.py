@@ -9,7 +9,7 @@ from typing import Annotated, Any
 from esb_plugins.steps.reply import Reply
 from msgspec import Meta, Struct, field
 
-from esb import Component, Context, Template, hook
+from esb import Component, Context, StepEffect, Template, hook
 
 
 class AnswersOptions(Struct, frozen=True, forbid_unknown_fields=True):
@@ -36,6 +36,8 @@ def esb_steps() -> Iterable[Component[Any]]:
             options=AnswersOptions,
             main="key",
             open=_open,
+            trusted=True,
+            effect=lambda options: StepEffect(body="same", replies_to="other"),
             example="""[route.orders]
 from = { http = "POST /orders", reply = { from = "route:confirmed", timeout = "20s" } }
 to = ["erp"]

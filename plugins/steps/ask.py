@@ -18,6 +18,7 @@ from esb import (
     MissingField,
     OptionError,
     Question,
+    StepEffect,
     Template,
     Text,
     TreePath,
@@ -102,6 +103,8 @@ def esb_steps() -> Iterable[Component[Any]]:
             options=AskOptions,
             main="targets",
             open=_open,
+            trusted=True,
+            effect=lambda options: StepEffect(body="same", sets=(options.into,)),
             example="""do = [
   { read = "json" },
   { ask = ["erp", "wms"], need = "first", timeout = "5s", into = "body.stock" },

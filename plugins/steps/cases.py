@@ -19,6 +19,7 @@ from esb import (
     OptionError,
     Program,
     Run,
+    StepEffect,
     element_text,
     hook,
 )
@@ -52,7 +53,7 @@ class Cases:
             raise MessageError(f"no case fits: {', '.join(self._names)}", code="M663", place="cases")
         return run(place, message)
 
-    def tells(self, message: Message) -> str:
+    def explain_result(self, message: Message) -> str:
         """Names the case, for `esb explain`."""
         place = self._matching_index(message)
         return "no case fits" if place is None else f"case {self._names[place]}"
@@ -96,6 +97,8 @@ def esb_steps() -> Iterable[Component[Any]]:
             options=CasesOptions,
             main="shapes",
             open=_open,
+            trusted=True,
+            effect=lambda options: StepEffect(body="inner"),
             example="""do = [
   { read = "json" },
   { cases = [

@@ -9,7 +9,7 @@ from typing import Any, Final, Protocol
 
 from msgspec import Struct
 
-from esb import Codec, Component, ContentType, Context, Invalid, Message, Problem, hook
+from esb import Codec, Component, ContentType, Context, Invalid, Message, Problem, StepEffect, hook
 
 log = logging.getLogger("esb.steps")
 _FORMATS: Final = ("json", "xml", "csv")
@@ -134,6 +134,8 @@ def esb_steps() -> Iterable[Component[Any]]:
             options=CheckOptions,
             main="contract",
             open=_open,
+            trusted=True,
+            effect=lambda options: StepEffect(body="same", contract=options.contract, reads_only_options=True),
             example='do = [{ read = "xml" }, { check = "partner-order@1", bad = "reply 422" }]',
         )
     ]

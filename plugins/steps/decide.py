@@ -8,7 +8,7 @@ from typing import Any, Protocol
 
 from msgspec import Struct
 
-from esb import Component, Context, Message, MissingField, TreePath, hook, value_for_missing
+from esb import Component, Context, Message, MissingField, StepEffect, TreePath, hook, value_for_missing
 
 
 class Row(Protocol):
@@ -56,7 +56,7 @@ class Decide:
             found = value_for_missing(self._miss, MissingField(text, code="M352", place=f"decision.{name}"))
         return (message.with_fields([(self._into, found)], "decide"),)
 
-    def tells(self, message: Message) -> str:
+    def explain_result(self, message: Message) -> str:
         """Names the lines of the rows that apply, for `esb explain`."""
         lines = [str(row.line) for row in self._decision.matching_rules(message)]
         applied = lines if self._decision.every else lines[:1]
@@ -78,6 +78,8 @@ def esb_steps() -> Iterable[Component[Any]]:
             options=DecideOptions,
             main="table",
             open=_open,
+            trusted=True,
+            effect=lambda options: StepEffect(body="same", sets=(options.into,), decision=options.table),
             example='do = [{ read = "json" }, { decide = "terms", into = "body.terms" }]',
         )
     ]

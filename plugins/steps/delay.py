@@ -8,7 +8,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from esb import Component, Context, Duration, Message, hook
+from esb import Component, Context, Duration, Message, StepEffect, hook
 
 
 class DelayOptions(Struct, frozen=True, forbid_unknown_fields=True):
@@ -42,6 +42,8 @@ def esb_steps() -> Iterable[Component[Any]]:
             options=DelayOptions,
             main="after",
             open=_open,
+            trusted=True,
+            effect=lambda options: StepEffect(body="same", timing="delays", reads_only_options=True),
             example='do = [{ delay = "10m" }]',
         )
     ]

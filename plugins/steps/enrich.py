@@ -18,6 +18,7 @@ from esb import (
     MissingField,
     OptionError,
     Question,
+    StepEffect,
     Template,
     Text,
     TreePath,
@@ -63,7 +64,7 @@ class LookupEnrich:
             found = value_for_missing(self._miss, error)
         return (message.with_fields([(self._into, found)], "enrich"),)
 
-    def tells(self, message: Message) -> str:
+    def explain_result(self, message: Message) -> str:
         """Says whether the key was found, for `esb explain`."""
         try:
             self._lookup.find(self._key.fill(message))
@@ -127,6 +128,8 @@ def esb_steps() -> Iterable[Component[Any]]:
             options=EnrichOptions,
             main="source",
             open=_open,
+            trusted=True,
+            effect=lambda options: StepEffect(body="same", sets=(options.into,), lookup=options.source),
             example='do = [{ read = "json" }, { enrich = "products", with = "{body.sku}", into = "body.product" }]',
             asks=lambda options: (options.source,),
         )

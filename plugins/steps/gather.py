@@ -20,6 +20,7 @@ from esb import (
     OptionError,
     Program,
     Size,
+    StepEffect,
     Template,
     Text,
     hook,
@@ -162,6 +163,14 @@ def _check(options: GatherOptions) -> None:
         raise OptionError("until", "gather needs until", hint, code="E343")
 
 
+def _warnings(options: GatherOptions) -> Iterable[OptionError]:
+    """Warns of a group that only a message can complete: if that message is lost, the group stays open."""
+    until = options.until
+    if options.key != SPLIT_PARTS and until.idle is None and until.max_age is None and (until.count or until.when):
+        text = "if a message is missing, its group never completes"
+        yield OptionError("until", text, 'write max_age = "1d" beside it', code="W340")
+
+
 def _open(options: GatherOptions, context: Context) -> AbstractAsyncContextManager[Gather]:
     _check(options)
     until = options.until
@@ -180,6 +189,9 @@ def esb_steps() -> Iterable[Component[Any]]:
             options=GatherOptions,
             main="key",
             open=_open,
+            trusted=True,
+            warnings=_warnings,
+            effect=lambda options: StepEffect(body="tree", needs_tree=True, reads_only_options=True),
             check=_check,
             stateful=True,
             example="""do = [

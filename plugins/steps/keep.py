@@ -8,7 +8,19 @@ from typing import Any
 
 from msgspec import Struct
 
-from esb import Component, Context, Dropped, Expression, Invalid, Message, OptionError, Program, element_text, hook
+from esb import (
+    Component,
+    Context,
+    Dropped,
+    Expression,
+    Invalid,
+    Message,
+    OptionError,
+    Program,
+    StepEffect,
+    element_text,
+    hook,
+)
 
 
 class KeepOptions(Struct, frozen=True, forbid_unknown_fields=True):
@@ -56,6 +68,8 @@ def esb_steps() -> Iterable[Component[Any]]:
             options=KeepOptions,
             main="condition",
             open=_open,
+            trusted=True,
+            effect=lambda options: StepEffect(body="same", reads_only_options=True),
             example="""do = [{ read = "json" }, { keep = 'body.state != "closed"', reason = "closed customer" }]""",
         )
     ]

@@ -10,7 +10,7 @@ from typing import Any, Final, Literal
 
 from msgspec import Struct
 
-from esb import Component, Context, Message, OptionError, Template, Text, hook, is_secret, one_line
+from esb import Component, Context, Message, OptionError, StepEffect, Template, Text, hook, is_secret, one_line
 
 log = logging.getLogger("esb.steps")
 
@@ -63,6 +63,8 @@ def esb_steps() -> Iterable[Component[Any]]:
             options=LogOptions,
             main="text",
             open=_open,
+            trusted=True,
+            effect=lambda options: StepEffect(body="same", reads_only_options=True),
             example='do = [{ read = "json" }, { log = "order {body.id}", level = "info" }]',
         )
     ]

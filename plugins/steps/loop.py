@@ -142,6 +142,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             options=LoopOptions,
             main="rounds",
             open=_open,
+            trusted=True,
             example="""do = [
   { read = "json" },
   { loop = [{ set = { "body.n" = 'body.n / 2' } }], while = 'body.n > 100', most = 20 },

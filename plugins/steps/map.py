@@ -9,7 +9,7 @@ from typing import Any, Literal, Protocol
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb import Component, Context, Message, TreePath, hook
+from esb import Component, Context, Message, StepEffect, TreePath, hook
 
 
 class CompiledMap(Protocol):
@@ -41,7 +41,7 @@ class Map:
         self._attributes = attributes
         self._mapping = mapping
         self._into = into
-        self.reads = mapping.reads
+        self.fields_read = mapping.reads
 
     def apply(self, message: Message) -> Sequence[Message]:
         into = self._into
@@ -51,12 +51,18 @@ class Map:
         plain = self._mapping.plain
         if into is not None:
             return (message.with_fields([(into, made)], "map", plain=plain),)
-        mark = getattr(message.codec, "decimal_mark", message.decimal_mark)
+        mark = message.mark_of_codec(message.decimal_mark)
         mapped = replace(
             message, body=made, format="", codec=None, memory=None, media_type="", changed=True, head=0,
             plain=plain and message.plain, decimal_mark=mark,
         )  # fmt: skip
         return (mapped,)
+
+
+def _effect(options: MapOptions) -> StepEffect:
+    if options.into is None:
+        return StepEffect(body="mapped", map=options.name)
+    return StepEffect(body="same", sets=(options.into,), map=options.name)
 
 
 def _open(options: MapOptions, context: Context) -> AbstractAsyncContextManager[Map]:
@@ -74,6 +80,8 @@ def esb_steps() -> Iterable[Component[Any]]:
             options=MapOptions,
             main="name",
             open=_open,
+            trusted=True,
+            effect=_effect,
             example='do = [{ read = "xml" }, { map = "order_to_erp" }, { write = "json" }]',
         )
     ]

@@ -53,6 +53,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             options=PythonOptions,
             main="function",
             open=_open,
+            trusted=True,
             example='do = [{ read = "json" }, { python = "pricing:discount" }, { write = "json" }]',
         )
     ]

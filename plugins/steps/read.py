@@ -9,7 +9,7 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb import Codec, Component, ContentType, Context, Message, MessageError, hook
+from esb import Codec, Component, ContentType, Context, Message, MessageError, StepEffect, hook
 
 
 class ReadOptions(Struct, frozen=True, forbid_unknown_fields=True):
@@ -79,6 +79,8 @@ def esb_steps() -> Iterable[Component[Any]]:
             options=ReadOptions,
             main="format",
             open=_open,
+            trusted=True,
+            effect=lambda options: StepEffect(body="read"),
             example='do = [{ read = "csv", delimiter = ";", bad = "quarantine" }]',
         )
     ]

@@ -8,7 +8,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from esb import Component, Context, Headers, Message, MessageError, OptionError, TreePath, hook
+from esb import Component, Context, Headers, Message, MessageError, OptionError, StepEffect, TreePath, hook
 
 
 class RemoveOptions(Struct, frozen=True, forbid_unknown_fields=True):
@@ -69,6 +69,8 @@ def esb_steps() -> Iterable[Component[Any]]:
             options=RemoveOptions,
             main="paths",
             open=_open,
+            trusted=True,
+            effect=lambda options: StepEffect(body="same", removes=options.paths, reads_only_options=True),
             example="""do = [{ read = "json" }, { remove = ["body.note", "header.x-debug"] }]""",
         )
     ]

@@ -21,6 +21,7 @@ from esb import (
     Problem,
     Program,
     Run,
+    StepEffect,
     TreePath,
     hook,
 )
@@ -100,6 +101,8 @@ def esb_steps() -> Iterable[Component[Any]]:
             options=RepairOptions,
             main="contract",
             open=_open,
+            trusted=True,
+            effect=lambda options: StepEffect(body="changed", contract=options.contract),
             example="""do = [
   { read = "json" },
   { repair = "partner-order@1", set = { "body.country" = 'body.country.trim()' } },

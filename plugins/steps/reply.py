@@ -8,7 +8,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
-from esb import Codec, Component, Context, Message, ReplyMark, Template, Text, hook
+from esb import Codec, Component, Context, Message, ReplyMark, StepEffect, Template, Text, hook
 
 
 class ReplyOptions(Struct, frozen=True, forbid_unknown_fields=True):
@@ -32,7 +32,7 @@ class Reply:
         reply_to = None if self._key is None else str(self._key.fill(message))
         return (message, self._build_reply(message).with_(aside=ReplyMark(self._status, reply_to)))
 
-    def tells(self, message: Message) -> str:
+    def explain_result(self, message: Message) -> str:
         """Describes the reply, for `esb explain`."""
         receiver = "whoever asked" if self._key is None else "the sender of another message"
         return f"{receiver} hears it, with status {self._status}"
@@ -58,6 +58,8 @@ def esb_steps() -> Iterable[Component[Any]]:
             options=ReplyOptions,
             main="value",
             open=_open,
+            trusted=True,
+            effect=lambda options: StepEffect(body="same", replies_to="sender"),
             example="""[route.price]
 from = { route = true }
 do = [{ read = "json" }, { reply = "{body.price}" }]

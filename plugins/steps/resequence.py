@@ -8,7 +8,20 @@ from typing import Any, Literal
 
 from msgspec import Struct
 
-from esb import Component, Context, Duration, Fold, Folded, Message, MessageError, Template, Text, hook, key_text
+from esb import (
+    Component,
+    Context,
+    Duration,
+    Fold,
+    Folded,
+    Message,
+    MessageError,
+    StepEffect,
+    Template,
+    Text,
+    hook,
+    key_text,
+)
 
 MAX_RELEASED = 200
 """Messages that are released at a time."""
@@ -154,6 +167,8 @@ def esb_steps() -> Iterable[Component[Any]]:
             options=ResequenceOptions,
             main="number",
             open=_open,
+            trusted=True,
+            effect=lambda options: StepEffect(body="same", reads_only_options=True),
             stateful=True,
             example="""do = [
   { read = "json" },

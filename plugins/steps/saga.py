@@ -18,6 +18,7 @@ from esb import (
     MessageError,
     OptionError,
     Question,
+    StepEffect,
     Template,
     Text,
     TreePath,
@@ -152,6 +153,8 @@ def esb_steps() -> Iterable[Component[Any]]:
             options=SagaOptions,
             main="deeds",
             open=_open,
+            trusted=True,
+            effect=lambda options: StepEffect(body="same", sets=(options.into,) if options.into else (), undoes=True),
             example="""do = [
   { read = "json" },
   { saga = [{ ask = "erp", undo = "wms" }, { ask = "bank" }], into = "body.booked" },

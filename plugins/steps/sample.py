@@ -9,7 +9,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from esb import Component, Context, Dropped, Message, Percent, hook
+from esb import Component, Context, Dropped, Message, Percent, StepEffect, hook
 
 
 class SampleOptions(Struct, frozen=True, forbid_unknown_fields=True):
@@ -52,6 +52,8 @@ def esb_steps() -> Iterable[Component[Any]]:
             options=SampleOptions,
             main="share",
             open=_open,
+            trusted=True,
+            effect=lambda options: StepEffect(body="same", varies_by_id=True, reads_only_options=True),
             example='do = [{ sample = "10%" }]',
         )
     ]

@@ -19,11 +19,15 @@ from esb import (
     Optional,
     OptionError,
     Program,
+    StepEffect,
     TreePath,
     element_text,
     hook,
     spell_number,
 )
+
+_BYTES_EXPRESSIONS = ("bytes(", "base64.decode(", 'b"', "b'")
+"""Beginnings of expressions whose value is bytes."""
 
 
 class SetOptions(Struct, frozen=True, forbid_unknown_fields=True):
@@ -92,6 +96,11 @@ def _parse_path(text: str) -> TreePath:
     return path
 
 
+def _effect(options: SetOptions) -> StepEffect:
+    sets_bytes = options.fields.get("body", "").lstrip().startswith(_BYTES_EXPRESSIONS)
+    return StepEffect(body="unknown" if sets_bytes else "same", sets=tuple(options.fields), reads_only_options=True)
+
+
 def _open(options: SetOptions, context: Context) -> AbstractAsyncContextManager[Set]:
     return nullcontext(Set([(_parse_path(path), context.expression(text)) for path, text in options.fields.items()]))
 
@@ -106,6 +115,8 @@ def esb_steps() -> Iterable[Component[Any]]:
             options=SetOptions,
             main="fields",
             open=_open,
+            trusted=True,
+            effect=_effect,
             example="""do = [
   { read = "json" },
   { set = { "body.total" = 'body.net + body.tax', "header.x-run" = 'message.id' } },

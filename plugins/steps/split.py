@@ -11,7 +11,7 @@ from typing import Any, Literal
 
 from msgspec import Struct
 
-from esb import Component, Context, Expression, MessageError, OptionError, Program, Template, TreePath, hook
+from esb import Component, Context, Expression, MessageError, OptionError, Program, StepEffect, Template, TreePath, hook
 
 
 class SplitOptions(Struct, frozen=True, forbid_unknown_fields=True):
@@ -108,6 +108,8 @@ def esb_steps() -> Iterable[Component[Any]]:
             options=SplitOptions,
             main="path",
             open=_open,
+            trusted=True,
+            effect=lambda options: StepEffect(body="parts", needs_tree=True, reads_only_options=True),
             example="""do = [
   { read = "xml" },
   { split = "body.Order.Lines.Line", carry = { order = 'body.Order["@id"]' } },

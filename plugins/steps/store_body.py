@@ -18,6 +18,7 @@ from esb import (
     OptionError,
     Question,
     Size,
+    StepEffect,
     Template,
     Text,
     hook,
@@ -36,7 +37,7 @@ class StoreOptions(Struct, frozen=True, forbid_unknown_fields=True):
 class StoreBody:
     """Replaces a large body by a reference: `{"stored_body": REFERENCE, "size": N, "media": TYPE}`."""
 
-    sets_aside = True
+    stores_bodies = True
 
     def __init__(self, over: int, context: Context) -> None:
         self._over = over
@@ -138,6 +139,8 @@ def esb_steps() -> Iterable[Component[Any]]:
             options=StoreOptions,
             main="over",
             open=_open_store,
+            trusted=True,
+            effect=lambda options: StepEffect(body="reference"),
             example='do = [{ store_body_over = "256kB" }]',
         ),
         Component(
@@ -147,6 +150,8 @@ def esb_steps() -> Iterable[Component[Any]]:
             options=FetchOptions,
             main="wanted",
             open=_open_fetch,
+            trusted=True,
+            effect=lambda options: StepEffect(after_commit=True),
             example="do = [{ fetch_body = true }]",
             check=_check,
         ),

@@ -9,7 +9,7 @@ from typing import Any
 from esb_plugins.steps.sample import is_sampled
 from msgspec import Struct
 
-from esb import Component, Context, Copy, Message, Percent, hook
+from esb import Component, Context, Copy, Message, Percent, StepEffect, hook
 
 
 class TapOptions(Struct, frozen=True, forbid_unknown_fields=True):
@@ -47,6 +47,8 @@ def esb_steps() -> Iterable[Component[Any]]:
             options=TapOptions,
             main="target",
             open=_open,
+            trusted=True,
+            effect=lambda options: StepEffect(body="same", needs_fields_for="mask" if options.mask else ""),
             example="""[target.lab]
 file = "lab"
 

@@ -32,6 +32,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             options=UseOptions,
             main="name",
             open=_open,
+            trusted=True,
             example='do = [{ use = "read_orders" }]',
         )
     ]

@@ -2,14 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb import Codec, Component, ContentType, Context, HeadedCodec, Message, MessageError, hook
+from esb import (
+    Codec,
+    CodecMembers,
+    Component,
+    ContentType,
+    Context,
+    HeadedCodec,
+    Message,
+    MessageError,
+    StepEffect,
+    hook,
+)
 
 
 class WriteOptions(Struct, frozen=True, forbid_unknown_fields=True):
@@ -22,12 +33,13 @@ class WriteOptions(Struct, frozen=True, forbid_unknown_fields=True):
 class Write:
     """Encodes the body. An unchanged body that came in this format is sent as the original bytes."""
 
-    def __init__(self, format: str, codec: Codec, plain: bool) -> None:
+    def __init__(self, format: str, codec: Codec, has_default_options: bool) -> None:
         self.format = format
         self.codec = codec
-        self._plain = plain
+        self._has_default_options = has_default_options
         self._header_codec = codec if isinstance(codec, HeadedCodec) else None
-        self._encode_plain: Callable[[Any], bytes] | None = getattr(codec, "encode_plain", None)
+        members = CodecMembers.of(codec)
+        self._encode_plain, self._keeps = members.encode_plain, members.keeps
 
     def apply(self, message: Message) -> Sequence[Message]:
         tree = message.body
@@ -41,7 +53,7 @@ class Write:
         if (
             is_same_format
             and not message.changed
-            and self._plain
+            and self._has_default_options
             and (self.format == "json" or not message.raw_is_json)
             and self._can_reuse(message.codec)
             and not _needs_charset(message)
@@ -61,8 +73,7 @@ class Write:
     def _can_reuse(self, read: Codec) -> bool:
         """Whether the original bytes may be sent. A codec with `keeps` decides itself: its options can make the format
         that it writes differ from the format that was read."""
-        keeps: Callable[[Codec], bool] | None = getattr(self.codec, "keeps", None)
-        return keeps is None or keeps(read)
+        return self._keeps is None or self._keeps(read)
 
 
 def _needs_charset(message: Message) -> bool:
@@ -75,7 +86,7 @@ def _needs_charset(message: Message) -> bool:
 
 def _open(options: WriteOptions, context: Context) -> AbstractAsyncContextManager[Write]:
     codec = context.codec(options.format, options.codec_options)
-    return nullcontext(Write(options.format, codec, plain=not options.codec_options))
+    return nullcontext(Write(options.format, codec, has_default_options=not options.codec_options))
 
 
 @hook
@@ -88,6 +99,8 @@ def esb_steps() -> Iterable[Component[Any]]:
             options=WriteOptions,
             main="format",
             open=_open,
+            trusted=True,
+            effect=lambda options: StepEffect(body="written", needs_tree=True, reads_only_options=True),
             example='do = [{ read = "json" }, { write = "xml", root = "Order" }]',
         )
     ]

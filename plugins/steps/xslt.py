@@ -31,6 +31,7 @@ XSLT = Component(
     options=XsltOptions,
     main="stylesheet",
     open=_open,
+    trusted=True,
     example='{ xslt = "maps/order.xsl", params = { run = \'header["x-run"]\' } }',
 )
 

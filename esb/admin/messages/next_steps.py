@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from esb.config.contracts.waivers import broken_rules
+from esb.config.contracts.waivers import FINDING_CODES, broken_rules
 from esb.store import DeadLetterRecord
 from esb.store.operator.message_queries import Journey
 from esb.store.outbox.rows import HELD_STATES
@@ -45,7 +45,7 @@ def dead_letter_next_step(record: DeadLetterRecord, *, edited: bool = False) -> 
     if letter.kind == "delivery":
         return delivery_next_step(letter.id, letter.state, letter.target, error_class_of(record))
     text = message_next_step(letter.id, letter.state, letter.route, error_class_of(record))
-    rules = broken_rules({"errors": record.errors}) if record.step == "check" else []
+    rules = broken_rules({"errors": [item for item in record.errors if item.get("code") in FINDING_CODES]})
     if letter.state != "quarantined" or not rules:
         return text
     return (

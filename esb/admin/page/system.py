@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Final
 
 from aiohttp import web
 
 from esb.admin.monitoring.recent_log import MAX_LINES
 from esb.admin.page.overview import read_problems_of
 from esb.admin.page.visit import Visit
-
-SHIPPED_PREFIX: Final = "esb_plugins."
+from esb.plugin.registry import is_shipped_file
 
 
 async def show_system(visit: Visit) -> web.Response:
@@ -25,8 +23,8 @@ async def show_system(visit: Visit) -> web.Response:
         problems=await read_problems_of(visit, "/ui/system"),
         nodes=nodes["nodes"],
         running=config["running"],
-        own=[item for item in plugins if not item["file"].startswith(SHIPPED_PREFIX)],
-        shipped=[item for item in plugins if item["file"].startswith(SHIPPED_PREFIX)],
+        own=[item for item in plugins if not is_shipped_file(item["file"])],
+        shipped=[item for item in plugins if is_shipped_file(item["file"])],
     )
 
 

@@ -115,8 +115,8 @@ def _needs_one_store(route: RouteSpec) -> bool:
 
 def _splits_files(route: RouteSpec) -> bool:
     """Whether a file of the route can correct an earlier one, which only the store of that file knows."""
-    has_files = any(source.component.name == "file" for source in route.sources)
-    return has_files and any(step.component.name == "split" for step in route.do)
+    has_files = any("files" in source.traits for source in route.sources)
+    return has_files and any(step.effect.body == "parts" for step in route.do)
 
 
 def _awaited_routes(config: Config, route: RouteSpec) -> Iterator[str]:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from difflib import get_close_matches
-from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
 
 from esb.config.contracts.schema_bundle import Dialect, SchemaBundle, resolve_pointer
 from esb.config.contracts.schema_files import SchemaFolder, read_json
 from esb.errors import MessageError, OptionError
+from esb.plugin.registry import read_yaml
 from esb.redaction import one_line
 
 FOLDER_PREFIX: Final = "contracts/"
@@ -30,9 +30,7 @@ def read_document(file: Path) -> Any:
     if file.suffix not in (".yaml", ".yml"):
         return read_json(file)
     try:
-        # Only the codec imports the YAML library.
-        codec = import_module("esb_plugins.formats.yaml")
-        return codec.YamlCodec(codec.Options()).decode(file.read_bytes()).tree
+        return read_yaml(file.read_bytes())
     except ImportError:
         raise ValueError("YAML needs: pip install 'esb[yaml]'") from None
     except MessageError as error:

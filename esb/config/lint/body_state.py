@@ -4,7 +4,7 @@ cannot work on it."""
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
-from typing import Any, Literal
+from typing import Literal
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -19,17 +19,15 @@ from esb.config.toml.diagnostics import Diagnostics
 from esb.expressions.operator_types import describe_type
 from esb.plugin.option_types import Expression, Template
 
-_BYTES_EXPRESSIONS = ("bytes(", "base64.decode(", 'b"', "b'")
-"""Beginnings of expressions whose value is bytes."""
-
 
 class BodyState(Struct, frozen=True):
-    """What is certain about the body.
+    """The certain facts about the body.
 
     `kind`: `bytes` as received, a `tree`, `mapped` (no format yet), `written` (bytes whose tree is still readable),
     `left` in the store because it is large, or `unknown`. `changed`: it differs from what was read as `format`.
     `fields`: its known fields. `header_once`: its header must stand only once in a file that joins several bodies.
-    `text_format`: the format whose values are all texts, as long as no step has changed one."""
+    `text_format`: the format whose values are all texts, as long as no step has changed one.
+    `may_be_empty`: it was read in a format in which it may be a list without items."""
 
     kind: Literal["bytes", "tree", "mapped", "written", "left", "unknown"] = "bytes"
     format: str = ""
@@ -37,6 +35,7 @@ class BodyState(Struct, frozen=True):
     fields: KnownFields | None = None
     header_once: bool = False
     text_format: str = ""
+    may_be_empty: bool = False
 
 
 class BodyFlow:
@@ -123,7 +122,7 @@ class BodyFlow:
         step."""
         route, body = self._route, BodyState()
         for step in route.do:
-            if step.component.name not in ("read", "check"):
+            if not step.effect.is_leading:
                 break
             body = self._apply_step(step, body)
         if route.once is not None:
@@ -150,23 +149,24 @@ class BodyFlow:
     def _apply_inner(self, step: StepSpec, body: BodyState) -> BodyState:
         """The body after a step with inner steps: `unknown` unless all of them leave it alike."""
         states = [self._apply_steps(inner, body) for inner in step.inner]
-        states += [] if step.component.name == "cases" else [body]
+        states += [] if step.effect.body == "inner" else [body]
         if len({(state.kind, state.format, state.header_once) for state in states}) > 1:
             return BodyState("unknown")
-        changed = step.component.name == "repair" or any(state.changed for state in states)
+        changed = step.effect.body == "changed" or any(state.changed for state in states)
         return replace(states[0], changed=changed, fields=None, text_format="" if changed else states[0].text_format)
 
     def _apply_step(self, step: StepSpec, body: BodyState) -> BodyState:
-        after = _state_after(step, body)
+        if step.inner:
+            return BodyState("unknown")
+        effect, after = step.effect, _state_after(step, body)
         known = None if body.fields is None else body.fields.after_step(step)
-        if step.component.name == "read" and body.kind != "bytes":
+        if effect.body == "read" and body.kind != "bytes":
             known = None  # the written body is read again, and its names may have another root
-        main = getattr(step.options, step.component.main)
-        if step.component.name == "check" and not self._only_notes_faults(step):
-            known = self._fields.fields_of_contract(str(main)) or known
-        elif step.component.name == "map" and after.kind == "mapped":
-            known = self._fields.fields_of_map(str(main))
-        if step.component.name == "write":
+        if effect.is_check and not self._only_notes_faults(step):
+            known = self._fields.fields_of_contract(str(effect.contract)) or known
+        elif effect.map is not None and after.kind == "mapped":
+            known = self._fields.fields_of_map(effect.map)
+        if effect.body == "written":
             after = replace(after, header_once=step.place in self._header_once_places)
         return replace(after, fields=known, text_format=_text_format_after(step, body))
 
@@ -176,61 +176,59 @@ class BodyFlow:
 
     def _check_step(self, step: StepSpec, body: BodyState) -> None:
         """Reports a step that cannot work on this body."""
-        name = step.component.name
-        main = getattr(step.options, step.component.main)
+        name, effect = step.component.name, step.effect
         where: Place = (*step.place, name)
-        if name == "read" and body.kind in ("tree", "mapped"):
+        if effect.body == "read" and body.kind in ("tree", "mapped"):
             message = f"{self._prefix}the body has already been read"
             self._diagnostics.add(where, "E179", message, "remove this read, or add a write before it")
-        if name in ("write", "map", "split", "gather", "check", "repair") and body.kind == "left":
+        if (effect.needs_tree or effect.map or effect.contract) and body.kind == "left":
             message = (
                 f"{self._prefix}{name} needs the fields of the body, but store_body_over may have left it in the store"
             )
             self._diagnostics.add(where, "E178", message, f"move this {name} before store_body_over")
-        if name == "read" and step.place in self._header_once_places:
+        if effect.body == "read" and step.place in self._header_once_places:
             message = f"{self._prefix}this value of header is only for write"
             self._diagnostics.add((*step.place, "header"), "E186", message, "write header = true, or false")
-        if name == "write" and main == "csv" and body.kind == "tree" and body.format in ("json", "jsonl"):
+        if effect.body == "written" and "inferred columns" in step.codec_traits and body.may_be_empty:
             self._check_columns(step, where)
         if body.kind in ("bytes", "written"):
-            self._check_on_bytes(step, name, main, where, written=body.kind == "written")
-        if name == "map":
-            self._check_map(str(main), where, body)
-        if name == "decide" and main in self._config.decisions:
-            for column, text in self._config.decisions[main].when.items():
-                self._check_fields(text, ("decision", main, "when", column), body, template=False)
+            self._check_on_bytes(step, where, written=body.kind == "written")
+        if effect.map is not None:
+            self._check_map(effect.map, where, body)
+        if effect.decision is not None and effect.decision in self._config.decisions:
+            for column, text in self._config.decisions[effect.decision].when.items():
+                self._check_fields(text, ("decision", effect.decision, "when", column), body, template=False)
         if body.kind == "bytes" or body.fields is not None or body.text_format:
             for text, place in expressions_in(step):
-                is_part_key = name == "split" and place[len(step.place)] in ("once", "keys")
+                is_part_key = effect.body == "parts" and place[len(step.place)] in ("once", "keys")
                 seen = self._apply_step(step, body) if is_part_key else body
                 self._check_text(text, place, seen, template=isinstance(text, Template))
 
-    def _check_on_bytes(self, step: StepSpec, name: str, main: Any, where: Place, *, written: bool) -> None:
-        """Reports what a step cannot do with bytes, received or written."""
-        if name == "tap" and step.options.mask and not written:
-            self._report_unread((*step.place, "mask"), "mask needs the fields of the body")
-        if name in ("write", "split", "gather") or (written and self._needs_tree(step, name, main)):
-            self._report_unread(where, f"{name} needs the fields of the body", written=written)
-        elif name in ("set", "remove"):
-            for path in main:
-                if str(path).startswith("body"):
-                    place = (*where, path) if name == "set" else where
+    def _check_on_bytes(self, step: StepSpec, where: Place, *, written: bool) -> None:
+        """Reports a step that needs fields of a body that is bytes, received or written."""
+        effect = step.effect
+        if (option := effect.needs_fields_for) and not written:
+            self._report_unread((*step.place, option), f"{option} needs the fields of the body")
+        if effect.needs_tree or (written and self._checks_tree(step)):
+            self._report_unread(where, f"{step.component.name} needs the fields of the body", written=written)
+        elif effect.map is None:  # the fields of a map are checked one by one
+            for path in effect.edits:
+                if path.startswith("body"):
+                    place = option_place(step, path) if path in effect.sets else where
                     self._report_unread(place, f"{path} is a field of the body", written=written)
-        elif name in ("enrich", "decide", "ask", "saga") and step.options.into is not None:
-            self._report_unread((*step.place, "into"), f"{step.options.into} is a field of the body", written=written)
 
-    def _needs_tree(self, step: StepSpec, name: str, main: Any) -> bool:
-        """Whether the step needs a tree. A check among the steps of a target or topic parses the written body
-        itself; an XML Schema checks the bytes."""
-        reads = name == "check" and step.place[0] in ("target", "topic")
-        return name in ("check", "repair") and not reads and self._fields.checks_tree(str(main))
+    def _checks_tree(self, step: StepSpec) -> bool:
+        """Whether the step checks a contract on the tree. A check among the steps of a target or topic parses the
+        written body itself; an XML Schema checks the bytes."""
+        contract, parses = step.effect.contract, step.effect.is_check and step.place[0] in ("target", "topic")
+        return contract is not None and not parses and self._fields.checks_tree(contract)
 
     def _check_columns(self, step: StepSpec, where: Place) -> None:
         """Warns of a CSV file whose columns are those of the first item of a list, which can be empty."""
-        options = getattr(step.options, "codec_options", {})
-        is_split = any(other.component.name == "split" for other in self._route.do)
-        if "columns" not in options and options.get("header", True) is True and not is_split:
-            message = f"{self._prefix}a list without items cannot be written as csv: its columns are unknown"
+        if not any(other.effect.body == "parts" for other in self._route.do):
+            message = (
+                f"{self._prefix}a list without items cannot be written as {step.main_value}: its columns are unknown"
+            )
             self._diagnostics.warn(where, "W327", message, 'name the columns: columns = ["id", "name"]')
 
     def _check_map(self, name: str, place: Place, body: BodyState) -> None:
@@ -301,53 +299,49 @@ class BodyFlow:
 
 def _text_format_after(step: StepSpec, body: BodyState) -> str:
     """The format whose values are all texts; "" once a step may have changed the type of one."""
-    name, main = step.component.name, str(getattr(step.options, step.component.main))
-    if name == "read":
-        typed = getattr(step.options, "codec_options", {}).get("types")
-        return main if main in ("csv", "xml") and not typed else ""
-    if name == "check" and "@" not in main:
+    effect = step.effect
+    if effect.body == "read":
+        return str(step.main_value) if "texts" in step.codec_traits else ""
+    if effect.contract is not None and "@" not in effect.contract:
         return ""  # one of several versions; a map may have converted it
-    return (
-        body.text_format
-        if name in ("write", "check", "keep", "log", "split", "sample", "tap", "delay", "expire")
-        else ""
-    )
+    return body.text_format if effect.body in ("same", "written", "parts") and not effect.edits else ""
 
 
 def _state_after(step: StepSpec, body: BodyState) -> BodyState:
     """The body after a step that ran."""
-    options = step.options
-    match step.component.name:
+    effect = step.effect
+    match effect.body:
         case "read":
-            return BodyState("tree", str(getattr(options, step.component.main)))
-        case "write":
+            return BodyState("tree", str(step.main_value), may_be_empty="lists" in step.codec_traits)
+        case "written":
             return BodyState("written" if body.kind != "left" else "unknown")  # reported once already
-        case "map" if getattr(options, "into", None) is None:
+        case "mapped":
             return BodyState("mapped")
-        case "map" | "enrich" | "decide" | "ask":
-            return replace(body, changed=True)
-        case "saga":
-            return body if options.into is None else replace(body, changed=True)
-        case "set" if str(options.fields.get("body", "")).lstrip().startswith(_BYTES_EXPRESSIONS):
-            return BodyState("unknown")  # bytes are sent as they are
-        case "set" | "remove":
-            paths = getattr(options, step.component.main)
-            return replace(body, changed=True) if any(str(path).startswith("body") for path in paths) else body
-        case "gather":
-            return BodyState("tree", "json")
-        case "check" | "keep" | "log" | "split" | "resequence" | "sample" | "tap" | "delay" | "expire":
-            return body
-        case "reply" | "answers":
-            return body
-        case "store_body_over":
+        case "same" | "parts" | "changed":
+            changes = effect.body == "changed" or any(path.startswith("body") for path in effect.edits)
+            return replace(body, changed=True) if changes else body
+        case "tree":
+            return BodyState("tree", "json", may_be_empty=True)
+        case "reference":
             return BodyState("left")
-        case _:
+        case "unknown" | "inner":
             return BodyState("unknown")
+
+
+def option_place(spec: ComponentSpec, text: str) -> Place:
+    """The place of the option that has this text as its value or key; that of the component when none has."""
+    for path, value in leaves(spec.options, all_fields=True):
+        if text == (path[-1] if isinstance(value, Template | Expression) else value):
+            return _place_of(spec, path)
+    return (*spec.place, spec.component.name)
+
+
+def _place_of(spec: ComponentSpec, path: Place) -> Place:
+    return (*spec.place, spec.component.name if path[0] == spec.component.main else path[0], *path[1:])
 
 
 def expressions_in(spec: ComponentSpec) -> Iterator[tuple[Template | Expression, Place]]:
     """The expressions and templates among a component's options, each with its place."""
     for path, value in leaves(spec.options):
         if isinstance(value, (Template, Expression)):
-            first = spec.component.name if path[0] == spec.component.main else path[0]
-            yield value, (*spec.place, first, *path[1:])
+            yield value, _place_of(spec, path)

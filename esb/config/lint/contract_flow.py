@@ -65,9 +65,9 @@ class ContractFlow:
         following = self._config.routes.get(to.route or "")
         for step in () if following is None else following.do:
             goes_on = following is not None and (step.bad or following.bad).kind == "note"
-            if step.component.name == "check" and step.condition is None and following is not None and not goes_on:
-                return str(getattr(step.options, step.component.main)), f"route {following.name}", following.owner
-            if step.component.name != "read":
+            if step.effect.is_check and step.condition is None and following is not None and not goes_on:
+                return str(step.effect.contract), f"route {following.name}", following.owner
+            if step.effect.body != "read":
                 break
         return "", "", ""
 

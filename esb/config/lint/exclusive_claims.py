@@ -73,8 +73,7 @@ class ExclusiveClaims:
         by one of those and the admin API."""
         config, known = self._config, dict[str, str]()
         sources = [source for route in config.routes.values() for source in route.sources]
-        sharing = (source.options for source in sources if not isinstance(source.options, PortOptions))
-        used = {getattr(options, "listener", None) for options in sharing}
+        used = {source.option("listener") for source in sources if not isinstance(source.options, PortOptions)}
         for name, listener in config.listeners.items():
             if name in used:
                 if (first := _find_port(listener.bind, known)) is not None:
@@ -94,9 +93,10 @@ class ExclusiveClaims:
     def check_calls_to_self(self) -> None:
         """Warns of targets that call a route of this bus and wait for its deliveries: after a failure both would
         retry."""
+        served = {claim: place for (kind, _, claim), place in self._first.items() if kind == "source"}
         for target in self._config.targets.values():
             for claim in self._called_claims(target):
-                place = self._first.get(("source", "http", claim))
+                place = served.get(claim)
                 route = None if place is None else self._config.routes.get(str(place[1]))
                 sources = () if route is None else route.sources
                 reply = next((source.reply for source in sources if source.place == place), ReplySpec())
@@ -110,7 +110,7 @@ class ExclusiveClaims:
 
     def _called_claims(self, target: TargetSpec) -> Iterator[str]:
         """The URL of a target as a claim of this bus's own listeners, if it leads to one."""
-        found = _URL.match(str(getattr(target.options, target.component.main)))
+        found = _URL.match(str(target.main_value))
         if found is None:
             return
         for name, listener in self._config.listeners.items():

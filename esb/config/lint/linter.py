@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
-from esb.config.lint.body_state import BodyFlow
+from msgspec.structs import replace
+
+from esb.config.lint.body_state import BodyFlow, option_place
 from esb.config.lint.conflict_status import check_conflict_status
 from esb.config.lint.dead_cases import CaseReachability
 from esb.config.lint.duplicate_targets import check_duplicate_targets
@@ -33,6 +35,7 @@ from esb.config.toml import keys
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
 from esb.config.toml.structs import fields_of
 from esb.errors import OptionError, Problem
+from esb.plugin.effects import UNKNOWN_EFFECT
 from esb.plugin.interfaces import Component
 from esb.plugin.option_types import Expression, Secret, Template
 from esb.plugin.registry import Registry
@@ -43,11 +46,6 @@ _URL_WITH_LOGIN: Final = re.compile(
 """A URL that contains a login or a key."""
 _UNBRACED_EXPRESSION: Final = re.compile(r"(body|header|source|parent|part|message)[.\[]\S+")
 """An expression without its braces."""
-_TABLES_NAMED_BY_STEPS: Final[Mapping[str, tuple[str, Callable[[Config], Mapping[str, Any]]]]] = {
-    "enrich": ("lookup or target", lambda table: {**table.raw_values.get("lookup", {}), **request_recipients(table)}),
-    "decide": ("decision table", lambda table: table.raw_values.get("decision", {})),
-}
-"""Steps whose main option names another section: the word for it, and the defined names, invalid sections included."""
 _MISS_WORDS: Final = {
     **{word: word for word in ("error", "park", "null")},
     "parked": "park",
@@ -126,11 +124,10 @@ class Linter:
             self._check_component(source)
             self._check_varies("once", source.once, source.place)
             self._check_login(source, inbound=True)
-            self._check_cron(source)
         if all(source.once is not route.once for source in route.sources):
             self._check_varies("once", route.once, route.place)
         for step in route.do:
-            if step.component.name == "split":
+            if step.effect.body == "parts":
                 self._check_varies("once", step.options.once, step.place)
                 if step.options.keep != "all" and keeps_all_parts(route):
                     message = f"{message_prefix(step.place)}keep has no effect: parts with keys are always stored"
@@ -154,12 +151,6 @@ class Linter:
                 self._config, route, self._diagnostics, self._expressions, self._fields, self._header_once_places
             ).check()
         ReplyRules(self._config, route, self._diagnostics).check()
-
-    def _check_cron(self, source: SourceSpec) -> None:
-        """Warns of six fields: one `*` too many turns a daily timer into an hourly one."""
-        if source.component.name == "timer" and len((source.options.cron or "").split()) == 6:
-            message = f"{message_prefix(source.place)}cron has six fields, so the first is the second, not the minute"
-            self._diagnostics.warn((*source.place, "cron"), "W368", message, "write minute hour day month weekday")
 
     def _check_varies(self, key: str, text: str | None, place: Place) -> None:
         """Reports a key that is the same for every message: all messages would count as one."""
@@ -196,13 +187,14 @@ class Linter:
             if step.place not in self._seen:
                 self._seen.add(step.place)
                 self._check_component(step)
+                self._check_sections(step)
                 self._check_miss(step)
                 for inner in step.inner:
                     self._check_steps(inner)
 
     def _check_miss(self, step: StepSpec) -> None:
         """Warns of a `miss` that looks like a misspelt keyword. Any other text is inserted when nothing is found."""
-        miss = getattr(step.options, "miss", None)
+        miss = step.option("miss")
         meant = _MISS_WORDS.get(miss.lower()) if isinstance(miss, str) else None
         if meant is not None and meant != miss:
             message = f'{message_prefix(step.place)}"{miss}" is used as the value when nothing is found'
@@ -211,7 +203,7 @@ class Linter:
     def _check_component(self, spec: ComponentSpec) -> None:
         component = spec.component
         self._check_option_texts(spec.options, spec.place, component)
-        self._check_names(spec)
+        self._check_listener(spec)
         self._check_own_rules(spec)
 
     def _check_option_texts(self, options: Any, place: Place, component: Component[Any]) -> None:
@@ -235,20 +227,26 @@ class Linter:
             hint = "move it to an [auth.NAME], with a reference to the secret"
             self._diagnostics.add(place, "E172", f"{message_prefix(place)}the configuration contains a secret", hint)
 
-    def _check_names(self, spec: ComponentSpec) -> None:
-        """Checks options that name another section: `map = "x"`, `listener = "x"`."""
-        if spec.component.kind == "step" and spec.component.name == "map":
-            name = getattr(spec.options, spec.component.main)
-            self._expressions.add_body_map(name)
-            self._check_reference(name, self._config.maps, (*spec.place, "map"), "map", "E207")
-        if spec.component.kind == "step" and spec.component.name in _TABLES_NAMED_BY_STEPS:
-            what, known = _TABLES_NAMED_BY_STEPS[spec.component.name]
-            name = getattr(spec.options, spec.component.main)
-            self._check_reference(name, known(self._config), (*spec.place, spec.component.name), what, "E355")
-        if spec.component.name in ("ask", "saga"):
-            for name, place in _requested_targets(spec):
-                self._check_reference(name, request_recipients(self._config), (*spec.place, *place), "target", "E206")
-        listener = getattr(spec.options, "listener", None)
+    def _check_sections(self, step: StepSpec) -> None:
+        """Checks that the sections exist that a step uses. An invalid section counts, since it is reported itself."""
+        config, effect = self._config, step.effect
+        if effect.map is not None:
+            self._expressions.add_body_map(effect.map)
+            self._check_reference(effect.map, config.maps, option_place(step, effect.map), "map", "E207")
+        if effect.decision is not None:
+            known = config.raw_values.get("decision", {})
+            self._check_reference(effect.decision, known, option_place(step, effect.decision), "decision table", "E355")
+        if effect.lookup is not None:
+            known = {**config.raw_values.get("lookup", {}), **request_recipients(config)}
+            self._check_reference(effect.lookup, known, option_place(step, effect.lookup), "lookup or target", "E355")
+        for name in (
+            () if step.component.asks is None or effect is UNKNOWN_EFFECT else step.component.asks(step.options)
+        ):
+            if name != effect.lookup and name not in step.callees:
+                self._check_reference(name, request_recipients(config), option_place(step, name), "target", "E206")
+
+    def _check_listener(self, spec: ComponentSpec) -> None:
+        listener = spec.option("listener")
         if isinstance(listener, str) and (listener or not _is_optional_listener(spec)):
             key = "listener" if "listener" in spec.options.__struct_fields__ else spec.component.name
             self._check_reference(listener, self._config.listeners, (*spec.place, key), "listener", "E214")
@@ -269,6 +267,9 @@ class Linter:
             self._diagnostics.problems += locate_option_error(spec, error, self._config)
             return
         self._claims.add(spec, claims)
+        for warning in () if component.warnings is None else component.warnings(spec.options):
+            located = locate_option_error(spec, warning, self._config)
+            self._diagnostics.problems += [replace(problem, severity="warning") for problem in located]
 
     def _check_idempotency(self, spec: TargetSpec) -> None:
         """Warns of a target that cannot recognise a repeated delivery: after a lost response it is sent again. A
@@ -297,18 +298,6 @@ class Linter:
 def _is_optional_listener(spec: ComponentSpec) -> bool:
     """Whether the option `listener` of a component has the default "", which names none."""
     return any(item.name == "listener" and item.default == "" for item in fields_of(type(spec.options)))
-
-
-def _requested_targets(step: ComponentSpec) -> Iterator[tuple[str, Place]]:
-    """The recipients of a step's requests, each with its path."""
-    main = getattr(step.options, step.component.main)
-    for index, item in enumerate(main):
-        if isinstance(item, str):
-            yield item, (step.component.name, index)
-            continue
-        for key in ("ask", "undo"):
-            if getattr(item, key) is not None:
-                yield getattr(item, key), (step.component.name, index, key)
 
 
 def locate_option_error(spec: ComponentSpec, error: OptionError, config: Config) -> list[Problem]:

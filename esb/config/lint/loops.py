@@ -4,17 +4,15 @@ limit ends them."""
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
-from esb.config.model import CaseSpec, Config, RecipientSpec, RouteSpec
+from esb.config.model import CaseSpec, Config, RecipientSpec, RouteSpec, StepSpec
 from esb.config.sections.expressions import ExpressionChecker
+from esb.config.sections.stateful import runs_from_store
 from esb.config.sections.topics import local_subscriptions
 from esb.config.toml.diagnostics import Diagnostics
 from esb.expressions.case_list import literal_comparison
 from esb.message.topic_names import topic_matches
-
-_UNCHANGING_STEPS: Final = frozenset({"read", "write", "check", "keep", "log", "tap", "expire", "reply", "answers"})
-"""Steps after which a message matches the same cases again."""
 
 
 class Handover(NamedTuple):
@@ -84,7 +82,7 @@ class RouteLoops:
 
     def _leaves_unchanged(self, handover: Handover) -> bool:
         steps = [*handover.route.do, *(() if handover.case is None else handover.case.do), *handover.to.do]
-        return all(step.component.name in _UNCHANGING_STEPS for step in steps)
+        return all(map(_is_repeatable, steps))
 
     def _only_compares_values(self, route: RouteSpec) -> bool:
         """Whether the cases beside an otherwise only compare with values: then some message matches none of them."""
@@ -99,3 +97,10 @@ class RouteLoops:
         message = f'route "{first}": {what} runs in an endless loop ({path}) and becomes a dead letter after 16 hops'
         hint = "change the recipient in one of them" + (", or use a case" if named is None else "")
         self._diagnostics.warn(loop[0].to.place, "W307", message, hint)
+
+
+def _is_repeatable(step: StepSpec) -> bool:
+    """Whether a message matches the same cases again after the step, at once."""
+    effect = step.effect
+    differs = effect.edits or effect.varies_by_id or effect.timing == "delays" or runs_from_store(step)
+    return (effect.body == "same" or effect.has_codec) and not differs

@@ -42,9 +42,9 @@ def _constants(config: Config, expressions: ExpressionChecker) -> Iterator[tuple
             yield ("map", name, *path), field, value if plain else _constant_value(value, expressions)
     for route in config.routes.values():
         for step in steps_before_delivery(route, config.targets):
-            fields = getattr(step.options, step.component.main) if step.component.name == "set" else {}
-            for key, value in fields.items():
-                yield (*step.place, "set", key), key, _constant_value(value, expressions)
+            fields = step.main_value if isinstance(step.main_value, dict) else {}
+            for key in step.effect.sets:
+                yield (*step.place, step.component.name, key), key, _constant_value(fields.get(key), expressions)
 
 
 def _constant_value(text: Any, expressions: ExpressionChecker) -> Any:

@@ -27,7 +27,8 @@ class ReplyRules:
         self._prefix = f'route "{route.name}": '
         self._first_stored = first_stored_step(route)
         name = "" if self._first_stored is None else route.do[self._first_stored].component.name
-        self._stored_subject = "a split message" if name == "split" else f"a message for {name}"
+        self._splits_first = self._first_stored is not None and route.do[self._first_stored].effect.body == "parts"
+        self._stored_subject = "a split message" if self._splits_first else f"a message for {name}"
         if self._first_stored is not None and route.do[self._first_stored].callees:
             self._stored_subject = "a message with requests to others"
         self._first_stored_name = name
@@ -75,13 +76,13 @@ class ReplyRules:
                 self._diagnostics.warn(
                     place, "W310", message, 'with reply = "202 after stored" the other node drops it'
                 )
-            many = next((step.component.name for step in route.do if runs_from_store(step) and not step.callees), None)
+            many = next((step for step in route.do if runs_from_store(step) and not step.callees), None)
             if reply.kind == "from" and any(joins_parts(step) for step in route.do):
                 many = None  # the message that joins its parts goes on
             if reply.kind != "stored" and many is not None:
                 becomes = "a split makes several messages"
-                if many != "split":
-                    becomes = f"{many} waits for other messages"
+                if many.effect.body != "parts":
+                    becomes = f"{many.component.name} waits for other messages"
                 message = f"{self._prefix}{becomes}, so there is no single outcome for the reply"
                 self._diagnostics.add(place, "E184", message, 'write reply = "202 after stored"')
             elif reply.kind != "stored" and reply.target is None and _hands_over(items):
@@ -105,7 +106,7 @@ class ReplyRules:
         if name is None and reply.target in self._config.targets and reply.target not in reached:
             message = f"{self._prefix}the reply waits for {reply.target}, but no message of this route goes there"
             self._diagnostics.add(place, "E169", message, f"its messages go to {', '.join(sorted(reached))}")
-        if any(step.component.name == "gather" and not joins_parts(step) for path in paths[1:] for step in path.do):
+        if any(_joins_messages(step) for path in paths[1:] for step in path.do):
             message = (
                 f"{self._prefix}a later route gathers messages of several senders, so there is no reply for a "
                 f"single one"
@@ -175,10 +176,10 @@ class ReplyRules:
         """Whether the route only reads and splits the body first: then the body is stored before it is read."""
         route = self._route
         texts = [route.once or "", *route.keys.values()]
-        plain = len(route.do) > 1 and route.do[0].component.name == "read" and route.do[0].condition is None
+        plain = len(route.do) > 1 and route.do[0].effect.body == "read" and route.do[0].condition is None
         return (
             self._first_stored == 1
-            and self._first_stored_name == "split"
+            and self._splits_first
             and plain
             and not any(_BODY_VARIABLES.search(text) for text in texts)
         )
@@ -198,6 +199,11 @@ class ReplyRules:
         self._diagnostics.add(
             place, "E176", message, f'write "quarantine" or "dead", or add a check before the {self._first_stored_name}'
         )
+
+
+def _joins_messages(step: StepSpec) -> bool:
+    """Whether the step makes one message of the messages of several senders."""
+    return step.component.stateful and step.effect.body == "tree" and not joins_parts(step)
 
 
 def _hands_over(items: Sequence[RecipientSpec]) -> bool:

@@ -23,7 +23,7 @@ _COMPARISONS: Final = frozenset(("==", "<", "<=", ">", ">="))
 
 
 class KnownFields(Struct, frozen=True):
-    """What is certain about the fields of a body. `origin` is their source: `contract order@1` or `map
+    """The certain fields of a body. `origin` is their source: `contract order@1` or `map
     order_to_erp`. `changed`: a step has set or removed some since."""
 
     origin: str
@@ -31,41 +31,24 @@ class KnownFields(Struct, frozen=True):
     changed: bool = False
 
     def after_step(self, step: StepSpec) -> KnownFields | None:
-        """What is still certain after a step."""
-        main = getattr(step.options, step.component.main)
-        match step.component.name:
-            case "set" | "remove":
-                paths = [str(path) for path in main if str(path).startswith("body")]
-                return self._with_changes(paths, removed=step.component.name == "remove")
-            case "map" | "enrich" | "decide" | "ask" | "saga" if getattr(step.options, "into", None) is not None:
-                return self._with_changes([str(step.options.into)], removed=False)
-            case "split":
-                keys = ("rows",) if main == "rows" and "rows" in self.shape.fields else _path_keys(str(main))
-                found = self.shape.at(keys)
-                return None if found is None else replace(self, shape=found)
-            case "read" if _reads_plainly(step):
-                return self
-            case "check" | "keep" | "log" | "write" | "resequence" | "sample" | "tap" | "delay" | "expire":
-                return self
-            case "reply" | "answers":
-                return self
-            case "saga":
-                return self
-            case _:
-                return None
+        """The fields that are still certain after a step."""
+        effect = step.effect
+        if effect.body == "parts":
+            path = str(step.main_value)
+            found = self.shape.at(("rows",) if path == "rows" and "rows" in self.shape.fields else _path_keys(path))
+            return None if found is None else replace(self, shape=found)
+        if effect.body == "read":
+            return None if "own names" in step.codec_traits else self
+        if effect.body not in ("same", "written"):
+            return None
+        return self._with_fields([path for path in effect.sets if path.startswith("body")]) if effect.edits else self
 
-    def _with_changes(self, paths: Sequence[str], *, removed: bool) -> KnownFields | None:
+    def _with_fields(self, paths: Sequence[str]) -> KnownFields | None:
         """Adds fields that a step sets. Removed fields stay, since a read of one is only reported at run time."""
         shape = self.shape
-        for path in paths if not removed else ():
+        for path in paths:
             shape = shape.with_field(_path_keys(path), UNKNOWN_SHAPE)
         return replace(self, shape=shape, changed=True) if shape.known else None
-
-
-def _reads_plainly(read: StepSpec) -> bool:
-    """Whether the names are those of the contract: without prefixes, as a tree."""
-    codec = getattr(read.options, "codec_options", {})
-    return not codec.get("prefixes") and codec.get("mode", "tree") == "tree"
 
 
 def _path_keys(path: str) -> tuple[str, ...]:

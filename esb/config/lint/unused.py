@@ -43,7 +43,7 @@ def _find_unused(config: Config) -> Iterator[Place]:
     yield from (target.place for name, target in targets.items() if name not in used_targets and target.off is None)
     steps = [step for route in routes for step in steps_before_delivery(route, targets)]
     steps += [step for target in targets.values() for step in target.do]
-    named = {str(getattr(step.options, step.component.main)) for step in steps if step.component.name == "map"}
+    named = {step.effect.map for step in steps if step.effect.map is not None}
     mapped = {place for name in named for place in used_maps(name, config.maps, set())}
     mapped |= {
         place for name in upcast_maps(config.folder / "contracts") for place in used_maps(name, config.maps, set())
@@ -61,13 +61,12 @@ def _find_unused(config: Config) -> Iterator[Place]:
 
 def _find_unused_tables(config: Config, steps: Sequence[StepSpec]) -> Iterator[Place]:
     """Lookups and decision tables that neither a step nor an expression names: `lookup("plants", ...)`."""
-    table_steps = [step for step in steps if step.component.name in ("enrich", "decide")]
-    named = {(step.component.name, getattr(step.options, step.component.main)) for step in table_steps}
+    lookups, decisions = {step.effect.lookup for step in steps}, {step.effect.decision for step in steps}
     texts = "\n".join(config.file_texts.values())
     for name in config.lookups:
-        if ("enrich", name) not in named and not re.search(rf"""lookup\(\s*["']{name}["']""", texts):
+        if name not in lookups and not re.search(rf"""lookup\(\s*["']{name}["']""", texts):
             yield ("lookup", name)
-    yield from (("decision", name) for name in config.decisions if ("decide", name) not in named)
+    yield from (("decision", name) for name in config.decisions if name not in decisions)
 
 
 def _find_unused_contracts(config: Config) -> Iterator[Path]:
@@ -79,7 +78,7 @@ def _find_unused_contracts(config: Config) -> Iterator[Path]:
     unnamed = [file for file in files if not any(file.stem in text for text in config.file_texts.values())]
     unnamed = [file for file in unnamed if not (folder / f"{file.stem.partition('@')[0]}.toml").is_file()]
     steps = [step for route in config.routes.values() for step in steps_before_delivery(route, config.targets)]
-    checked = {str(getattr(step.options, step.component.main)) for step in steps if step.component.name == "check"}
+    checked = {str(step.effect.contract) for step in steps if step.effect.is_check}
     checked = {name for name in checked if openapi.split_name(name) is None}
     if not unnamed or checked - {file.stem for file in files}:
         return

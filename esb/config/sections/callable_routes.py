@@ -14,12 +14,12 @@ from esb.plugin.remote_steps import ROUTE_PREFIX
 
 def has_reply_step(steps: Iterable[StepSpec]) -> bool:
     """Whether one of these steps replies to the sender of the message."""
-    return any(step.component.name == "reply" for step in steps)
+    return any(step.effect.replies_to == "sender" for step in steps)
 
 
 def has_answers_step(steps: Iterable[StepSpec]) -> bool:
     """Whether one of these steps hands the message to a sender that waits for it as a reply."""
-    return any(step.component.name == "answers" for step in steps)
+    return any(step.effect.replies_to == "other" for step in steps)
 
 
 def can_end_route(steps: Iterable[StepSpec]) -> bool:
@@ -78,7 +78,7 @@ def _first_stateful_route(config: Config, name: str) -> str:
 def _route_calls(route: RouteSpec) -> Iterator[tuple[str, Place]]:
     """The routes that this one sends requests to, each with the place that names it."""
     for step in route.do:
-        single = isinstance(getattr(step.options, step.component.main), str)
+        single = isinstance(step.main_value, str)
         for index, name in enumerate(step.callees):
             if name.startswith(ROUTE_PREFIX):
                 place = (*step.place, step.component.name)

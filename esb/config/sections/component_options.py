@@ -6,29 +6,30 @@ import importlib.util
 from collections.abc import Mapping
 from typing import Any, Final
 
-import msgspec
+from msgspec.structs import replace
 
-from esb.config.model import Place
+from esb.config.model import ComponentSpec, Place
 from esb.config.toml import keys
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, closest_name, message_prefix, suggest_name, suggest_word
+from esb.plugin.component import Trait
 from esb.plugin.interfaces import RESERVED_KEYS, Component, Kind
 from esb.plugin.registry import PluginFile, Registry
+from esb.plugin.validation import declaration_fault
 
-OPPOSITE_USE: Final = {"read": "writing", "write": "reading"}
-"""The attribute of a format's `Component` that lists the options which a read or a write ignores."""
+OPPOSITE_USE: Final = {"read": "writing", "written": "reading"}
+"""The attribute of a format's `Component` that lists the options which a step ignores, by its effect on the body."""
 _SYNONYMS: Final = {"cron": "timer", "schedule": "timer", "folder": "file", "url": "http", "rabbitmq": "amqp"}
 """Common words for components of another name."""
 _CODEC_OPTIONS: Final = "codec_options"
 """A step with this option takes the options of its format beside its own (read, write)."""
 
 
-class ParsedComponent(msgspec.Struct, frozen=True):
-    """A component, its options, and the bus's own keys beside them."""
+class ParsedComponent(ComponentSpec, frozen=True, kw_only=True):
+    """A component with the bus's own keys beside its options, and with the traits of the format that it names."""
 
-    component: Component[Any]
-    options: Any
-    common_keys: Mapping[str, Any]
+    common_keys: Mapping[str, Any] = {}
+    codec_traits: frozenset[Trait] = frozenset()
 
 
 class ComponentReader:
@@ -53,13 +54,13 @@ class ComponentReader:
         common = {key: item for key, item in value.items() if key in reserved}
         options = {key: item for key, item in value.items() if key not in reserved and key != component.name}
         options[component.main] = value[component.name]
-        result = self._convert_options(component, options, place)
-        if result is None:
+        found = self._convert_options(component, options, place)
+        if found is None:
             return None
-        needs = {} if component.needs_with is None else component.needs_with(result)
+        needs = {} if component.needs_with is None else component.needs_with(found.options)
         if not self._check_installed(component, (*place, component.name), needs):
             return None
-        return ParsedComponent(component, result, common)
+        return replace(found, common_keys=common)
 
     def _select_component(self, kind: Kind, value: Mapping[str, Any], place: Place) -> Component[Any] | None:
         known = self._registry.components
@@ -143,14 +144,29 @@ class ComponentReader:
                 return False
         return True
 
-    def _convert_options(self, component: Component[Any], options: dict[str, Any], place: Place) -> Any:
+    def _convert_options(
+        self, component: Component[Any], options: dict[str, Any], place: Place
+    ) -> ParsedComponent | None:
         if _CODEC_OPTIONS in component.options.__struct_fields__:
             return self._convert_with_codec(component, options, place)
         aliases = {component.main: component.name}
         also = RESERVED_KEYS[component.kind] if component.kind != "codec" else ()
-        return values.convert(options, component.options, place, self._diagnostics, aliases, also)
+        converted = values.convert(options, component.options, place, self._diagnostics, aliases, also)
+        return self._parsed(component, converted, place)
 
-    def _convert_with_codec(self, component: Component[Any], options: Mapping[str, Any], place: Place) -> Any:
+    def _parsed(self, component: Component[Any], options: Any, place: Place) -> ParsedComponent | None:
+        """The component with its converted options; None without them, or after reporting a wrong declaration."""
+        if options is None:
+            return None
+        if fault := declaration_fault(component, options):
+            message = f'{message_prefix(place)}the plugin of "{component.name}" {fault}'
+            self._diagnostics.add(place, "E135", message, "correct its Component")
+            return None
+        return ParsedComponent(component=component, options=options, place=place)
+
+    def _convert_with_codec(
+        self, component: Component[Any], options: Mapping[str, Any], place: Place
+    ) -> ParsedComponent | None:
         """Converts the options of a read or a write, which include those of its format."""
         own = keys.struct_keys(component.options) - {_CODEC_OPTIONS}
         rest = {key: item for key, item in options.items() if key not in own}
@@ -169,20 +185,17 @@ class ComponentReader:
         aliases = {codec.main: component.name}
         also = RESERVED_KEYS["step"]
         checked = values.convert({codec.main: name, **rest}, codec.options, place, self._diagnostics, aliases, also)
-        if checked is None:
+        if (format := self._parsed(codec, checked, place)) is None:
             return None
-        for key, other in ((key, OPPOSITE_USE.get(component.name, "")) for key in rest):
+        self.codecs.append((place, format))
+        mine = {**{key: item for key, item in options.items() if key in own}, _CODEC_OPTIONS: rest}
+        converted = values.convert(mine, component.options, place, self._diagnostics, {component.main: component.name})
+        if (step := self._parsed(component, converted, place)) is None:
+            return None
+        other = "" if component.effect is None else OPPOSITE_USE.get(component.effect(converted).body, "")
+        for key in rest:
             if other and key in getattr(codec, other):
-                verb = component.name
-                message = f"{message_prefix(place)}{key} is for {other} and has no effect on this {verb}"
-                hint = f"put it at the {'write' if verb == 'read' else 'read'}, or leave it out"
+                message = f"{message_prefix(place)}{key} is for {other} and has no effect on this {component.name}"
+                hint = f"put it at the {'write' if other == 'writing' else 'read'}, or leave it out"
                 self._diagnostics.warn((*place, key), "W309", message, hint, key=True)
-        self.codecs.append((place, ParsedComponent(codec, checked, {})))
-        mine = {key: item for key, item in options.items() if key in own}
-        return values.convert(
-            {**mine, _CODEC_OPTIONS: rest},
-            component.options,
-            place,
-            self._diagnostics,
-            {component.main: component.name},
-        )
+        return replace(step, codec_traits=format.traits)

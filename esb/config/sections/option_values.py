@@ -12,18 +12,21 @@ from msgspec import Struct
 from esb.plugin.option_types import Expression, Secret, Template
 
 
-def leaves(value: Any, path: tuple[str | int, ...] = ()) -> Iterator[tuple[tuple[str | int, ...], Any]]:
-    """Every single value of a table or list, with its path of keys. Of a Struct only the fields that may hold an
-    expression, a template or a secret are visited."""
+def leaves(
+    value: Any, path: tuple[str | int, ...] = (), *, all_fields: bool = False
+) -> Iterator[tuple[tuple[str | int, ...], Any]]:
+    """Every single value of a section or list, with its path of keys. Without `all_fields`, only those fields of a
+    Struct are visited that may hold an expression, a template or a secret."""
     if isinstance(value, Struct):
-        for name, encoded in _text_fields(type(value)):
-            yield from leaves(getattr(value, name), (*path, encoded))
+        names = zip(value.__struct_fields__, value.__struct_encode_fields__, strict=True)
+        for name, encoded in names if all_fields else _text_fields(type(value)):
+            yield from leaves(getattr(value, name), (*path, encoded), all_fields=all_fields)
     elif isinstance(value, dict):
         for key, item in value.items():
-            yield from leaves(item, (*path, key))
+            yield from leaves(item, (*path, key), all_fields=all_fields)
     elif isinstance(value, (list, tuple)):
         for index, item in enumerate(value):
-            yield from leaves(item, (*path, index))
+            yield from leaves(item, (*path, index), all_fields=all_fields)
     elif path:
         yield path, value
 

@@ -14,8 +14,6 @@ from esb.plugin.option_types import Template
 _PLACEHOLDER = re.compile(r"\{[^{}]*\}")
 _BODY_FIELD = re.compile(r"""(?<![\w."'])body(?:\.(\w+)\b(?!\()|\[\s*["'](.*?)["'])""")
 _PART_VARIABLE = re.compile(r"""(?<![\w."'])(?:part|parent)[.\[]""")
-_ROW_FORMATS = ("csv", "jsonl", "fixed", "copybook")
-_MANY_FORMATS = ("json", "text", "yaml", "msgpack")
 
 
 def part_once(route: RouteSpec) -> Template | None:
@@ -37,7 +35,7 @@ def keeps_all_parts(route: RouteSpec) -> bool:
 
 
 def _find_split(route: RouteSpec) -> StepSpec | None:
-    return next((step for step in route.do if step.component.name == "split"), None)
+    return next((step for step in route.do if step.effect.body == "parts"), None)
 
 
 def move_keys_to_split(route: RouteSpec) -> RouteSpec:
@@ -46,7 +44,7 @@ def move_keys_to_split(route: RouteSpec) -> RouteSpec:
     if split is None:
         return route
     options = split.options
-    fields = _fields_of_whole(route.do[: route.do.index(split)], options.path)
+    fields = _fields_of_whole(route.do[: route.do.index(split)], split.main_value)
     moved = {name: text for name, text in route.keys.items() if _reads_part(text, fields)}
     options = replace(options, keys={**moved, **options.keys})
     if route.once is not None and options.once is None and _reads_part(route.once, fields):
@@ -60,17 +58,14 @@ def move_keys_to_split(route: RouteSpec) -> RouteSpec:
 
 def _fields_of_whole(before: Sequence[StepSpec], path: str) -> set[str] | None:
     """The top fields of the whole message, by the steps before the split and its path; None when it can have any."""
-    read = next((step for step in before if step.component.name == "read"), None)
+    read = next((step for step in before if step.effect.body == "read"), None)
     if read is None:
         return set()
-    format = getattr(read.options, read.component.main)
-    options = read.options.codec_options
-    is_avro_file = format == "avro" and options.get("framing", "file") == "file"
-    if format in _ROW_FORMATS or is_avro_file or (format in _MANY_FORMATS and options.get("many")):
+    if "rows" in read.codec_traits:
         return {"rows"}
-    if any(step.component.name not in ("read", "check") for step in before):
+    if any(not step.effect.is_leading for step in before):
         return None
-    if format == "xml":
+    if "elements" in read.codec_traits:
         return set(path.split(".")[1:2]) or None
     return set() if path == "body" else None
 

@@ -171,12 +171,12 @@ def _read_source(context: ParseContext, value: Mapping[str, Any], place: Place) 
     if "reply" in value and not found.component.answers:
         message = f"{message_prefix(place)}a {found.component.name} source cannot reply"
         context.diagnostics.add((*place, "reply"), "E177", message, "remove reply", key=True)
-    if getattr(found.options, "cron", "") is None and "every" not in value:
+    if found.option("cron", "") is None and "every" not in value:
         message = f"{message_prefix(place)}a {found.component.name} needs either every or cron"
         hint = 'write every = "5m" or cron = "0 6 * * 1-5"'
         context.diagnostics.add((*place, found.component.name), "E241", message, hint, key=True)
     name = section.text("name", None)
-    if found.component.name == "topic":
+    if "subscription" in found.traits:
         if name is not None:
             values.check_name(name, (*place, "name"), context.diagnostics)
         name = name or str(place[1])

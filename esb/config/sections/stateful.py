@@ -14,7 +14,7 @@ PARTS_KEY = "split"
 
 def runs_from_store(step: StepSpec) -> bool:
     """Whether the message is committed before this step, and its sender answered."""
-    return step.component.name in ("split", "fetch_body") or step.component.stateful or bool(step.callees)
+    return step.effect.body == "parts" or step.effect.after_commit or step.component.stateful or bool(step.callees)
 
 
 def first_stored_step(route: RouteSpec) -> int | None:
@@ -24,7 +24,7 @@ def first_stored_step(route: RouteSpec) -> int | None:
 
 def joins_parts(step: StepSpec) -> bool:
     """Whether the step joins the parts of a split message again."""
-    return step.component.stateful and str(getattr(step.options, step.component.main)) == PARTS_KEY
+    return step.component.stateful and str(step.main_value) == PARTS_KEY
 
 
 def is_stateful(route: RouteSpec) -> bool:
@@ -41,11 +41,11 @@ def check_stateful(config: Config, route: RouteSpec, diagnostics: Diagnostics) -
             message = f"{prefix}{name} works only in the do of the route itself"
             hint = f"move {name} to [route.{route.name}] do, or to another route and send the messages there"
             diagnostics.add((*step.place, name), "E340", message, hint)
-    splits = [index for index, step in enumerate(route.do) if step.component.name == "split"]
+    splits = [index for index, step in enumerate(route.do) if step.effect.body == "parts"]
     for index in splits[1:]:
         message = f"{prefix}a route can have only one split"
         diagnostics.add(
-            (*route.do[index].place, "split"),
+            (*route.do[index].place, route.do[index].component.name),
             "E340",
             message,
             "send the parts to another route, which splits them again",
@@ -53,20 +53,11 @@ def check_stateful(config: Config, route: RouteSpec, diagnostics: Diagnostics) -
     for index, step in enumerate(route.do):
         if joins_parts(step):
             _check_parts_join(route, index, splits[0] if splits and splits[0] < index else None, diagnostics)
-        _warn_about_endless_group(step, prefix, diagnostics)
-        if step.component.name == "saga" and (step.bad or route.bad).kind == "note":
-            message = f"{prefix}with bad = note a message continues although its saga was undone"
-            diagnostics.add((*step.place, "saga"), "E661", message, 'write bad = "quarantine" beside it, or "dead"')
-
-
-def _warn_about_endless_group(step: StepSpec, prefix: str, diagnostics: Diagnostics) -> None:
-    """Warns of a group that only a message can complete: if that message is lost, the group stays open."""
-    until = getattr(step.options, "until", None)
-    if not step.component.stateful or until is None or joins_parts(step):
-        return
-    if until.idle is None and until.max_age is None and (until.count or until.when):
-        message = f"{prefix}if a message is missing, its group never completes"
-        diagnostics.warn((*step.place, "until"), "W340", message, 'write max_age = "1d" beside it')
+        if step.effect.undoes and (step.bad or route.bad).kind == "note":
+            message = f"{prefix}with bad = note a message continues although its {step.component.name} was undone"
+            diagnostics.add(
+                (*step.place, step.component.name), "E661", message, 'write bad = "quarantine" beside it, or "dead"'
+            )
 
 
 def _steps_outside_do(config: Config, route: RouteSpec) -> Iterator[StepSpec]:
@@ -85,7 +76,7 @@ def _check_parts_join(route: RouteSpec, index: int, split: int | None, diagnosti
     step = route.do[index]
     name, prefix = step.component.name, f'route "{route.name}": '
     if split is None:
-        message = f"{prefix}there is no split before this gather"
+        message = f"{prefix}there is no split before this {name}"
         hint = 'write { split = "..." } before it, or gather by a key'
         diagnostics.add((*step.place, name), "E341", message, hint)
         return

@@ -39,7 +39,9 @@ def read_steps(
         here: Place = (*place, index)
         if isinstance(item, Mapping):
             result += (
-                _expand_use(context, item, here, outer) if "use" in item else _read_step(context, item, here, outer)
+                _expand_use(context, item, here, outer)
+                if keys.USE_STEP in item
+                else _read_step(context, item, here, outer)
             )
         else:
             hint = (
@@ -56,20 +58,24 @@ def _expand_use(
     context: ParseContext, value: Mapping[str, Any], place: Place, outer: UseContext
 ) -> tuple[StepSpec, ...]:
     """The steps of `[steps.NAME]`, each with the condition, `bad` and `note` of the `use`."""
-    for key in sorted(set(value) - keys.STEP - {"use"}):
+    for key in sorted(set(value) - keys.STEP - {keys.USE_STEP}):
         keys.add_unknown_key(
-            context.diagnostics, place, key, suggest_word(key, sorted({*keys.STEP, "use"})), message_prefix(place)
+            context.diagnostics,
+            place,
+            key,
+            suggest_word(key, sorted({*keys.STEP, keys.USE_STEP})),
+            message_prefix(place),
         )
-    name = str(value["use"])
+    name = str(value[keys.USE_STEP])
     known = context.names.steps
     if name not in known:
         message = f'{message_prefix(place)}no steps named "{name}"'
-        context.diagnostics.add((*place, "use"), "E210", message, suggest_name(name, known))
+        context.diagnostics.add((*place, keys.USE_STEP), "E210", message, suggest_name(name, known))
         context.incomplete.add(outer.owner)
         return ()
     if name in outer.used_names:
         message = f'steps "{name}" use themselves: {" -> ".join((*outer.used_names, name))}'
-        context.diagnostics.add((*place, "use"), "E211", message, "remove one of them")
+        context.diagnostics.add((*place, keys.USE_STEP), "E211", message, "remove one of them")
         return ()
     inner = _read_common_keys(context, value, place, outer)._replace(used_names=(*outer.used_names, name))
     content = known[name] if isinstance(known[name], Mapping) else {}
@@ -126,6 +132,7 @@ def _read_step(context: ParseContext, value: Mapping[str, Any], place: Place, ou
         bad=common.bad,
         note=common.note,
         callees=tuple(name for name in asks if _is_recipient(context, name)),
+        codec_traits=found.codec_traits,
         inner=tuple(read_steps(context, list(item.steps), (*place, *item.path), within) for item in lists),
     )
     return [spec]

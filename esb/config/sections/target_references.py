@@ -44,7 +44,7 @@ def specs_naming_targets(config: Config) -> Iterator[ComponentSpec]:
 
 
 def _places_of_names(spec: ComponentSpec) -> Iterator[tuple[str, Place]]:
-    single = isinstance(getattr(spec.options, spec.component.main), str)
+    single = isinstance(spec.main_value, str)
     for index, name in enumerate(spec.target_names):
         yield name, (*spec.place, spec.component.name) if single else (*spec.place, spec.component.name, index)
 

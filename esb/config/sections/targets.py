@@ -88,8 +88,10 @@ def _read_contract_check(context: ParseContext, section: SectionReader, place: P
     if contract is None:
         return ()
     here: Place = (*place, key)
-    context.diagnostics.source_map.add((*here, "check"), *context.diagnostics.source_map.require_location(here))
-    found = context.components.read("step", {"check": contract}, here)
+    context.diagnostics.source_map.add(
+        (*here, keys.CONTRACT_STEP), *context.diagnostics.source_map.require_location(here)
+    )
+    found = context.components.read("step", {keys.CONTRACT_STEP: contract}, here)
     if found is None:
         return ()
     return (StepSpec(component=found.component, options=found.options, place=here, folder=context.folder_of(place)),)

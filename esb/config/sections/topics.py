@@ -54,7 +54,7 @@ def remote_subscriptions(config: Config) -> Iterator[tuple[RouteSpec, SourceSpec
 
 def _subscriptions(config: Config) -> Iterator[tuple[RouteSpec, SourceSpec]]:
     for route in config.routes.values():
-        yield from ((route, source) for source in route.sources if source.component.name == "topic")
+        yield from ((route, source) for source in route.sources if "subscription" in source.traits)
 
 
 def publications(config: Config) -> Iterator[tuple[RouteSpec, RecipientSpec, str]]:
@@ -82,7 +82,10 @@ def check_topics(config: Config, diagnostics: Diagnostics) -> None:
         pattern, name, prefix = source.options.topic, str(source.name), f'route "{route.name}": '
         if not is_topic_pattern(pattern):
             diagnostics.add(
-                (*source.place, "topic"), "E600", f'{prefix}"{pattern}" is not a valid topic name', TOPIC_PATTERN_HINT
+                (*source.place, source.component.name),
+                "E600",
+                f'{prefix}"{pattern}" is not a valid topic name',
+                TOPIC_PATTERN_HINT,
             )
             continue
         if name in first:
@@ -101,7 +104,7 @@ def check_topics(config: Config, diagnostics: Diagnostics) -> None:
         if not any(topic_matches(pattern, topic) for topic in known):
             message = f'{prefix}no route publishes to "{pattern}"'
             hint = f"the topics are {', '.join(known)}" if known else f'publish with to = ["topic:{pattern}"]'
-            diagnostics.warn((*source.place, "topic"), "W603", message, hint)
+            diagnostics.warn((*source.place, source.component.name), "W603", message, hint)
 
 
 def _check_remote_subscription(config: Config, source: SourceSpec, prefix: str, diagnostics: Diagnostics) -> None:

@@ -51,10 +51,10 @@ def required_places(
     for step in steps_before_delivery(route, targets):
         yield step.place[:2]
         yield from (("target", name) for name in step.callees if requested_route(name) is None)
-        if step.component.name == "enrich":
-            yield ("lookup", str(getattr(step.options, step.component.main)))
-        if step.component.name == "map":
-            yield from used_maps(str(getattr(step.options, step.component.main)), maps, set())
+        if step.effect.lookup is not None:
+            yield ("lookup", step.effect.lookup)
+        if step.effect.map is not None:
+            yield from used_maps(step.effect.map, maps, set())
     for to in route.recipients:
         if to.target is not None:
             yield ("target", to.target)

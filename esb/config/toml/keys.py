@@ -23,6 +23,10 @@ TABLE_ARRAYS: Final = ("test", "probe", "waive")
 """Arrays of tables, to which every file can add: `[[test]]`."""
 TOP_LEVEL: Final = frozenset({*NAMED_TABLES, *SINGLE_TABLES, *MAIN_FILE_ONLY, *TABLE_ARRAYS, "esb"})
 
+USE_STEP: Final = "use"
+CONTRACT_STEP: Final = "check"
+"""The only steps that the language itself names. `{ use = "NAME" }` is replaced by the steps of `[steps.NAME]`;
+`accepts` of a target and `contract` of a topic are short for a last step `{ check = "CONTRACT" }`."""
 CASE_ENDINGS: Final = ("to", "drop", "park", "dead", "reply")
 """A case has exactly one of these keys."""
 CASE: Final = frozenset({"name", "when", "otherwise", "do", "note", *CASE_ENDINGS})

@@ -27,6 +27,6 @@ def _ways(config: Config, route: RouteSpec, target: str) -> Iterator[Sequence[St
 
 
 def _list_encodings(steps: Sequence[StepSpec]) -> list[str]:
-    """That of each step that reads or writes; "" for one that names none."""
-    options = [step.options for step in steps if step.component.name in ("read", "write")]
+    """The encoding of each read or write step; "" for one that names none."""
+    options = [step.options for step in steps if step.effect.has_codec]
     return [str(item.codec_options.get("encoding", "")) for item in options]

@@ -109,7 +109,7 @@ def describe_user(user: UserSpec) -> dict[str, Fact]:
 
 def describe_step(step: StepSpec) -> str:
     """A step with its options: `map order_to_erp`, `read xml (arrays Order.Lines)`."""
-    main = getattr(step.options, step.component.main)
+    main = step.main_value
     extras = {key: value for key, value in non_default_fields(step.options).items() if key != step.component.main}
     extras |= {} if step.condition is None else {"if": step.condition}
     extras |= {} if step.bad is None else {"bad": step.bad}
@@ -156,11 +156,11 @@ def describe_inputs(config: Config) -> str:
         (route.name, source) for route in config.routes.values() if route.off is None for source in route.sources
     ]
     texts = [
-        f"{name} ({source.component.name} {describe_value(getattr(source.options, source.component.main))}"
+        f"{name} ({source.component.name} {describe_value(source.main_value)}"
         f"{''.join(f', {key} {value}' for key in ('cron', 'every') if (value := getattr(source.options, key, None)))})"
         for name, source in sources
     ]
-    used = {getattr(source.options, "listener", None) for _, source in sources}
+    used = {source.option("listener") for _, source in sources}
     ports = [listener.bind for name, listener in config.listeners.items() if name in used]
     more = f" and {len(texts) - MAX_INPUTS} more" if len(texts) > MAX_INPUTS else ""
     listening = f"; listening on {', '.join(ports)}" if ports else ""

@@ -146,9 +146,10 @@ class EffectiveConfigBuilder:
         component = spec.component
         components, hidden = [component], set(nodes)
         if _CODEC_OPTIONS in component.options.__struct_fields__:
-            codec = self._registry.components["codec", getattr(spec.options, component.main)]
+            codec = self._registry.components["codec", spec.main_value]
             components.append(codec)
-            hidden |= set(getattr(codec, OPPOSITE_USE[component.name]))
+            other = OPPOSITE_USE.get(spec.effect.body) if isinstance(spec, StepSpec) else None
+            hidden |= set(getattr(codec, other) if other else ())
         return {
             field.encode_name: node
             for kind in components

@@ -86,8 +86,8 @@ def _route_links(route: RouteSpec, config: Config, topics: Sequence[str]) -> Rou
     for step in steps:
         for name in (*step.target_names, *step.callees):
             to.setdefault(name, []).append(step.component.name)
-    checks = [step for step in steps if step.component.name == "check"]
-    contracts = dict.fromkeys(str(getattr(step.options, step.component.main)) for step in checks)
+    checks = [step for step in steps if step.effect.is_check]
+    contracts = dict.fromkeys(str(step.effect.contract) for step in checks)
     sources = [end for source in route.sources for end in _source_ends(source, topics)]
     return RouteLinks(
         route.name,
@@ -104,12 +104,12 @@ def _route_links(route: RouteSpec, config: Config, topics: Sequence[str]) -> Rou
 
 def _describe_end(spec: ComponentSpec) -> str:
     """The remote side of a component as the configuration writes it: `http POST /orders`."""
-    return f"{spec.component.name} {getattr(spec.options, spec.component.main)}"
+    return f"{spec.component.name} {spec.main_value}"
 
 
 def _source_ends(source: SourceSpec, topics: Sequence[str]) -> list[str]:
     """The systems that a source receives from. For a subscription these are all topics that match its pattern."""
-    if source.component.name != "topic":
+    if "subscription" not in source.traits:
         return [_describe_end(source)]
     pattern = source.options.topic
     return [f"{TOPIC_PREFIX}{name}" for name in topics if topic_matches(pattern, name)] or [f"{TOPIC_PREFIX}{pattern}"]

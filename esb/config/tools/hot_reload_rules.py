@@ -60,13 +60,12 @@ def same_source(before: Config, old: SourceSpec, after: Config, new: SourceSpec)
 
 
 def _shared_inputs(config: Config, spec: ComponentSpec) -> Any:
-    """The shared settings that a component can have read when it was opened. Components of other authors can have read
+    """The shared settings that a component can have read when it was opened. One that is not trusted can have read
     any of them."""
     login = config.auth.get(getattr(spec, "auth", None) or "")
     contracts = "" if spec.component.check_files is None else config.contracts_hash
     shared = config.secrets, config.namespaces, contracts, None if login is None else replace(login, place=())
-    own = spec.component.open.__module__.startswith("esb_plugins")
-    if own:
+    if spec.component.trusted:
         return shared
     maps = {name: item.fields for name, item in config.maps.items()}
     return *shared, config.var, maps, config.lookups, config.decisions

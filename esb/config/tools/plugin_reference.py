@@ -3,10 +3,12 @@ from plugin_words.toml."""
 
 from __future__ import annotations
 
+import ast
 import inspect
 import sys
 from collections.abc import Iterator, Mapping
 from importlib.resources import files
+from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final
 
@@ -17,13 +19,18 @@ from esb import errors
 from esb.message.message import Decoded, Delivery
 from esb.network.frames import BrokenFrame
 from esb.plugin import interfaces
+from esb.plugin.component import BUS_OPTIONS, TRAITS
+from esb.plugin.effects import StepEffect
 from esb.plugin.interfaces import Accepted, Codec, Component, Context, Incoming, Receipt, Reply
+from esb.plugin.members import AdapterMembers, CodecMembers, FoldMembers, StepMembers
 from esb.plugin.old_names import OLD_EXPORTS, OLD_NAMES
 from esb.plugin.samples import Sample, SourcePeer
 
 CLASSES: Final[tuple[type, ...]] = (
     Component, Context, Delivery, Receipt, Reply, Incoming, Accepted, Codec, Decoded, Sample, SourcePeer,
 )  # fmt: skip
+DECLARATIONS: Final[tuple[type, ...]] = (StepEffect, StepMembers, FoldMembers, CodecMembers, AdapterMembers)
+"""Classes whose fields are described by their own docstrings."""
 HEAD: Final = """# The plugin interface
 
 All names are imported from `esb`. [Write a plugin](../../tasks/write-a-plugin.md) explains how they work together.
@@ -75,6 +82,32 @@ def _class_lines(kind: type, words: Mapping[str, list[str]]) -> Iterator[str]:
     yield ""
 
 
+def field_docstrings(kind: type) -> dict[str, str]:
+    """The text below each field of a class, in one line."""
+    (definition,) = ast.parse(inspect.getsource(kind)).body
+    assert isinstance(definition, ast.ClassDef)
+    return {
+        ast.unparse(field.target): " ".join(str(ast.literal_eval(text.value)).split())
+        for field, text in pairwise(definition.body)
+        if isinstance(field, ast.AnnAssign) and isinstance(text, ast.Expr)
+    }
+
+
+def _declaration_lines() -> Iterator[str]:
+    for kind in DECLARATIONS:
+        members, texts = list_members(kind), field_docstrings(kind)
+        about = " ".join((kind.__doc__ or "").split())
+        yield from (f"## {kind.__name__}", "", about, "", _row("name", "type", "meaning"), _row(*["---"] * 3))
+        yield from (
+            _row(f"`{name}`", f"`{members[name]}`", texts[name]) for name in kind.__annotations__ if name in members
+        )
+        yield ""
+    yield from ("## Trust", "", f"`trusted=True`: {field_docstrings(Component)['trusted']}", "")
+    for title, meanings in (("Traits", TRAITS), ("Options that the bus reads too", BUS_OPTIONS)):
+        yield from (f"## {title}", "", _row("name", "meaning"), _row("---", "---"))
+        yield from (*(_row(f"`{name}`", meaning) for name, meaning in meanings.items()), "")
+
+
 def _error_lines(words: Mapping[str, list[str]]) -> Iterator[str]:
     classes = {**vars(interfaces), **vars(errors), "BrokenFrame": BrokenFrame}
     yield from ("## Errors", "", _row("name", "is a", "code", "meaning", "example"), _row(*["---"] * 5))
@@ -95,7 +128,7 @@ def render_page() -> str:
     """The whole page. Raises LookupError for a member without words."""
     words = read_words()
     lines = [line for kind in CLASSES for line in _class_lines(kind, words[kind.__name__])]
-    return "\n".join([HEAD, *lines, *_error_lines(words["errors"]), *_old_name_lines(), ""])
+    return "\n".join([HEAD, *lines, *_declaration_lines(), *_error_lines(words["errors"]), *_old_name_lines(), ""])
 
 
 if __name__ == "__main__":

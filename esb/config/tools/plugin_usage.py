@@ -79,8 +79,8 @@ def _component_names(specs: Iterable[ComponentSpec]) -> Iterator[str]:
     """The names of the components, with their kind: `step read`, `codec json`."""
     for spec in specs:
         yield f"{spec.component.kind} {spec.component.name}"
-        if spec.component.name in ("read", "write"):
-            yield f"codec {getattr(spec.options, spec.component.main)}"
+        if spec.option("codec_options") is not None:
+            yield f"codec {spec.main_value}"
 
 
 def _function_names(values: Iterable[object], functions: Sequence[str]) -> Iterator[str]:

@@ -14,6 +14,7 @@ from esb.config.model import Config
 from esb.errors import EsbError, MessageError, describe
 from esb.message.message import Message, MessageScope
 from esb.message.tree_path import TreePath
+from esb.plugin.members import CodecMembers
 from esb.plugin.option_types import Duration
 from esb.redaction import Mask
 from esb.routing.compiled_route import CompiledChoice, CompiledRoute, CompiledStep
@@ -53,7 +54,7 @@ class ExplainWriter(PlanListener):
         self._after_map = False
 
     def on_step(self, step: CompiledStep, before: Message, after: Sequence[Message] | BaseException | None) -> None:
-        if self._after_map and (step.kind == "check" or step.name == "write"):
+        if self._after_map and (step.kind == "check" or step.effect.body == "written"):
             self._add_unset_fields(step, before)
         if after is None:
             text = "skipped: its if is false"
@@ -62,13 +63,13 @@ class ExplainWriter(PlanListener):
         elif step.kind == "check":
             text = f"valid for {step.step.contract.name}"
         else:
-            tells = getattr(step.step, "tells", None)
-            text = tells(before) if tells is not None else "done" if len(after) == 1 else f"{len(after)} messages"
+            explain = step.members.explain_result
+            text = explain(before) if explain is not None else "done" if len(after) == 1 else f"{len(after)} messages"
         self.lines.append(ExplainLine("step", step.name, text, not isinstance(after, BaseException)))
         if isinstance(after, MessageError) and len(after.errors) > 1:
             found = [ExplainLine("finding", item.place, self._mask.text(item.message)) for item in after.errors]
             self.lines += found
-        reads = getattr(step.step, "reads", None)
+        reads = step.members.fields_read
         if reads is not None and isinstance(after, Sequence):
             self._after_map = True
             self._add_unused_fields(reads(), before.body)
@@ -207,7 +208,7 @@ def _expected_fields(step: CompiledStep, body: Any) -> Iterator[Path]:
     """Yields the fields that a check or a write declares. For an XML Schema with several roots only the root of this
     body counts."""
     if step.kind != "check":
-        yield from ((name,) for name in getattr(step.step.codec, "columns", ()))
+        yield from ((name,) for name in CodecMembers.of(step.step.codec).columns)
         return
     contract = step.step.contract
     shape = read_shape(contract.files[0].parent, contract.name)

@@ -23,8 +23,8 @@ async def make_group_message(
 ) -> None:
     """Adds the message of a complete group to the batch."""
     store, group = context.store, finished.group
-    step = finished.planner.route.steps[finished.stop].step
-    only_last: bool = getattr(step, "needs_only_last", False)
+    step = finished.planner.route.steps[finished.stop]
+    only_last = step.fold_members.needs_only_last
     new_size = sum(len(item.value or b"") for item in finished.new_items)
     size = 0 if only_last else new_size + await store.read(aggregates.read_size, group)
     claim = f"group:{group.name.step}:{group.number}"

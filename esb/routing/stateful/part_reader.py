@@ -16,6 +16,7 @@ from esb.message.content_type import ContentType
 from esb.message.ids import NumberedUids
 from esb.message.message import PROBE_HEADER, BadPart, Message, Part
 from esb.plugin.interfaces import Codec
+from esb.plugin.members import CodecMembers
 from esb.plugin.watchdog import Watchdog
 from esb.routing.absent_list import check_absent_list
 from esb.routing.decimal_marks import marks_of
@@ -166,7 +167,7 @@ class PartReader:
 
     def _has_totals(self) -> bool:
         """Whether the codec must check the whole file, for example its control totals, before any part is used."""
-        return self._planner.route.streaming and bool(getattr(read_step(self._planner).codec, "whole", False))
+        return self._planner.route.streaming and CodecMembers.of(read_step(self._planner).codec).whole
 
     def _source(self) -> Iterable[Part | BadPart]:
         """The parts: streamed from the bytes when only a read precedes the split, else taken from the tree."""

@@ -16,7 +16,8 @@ import msgspec
 
 from esb.errors import DecodeError, MessageError
 from esb.message.message import Headers, Message, hops_of
-from esb.plugin.interfaces import Codec, Fold
+from esb.plugin.interfaces import Codec
+from esb.routing.compiled_route import CompiledStep
 from esb.routing.decimal_marks import with_marks
 from esb.routing.planner import Planner
 from esb.routing.step_runner import DecisionLog, PlanListener
@@ -27,8 +28,6 @@ OWNED_FOLD = "fold-here"
 """The stage of a message in front of an aggregating step, at the node that owns its key."""
 UNJOINED = "unjoined"
 """Set in `source.gathered` of a message whose stored body is the array of its group's items."""
-MAX_GROUP_BYTES = 64_000_000
-"""The limit of a group whose step has no `max_size`."""
 
 _trace = msgspec.msgpack.Decoder(DecisionLog).decode
 
@@ -63,7 +62,7 @@ def message_at_start(planner: Planner, row: OpenMessage, data: bytes, json: Code
     if row.made == "gathered":
         decisions = decisions_of(row)
         stop = find_step(planner, decisions.after)
-        return with_marks(aggregated_message(message, planner.route.steps[stop].step, json), decisions.marks), stop + 1
+        return with_marks(aggregated_message(message, planner.route.steps[stop], json), decisions.marks), stop + 1
     return message, 0
 
 
@@ -91,7 +90,7 @@ def replan(
     after = DecisionLog(after=decisions.after, marks=decisions.marks)
     message, stop = stored_message(row, data), find_step(planner, decisions.after)
     try:
-        message = with_marks(aggregated_message(message, planner.route.steps[stop].step, json), decisions.marks)
+        message = with_marks(aggregated_message(message, planner.route.steps[stop], json), decisions.marks)
     except MessageError as error:
         return planner.end_with_error(message, body, row.made, after, error)
     return planner.plan_after(message, body, row.made, stop, after, listener)
@@ -173,7 +172,7 @@ def read_step(planner: Planner) -> Any:
     raise DecodeError("no read before the split defines the format of the parts", code="M219")
 
 
-def aggregated_message(message: Message, step: Fold, json: Codec) -> Message:
+def aggregated_message(message: Message, step: CompiledStep, json: Codec) -> Message:
     """An aggregated message as the next steps get it, with its tree. Raises MessageError."""
     if not message.source.get("gathered", {}).get(UNJOINED):
         return message.with_(body=json.decode(message.raw).tree, codec=json, format="json")
@@ -183,13 +182,13 @@ def aggregated_message(message: Message, step: Fold, json: Codec) -> Message:
         items = msgspec.json.decode(message.raw, type=list[msgspec.Raw])
     except msgspec.DecodeError as fault:
         raise DecodeError(f"the body must be the JSON array of the group's messages: {fault}") from fault
-    tree = step.body([json.decode(bytes(item)).tree for item in items])
+    tree = step.step.body([json.decode(bytes(item)).tree for item in items])
     return message.with_(body=tree, codec=json, format="json", changed=True)
 
 
-def group_size_error(step: Fold, size: int) -> MessageError | None:
+def group_size_error(step: CompiledStep, size: int) -> MessageError | None:
     """The error for a group of `size` bytes that is too large for its step."""
-    limit = int(getattr(step, "max_size", MAX_GROUP_BYTES))
+    limit = int(step.fold_members.max_size)
     text = f"the group has {size} bytes, and max_size is {limit}; raise max_size of the step, then release it"
     return MessageError(text, code="M345") if size > limit else None
 

@@ -126,13 +126,13 @@ def _numbered_steps(place: str, steps: Sequence[StepSpec]) -> Iterator[tuple[Cov
 
 
 def _contract_name(step: StepSpec) -> str:
-    return str(getattr(step.options, step.component.main))
+    return str(step.effect.contract)
 
 
 def _checked_contracts(config: Config) -> list[str]:
     """Every contract that a step of the configuration checks."""
     steps = [step for route in config.routes.values() for _, step in _reachable_steps(config, route)]
-    return list(dict.fromkeys(_contract_name(step) for step in steps if step.component.name == "check"))
+    return list(dict.fromkeys(_contract_name(step) for step in steps if step.effect.is_check))
 
 
 def field_paths(shape: Shape | None, path: FieldPath = ()) -> list[FieldPath]:

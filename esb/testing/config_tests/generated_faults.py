@@ -82,13 +82,13 @@ def _sample_error(reason: str) -> ConfigError:
 
 def _field_faults(services: BusServices, route: RouteSpec, sample: bytes) -> Iterator[Fault]:
     """Faults for each field of the contract: the message without the field, and with a value of another type."""
-    read = next((step for step in route.do if step.component.name == "read"), None)
-    check = next((step for step in route.do if step.component.name == "check"), None)
+    read = next((step for step in route.do if step.effect.body == "read"), None)
+    check = next((step for step in route.do if step.effect.is_check), None)
     if read is None or check is None:
         return
-    codec = services.codec(read.options.format, read.options.codec_options)
+    codec = services.codec(read.main_value, read.options.codec_options)
     decoded = codec.decode(sample)
-    shape = read_shape(services.config.folder / "contracts", check.options.contract)
+    shape = read_shape(services.config.folder / "contracts", str(check.effect.contract))
     places = [place for path in field_paths(shape) if (place := _locate_field(decoded.tree, path)) is not None]
     for place in places[:MAX_FIELDS]:
         name = ".".join(str(key) for key in place)

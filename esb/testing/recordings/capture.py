@@ -15,6 +15,7 @@ from esb.config.model import StepSpec
 from esb.errors import DecodeError, MessageError
 from esb.message.message import Decoded
 from esb.plugin.interfaces import Codec
+from esb.plugin.members import CodecMembers
 from esb.redaction import is_login_header
 from esb.routing.component_services import BusServices
 from esb.store import open_reader
@@ -95,9 +96,7 @@ class Replacer:
         self._services = services
         self._as_text = as_text
         self._configured = [
-            services.codec(step.options.format, step.options.codec_options)
-            for step in steps
-            if step.component.name in ("read", "write")
+            services.codec(step.main_value, step.options.codec_options) for step in steps if step.effect.has_codec
         ]
 
     def learn(self, item: Recorded) -> None:
@@ -105,7 +104,7 @@ class Replacer:
         self._anonymizer.learn(_query_fields(item.path))
         for body, is_answer in ((item.origin, False), (item.body, False), (item.answer, True)):
             for codec, decoded in self._readings(body, is_answer=is_answer):
-                self._anonymizer.learn([decoded.tree, decoded.about], getattr(codec, "personal", ()))
+                self._anonymizer.learn([decoded.tree, decoded.about], CodecMembers.of(codec).personal)
                 break
 
     def replace(self, item: Recorded) -> Recorded:
@@ -139,7 +138,7 @@ class Replacer:
 
     def _replace_body(self, body: bytes, *, is_answer: bool) -> bytes:
         for codec, decoded in self._readings(body, is_answer=is_answer):
-            tree = self._anonymizer.tree(decoded.tree, getattr(codec, "personal", ()))
+            tree = self._anonymizer.tree(decoded.tree, CodecMembers.of(codec).personal)
             is_same = tree == decoded.tree and not isinstance(tree, str)
             return self._replace_text(body) if is_same else codec.encode(tree, decoded.memory)
         if body and not self._as_text and not (is_answer and len(body) <= MAX_UNPARSED_ANSWER_BYTES):

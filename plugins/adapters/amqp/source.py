@@ -359,6 +359,7 @@ SOURCE = Component(
     options=AmqpSource,
     main="url",
     open=_open,
+    trusted=True,
     check=check_options,
     sample=Sample(
         body=b'{"id":"A-1"}',

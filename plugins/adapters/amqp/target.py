@@ -284,6 +284,7 @@ TARGET = Component(
     options=AmqpTarget,
     main="url",
     open=_open,
+    trusted=True,
     check=check_options,
     probe=_probe,
     sample=Sample(

@@ -151,6 +151,7 @@ STEP: Final[Component[Any]] = Component(
     options=RunStep,
     main="run",
     open=open_step,
+    trusted=True,
     check=check_options,
     blocking=True,
     example='do = [{ run = ["/usr/bin/tr", "a-z", "A-Z"], timeout = "10s", exit = { 3 = "transient" } }]',

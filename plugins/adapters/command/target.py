@@ -125,6 +125,7 @@ TARGET: Final = Component(
     options=RunTarget,
     main="run",
     open=open_target,
+    trusted=True,
     check=check_options,
     blocking=True,
     sample=Sample(

@@ -206,6 +206,7 @@ TARGET = Component(
     options=FileTargetOptions,
     main="folder",
     open=open_target,
+    trusted=True,
     check=check_options,
     heads=lambda options: options.append,
     sample=Sample(

@@ -44,6 +44,7 @@ POLL: Final = Component(
     options=HttpPoll,
     main="poll",
     open=open_source,
+    trusted=True,
     check=check_options,
     position=_describe_position,
     rereads=lambda options: True,

@@ -78,6 +78,7 @@ SOURCE: Final = Component(
     options=HttpSource,
     main="http",
     open=open_source,
+    trusted=True,
     check=check_options,
     exclusive_names=exclusive_names,
     answers=True,

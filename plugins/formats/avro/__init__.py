@@ -81,6 +81,7 @@ def esb_codecs() -> list[Component[Any]]:
             about="Avro files and single records",
             options=Options,
             main="format",
+            traits=lambda options: ["rows"] if options.framing == "file" else [],
             needs={"fastavro": "avro"},
             reading=frozenset({"max_size"}),
             writing=frozenset({"packing"}),

@@ -29,6 +29,7 @@ def esb_codecs() -> list[Component[Any]]:
             about="COBOL records, described by their copybook, in EBCDIC or another encoding",
             options=Options,
             main="format",
+            traits=lambda options: ["rows"],
             reading=frozenset({"max_size", "when", "short"}),
             writing=frozenset({"signs"}),
             open=open_codec,

@@ -35,6 +35,7 @@ from esb import (
     Program,
     Sample,
     Size,
+    Trait,
     hook,
     rows_of,
 )
@@ -282,6 +283,14 @@ def _check_characters(options: Options) -> None:
         seen.update(mark)
 
 
+def _traits(options: Options) -> Iterable[Trait]:
+    yield "rows"
+    if not options.types:
+        yield "texts"
+    if options.header is True and not options.columns:
+        yield "inferred columns"
+
+
 @hook
 def esb_codecs() -> list[Component[Any]]:
     return [
@@ -291,6 +300,7 @@ def esb_codecs() -> list[Component[Any]]:
             about="CSV with fields by column name. Values are texts unless `types` names their type",
             options=Options,
             main="format",
+            traits=_traits,
             reading=frozenset(
                 {
                     "row_names",

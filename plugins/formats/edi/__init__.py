@@ -74,6 +74,7 @@ def esb_steps() -> list[Component[Any]]:
             options=AcknowledgeOptions,
             main="kind",
             open=_open_step,
+            trusted=True,
             sample=Sample(body=_EDIFACT),
             example='do = [{ acknowledge = "contrl" }]',
         )

@@ -166,6 +166,7 @@ def esb_codecs() -> list[Component[Any]]:
             about="Records with fields of fixed width, described by a layout file",
             options=Options,
             main="format",
+            traits=lambda options: ["rows"],
             reading=frozenset({"max_size", "short"}),
             writing=frozenset({"newline"}),
             open=open_codec,

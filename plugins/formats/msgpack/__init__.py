@@ -193,6 +193,7 @@ def esb_codecs() -> list[Component[Any]]:
             about="MessagePack. Duplicate names are errors, and so are decimals that a double would round",
             options=Options,
             main="format",
+            traits=lambda options: ["rows"] if options.many else [],
             reading=frozenset({"max_size"}),
             writing=frozenset({"decimals"}),
             open=open_codec,

@@ -8,14 +8,14 @@ Writing: `editor` chooses between `patch` (edit the original document) and `writ
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext
 from functools import cached_property
 from typing import Any
 
 from esb_plugins.formats.xml.options import Options
 
-from esb import Codec, Component, Context, OptionError, Sample, hook
+from esb import Codec, Component, Context, OptionError, Sample, Trait, hook
 
 MAX_DEPTH = 250
 """The highest value of the option `depth`. The parser reads so many levels."""
@@ -50,6 +50,14 @@ def open_codec(options: Options, context: Context) -> AbstractAsyncContextManage
     return nullcontext(XmlCodec(options, context.namespaces()))
 
 
+def _traits(options: Options) -> Iterable[Trait]:
+    yield "elements"
+    if not options.types:
+        yield "texts"
+    if options.prefixes or options.mode != "tree":
+        yield "own names"
+
+
 @hook
 def esb_codecs() -> list[Component[Any]]:
     return [
@@ -59,6 +67,7 @@ def esb_codecs() -> list[Component[Any]]:
             about="XML with local names. Only changed parts of a document are written anew",
             options=Options,
             main="format",
+            traits=_traits,
             reading=frozenset({"arrays", "types", "max_attributes", "max_size"}),
             writing=frozenset({"root", "declaration", "indent", "empty", "nulls", "lossy"}),
             open=open_codec,

@@ -164,6 +164,7 @@ def esb_codecs() -> list[Component[Any]]:
             about="YAML 1.2 as plain data: no tags, no automatic dates, limited aliases",
             options=Options,
             main="format",
+            traits=lambda options: ["rows"] if options.many else [],
             needs={"yaml": "yaml"},
             reading=frozenset({"max_size"}),
             open=open_codec,

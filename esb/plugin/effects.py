@@ -1,0 +1,76 @@
+"""The declared effect of a step. Lint and planning know a step only by this declaration, never by its name."""
+
+from __future__ import annotations
+
+from typing import Final, Literal
+
+from msgspec import Struct
+
+
+class StepEffect(Struct, frozen=True, kw_only=True):
+    """The effect of a step with given options. The default promises nothing: `esb check` then knows no fields of the
+    body behind the step."""
+
+    body: Literal[
+        "unknown", "same", "changed", "tree", "mapped", "read", "written", "parts", "reference", "inner"
+    ] = "unknown"  # fmt: skip
+    """The body after the step.
+
+    "same": unchanged but for `sets` and `removes`. "changed": the same tree with any other fields. "tree": a new tree
+    in the format JSON. "mapped": a new tree that needs a write. "read", "written": decoded or encoded by the codec that
+    the main option names; the step has the option `codec_options` and the members `format` and `codec`, a read also
+    `follows_charset`. "parts": each item at the path in the main option becomes a message; the step has the options
+    `once`, `keys` and `keep` and the members `path`, `carry`, `whole` and `items(tree, format)`. "reference": possibly
+    replaced by a `Context.body_reference`. "inner": the result of exactly one of the step's inner lists."""
+    sets: tuple[str, ...] = ()
+    """The paths that the step sets, such as `body.total` or `header.x-run`."""
+    removes: tuple[str, ...] = ()
+    """The paths that the step removes."""
+    needs_tree: bool = False
+    """The body must have been read, and not written since."""
+    needs_fields_for: str = ""
+    """The option for which the body must have been read. It may have been written since."""
+    reads_only_options: bool = False
+    """The step reads no XML attribute that its options do not name, so a map before it need not keep the others."""
+    contract: str | None = None
+    """The contract that the step checks. With an unchanged body, later steps can rely on the contract's fields, and
+    the step has the member `contract`."""
+    map: str | None = None
+    """The `[map.NAME]` that the step applies."""
+    lookup: str | None = None
+    """The `[lookup.NAME]` that the step reads, or a target of that name in `Component.asks`."""
+    decision: str | None = None
+    """The `[decision.NAME]` that the step evaluates."""
+    replies_to: Literal["", "sender", "other"] = ""
+    """The step makes a reply (`ReplyMark`) for the sender of this message, or for the sender of another one."""
+    timing: Literal["", "delays", "expires"] = ""
+    """The step sets `due` or `expires` of the message."""
+    varies_by_id: bool = False
+    """Two messages with the same content may have different results."""
+    undoes: bool = False
+    """After an error the step has undone its requests, so the message must not continue."""
+    after_commit: bool = False
+    """The step runs from the store although it is no split, keeps no state and names no target."""
+
+    @property
+    def is_check(self) -> bool:
+        """Whether the step only checks a contract."""
+        return self.contract is not None and self.body == "same" and not self.edits
+
+    @property
+    def edits(self) -> tuple[str, ...]:
+        """The paths that the step sets or removes."""
+        return self.sets + self.removes
+
+    @property
+    def is_leading(self) -> bool:
+        """Whether the step may run before the keys of a route are evaluated: it only reads or checks."""
+        return self.body == "read" or self.is_check
+
+    @property
+    def has_codec(self) -> bool:
+        """Whether the step reads or writes a format."""
+        return self.body in ("read", "written")
+
+
+UNKNOWN_EFFECT: Final = StepEffect()

@@ -1,0 +1,136 @@
+"""The optional members of opened components. The bus reads them only here, once, when the component is opened."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping
+from typing import Any, ClassVar, Final, Self
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.errors import OptionError
+from esb.message.message import Message
+from esb.plugin.effects import StepEffect
+from esb.plugin.old_names import OLD_NAMES
+
+Rule = tuple[str, Callable[[Any], bool]]
+"""The type of a member in words, and the test for it."""
+
+_TRUTH: Final[Rule] = "True or False", lambda value: isinstance(value, int)
+_NUMBER: Final[Rule] = "a number", lambda value: isinstance(value, int | float)
+_TEXT: Final[Rule] = "a text", lambda value: isinstance(value, str)
+_METHOD: Final[Rule] = "a method", callable
+_NAMES: Final[Rule] = "a list of names", lambda value: isinstance(value, Collection) and not isinstance(value, str)
+_CONTRACT: Final[Rule] = "a result of context.contract()", lambda value: hasattr(value, "secret")
+
+
+class _Members(Struct, frozen=True, kw_only=True):
+    _rules: ClassVar[Mapping[str, Rule]]
+
+    @classmethod
+    def of(cls, opened: object) -> Self:
+        """The members of an opened component; a missing one, or None, has its default. Raises OptionError for a member
+        of a wrong type."""
+        found = {}
+        for name, field in (*OLD_NAMES.get(cls, {}).items(), *((field, field) for field in cls._rules)):
+            if (value := getattr(opened, name, None)) is not None:
+                wanted, is_right = cls._rules[field]
+                if not is_right(value):
+                    text = f"{type(opened).__name__}.{name} is of type {type(value).__name__}, and must be {wanted}"
+                    raise OptionError("", text, "correct the member in the plugin, or rename it", code="E135")
+                found[field] = value
+        return cls(**found)
+
+
+class AdapterMembers(_Members, frozen=True, kw_only=True):
+    """The optional members of an opened source or target."""
+
+    foreign: bool = False
+    """The object calls code of others. It is watched for blocking the bus although its `Component` is `trusted`."""
+    receiving_members: Collection[str] | None = None
+    """A group of targets: the members that accept any delivery, when not all do."""
+
+    _rules: ClassVar[Mapping[str, Rule]] = {"foreign": _TRUTH, "receiving_members": _NAMES}
+
+
+class CodecMembers(_Members, frozen=True, kw_only=True):
+    """The optional members of an opened codec."""
+
+    keeps: Callable[[Any], bool] | None = None
+    """Whether this codec writes the format that another codec reads, so that an unchanged body is sent as its original
+    bytes. Without it they are always sent."""
+    whole: bool = False
+    """A body is read to its end before its first part is used, because the end can make it invalid."""
+    personal: Collection[str] = ()
+    """The paths of numbered fields about persons (`"PID"`, `"PV1.7"`), for `esb record`. `?` is any character."""
+    encode_plain: Callable[[Any], bytes] | None = None
+    """A faster `encode` for a tree that is `Decoded.plain`."""
+    decimal_mark: str = ""
+    """The decimal mark of numbers in the texts that the codec reads; "?" when it is unclear."""
+    columns: Collection[str] = ()
+    """The fields that the codec writes. `esb explain` names the columns that a map never sets."""
+    encoding: str | None = None
+    """The encoding that the codec reads. A source gets it as `Context.encoding`."""
+
+    _rules: ClassVar[Mapping[str, Rule]] = {
+        "keeps": _METHOD, "whole": _TRUTH, "personal": _NAMES, "encode_plain": _METHOD, "decimal_mark": _TEXT,
+        "columns": _NAMES, "encoding": _TEXT,
+    }  # fmt: skip
+
+
+class StepMembers(_Members, frozen=True, kw_only=True):
+    """The optional members of an opened step."""
+
+    blocking: bool = False
+    """Like `Component.blocking`, for a step that blocks only with some options."""
+    foreign: bool = False
+    """The step calls code of others. It gets a copy of the tree although its `Component` is `trusted`."""
+    stores_bodies: bool | None = None
+    """Whether the step calls `Context.body_reference`, so that `keep` must store all messages of its route. The default
+    is True for a step that is not trusted."""
+    contract: Any = None
+    """The contract that the step checks. Its secret fields are hidden wherever a message of the route is shown."""
+    explain_result: Callable[[Message], str] | None = None
+    """Describes the step's result for a message, for `esb explain`."""
+    fields_read: Callable[[], Iterable[str]] | None = None
+    """The paths of the body that the step reads. `esb explain` names the other fields as never used."""
+
+    _rules: ClassVar[Mapping[str, Rule]] = {
+        "blocking": _TRUTH, "foreign": _TRUTH, "stores_bodies": _TRUTH, "contract": _CONTRACT,
+        "explain_result": _METHOD, "fields_read": _METHOD,
+    }  # fmt: skip
+
+
+class FoldMembers(_Members, frozen=True, kw_only=True):
+    """The optional members of an opened `Fold`, beside those of any step."""
+
+    needs_only_last: bool = False
+    """`Fold.body` uses only the last item, so the others are not read."""
+    max_size: int = 64_000_000
+    """The bytes of all items above which a group is quarantined."""
+
+    _rules: ClassVar[Mapping[str, Rule]] = {"needs_only_last": _TRUTH, "max_size": _NUMBER}
+
+
+OLD_NAMES[AdapterMembers] = {"takers": "receiving_members"}
+OLD_NAMES[StepMembers] = {"sets_aside": "stores_bodies", "tells": "explain_result", "reads": "fields_read"}
+
+_NEEDED_BY_BODY: Final = {
+    "read": ("format", "codec", "follows_charset"),
+    "written": ("format", "codec"),
+    "parts": ("path", "carry", "whole", "items"),
+}
+"""The members that the bus uses of a step with this `StepEffect.body`."""
+
+
+def step_members(step: object, effect: StepEffect, *, trusted: bool) -> StepMembers:
+    """The members of a step, with the defaults that follow from its trust. Raises OptionError, also when the step lacks
+    a member that its effect needs."""
+    needed = ("contract",) if effect.is_check else _NEEDED_BY_BODY.get(effect.body, ())
+    if missing := [name for name in needed if getattr(step, name, None) is None]:
+        text = f"{type(step).__name__} lacks {', '.join(missing)}, which its declared effect needs"
+        raise OptionError("", text, "add it in the plugin, or declare another effect", code="E135")
+    members = StepMembers.of(step)
+    foreign = members.foreign or not trusted
+    stores_bodies = foreign if members.stores_bodies is None else members.stores_bodies
+    return replace(members, foreign=foreign, stores_bodies=stores_bodies)
