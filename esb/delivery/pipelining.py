@@ -25,7 +25,7 @@ MIN_CONCURRENCY = 32
 
 @runtime_checkable
 class PipelinedTarget(Protocol):
-    """A shipped target that can send the next delivery before the last one is confirmed."""
+    """A trusted target that can send the next delivery before the last one is confirmed."""
 
     async def deliver_pipelined(self, deliveries: Mapping[int, Delivery], results: dict[int, Result], /) -> None:
         """Sends deliveries whose bodies are in memory and which the target cannot have yet. Puts each result into

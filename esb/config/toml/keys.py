@@ -25,8 +25,10 @@ TOP_LEVEL: Final = frozenset({*NAMED_TABLES, *SINGLE_TABLES, *MAIN_FILE_ONLY, *T
 
 USE_STEP: Final = "use"
 CONTRACT_STEP: Final = "check"
+FORMAT_STEPS: Final = ("read", "write")
 """The only steps that the language itself names. `{ use = "NAME" }` is replaced by the steps of `[steps.NAME]`;
-`accepts` of a target and `contract` of a topic are short for a last step `{ check = "CONTRACT" }`."""
+`accepts` of a target and `contract` of a topic are short for a last step `{ check = "CONTRACT" }`; the `example`
+of a codec names it in one of `FORMAT_STEPS`."""
 CASE_ENDINGS: Final = ("to", "drop", "park", "dead", "reply")
 """A case has exactly one of these keys."""
 CASE: Final = frozenset({"name", "when", "otherwise", "do", "note", *CASE_ENDINGS})

@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Any, Final
 
+from esb.config.toml.keys import FORMAT_STEPS
 from esb.errors import DecodeError, EncodeError, EsbError, MessageError, describe
 from esb.message.message import Part
 from esb.plugin.interfaces import RESERVED_KEYS, Codec
@@ -47,7 +48,7 @@ async def check_codec(trial: Trial) -> None:
 
 def _open(trial: Trial) -> Codec:
     given = Example(trial.component).change(trial.sample.options).options
-    options = {key: value for key, value in given.items() if key not in {"read", "write", *RESERVED_KEYS["codec"]}}
+    options = {key: value for key, value in given.items() if key not in {*FORMAT_STEPS, *RESERVED_KEYS["codec"]}}
     services = trial.configure(trial.new_folder())
     try:
         return services.codec(trial.component.name, options)

@@ -13,6 +13,7 @@ import tomlkit
 
 from esb.config.loader import load_with_problems
 from esb.config.model import Config
+from esb.config.toml.keys import FORMAT_STEPS
 from esb.errors import ConfigError, Problem
 from esb.plugin.interfaces import Component
 from esb.plugin.registry import Registry
@@ -96,6 +97,6 @@ def _options_of(component: Component[Any], document: dict[str, Any]) -> Iterator
     for route in document["route"].values():
         given = route.get("from" if component.kind == "source" else "do", [])
         for options in given if isinstance(given, list) else [given]:
-            keys = (options.get("read"), options.get("write")) if component.kind == "codec" else options
+            keys = map(options.get, FORMAT_STEPS) if component.kind == "codec" else options
             if component.name in keys:
                 yield options

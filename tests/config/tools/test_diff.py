@@ -102,9 +102,9 @@ def loaded(folder: Path, text: str) -> Config:
 def changes_of(folder: Path, old: str, new: str) -> tuple[list[str], frozenset[str]]:
     """The changes, and the routes that may plan otherwise."""
     configs = loaded(folder, CONFIG), loaded(folder, CONFIG.replace(old, new, 1))
-    return [
-        f"{item.how} {item.kind} {item.name}: {item.output}" for item in compare_configs(*configs)
-    ], affected_routes(*configs)
+    return [f"{item.how} {item.kind} {item.name}: {item.said}" for item in compare_configs(*configs)], affected_routes(
+        *configs
+    )
 
 
 @pytest.mark.parametrize(
