@@ -55,8 +55,8 @@ class StoreAccess(Struct, frozen=True, kw_only=True):
         return data if data is not None or file is None else await asyncio.to_thread(self.bodies.read, file)
 
     async def read_shown(self, data: bytes | None, file: str | None, cut: int | None = 0) -> bytes | None:
-        """As much of a body as is needed to mask it and to show `cut` characters; all of it for None. A body in a file
-        may be larger than the memory."""
+        """Reads enough of a body to mask it and to show `cut` characters; the whole body for None. A body in a file may
+        be larger than the memory."""
         if cut is None or data is not None or file is None:
             return await self.read_body(data, file)
         most = MAX_SEARCHED_BYTES + 4 * cut + 4

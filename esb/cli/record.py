@@ -79,7 +79,7 @@ def _resolve(config: Config, name: str) -> tuple[Literal["route", "target"], str
 
 def _wait_for(config: Config, kind: str, name: str, count: int) -> list[Recorded]:
     since = time.time()
-    print_line(f"waiting for {count} messages; Ctrl-C records those that have come", err=True)
+    print_line(f"waiting for {count} messages; Ctrl-C records the ones so far", err=True)
     try:
         while len(read_traffic(config.data_folder, kind, name, since, count)) < count:
             time.sleep(POLL_INTERVAL_S)

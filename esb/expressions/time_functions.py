@@ -40,21 +40,21 @@ def read_timestamp(text: str) -> datetime:
         raise UnreadableValue(text, 'is no timestamp: 2026-03-01T02:10:00Z is one; date(text, "%d.%m.%Y") reads others')
     day, clock, fraction, where = found.groups()
     try:
-        plain = datetime.fromisoformat(f"{day}T{clock}").replace(tzinfo=UTC)
+        stamp = datetime.fromisoformat(f"{day}T{clock}").replace(tzinfo=UTC)
     except ValueError as error:
         raise UnreadableValue(text, f"is no moment: {error}") from None
-    nanoseconds = timestamp_ns(plain) + int((fraction or "").ljust(9, "0"))
+    nanoseconds = timestamp_ns(stamp) + int((fraction or "").ljust(9, "0"))
     return checked_timestamp(nanoseconds - (0 if where in "Zz" else _offset(where) * NS_PER_SECOND))
 
 
 def write_timestamp(value: datetime) -> str:
     """Formats as RFC 3339 in UTC, with as many digits of a second as needed."""
     nanoseconds = timestamp_ns(value)
-    plain = value.astimezone(UTC)
+    stamp = value.astimezone(UTC)
     rest = nanoseconds % NS_PER_SECOND
     digits = f".{rest:09}".rstrip("0") if rest else ""
     return (
-        f"{plain.year:04}-{plain.month:02}-{plain.day:02}T{plain.hour:02}:{plain.minute:02}:{plain.second:02}{digits}Z"
+        f"{stamp.year:04}-{stamp.month:02}-{stamp.day:02}T{stamp.hour:02}:{stamp.minute:02}:{stamp.second:02}{digits}Z"
     )
 
 
@@ -182,12 +182,12 @@ class DateFunctions:
         if "%f" in form and (found := _FRACTION.search(value)) and len(found[1]) > 6:
             text, fraction = value[: found.start(1) + 6] + value[found.end() :], found[1][6:]
         try:
-            plain = datetime.strptime(text, form)
-            if plain.tzinfo is None:
-                plain = plain.replace(tzinfo=self._zone(where, "date()"))
+            stamp = datetime.strptime(text, form)
+            if stamp.tzinfo is None:
+                stamp = stamp.replace(tzinfo=self._zone(where, "date()"))
                 if _TIME_OF_DAY.search(form.replace("%%", "")):
-                    _check_unambiguous(plain, value)
-            moment = checked_timestamp(timestamp_ns(plain) + int(fraction.ljust(3, "0") or "0"))
+                    _check_unambiguous(stamp, value)
+            moment = checked_timestamp(timestamp_ns(stamp) + int(fraction.ljust(3, "0") or "0"))
             return in_zone(moment, self._default_zone)
         except (ValueError, re.error):
             raise UnreadableValue(value, f'is no date of the form "{form[:40]}"') from None

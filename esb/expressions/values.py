@@ -164,11 +164,11 @@ def duration_ns(span: timedelta) -> int:
 def timestamp_from_ns(nanoseconds: int) -> datetime:
     """Returns the timestamp of nanoseconds since 1970. Raises OverflowError outside the years 1 to 9999."""
     micro, rest = divmod(nanoseconds, 1000)
-    plain = _EPOCH + timedelta(microseconds=micro)
+    base = _EPOCH + timedelta(microseconds=micro)
     if not rest:
-        return plain
+        return base
     made = NanoTimestamp(
-        plain.year, plain.month, plain.day, plain.hour, plain.minute, plain.second, plain.microsecond, UTC
+        base.year, base.month, base.day, base.hour, base.minute, base.second, base.microsecond, UTC
     )  # fmt: skip
     made.nanosecond = rest
     return made
@@ -205,14 +205,14 @@ def in_zone(moment: datetime, zone: tzinfo) -> datetime:
     try:
         offset = moment.astimezone(zone).utcoffset() or timedelta(0)
         minutes = -(-offset // timedelta(minutes=1))  # zones had seconds until 1937; RFC 3339 has none
-        plain = moment.replace(tzinfo=None) + timedelta(minutes=minutes)
+        base = moment.replace(tzinfo=None) + timedelta(minutes=minutes)
     except OverflowError:
         return moment
     where = _zone_offset(zone, timedelta(minutes=minutes))
     if not isinstance(moment, NanoTimestamp):
-        return plain.replace(tzinfo=where)
+        return base.replace(tzinfo=where)
     made = NanoTimestamp(
-        plain.year, plain.month, plain.day, plain.hour, plain.minute, plain.second, plain.microsecond, where
+        base.year, base.month, base.day, base.hour, base.minute, base.second, base.microsecond, where
     )  # fmt: skip
     made.nanosecond = moment.nanosecond
     return made

@@ -47,7 +47,7 @@ class Acceptor:
     def __call__(self, message: Incoming, /) -> Coroutine[Any, Any, Accepted]:
         """Accepts a message: it is on disk when this returns.
 
-        Raises Busy or Closing when it cannot be accepted now, a MessageError when it is refused for good, and
+        Raises Busy or Closing when it cannot be accepted now, a MessageError when it is refused permanently, and
         StoreError when it may or may not be stored.
         """
         return self._accept(message) if self._spans is None else self._spans.accept(message, self._accept)

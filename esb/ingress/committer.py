@@ -64,7 +64,7 @@ class Committer:
     ) -> Sequence[Accepted | Exception]:
         """Commits messages in their order. Returns a result for each; an error stays the result of its message."""
         if self.fit_one_commit(messages, prepared):
-            return await self.commit_plain(messages, cast(Sequence[Acceptance], prepared), started)
+            return await self.commit_together(messages, cast(Sequence[Acceptance], prepared), started)
         # Large bodies are written before the first commit: a later message must not overtake one that still writes.
         prepared = await asyncio.gather(
             *(self._write_bodies(*pair) for pair in zip(messages, prepared, strict=True)), return_exceptions=True
@@ -87,7 +87,7 @@ class Committer:
                 return False
         return True
 
-    async def commit_plain(
+    async def commit_together(
         self, messages: Sequence[Incoming], prepared: Sequence[Acceptance], started: float
     ) -> list[Accepted | Exception]:
         """Commits messages without a task for each."""
@@ -107,7 +107,8 @@ class Committer:
                     results.append(self._count_refusal(error))
         finally:
             for commit in commits[len(results) :]:
-                commit.add_done_callback(lambda done: done.cancelled() or done.exception())  # nobody waits any more
+                # the caller no longer waits
+                commit.add_done_callback(lambda done: done.cancelled() or done.exception())
         return results
 
     async def count_delivered(

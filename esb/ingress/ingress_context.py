@@ -31,24 +31,25 @@ class IngressCounters(Protocol):
 
 
 class IngressContext(Struct, frozen=True, kw_only=True):
-    """The dependencies that the acceptors of one bus share.
-
-    `wait_planned` waits until a message is planned completely. `watchdog` limits the time of planning. `forwarding`
-    leads to the other workers of this machine. `mark` marks probe messages. `has_shared_keys` tells whether other nodes
-    may own the idempotency keys of a route. `choose_planner` gives the planner of the canary, where it plans this
-    message. `can_reject`: the source has a caller who gets the error; otherwise invalid messages are quarantined.
-    """
+    """The dependencies that the acceptors of one bus share."""
 
     store: Store
     clock: Clock
     pending_replies: PendingReplies
     counters: IngressCounters
     wait_planned: Callable[[str], Awaitable[PlanResult]]
+    """Waits until a message is planned completely."""
     watchdog: Watchdog
+    """Limits the time of planning."""
     forwarding: Forwarding = NoForwarding()
+    """Leads to the other workers of this machine."""
     mark: ProbeMark | None = None
+    """Marks probe messages."""
     has_shared_keys: Callable[[str], bool] = lambda route: False
+    """Returns whether other nodes may own the idempotency keys of a route."""
     choose_planner: Callable[[Planner, Message, int], Planner] = lambda planner, message, size: planner
+    """Returns the planner of the canary, where it plans this message."""
     send_unsaved: SendUnsaved = lambda rows: False
     can_reject: bool = True
+    """The source has a caller who gets the error; otherwise invalid messages are quarantined."""
     tracer: Tracer | None = None

@@ -82,7 +82,7 @@ class Preparer:
 
     async def prepare(self, incoming: Incoming, now: float) -> Acceptance:
         """Admits and plans a message. Raises Busy, Closing or StoreError when it cannot be accepted now, and a
-        MessageError when it is refused for good."""
+        MessageError when it is refused permanently."""
         planner, data = self._admit(incoming), incoming.body
         if type(data) is bytes and len(data) <= MAX_INLINE_BYTES:
             body = NewBody(data=data, size=len(data), media=incoming.media_type)

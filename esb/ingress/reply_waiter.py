@@ -43,7 +43,7 @@ class ReplyWaiter:
                 on_stored()
             if stored.answer is not None:
                 return stored, decode_reply(stored.answer)
-            if stored.is_kept:
+            if stored.is_own_message:
                 return stored, self._pending_replies.duplicate_reply(stored.uid, stored.state)
             if future.done():
                 return stored, future.result()

@@ -192,11 +192,13 @@ class Senders:
         spec = self._routes.get(route)
         return None if spec is None or spec.kind != "from" else spec
 
-    def encode_reply(self, uid: str, said: Answer) -> bytes:
+    def encode_reply(self, uid: str, answer: Answer) -> bytes:
         """Encodes an answer as the reply to a sender."""
-        if not said.status:
-            return encode_reply(failed_reply_for(uid, said.reason))
-        return encode_reply(Reply(status=said.status, body=said.body, headers=said.headers, media_type=said.media_type))
+        if not answer.status:
+            return encode_reply(failed_reply_for(uid, answer.reason))
+        return encode_reply(
+            Reply(status=answer.status, body=answer.body, headers=answer.headers, media_type=answer.media_type)
+        )
 
 
 class SettledDelivery(Protocol):

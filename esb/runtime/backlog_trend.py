@@ -15,7 +15,7 @@ MIN_SPAN_S: Final = 2.0
 
 
 class BacklogTrend:
-    """A job of the maintenance. The rate is net of new deliveries, so that it tells when the backlog is gone."""
+    """A job of the maintenance. The rate is net of new deliveries, so that it predicts when the backlog is gone."""
 
     def __init__(self, store: Store, clock: Clock) -> None:
         self._store = store

@@ -31,7 +31,8 @@ async def load_candidate(bus: Bus, config: Config, spec: Canary, registry: Regis
 
 
 def _load_file(config: Config, spec: Canary, registry: Registry) -> tuple[Config, Config]:
-    """The configuration of the file, once in its own place and once in that of the running configuration."""
+    """The configuration of the file, loaded once under its own path and once under the path of the running
+    configuration."""
     file = config.folder / spec.candidate
     own = load(file, registry)
     texts = {config.file.name if name == file.name else name: text for name, text in own.file_texts.items()}
@@ -43,8 +44,9 @@ async def _load_version(bus: Bus, config: Config, name: str, registry: Registry)
     wanted = config_history.find_config(await bus.store.query(config_history.history, 10_000), name) or name
     found = await bus.store.definition(wanted)
     if found is None:
-        problem = Problem("E330", f"no configuration {name[:12]} has run here", "esb history lists those that have")
-        raise ConfigError(config.locate(("bus", "canary", "table"), problem))
+        problem = Problem("E330", f"no configuration {name[:12]} has run here", "esb history lists the earlier ones")
+        key = "table" if config.bus.canary and config.bus.canary.table else "config"
+        raise ConfigError(config.locate(("bus", "canary", key), problem))
     older = await asyncio.to_thread(restore_config, found, bus.config.data_folder / "tables" / f"{wanted}-tried")
     return await asyncio.to_thread(
         load, config.file, registry, text_overrides=older.texts, snapshot_folder=older.folder

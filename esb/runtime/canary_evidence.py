@@ -43,8 +43,8 @@ class TrialRecord(Struct, frozen=True, kw_only=True):
     alarm: str = ""
     missed: int = 0
     impact: Impact = field(default_factory=Impact)
-    looks: Sequence[tuple[DifferenceKind | None, int, int]] = ()
-    heard: Mapping[str, Evidence] = {}
+    timings: Sequence[tuple[DifferenceKind | None, int, int]] = field(default=(), name="looks")
+    others: Mapping[str, Evidence] = field(default_factory=dict, name="heard")
 
 
 pack = msgspec.msgpack.Encoder().encode
@@ -90,9 +90,9 @@ class CanaryEvidence:
         """The evidence of this process."""
         return Evidence(
             compared=self.compared,
-            fails=sum(look.kind == "fails" for look in self._comparisons),
-            differ=sum(look.kind is not None for look in self._comparisons),
-            took=[look.planning_s for look in self._comparisons],
+            fails=sum(comparison.kind == "fails" for comparison in self._comparisons),
+            differ=sum(comparison.kind is not None for comparison in self._comparisons),
+            took=[comparison.planning_s for comparison in self._comparisons],
             own=self.delivery_counts.get(self._tried, DeliveryCounts()),
             others=self.delivery_counts.get(self._running, DeliveryCounts()),
         )
@@ -119,16 +119,20 @@ class CanaryEvidence:
 
     def restore(self, record: TrialRecord) -> None:
         """Continues from a stored state."""
-        self.missed, self.others = record.missed, dict(record.heard)
+        self.missed, self.others = record.missed, dict(record.others)
         self._comparison.resume(record.impact)
         self._comparisons.extend(
-            ComparedMessage(kind, (old / MICROSECONDS, new / MICROSECONDS)) for kind, old, new in record.looks
+            ComparedMessage(kind, (old / MICROSECONDS, new / MICROSECONDS)) for kind, old, new in record.timings
         )
 
     @property
     def timings(self) -> Sequence[tuple[DifferenceKind | None, int, int]]:
         """The newest comparisons, as a record stores them."""
         return [
-            (look.kind, round(look.planning_s[0] * MICROSECONDS), round(look.planning_s[1] * MICROSECONDS))
-            for look in self._comparisons
+            (
+                comparison.kind,
+                round(comparison.planning_s[0] * MICROSECONDS),
+                round(comparison.planning_s[1] * MICROSECONDS),
+            )
+            for comparison in self._comparisons
         ]

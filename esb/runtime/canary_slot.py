@@ -30,7 +30,7 @@ class CanarySlot:
         return self.trial is None or self.trial.idle
 
     def choose_planner(self, planner: Planner, message: Message, size: int, *, compared: bool = False) -> Planner:
-        """The planner of a message: `planner`, or that of the tried configuration for its share of the messages.
+        """The planner of a message: `planner`, or the planner of the tried configuration for its share of the messages.
         `compared`: another worker has compared this message already."""
         return planner if self.trial is None else self.trial.choose(planner, message, size, compared=compared)
 

@@ -119,8 +119,8 @@ class CanaryTrial:
             alarm=self.alarm,
             missed=self.evidence.missed,
             impact=self.evidence.impact,
-            looks=self.evidence.timings,
-            heard=self.evidence.others,
+            timings=self.evidence.timings,
+            others=self.evidence.others,
         )
 
     @property
@@ -145,7 +145,7 @@ class CanaryTrial:
         return self.state == "tried" and over and has_enough_evidence(self.evidence.total, self.spec.share)
 
     def choose(self, planner: Planner, message: Message, size: int, *, compared: bool) -> Planner:
-        """The planner that plans this message for good. The message is compared later, unless it was `compared` by
+        """The planner that really routes this message. The message is compared later, unless it was `compared` by
         another worker."""
         tried = self._configs.tried.planners.get(message.route)
         if self.state != "tried" or tried is None or message.route not in self.routes:

@@ -126,8 +126,8 @@ async def load_planned(bus: Bus, name: str, moved: Mapping[str, str]) -> tuple[C
 
 
 async def find_plan(bus: Bus, name: str, moved: Mapping[str, str]) -> Plan:
-    """The plan with this name: that of a canary's promotion, or that of the configuration on disk. Raises PlanOutdated
-    and ConfigError."""
+    """The plan with this name, for a canary's promotion or for the configuration on disk. Raises PlanOutdated and
+    ConfigError."""
     trial = bus.canary.trial
     if trial is not None and not moved and len(name) >= 8 and trial.requested_plan.hash.startswith(name):
         return trial.requested_plan
@@ -358,7 +358,9 @@ def _read_other_histories(
             continue
         try:
             with open_reader(store) as reader:
-                later = max(later, reader.query(config_history.read_changes_since, known), key=lambda kept: kept.newest)
+                later = max(
+                    later, reader.query(config_history.read_changes_since, known), key=lambda changes: changes.newest
+                )
                 signed.append(reader.query(config_history.read_signatures, running.stable_hash))
         except StoreError as error:
             log.warning("the history in %s cannot be read: %s", store, error)

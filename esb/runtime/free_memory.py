@@ -1,5 +1,5 @@
-"""Returns free memory to the system. The C library keeps small blocks for ever: those of a large XML document, and
-SQLite's cache."""
+"""Returns free memory to the system. The C library keeps small blocks for ever, for example after a large XML document,
+and from SQLite's cache."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ async def release_free_memory() -> None:
 
 
 def resident_bytes() -> int:
-    """The memory that the process uses; 0 when the system does not tell."""
+    """The memory that the process uses; 0 when the system does not report it."""
     try:
         return int(Path("/proc/self/statm").read_bytes().split()[1]) * mmap.PAGESIZE
     except OSError:

@@ -32,7 +32,7 @@ from esb.routing.spans import TRACE_HEADERS, Attributes, Span, SpanKind, Tracer
 log = logging.getLogger("esb.tracing")
 
 EXPORT_TIMEOUT_S: Final = 5.0
-"""For one request with its retries. A stop waits so long for a receiver that does not answer."""
+"""The time limit of one request with its retries. A stop waits so long for a receiver that does not answer."""
 TRACES_PATH: Final = "/v1/traces"
 MAX_CONTEXT_CHARS: Final = 512
 """A longer `traceparent` or `tracestate` is ignored."""
@@ -78,7 +78,7 @@ class OtlpTracer:
         self, name: str, kind: SpanKind, parent: Mapping[str, str], attributes: Attributes, link: Span | None = None
     ) -> Span:
         if kind == "internal" and _UNSAMPLED.fullmatch(parent.get("traceparent", "")):
-            return OtlpSpan(trace.INVALID_SPAN)  # nobody gets its context, so that the SDK need not make one
+            return OtlpSpan(trace.INVALID_SPAN)  # its context is never passed on, so that the SDK need not make one
         links = [] if link is None else [trace.Link(trace.get_current_span(_extract(link.headers)).get_span_context())]
         return OtlpSpan(self._tracer.start_span(name, _extract(parent), _KINDS[kind], attributes, links))
 
@@ -98,7 +98,7 @@ class ReportingExporter(SpanExporter):
         self.is_closing = False
 
     def is_news(self, record: logging.LogRecord) -> bool:
-        """A log filter: the library tells the cause of the first failure, and not of each later one."""
+        """A log filter: passes the library's line about the first failure, and drops the later ones."""
         return not self._dropped
 
     def export(self, spans: Sequence[ReadableSpan]) -> SpanExportResult:

@@ -41,8 +41,8 @@ async def _wait_for_commit(writes: Sequence[object], result: str) -> None:
 
 
 class Pauses:
-    """The pauses of one bus. `lanes` and `sources` are those of the bus, and are filled later. `store` saves a pause,
-    and sends it to the group where there is one."""
+    """The pauses of one bus. `lanes` and `sources` are shared with the bus, and are filled later. `store` saves a
+    pause, and sends it to the group where there is one."""
 
     def __init__(
         self,
@@ -85,7 +85,7 @@ class Pauses:
         place.unlink()
 
     async def restore(self) -> None:
-        """Applies the pauses of the configuration and those of the last run. Call it before anything starts."""
+        """Applies the pauses of the configuration and of the last run. Call it before anything starts."""
         await self._pause_after_hang()
         past = await self._store.query(message_queries.past_pauses)
         for lane in self._lanes.values():
@@ -131,7 +131,7 @@ class Pauses:
 
     async def reload(self) -> None:
         """Reads the pauses again: a reload may bring back a target or a route that was paused."""
-        self._stored = {(kept.scope, kept.name): kept for kept in await self._store.pauses()}
+        self._stored = {(stored.scope, stored.name): stored for stored in await self._store.pauses()}
 
     def apply_config(self, config: Config, lanes: Mapping[str, Lane]) -> None:
         """Applies a new configuration with its new lanes. Pauses by an operator or by the bus stay; pauses of the
@@ -158,9 +158,11 @@ class Pauses:
         """The pause of a source under the new configuration."""
         if before is None or state is None:
             return self.for_source(route)
-        said, says = before.off or before.paused, route.off or route.paused
-        by_table = state.paused is not None and state.paused == said
-        return (state.paused, state.paused_until) if said == says or (state.paused and not by_table) else (says, None)
+        old_reason, new_reason = before.off or before.paused, route.off or route.paused
+        by_config = state.paused is not None and state.paused == old_reason
+        if old_reason == new_reason or (state.paused and not by_config):
+            return state.paused, state.paused_until
+        return new_reason, None
 
     async def pause(self, scope: str, name: str, reason: str, *, until: float | None = None, by: str = "") -> None:
         """Pauses a target or a route until `resume` or until that time. Returns when the pause is on disk. Raises
@@ -270,7 +272,7 @@ class Pauses:
         self._suspend_expiry()
 
     def _suspend_expiry(self) -> None:
-        """Tells the store and the lanes whether the time is confirmed."""
+        """Passes to the store and the lanes whether the time is confirmed."""
         held = bool(self.clock_problem)
         self._store.set_clock_unconfirmed(held)
         for lane in self._lanes.values():

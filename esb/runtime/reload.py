@@ -34,7 +34,7 @@ log = logging.getLogger("esb.config")
 
 
 class NewConfig(Struct, frozen=True):
-    """A configuration with its new parts, which do not run yet. `lanes` are those of new and changed targets."""
+    """A configuration with its new parts, which do not run yet. `lanes` belong to new and changed targets."""
 
     config: Config
     registry: Registry
@@ -161,7 +161,7 @@ def _swap_lanes(bus: Bus, ready: NewConfig) -> list[Lane]:
 def _swap_sources(
     bus: Bus, before: Config, ready: NewConfig
 ) -> tuple[list[SourceState], list[tuple[str, RouteSpec, SourceSpec, PauseState]]]:
-    """Returns the sources that close and those that open. Unchanged sources go on."""
+    """Returns the sources to close and the sources to open. Unchanged sources continue."""
     wanted = bus.inbound.local_sources(ready.config)
     ended, stay = [], []
     states = {state.route.name: state for state in bus.inbound.sources}

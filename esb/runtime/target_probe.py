@@ -43,12 +43,12 @@ async def diagnose_target(spec: TargetSpec, services: BusServices, last_error: s
         return await probe_target(spec, services)
     try:
         async with asyncio.timeout(PROBE_TIMEOUT_S):
-            is_proof, said = await ping(spec.options, services.context(spec, f"target.{spec.name}"))
+            is_proof, detail = await ping(spec.options, services.context(spec, f"target.{spec.name}"))
     except (Exception, SystemExit, KeyboardInterrupt, GeneratorExit) as error:
         return False, _describe_failure(error)
     if not last_error or last_error.startswith(NOT_CONNECTED):
-        return True, said
-    return is_proof, f"{said}; a waiting delivery failed with {last_error}; esb now {spec.name} retries it"
+        return True, detail
+    return is_proof, f"{detail}; a waiting delivery failed with {last_error}; esb now {spec.name} retries it"
 
 
 def _describe_failure(error: BaseException) -> str:
@@ -61,7 +61,7 @@ async def probe_new_targets(bus: Bus, config: Config, registry: Registry) -> Non
     services.open_auths()
     fresh = [spec for spec in targets_to_open(bus.config, config) if spec.off is None]
     answers = await asyncio.gather(*(probe_target(spec, services) for spec in fresh))
-    silent = [f"{spec.name} ({said})" for spec, (good, said) in zip(fresh, answers, strict=True) if good is False]
+    silent = [f"{spec.name} ({detail})" for spec, (good, detail) in zip(fresh, answers, strict=True) if good is False]
     if silent:
         raise TargetsUnreachable(
             f"not applied, the previous configuration continues; targets that cannot be reached: {', '.join(silent)}"

@@ -10,7 +10,7 @@ from esb.clock import Clock
 from esb.metrics import Counters
 from esb.store.outbox.accounting import Entry
 
-KEPT_MINUTES: Final = 30
+HISTORY_MINUTES: Final = 30
 RECENT_MINUTES: Final = 5
 
 Event = tuple[Literal["accepted", "delivered", "failed"], str, str]
@@ -53,7 +53,7 @@ class TrafficMeter:
         self._counters.failed(route, target, kind)
 
     def count_made(self, entries: Mapping[Entry, int]) -> None:
-        """Counts the messages of a commit that no source has handed over: parts, and those of other routes."""
+        """Counts the messages of a commit that no source has handed over: parts, and messages from other routes."""
         for (_, route, _, entry), count in entries.items():
             if entry.startswith("made ") and count > 0:
                 self._present()["accepted", route, ""] += count
@@ -88,7 +88,7 @@ class TrafficMeter:
             self._close_minute(minute, next_second // 60)
 
     def _close_minute(self, minute: int, next_minute: int) -> None:
-        name, first = str(minute), next_minute - KEPT_MINUTES
+        name, first = str(minute), next_minute - HISTORY_MINUTES
         for (event, route, target), count in self._minutes[minute].items():
             for component in {"accepted": (f"route.{route}", ""), "delivered": (f"target.{target}",)}.get(event, ()):
                 series = self._series.setdefault(component, {})

@@ -46,7 +46,7 @@ class ClaimCheckReader:
         return None
 
     def _folders(self) -> Iterator[Path]:
-        """The folders of the stores, those that are open first: a bus has one store, or few."""
+        """The folders of the stores, the open ones first: a bus has one store, or few."""
         known = list(self._open)
         yield from known
         yield from (folder for folder in find_stores(self._data).values() if folder not in known)

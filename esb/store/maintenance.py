@@ -77,8 +77,8 @@ class StoreMaintenance:
         *,
         is_disk_full: bool,
     ) -> Pruned:
-        """Prunes once. `id_lifetimes` are those of source message ids, by source. `space` is the limit of the store in
-        bytes.
+        """Prunes once. `id_lifetimes` are the lifetimes of source message ids, by source. `space` is the limit of the
+        store in bytes.
 
         The WAL is emptied also when pruning fails: on a full disk that gives room again.
         """

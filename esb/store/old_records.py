@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import msgspec
 
 from esb.store.operator.config_history import LOOKUP_CHANGE
-from esb.store.operator.old_configs import KEPT_CHANGES
+from esb.store.operator.old_configs import RETAINED_CHANGES
 from esb.store.outbox.accounting import hour_of
 from esb.store.outbox.transaction import Transaction
 
@@ -16,7 +16,7 @@ HOURLY_HOURS = 100 * 24
 """Hours after which the accounting is kept by day."""
 HISTORY_S = 730 * 86400.0
 """Seconds after which the accounting keeps only sums, and actions may be deleted."""
-MIN_KEPT_ACTIONS = 10_000
+MIN_RETAINED_ACTIONS = 10_000
 """The newest actions stay, whatever their age."""
 CHUNK_ACCOUNTS, CHUNK_ACTIONS = 20, 2000
 """Routes or targets, and actions, of one transaction."""
@@ -36,7 +36,7 @@ _DELETE_ACTIONS = f"""DELETE FROM action WHERE rowid IN (SELECT rowid FROM actio
     (SELECT max(rowid) + 1 - :kept FROM action),
     coalesce((SELECT rowid FROM action WHERE at >= :before ORDER BY rowid LIMIT 1), 1 << 62)
 ) AND (NOT {_IS_PLAN} OR (what = '{LOOKUP_CHANGE}' AND rowid < (
-    SELECT rowid FROM action WHERE {_IS_PLAN} AND what <> 'approve' ORDER BY rowid DESC LIMIT 1 OFFSET {KEPT_CHANGES}
+    SELECT rowid FROM action WHERE {_IS_PLAN} AND what <> 'approve' ORDER BY rowid DESC LIMIT 1 OFFSET {RETAINED_CHANGES}
 ))) LIMIT :limit) RETURNING object"""
 _DELETE_PLANS = f"""DELETE FROM definition WHERE kind = 'plan' AND hash IN
 (SELECT substr(value, 6) FROM json_each(?) EXCEPT SELECT substr(object, 6) FROM action WHERE {_IS_PLAN})"""
@@ -60,7 +60,7 @@ def merge_accounting(transaction: Transaction, accounts: Sequence[tuple[str, str
 def delete_actions(transaction: Transaction, before: float) -> bool:
     """Deletes a chunk of the actions before this time; True when more may be left. Changes of the configuration and
     their signatures stay, except those that only brought other rows of a lookup database."""
-    given = {"kept": MIN_KEPT_ACTIONS, "before": before, "limit": CHUNK_ACTIONS}
+    given = {"kept": MIN_RETAINED_ACTIONS, "before": before, "limit": CHUNK_ACTIONS}
     objects = [name for (name,) in transaction.db.execute(_DELETE_ACTIONS, given)]
     if plans := [name for name in objects if name.startswith("plan ")]:
         transaction.db.execute(_DELETE_PLANS, (msgspec.json.encode(plans).decode(),))

@@ -16,7 +16,7 @@ MessageOrigin = Literal["source", "part", "gathered", "replay", "route", "call",
 SUCCESSOR_ORIGINS = ("part", "gathered", "route")
 """Messages that replace the one they were made of: a caller that waits for its outcome waits for theirs."""
 AWAITED_ORIGINS = (*SUCCESSOR_ORIGINS, "call")
-"""Messages whose deliveries may be awaited by somebody who did not send them."""
+"""Messages whose deliveries may be awaited by the sender of another message."""
 MessageState = Literal[
     "open", "done", "quarantined", "unmatched", "dropped", "dead", "expired", "split", "gathered", "superseded"
 ]
@@ -26,8 +26,8 @@ DeliveryState = Literal["due", "forwarded", "parked", "delivered", "dead", "expi
 SLIP_PREFIX = "slip:"
 """The prefix of the order key of a routing slip's stops. The uid of the message follows."""
 FIRST_REQUEST_NR = 1000
-"""Deliveries with numbers from here on are requests of a message: 3000 is that of the route's third step, 3001 its
-repeat."""
+"""Deliveries with numbers from here on are requests of a message: 3000 is the request of the route's third step, 3001
+its repeat."""
 
 
 def slip_key(uid: str, number: int) -> str:
@@ -91,9 +91,9 @@ class NewBody(Struct, frozen=True, kw_only=True):
 
 
 class NewDelivery(Struct, frozen=True, kw_only=True):
-    """One delivery of a planned message. `body` None shares the message's own body. `values` are those of the target's
-    `{CEL}` options; `headers` are set where they differ from the message's; `head` is the delivery's. Times are seconds
-    since the epoch."""
+    """One delivery of a planned message. `body` None shares the message's own body. `values` fill the target's `{CEL}`
+    options; `headers` are set where they differ from the message's; `head` is the delivery's. Times are seconds since
+    the epoch."""
 
     target: str
     nr: int = 1
@@ -237,11 +237,11 @@ class StoredDelivery(Struct):
 
 class Stored(Struct, frozen=True, kw_only=True):
     """The result of an Acceptance. A duplicate has the uid, the state and the stored reply of the first message, unless
-    it `is_kept` as a message of its own. `deliveries` are the rows that are due now, in planned order."""
+    it `is_own_message` as a message of its own. `deliveries` are the rows that are due now, in planned order."""
 
     uid: str
     duplicate: bool = False
-    is_kept: bool = False
+    is_own_message: bool = False
     state: str = "open"
     answer: bytes | None = None
     message: int = 0
@@ -285,9 +285,9 @@ class ShadowAnswer(Struct, frozen=True, kw_only=True):
 
 
 class SentRecord(Struct, frozen=True, array_like=True):
-    """One attempt as its target saw it, without logins and secrets. `size` is that of the body, None for a request
+    """One attempt as its target saw it, without logins and secrets. `size` is the size of the body, None for a request
     without one. `answer` is the beginning of the response, `answer_size` its whole size. `batch` is the id of the batch
-    that the body was part of. `values` are those of the target's `{CEL}` parts."""
+    that the body was part of. `values` fill the target's `{CEL}` parts."""
 
     at: float
     address: str
@@ -333,7 +333,7 @@ class Settlement(Struct, frozen=True, kw_only=True):
 
 class MessageStatus(Struct, frozen=True):
     """The state and reason of a message, the planning that is left (`stage`), and the parts made so far.
-    `has_recipients`: somebody has it or will get it, also when it is held because others cannot."""
+    `has_recipients`: a recipient has it or will get it, also when it is held because others cannot."""
 
     state: str
     reason: str
@@ -400,30 +400,32 @@ class OpenMessage(Struct, frozen=True, kw_only=True):
 
 
 class Progress(Struct, frozen=True, kw_only=True):
-    """One chunk of planning on an open message: the parts (or the finished plan), and how the message stands now.
-
-    `next_index` is the parent's position. `state` "open" goes on; any other ends the planning: "split" when parts were
-    made, or the state that a plan gives. `deliveries` are its own, for a message that is planned later. `stays_open`:
-    nothing of it is left to plan, but others decide when it goes on. `keys` and `part_key` are those of a message that
-    was planned again. `shares_keys`: other nodes may own the keys of parts. `file` is set when a file's split ends.
-    `delivered` are further parts, which all their targets have already: they are only counted.
-    """
+    """One chunk of planning on an open message: the parts (or the finished plan), and the new state of the message."""
 
     message: OpenMessage
     made: Sequence[NewMessage] = ()
     delivered: Sequence[NewMessage] = ()
+    """Further parts, which all their targets have already. They are only counted."""
     deliveries: Sequence[NewDelivery] = ()
+    """The message's own deliveries, when it is planned after its commit."""
     stage: str = ""
     next_index: int = 0
+    """The parent's position."""
     state: MessageState = "open"
+    """"open" continues the planning. Any other state ends it: "split" when parts were made, or the state of a plan."""
     reason: str = ""
     trace: bytes | None = None
     stays_open: bool = False
+    """Nothing is left to plan, but other messages decide when this one continues."""
     keys: BusinessKeys = {}
+    """The business keys of a message that was planned again."""
     part_key: PartKey | None = None
+    """The idempotency key of a part that was planned again."""
     shares_keys: bool = False
+    """Other nodes may own the keys of parts."""
     has_part_keys: bool = False
     keeps_all_parts: bool = True
     config_hash: str = ""  # the configuration that planned it again, and continues at its stage
     file: SplitFile | None = None
+    """Set when the split of a file ends."""
     answer: Answer | None = None

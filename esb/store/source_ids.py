@@ -19,7 +19,7 @@ from esb.store.outbox.transaction import RunTransaction, Transaction
 from esb.store.reader import Readers
 from esb.store.sqlite.bulk_select import select_rows
 
-MIN_KEPT_IDS = 10_000
+MIN_RETAINED_IDS = 10_000
 """The newest ids of each source stay. Behind a full backlog a source may take days to store one batch, and
 acknowledges none of it before."""
 PAGE_IDS = 2000
@@ -33,17 +33,17 @@ Page = tuple[str, str]
 """A range of keys: the first one, and the first one behind it."""
 
 
-def first_kept_hour(ids_by_hour: Mapping[int, int], lifetime_s: float, now: float) -> int | None:
+def first_retained_hour(ids_by_hour: Mapping[int, int], lifetime_s: float, now: float) -> int | None:
     """The hour before which the ids of a source are deleted; None when all stay.
 
     Two more hours are kept than the lifetime has, because the first and the last may have only one id. Hours in the
     future prove nothing: the clock was set back, or `once_for` gave the ids a longer life."""
     hours = sorted((hour for hour in ids_by_hour if hour <= hour_of(now)), reverse=True)
-    kept_ids = 0
-    for kept_hours, hour in enumerate(hours):
-        if kept_hours >= ceil(lifetime_s / HOUR_S) + 2 and kept_ids >= MIN_KEPT_IDS:
+    retained_ids = 0
+    for retained_hours, hour in enumerate(hours):
+        if retained_hours >= ceil(lifetime_s / HOUR_S) + 2 and retained_ids >= MIN_RETAINED_IDS:
             return hour + 1
-        kept_ids += ids_by_hour[hour]
+        retained_ids += ids_by_hour[hour]
     return None
 
 
@@ -62,7 +62,7 @@ async def delete_outlived(
             pages.append((begin, following))
             begin = following
             yield
-        if (hour := first_kept_hour(ids_by_hour, lifetime_s, now)) is not None:
+        if (hour := first_retained_hour(ids_by_hour, lifetime_s, now)) is not None:
             for page in pages:
                 await write(partial(_delete_before, page=page, hour=hour))
                 yield

@@ -29,7 +29,7 @@ MIN_CLOCK_JUMP_S = 3600.0
 TOLERATED_STEP_BACK_S = 10.0
 """Seconds by which a clock may go back without consequence."""
 MAX_DOWNTIME_S = 30 * 86400.0
-"""A longer downtime is more likely a wrong clock, when the machine itself cannot tell (it was restarted)."""
+"""A longer downtime is more likely a wrong clock, when the machine cannot measure it because it was restarted."""
 
 _BOOT_ID_FILE = Path("/proc/sys/kernel/random/boot_id")
 
@@ -117,7 +117,7 @@ def _count_crashes(transaction: Transaction, journal: InflightJournal) -> int:
 
 
 def _clock_jump(db: sqlite3.Connection, clock: Clock) -> float:
-    """Seconds that the wall clock moved more than time went by; 0 when it did not, or when nobody can tell."""
+    """Seconds that the wall clock moved more than time went by; 0 when it did not, or when that is unknown."""
     seen, boot, up = db.execute("SELECT seen, boot, up FROM node").fetchone()
     if seen is None:
         return 0.0

@@ -100,9 +100,9 @@ class Store:
     result, and also when the sender no longer waits. `on_delayed` gets the target of new deliveries that are not due
     yet, `on_answer` the row of a message whose request a route has answered, `on_reply` each reply for a sender,
     `on_counted` the accounting entries of each commit, `on_published` is called for new events. `clock_jump` is the
-    number of seconds that the wall clock jumped while the store was closed. `clean_start` tells whether the last run
-    ended cleanly. The bus sets `is_draining` when it stops: then no new message is admitted. `inflight` records the
-    work in progress, so that the next start can find the cause of a crash.
+    number of seconds that the wall clock jumped while the store was closed. `clean_start` is whether the last run ended
+    cleanly. The bus sets `is_draining` when it stops: then no new message is admitted. `inflight` records the work in
+    progress, so that the next start can find the cause of a crash.
     """
 
     def __init__(self, parts: StoreParts, start: StartReport) -> None:
@@ -236,7 +236,7 @@ class Store:
         except EsbError:
             self.bodies.remove(files)
             raise
-        if stored.duplicate and not stored.is_kept:
+        if stored.duplicate and not stored.is_own_message:
             self.bodies.remove(files)
         return stored
 
@@ -252,7 +252,8 @@ class Store:
             raise
 
     async def _write_bodies(self, message: NewMessage) -> NewMessage:
-        """Returns the message with its large bodies, and those of the messages it hands on, written to files."""
+        """Writes the large bodies of a message, and of the messages that it hands on, to files. Returns the updated
+        message."""
         deliveries = (
             message.deliveries if message.made != "tap" else [self._drop_if_full(item) for item in message.deliveries]
         )
@@ -583,7 +584,7 @@ class Store:
 
     @property
     def is_clock_unconfirmed(self) -> bool:
-        """Whether the clock has jumped and nobody has confirmed the new time."""
+        """Whether the clock has jumped and no operator has confirmed the new time."""
         return self._writer.clock_unconfirmed
 
     def set_clock_unconfirmed(self, unconfirmed: bool) -> None:

@@ -27,8 +27,8 @@ SettleAll = Callable[[Sequence[Settlement]], "asyncio.Future[Sequence[Settlement
 
 
 class UnsavedChunk:
-    """Messages of one route that are committed together. `rows` are the deliveries of those that can be sent first.
-    `closed` is done when the commit has succeeded or failed."""
+    """Messages of one route that are committed together. `rows` are the deliveries of the messages that can be sent
+    first. `closed` is done when the commit has succeeded or failed."""
 
     def __init__(self, messages: Sequence[NewMessage | None], numbers: RowNumbers, now: float) -> None:
         self._own_rows = [[] if new is None else _deliveries(new, numbers, now) for new in messages]
@@ -56,7 +56,7 @@ class UnsavedChunk:
     def note_outcomes(self, settlements: Sequence[Settlement]) -> bool:
         """Notes the outcomes of its own deliveries. Returns whether there were any."""
         own = [item for item in settlements if item.delivery.row in self.rows]
-        delivered = [item.delivery.row for item in own if lifecycle.is_plain(item)]
+        delivered = [item.delivery.row for item in own if lifecycle.is_simple_delivered(item)]
         self._undelivered.difference_update(delivered)
         if len(delivered) < len(own) or not self._undelivered:
             self._is_decided.set()
@@ -123,7 +123,7 @@ class UnsavedMessages:
         chunk.closed.set_result(None)
 
     def adopt(self, saved: Sequence[StoredDelivery]) -> None:
-        """Tells deliveries that were sent first of the rows that they have got in the store."""
+        """Gives deliveries that were sent first the rows that they now have in the store."""
         for chunk in self._chunks:
             for stored in saved:
                 if (row := chunk.rows.get(stored.row)) is not None:

@@ -98,7 +98,7 @@ class WriteQueue:
             self._wake()
 
     def add_outcomes(self, outcomes: Outcomes) -> None:
-        if not (outcomes.items and all(map(lifecycle.is_plain, outcomes.items))):
+        if not (outcomes.items and all(map(lifecycle.is_simple_delivered, outcomes.items))):
             self._settlements.append(outcomes)
             self._end_hold()
             return

@@ -70,7 +70,7 @@ def test_a_killed_bus_resumes_its_canary_with_all_its_evidence(tmp_path: Path) -
     with shop.running() as running_bus:
         for number in range(2):
             shop.accepted("r", f'{{"n": {number}}}')
-        block_until(lambda: [len(item.looks) for item in _records(tmp_path)] == [2])
+        block_until(lambda: [len(item.timings) for item in _records(tmp_path)] == [2])
         block_until(lambda: [item["messages"] for item in shop.json("canary", "status")["sent"]] == [2])
         before = shop.json("canary", "status")
         (tmp_path / "next.toml").write_text("half wr")

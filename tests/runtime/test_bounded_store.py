@@ -102,8 +102,8 @@ async def send_round(bus: Harness, name: str) -> None:
 
 
 async def test_every_table_is_bounded_over_five_years(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(broker_sent, "KEPT_BUNDLES", 3)
-    monkeypatch.setattr(old_records, "MIN_KEPT_ACTIONS", 10)
+    monkeypatch.setattr(broker_sent, "RETAINED_BUNDLES", 3)
+    monkeypatch.setattr(old_records, "MIN_RETAINED_ACTIONS", 10)
     registry = load_plugins()
     config = load(write_config(tmp_path, CONFIG, {}), registry)
     counts: list[dict[str, int]] = []

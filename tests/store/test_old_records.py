@@ -40,7 +40,7 @@ async def test_very_old_days_become_one_sum_except_the_last_day_and_days_with_a_
 async def test_old_actions_are_deleted_except_the_newest_and_the_changes_by_people(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(old_records, "MIN_KEPT_ACTIONS", 3)
+    monkeypatch.setattr(old_records, "MIN_RETAINED_ACTIONS", 3)
     monkeypatch.setattr(old_records, "CHUNK_ACTIONS", 4)
     clock = VirtualClock(NOW)
     counts = "SELECT what, count(*) FROM action GROUP BY 1 ORDER BY 1"

@@ -11,7 +11,7 @@ from support.store_builders import NOW, accept, opened, rows_of
 
 from esb.clock import VirtualClock
 from esb.store import Store, maintenance, source_ids
-from esb.store.source_ids import first_kept_hour
+from esb.store.source_ids import first_retained_hour
 
 HOUR, DAY = 3600.0, 86400.0
 QUEUE = "route.orders"
@@ -20,7 +20,7 @@ LIFETIMES = {QUEUE: 6 * HOUR}
 
 @pytest.fixture
 def small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(source_ids, "MIN_KEPT_IDS", 10)
+    monkeypatch.setattr(source_ids, "MIN_RETAINED_IDS", 10)
     monkeypatch.setattr(source_ids, "PAGE_IDS", 7)
 
 
@@ -91,9 +91,9 @@ async def test_ids_that_were_saved_without_a_lifetime_are_deleted_over_several_r
 
 def test_a_batch_that_is_stored_over_days_keeps_its_ids() -> None:
     slow = dict.fromkeys(range(100, 200), 99)
-    assert first_kept_hour({**slow, 99: 100}, 6 * HOUR, 200 * HOUR) is None
-    assert first_kept_hour({**slow, 99: 100, 98: 1}, 6 * HOUR, 200 * HOUR) == 99
+    assert first_retained_hour({**slow, 99: 100}, 6 * HOUR, 200 * HOUR) is None
+    assert first_retained_hour({**slow, 99: 100, 98: 1}, 6 * HOUR, 200 * HOUR) == 99
 
 
 def test_ids_from_before_the_clock_was_set_back_do_not_age_the_new_ones() -> None:
-    assert first_kept_hour(dict.fromkeys([100, *range(200, 220)], 50_000), 6 * HOUR, 100.5 * HOUR) is None
+    assert first_retained_hour(dict.fromkeys([100, *range(200, 220)], 50_000), 6 * HOUR, 100.5 * HOUR) is None

@@ -24,7 +24,7 @@ ROUTES = {"orders": Retention(), "quiet": Retention()}
 @pytest.fixture(autouse=True)
 def small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(space_limit, "PAGE_MESSAGES", 30)
-    monkeypatch.setattr(source_ids, "MIN_KEPT_IDS", 10)
+    monkeypatch.setattr(source_ids, "MIN_RETAINED_IDS", 10)
 
 
 async def run_hours(store: Store, clock: VirtualClock, hours: int, field: str = "", **more: Any) -> None:

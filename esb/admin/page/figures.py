@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from esb.admin.monitoring.incidents import SEVERITIES
 from esb.admin.page.problems import Problem, list_problems
-from esb.runtime.traffic_meter import KEPT_MINUTES
+from esb.runtime.traffic_meter import HISTORY_MINUTES
 
 Values = Mapping[str, Any]
 
@@ -109,7 +109,7 @@ def read_rates(entry: Values, now: float) -> Rates:
 
 @lru_cache(1)
 def _name_minutes_before(present: int) -> Sequence[str]:
-    return [str(minute) for minute in range(present - KEPT_MINUTES, present)]
+    return [str(minute) for minute in range(present - HISTORY_MINUTES, present)]
 
 
 def _find_states(problems: Sequence[Problem]) -> dict[str, State]:

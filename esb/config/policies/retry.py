@@ -188,8 +188,8 @@ def _backoff(policy: TransientPolicy, history: History) -> float:
     """The wait in seconds: first * factor^(n-1), limited by `cap`, changed by the jitter. The exponent is bounded, so
     that the float does not overflow."""
     exponent = min(history.attempts - 1, 64)
-    plain = min(float(policy.first) * policy.factor**exponent, float(policy.cap))
-    return plain * (1.0 + float(policy.jitter) * (2.0 * _jitter_position(history) - 1.0))
+    delay = min(float(policy.first) * policy.factor**exponent, float(policy.cap))
+    return delay * (1.0 + float(policy.jitter) * (2.0 * _jitter_position(history) - 1.0))
 
 
 def _jitter_position(history: History) -> float:

@@ -77,8 +77,8 @@ def type_name(value: Any) -> str:
         return "a text"
     if value is None:
         return "null"
-    plain = isinstance(value, (int, float, Decimal)) and not isinstance(value, bool)
-    return "a number" if plain else f"a {type(value).__name__}"
+    is_number = isinstance(value, (int, float, Decimal)) and not isinstance(value, bool)
+    return "a number" if is_number else f"a {type(value).__name__}"
 
 
 def _is_between(value: Any, low: Bound | None, high: Bound | None, name: str) -> bool:

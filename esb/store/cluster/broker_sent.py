@@ -17,7 +17,7 @@ order key went on; "back", its row is back in the outbox and is sent again."""
 SentRow = tuple[int, int, float]
 """One sending of a row: the row, its attempts before, and when a person released it (0: never)."""
 
-KEPT_BUNDLES = 1000
+RETAINED_BUNDLES = 1000
 """Bundles of receipts that are kept after they were sent: a repeated frame is recognised by them."""
 
 MAX_READ_FORWARDED = 1000
@@ -32,8 +32,8 @@ _RECLAIM = """UPDATE delivery SET state = 'due', due = ?, holder = NULL, maybe_s
 
 
 def is_queue_name(holder: str | None) -> bool:
-    """Whether a delivery's holder is a queue (or nobody): then this node delivered it. Else the holder is the node that
-    did."""
+    """Whether a delivery's holder is a queue (or is not set): then this node delivered it. Else the holder is the node
+    that did."""
     return holder is None or "." in holder
 
 
@@ -119,7 +119,7 @@ def add_receipts(transaction: Transaction, bundles: Sequence[tuple[str, bytes]],
         )
         numbers.append(done.lastrowid or 0)
     if numbers:
-        transaction.db.execute("DELETE FROM receipt WHERE id < ? AND sent = 1", (numbers[-1] - KEPT_BUNDLES,))
+        transaction.db.execute("DELETE FROM receipt WHERE id < ? AND sent = 1", (numbers[-1] - RETAINED_BUNDLES,))
     return numbers
 
 

@@ -22,8 +22,8 @@ LOOKUP_CHANGE: Final = "lookup"
 
 
 def plan_hash(running: str, wanted: str, moved: Mapping[str, str]) -> str:
-    """SHA-256 (hex) over the hash of the running configuration, that of the wanted one, and where the deliveries of
-    each removed target go. It differs as soon as one of them does."""
+    """SHA-256 (hex) over the hashes of the running and the wanted configuration, and the moves of deliveries from
+    removed targets. It differs as soon as one of them does."""
     digest = hashlib.sha256(f"esb plan 1\0{running}\0{wanted}\0".encode())
     for target, instead in sorted(moved.items()):
         digest.update(f"{target}\0{instead}\0".encode())

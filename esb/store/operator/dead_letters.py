@@ -119,7 +119,7 @@ def resend(transaction: Transaction, rows: Iterable[int], act: OperatorAction) -
         if found is None or found[1] != "delivered" or found[8] >= FIRST_REQUEST_NR:
             continue  # no message waits for the answer to this request any more
         message, _, target, key, _, size, _, accepted_at, nr, body, edited, params = found[:12]
-        if not _is_kept(transaction.db, edited or body):
+        if not _has_body(transaction.db, edited or body):
             raise StoreError(f"the body of delivery {_delivery_id(found)} is deleted")
         last = transaction.db.execute(
             "SELECT max(round) FROM delivery WHERE message = ? AND target = ? AND nr = ?", (message, target, nr)
@@ -155,7 +155,7 @@ def resend(transaction: Transaction, rows: Iterable[int], act: OperatorAction) -
     return ActionResult(count, frozenset(targets))
 
 
-def _is_kept(db: sqlite3.Connection, body: int | None) -> bool:
+def _has_body(db: sqlite3.Connection, body: int | None) -> bool:
     return db.execute("SELECT 1 FROM body WHERE id = ?", (body,)).fetchone() is not None
 
 

@@ -37,8 +37,8 @@ class DiskSample(Struct, frozen=True, array_like=True):
 
 
 class DiskForecast(Struct, frozen=True):
-    """`samples` end with the present. `growth` is that of the store, `shrinkage` that of the free space, in bytes a
-    day; both are None while the history is too short."""
+    """`samples` end with the present. The store's `growth` and the free space's `shrinkage` are in bytes a day; both
+    are None while the history is too short."""
 
     samples: Sequence[DiskSample]
     growth: float | None = None

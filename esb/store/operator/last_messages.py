@@ -14,7 +14,7 @@ from esb.store.sqlite.bulk_select import select_rows
 MAX_SEARCHED_ROWS = 2000
 """The newest messages that are searched. An index by route would slow down every commit."""
 FIRST_SEARCHED_ROWS = 50
-"""These are enough when every route has a message among them."""
+"""The rows that are searched first. They are enough when every route has a message among them."""
 
 _NEWEST = f"""SELECT route, max(id), accepted_at FROM (
 SELECT id, route, accepted_at, {IS_PROBE} AS is_probe FROM message ORDER BY id DESC LIMIT ?

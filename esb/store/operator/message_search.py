@@ -90,8 +90,8 @@ class Found(Struct, frozen=True):
 
 
 class MessageTexts(Struct, frozen=True):
-    """The texts of a message that a search looks at, and its body. `reasons` have target and reason; `attempts`
-    have target, code, error and answer."""
+    """The texts of a message that are searched, and its body. `reasons` have target and reason; `attempts` have target,
+    code, error and answer."""
 
     source: Mapping[str, Any]
     reasons: Sequence[tuple[str, str]]
@@ -292,14 +292,16 @@ def read_texts(db: sqlite3.Connection, messages: Sequence[int]) -> dict[int, Mes
         if origin is not None:
             rows = db.execute(_TEXTS, (message,)).fetchall()
             reasons = dict.fromkeys((target, error) for target, error, _, _ in rows if error)
-            attempts = dict.fromkeys((target, code, *_said(params)) for target, _, code, params in rows if code)
+            attempts = dict.fromkeys(
+                (target, code, *_failure_texts(params)) for target, _, code, params in rows if code
+            )
             found[message] = MessageTexts(
                 unpack_values(origin[0]), list(reasons), list(attempts), origin[1], origin[2], origin[3] or ""
             )
     return found
 
 
-def _said(params: bytes | None) -> tuple[str, str]:
+def _failure_texts(params: bytes | None) -> tuple[str, str]:
     """The error of a failed attempt, and the answer of its target."""
-    said = unpack_values(params)
-    return str(said.get("text", "")), str(said.get("evidence", ""))
+    values = unpack_values(params)
+    return str(values.get("text", "")), str(values.get("evidence", ""))

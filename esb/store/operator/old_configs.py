@@ -15,7 +15,7 @@ from esb.store.outbox.transaction import Transaction
 
 MAX_CHANGES: Final = 200_000
 """The newest changes that are read."""
-KEPT_CHANGES: Final = 20
+RETAINED_CHANGES: Final = 20
 """Changes whose configurations are kept, for a rollback."""
 MAX_DELETED: Final = 100
 """Configurations that are deleted at a time."""
@@ -30,10 +30,10 @@ _ACCEPTED_AT: Final = "SELECT accepted_at FROM message WHERE id >= ? ORDER BY id
 def find_outdated(db: sqlite3.Connection) -> list[str]:
     """The hashes of the oldest configurations that can be deleted."""
     stored = {name for (name,) in db.execute("SELECT hash FROM definition WHERE kind = 'table'")}
-    if len(stored) <= KEPT_CHANGES:
+    if len(stored) <= RETAINED_CHANGES:
         return []
     changes = history(db, MAX_CHANGES)
-    used = {name for item in changes[:KEPT_CHANGES] for name in (item.plan.before, item.plan.after)}
+    used = {name for item in changes[:RETAINED_CHANGES] for name in (item.plan.before, item.plan.after)}
     used |= {item.plan.after for item in changes if item.what != LOOKUP_CHANGE}
     used |= {name for (name,) in db.execute(_IN_USE)}
     ran: dict[str, list[tuple[float, float]]] = {}

@@ -109,7 +109,7 @@ def _count_entries(
             books[book][name]["pruned" if entry.startswith(PRUNED_PREFIX) else entry] += count
         elif book in probed:
             probed[book][0][name]["pruned"] -= count
-        elif (book, entry) == (BOOK, REFUSED) and "." not in name:  # a name with a dot is that of one source
+        elif (book, entry) == (BOOK, REFUSED) and "." not in name:  # a name with a dot stands for one source
             routes[name][REFUSED] += count
     for book, name, state, count in (*entries, *stored_probes):
         if book in probed:

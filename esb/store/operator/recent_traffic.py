@@ -1,4 +1,4 @@
-"""The newest messages that a route received, and those that a target answered, for a recording."""
+"""The newest messages that a route received, and the deliveries that a target answered, for a recording."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def read_sent(
     db: sqlite3.Connection, target: str, since: float, limit: int
 ) -> list[tuple[SentRecord, bool, StoredBody, StoredBody]]:
     """The last attempts of ended deliveries, the oldest first: the record, whether the delivery is dead, its body, and
-    that of its message where it is another. A delivery that died without an answer is left out."""
+    the body of its message where that differs. A delivery that died without an answer is left out."""
     rows = reversed(db.execute(_SENT, (target, since, limit)).fetchall())
     found = [(msgspec.msgpack.decode(row[0], type=SentRecord), bool(row[1]), row[2:4], row[4:6]) for row in rows]
     return [

@@ -42,8 +42,8 @@ class Setback(Struct, frozen=True):
 
 
 class ReplayRun(Struct, frozen=True, kw_only=True):
-    """One replay in one store. Of the `selected` items, `replayed` were sent and `succeeded` of those have arrived;
-    `had` were changed by somebody else, and `skipped` would not have been sent. `bus_started` identifies the process
+    """One replay in one store. Of the `selected` items, `replayed` were sent and `succeeded` of them have arrived;
+    `had` were changed by another action, and `skipped` would not have been sent. `bus_started` identifies the process
     that runs it."""
 
     name: str

@@ -21,7 +21,7 @@ log = logging.getLogger("esb.store")
 RESTORE_ACTOR = "restore"
 """The actor of the pauses after a restore."""
 _HOME = "home"
-"""The file that has its own inode number and that of the store beside it."""
+"""The file that has the inode numbers of itself and of the store beside it."""
 _LASTING = re.compile("ext[234]|xfs|btrfs|zfs|f2fs|tmpfs")
 """File systems on which a file keeps its inode number; on others it may change with each mount."""
 _COPY, _BUS = "copy", "bus"

@@ -165,8 +165,8 @@ def check_accounting_now(db: sqlite3.Connection, since: float | None = None) -> 
 
 
 def totals_balance(db: sqlite3.Connection) -> bool:
-    """Whether each target's planned deliveries equal those that ended and those that wait, by the kept totals. No row
-    is counted, so that the cost does not grow with the store."""
+    """Whether each target's planned deliveries equal its ended plus its waiting ones, by the running totals. No row is
+    counted, so that the cost does not grow with the store."""
     query = f"""SELECT 1 FROM (SELECT name, iif(entry IN {PLANNED_ENTRIES}, n, -n) AS n FROM account_total
     WHERE book = 'deliveries' AND entry IN {(*PLANNED_ENTRIES, *ENDED_STATES)}
     UNION ALL SELECT target, -rows FROM waiting) GROUP BY name HAVING sum(n) <> 0"""

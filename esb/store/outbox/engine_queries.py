@@ -175,7 +175,7 @@ def sender_status(db: sqlite3.Connection, uid: str) -> SenderStatus | None:
 def rejected_parts(
     db: sqlite3.Connection, uid: str, read: Callable[[str], bytes]
 ) -> list[tuple[int | None, bytes, str]]:
-    """The parts of a message that nobody gets, in order: line, raw document, reason.
+    """The parts of a message that no target gets, in order: line, raw document, reason.
 
     They are held in memory, so there are MAX_REJECTED_PARTS at most; one more entry then says how many are left out.
     """

@@ -19,8 +19,8 @@ from esb.store.records import OpenMessage, Progress, SplitFile
 DIGEST_BYTES = 8
 """Length of the digest of one row."""
 MAX_COMPARED_FILES = 8
-"""Earlier files that a new one is compared with: the newest that have one of its first rows or reasons, and the
-newest of its folder, first those of its name."""
+"""Earlier files that a new one is compared with: the newest that have one of its first rows or reasons, and the newest
+of its folder, the same name first."""
 Cell = tuple[bytes, bytes]
 """The digests of the meaning and of the format of a cell."""
 
@@ -44,25 +44,29 @@ AND state NOT IN ('quarantined', 'unmatched', 'dropped')"""
 
 
 class FaultyFile(Struct, frozen=True):
-    """A file with bad rows, or one whose split ended early (`is_cut_off`). `bad` has the row in the store of each bad
-    part, by its number. `handled` are those rows, and the file's own, that somebody has corrected since then.
-    `earlier` has, for a returned row that is still bad, the row that it was meant to correct. `likenesses` and
-    `cells` are those of its SplitFile. `is_parked`: its rows were parked, not sent. `resembled_by` is the uid of the
-    last file that was parked because of this one; `is_decided`: an operator has released one of its rows."""
+    """A file with bad rows, or one whose split ended early (`is_cut_off`)."""
 
     uid: str
     row: int
     name: str
     digests: bytes
     bad: dict[int, int]
+    """The row in the store of each bad part, by its number."""
     is_cut_off: bool
     handled: frozenset[int] = frozenset()
+    """The bad rows, and the file's own row, that were corrected since then."""
     earlier: dict[int, int] = {}
+    """For a returned row that is still bad: the row that it was meant to correct."""
     likenesses: bytes = b""
+    """See `SplitFile`."""
     cells: Sequence[list[Cell]] = ()
+    """See `SplitFile`."""
     is_parked: bool = False
+    """Its rows were parked, not sent."""
     resembled_by: str = ""
+    """The uid of the last file that was parked because of this one."""
     is_decided: bool = False
+    """An operator has released one of its rows."""
 
 
 def split_digests(digests: bytes) -> list[bytes]:

@@ -155,7 +155,7 @@ def _keep_duplicate(transaction: Transaction, item: Draft, first: Stored, accept
     _change_uid(item, derived_uid(uid, "repeat", transaction.node, str(row)))
     _end_message(transaction, item, 0, DUPLICATE_STATES[acceptance.duplicate], f"duplicate of message {first.uid}")
     _, uid, *rest = item.messages[0]
-    return Stored(uid=uid, duplicate=True, is_kept=True, state=rest[10], message=row)
+    return Stored(uid=uid, duplicate=True, is_own_message=True, state=rest[10], message=row)
 
 
 def _conflict(name: ScopedKey) -> Conflict:
@@ -257,8 +257,8 @@ def _remove_deliveries(transaction: Transaction, item: Draft, message: int, bodi
 
 
 def _remove_message(transaction: Transaction, item: Draft, place: int, reason: str, notes: dict[int, str]) -> None:
-    """Removes a message's rows from the draft, and those of the messages it hands on. The row is as `rows.add_message`
-    built it."""
+    """Removes the rows of a message, and of the messages that it hands on, from the draft. The row is as
+    `rows.add_message` built it."""
     removed = item.messages.pop(place)
     _remove_deliveries(
         transaction, item, removed[0], {removed[16], *(row[9] for row in item.deliveries if row[1] == removed[0])}

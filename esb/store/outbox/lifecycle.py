@@ -70,8 +70,8 @@ def accept(transaction: Transaction, drafts: Sequence[Draft]) -> None:
         transaction.insert(fresh)
 
 
-def is_plain(item: Settlement) -> bool:
-    """Whether a settlement is a plain "delivered" with nothing else to write than its note and its sent record."""
+def is_simple_delivered(item: Settlement) -> bool:
+    """Whether a settlement is "delivered", with nothing else to write than its note and its sent record."""
     return (
         item.state == "delivered"
         and item.reply is None

@@ -48,7 +48,7 @@ def apply_part_keys(transaction: Transaction, progress: Progress) -> Progress:
         return PartKeys(transaction, progress).apply_to_released(progress.part_key)
     if any(new.part_key is not None for new in progress.made):
         keys = PartKeys(transaction, progress)
-        made = [kept for new in progress.made if (kept := keys.apply_to_new(new)) is not None]
+        made = [keyed for new in progress.made if (keyed := keys.apply_to_new(new)) is not None]
         progress = replace(progress, made=made)
         ends_empty = progress.stage.startswith("parts:") and not (made or progress.reason)
         if ends_empty and transaction.db.execute(f"{_PARTS} LIMIT 1", (message.row,)).fetchone() is None:

@@ -42,11 +42,11 @@ _SET_ASIDE = f"""{_DOWN} SELECT state, reason FROM down WHERE state IN ('quarant
 AND (:route IS NULL OR route = :route OR NOT EXISTS (SELECT 1 FROM down CROSS JOIN delivery d ON d.message = down.id))
 LIMIT 1"""
 _END = """UPDATE delivery SET state = ?, due = NULL, attempts = attempts + 1, error = ?, ended_at = ? WHERE id = ?"""
-_HEARD = "UPDATE message SET open = open - 1, worst = max(worst, ?) WHERE id = ?"
+_CLOSE_REQUEST = "UPDATE message SET open = open - 1, worst = max(worst, ?) WHERE id = ?"
 _NOTE = "UPDATE message SET reason = ? WHERE id = ? AND reason = ''"
 _NAMED = """SELECT id FROM message WHERE uid = ? UNION ALL
 SELECT * FROM (SELECT message FROM keyed WHERE value = ? ORDER BY message DESC LIMIT 100)"""
-"""Messages that a reply may be for, by their uid (or that of a delivery) and by their business keys."""
+"""Messages that a reply may be for, by their uid (or a delivery id) and by their business keys."""
 _ASIDE = """UPDATE message SET state = 'unmatched', reason = ?, fingerprint = ?, closed_at = ?,
 open = open - (stage <> ''), stage = '' WHERE id = ?"""
 UID_LENGTH = 36
@@ -89,8 +89,8 @@ NO_SENDERS = _NoSenders()
 
 
 class RootMessage(Struct, frozen=True):
-    """The message that others were made of, and for which somebody waits; `staged` is the planning left on the way to
-    it."""
+    """The message that others were made of, and for which a sender or a step waits; `staged` is the planning left on
+    the way to it."""
 
     row: int
     uid: str
@@ -207,7 +207,7 @@ def _end_call(transaction: Transaction, call: RouteCall, answer: Answer) -> None
     """Ends the request, so that the calling message goes on."""
     after = "delivered" if answer.status else "dropped"
     transaction.db.execute(_END, (after, answer.reason, transaction.now, call.row))
-    transaction.db.execute(_HEARD, (END_SEVERITY[after], call.message))
+    transaction.db.execute(_CLOSE_REQUEST, (END_SEVERITY[after], call.message))
     transaction.entries.change_state(call.target, call.accepted_at, call.size, call.state, after)
     if answer.status:
         step_requests.save_answer(transaction, call, answer)
@@ -235,7 +235,7 @@ def _answer_sender(
 
 
 def _report_no_reply(transaction: Transaction, senders: Senders, root: RootMessage) -> None:
-    """Tells the sender that no reply will come, once that is certain."""
+    """Notifies the sender that no reply will come, once that is certain."""
     spec = senders.reply_spec(root.route)
     if spec is not None and (reason := _no_reply_reason(transaction.db, root.row, spec)):
         _save_reply(transaction, senders, root, Answer(reason=reason))
@@ -276,8 +276,8 @@ def _save_reply(transaction: Transaction, senders: Senders, root: RootMessage, a
 
 
 def _match_reply(transaction: Transaction, senders: Senders, row: int, answer: Answer) -> None:
-    """Gives an answer that came as a message of its own to the message that it names. One that nobody waits for needs
-    attention, with the reason."""
+    """Gives an answer that came as a message of its own to the message that it names. An answer that is not awaited
+    needs attention, with the reason."""
     key = answer.to or ""
     route = f"{ROUTE_PREFIX}{_read_route(transaction.db, row)}"
     why = f"no caller waits for a reply to {key!r:.80}"

@@ -51,7 +51,7 @@ MAYBE_SENT_NOTE = "may have been sent"
 """The note of a delivery that its target may have: the last attempt got no response, or its node was lost."""
 HAS_RECIPIENTS = """(EXISTS (SELECT 1 FROM delivery d WHERE d.message = m.id AND d.nr < 1000)
 OR EXISTS (SELECT 1 FROM message h WHERE h.parent = m.id AND h.made IN ('route', 'event')))"""
-"""Somebody has the message or will get it: sending it anew would send it twice."""
+"""At least one recipient has the message or will get it: sending it anew would send it twice."""
 ENDED_IN_PLANNING = "fingerprint IS NOT NULL"
 """True for a message that ended in planning, not because one of its deliveries is dead."""
 

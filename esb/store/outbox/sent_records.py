@@ -26,7 +26,7 @@ class StoredSent(Struct, frozen=True):
 
 
 def save_records(transaction: Transaction, outcomes: Sequence[Settlement]) -> None:
-    """Saves the records of these outcomes. Each replaces that of an earlier attempt."""
+    """Saves the records of these outcomes. Each replaces the record of an earlier attempt."""
     now = transaction.now
     rows = [
         (row.row, row.route, now if item.state == "delivered" else None, row.body_id, item.sent)

@@ -22,8 +22,8 @@ _NUMBER = "UPDATE answer SET nr = ? WHERE message = ? AND step = ? AND data IS N
 
 
 class AnswerRow(NamedTuple):
-    """An answer to a message, or a request that waits for one; `kept` is the name of a step that makes its requests one
-    after the other."""
+    """An answer to a message, or a request that waits for one; `serial_step` is the name of a step that makes its
+    requests one after the other."""
 
     message: int
     step: int
@@ -31,7 +31,7 @@ class AnswerRow(NamedTuple):
     about: bytes
     data: bytes | None
     nr: int | None
-    kept: str | None
+    serial_step: str | None
 
     @property
     def answer(self) -> Answer:
@@ -103,7 +103,7 @@ def sequence_state(
             reason = "no answer in time" if row.state in WAITING_STATES else row.error or row.state
             unsaved[item.target] = Answer(reason=reason, about=item.about, unsure=_may_have_acted(db, row))
     for item in answer_rows:
-        if item.kept == name and item.step != step and item.data is not None and item.target not in answers:
+        if item.serial_step == name and item.step != step and item.data is not None and item.target not in answers:
             unsaved[item.target] = item.answer
     return SequenceState(answers, unsaved, frozenset(waiting), requests, max(rows, default=0))
 

@@ -30,7 +30,7 @@ SENDER_STEP = -1
 """The step number under which the answer for the message's own sender is stored."""
 _ANSWER = """UPDATE answer SET data = ? WHERE message = ? AND step = ? AND data IS NULL
 AND (nr = ? OR (nr IS NULL AND target = ?))"""
-_HEARD = """SELECT message, step, target, about, data, nr, kept FROM answer
+_READ_ANSWERS = """SELECT message, step, target, about, data, nr, kept FROM answer
 WHERE message IN (SELECT value FROM json_each(?)) ORDER BY message, step, nr, target"""
 _SENT = f"""SELECT message, id, target, nr, state, due, expires, maybe_sent, error FROM delivery
 WHERE message IN (SELECT value FROM json_each(?)) AND nr >= {FIRST_REQUEST_NR} ORDER BY message, nr"""
@@ -83,7 +83,7 @@ class RequestTurn(Struct, frozen=True):
 
 class RequestState(Struct, frozen=True):
     """The requests of one step: the answers, the targets that have not answered and their deadlines (None: no limit),
-    and why others failed. `numbers` are those of the next deliveries, `marks` those of unanswered requests."""
+    and why others failed. `numbers` belong to the next deliveries, `marks` to unanswered requests."""
 
     answers: Mapping[str, Answer]
     waiting: Mapping[str, float | None]
@@ -99,7 +99,7 @@ def read_request_states(
     rows = (_ids([place.message for place in places]),)
     answer_rows: dict[int, list[AnswerRow]] = {}
     request_rows: dict[int, list[RequestRow]] = {}
-    for item in map(AnswerRow._make, db.execute(_HEARD, rows)):
+    for item in map(AnswerRow._make, db.execute(_READ_ANSWERS, rows)):
         answer_rows.setdefault(item.message, []).append(item)
     for one in map(RequestRow._make, db.execute(_SENT, rows)):
         request_rows.setdefault(one.message, []).append(one)
@@ -136,7 +136,7 @@ def _request_state(answer_rows: Sequence[AnswerRow], request_rows: Sequence[Requ
 def read_answers(db: sqlite3.Connection, messages: Sequence[int]) -> dict[int, dict[int, dict[str, Answer]]]:
     """All answers that messages have had, by step and target."""
     found: dict[int, dict[int, dict[str, Answer]]] = {}
-    for item in map(AnswerRow._make, db.execute(_HEARD, (_ids(messages),))):
+    for item in map(AnswerRow._make, db.execute(_READ_ANSWERS, (_ids(messages),))):
         if item.data is not None:
             found.setdefault(item.message, {}).setdefault(item.step, {})[item.target] = item.answer
     return found

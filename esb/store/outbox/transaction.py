@@ -44,14 +44,7 @@ LEFT JOIN body b ON b.id = coalesce(d.edited, d.body)"""
 
 
 class Transaction:
-    """The state that the functions of one transaction share.
-
-    `named_files` are bodies that rows name now, `removed_files` those to delete after the commit. `last_rows` are the
-    highest message and delivery written, `delayed_targets` the targets of new deliveries that are not due yet.
-    `clock_unconfirmed`: the clock jumped and nobody has confirmed the time. `reply_notices` are answers of messages, or
-    the end of their planning; `answered_messages` are messages whose request has an answer now; `sender_replies` are
-    replies for senders, by message uid. `has_new_events`: events were published.
-    """
+    """The state that the functions of one transaction share."""
 
     __slots__ = (
         "answered_messages",
@@ -84,15 +77,24 @@ class Transaction:
         self.now = now
         self.node = node
         self.clock_unconfirmed = clock_unconfirmed
+        """The clock jumped and no operator has confirmed the time."""
         self.entries = AccountingEntries()
         self.named_files: list[str] = []
+        """Body files that rows refer to now."""
         self.removed_files: list[str] = []
+        """Body files to delete after the commit."""
         self.last_rows = (0, 0)
+        """The highest message row and delivery row that were written."""
         self.delayed_targets: set[str] = set()
+        """The targets of new deliveries that are not due yet."""
         self.reply_notices: list[ReplyNotice] = []
+        """Answers of messages, or the end of their planning."""
         self.answered_messages: list[int] = []
+        """Messages whose request has an answer now."""
         self.sender_replies: list[tuple[str, bytes]] = []
+        """Replies for senders, by message uid."""
         self.has_new_events = False
+        """Whether events were published."""
 
     def is_expired(self, expires: float) -> bool:
         """Whether a time has passed. Nothing expires while the clock is unconfirmed."""
@@ -138,7 +140,7 @@ class Transaction:
                 repairs.count_repairs(self.entries, row[8], row[10], row[20])
 
     def _count_deliveries(self, deliveries: Sequence[Row], hours: Mapping[int, int]) -> None:
-        """Adds deliveries to the accounting and the backlog. `hours` are those of their messages."""
+        """Adds deliveries to the accounting and the backlog. `hours` are the hours of their messages."""
         sizes: defaultdict[tuple[str, str, int], list[int]] = defaultdict(list)
         for row in deliveries:
             sizes[row[2], row[4], hours[row[1]]].append(row[10])

@@ -24,7 +24,7 @@ BLOCK_MESSAGES: Final = 100
 MIN_SHARE_CHANGE: Final = 0.25
 """A difference of that share that is reported."""
 MAX_FIELDS: Final = 500
-"""With more fields than that, the names are data: nothing new is reported of them."""
+"""With more fields than this the names count as data, and new ones are not reported."""
 MAX_VALUES: Final = 12
 """A field with more values is no enumeration."""
 BASELINE_HOURS: Final = 24
@@ -122,10 +122,11 @@ class Baseline(Struct, omit_defaults=True):
 
 
 def _usual_volume(counts: Mapping[int, int], hour: int) -> float:
-    """The messages that are expected in this hour; 0 when nobody can tell.
+    """The messages that are expected in this hour; 0 when that is unknown.
 
-    A route with pauses is compared with the same hour a week ago, in its first week with that of the working day
-    before. The hours on both sides must have been busy too, because the edges move with summer time."""
+    A route with pauses is compared with the same hour a week ago, in its first week with the same hour of the working
+    day before. The hours on both sides must have been busy too, because the edges move with summer time.
+    """
     before = [counts.get(item, 0) for item in range(hour - BASELINE_HOURS, hour)]
     if min(before):
         return sum(before) / BASELINE_HOURS

@@ -49,7 +49,7 @@ class BulkInsert:
         db.execute(_statement(self._table, varies, size, self._on_conflict), [*shared, *values, count])
 
     def _shape(self, varies: tuple[bool, ...]) -> tuple[bool, ...]:
-        """The columns that are bound for each row: those that vary, or all that have ever varied."""
+        """The columns that are bound for each row: the varying ones, or all that have ever varied."""
         if varies in self._shapes:
             return varies
         self._widest = widest = tuple(map(or_, self._widest, varies))  # the thread of another store may set it too

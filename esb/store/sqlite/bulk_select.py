@@ -16,7 +16,7 @@ import msgspec
 def select_rows(
     db: sqlite3.Connection, columns: str, query: str, parameters: Sequence[Any] | Mapping[str, Any] = ()
 ) -> list[Any]:
-    """These columns of each row of a query, in no certain order. They must be texts, whole numbers or NULL: SQLite
+    """The named columns of each row of a query, in no certain order. They must be texts, whole numbers or NULL: SQLite
     rounds fractions in JSON."""
     (text,) = db.execute(f"SELECT json_group_array(json_array({columns})) FROM ({query})", parameters).fetchone()
     rows: list[Any] = msgspec.json.decode(text)

@@ -1,7 +1,7 @@
 """All SQL on the table `cursor`: values by owner and name.
 
 An owner is a source, whose values are its checkpoints, or a part of the bus that saves small records: canary, alerts,
-replays, members. The name of a source begins with "route.", and that of no other owner does.
+replays, members. The name of a source begins with "route.", and no other owner's name does.
 """
 
 from __future__ import annotations

@@ -132,7 +132,7 @@ class InflightJournal:
             _HEAD.pack_into(self._map, 0, _MAGIC, *self.committed)
 
     def close(self) -> None:
-        """Closes the file and leaves the slots in use: those outcomes could not be written, and the next start must
+        """Closes the file and leaves the slots in use: their outcomes could not be written, and the next start must
         know."""
         self._map.close()
 

@@ -166,7 +166,7 @@ def check_header(file: Path) -> None:
 
 
 def configure(db: sqlite3.Connection, *, durable: bool) -> None:
-    """Applies the settings of the writing connection and checks those of the file. Raises StoreError."""
+    """Applies the settings of the writing connection and checks the settings of the file. Raises StoreError."""
     db.execute(f"PRAGMA synchronous = {'FULL' if durable else 'OFF'}")
     db.execute("PRAGMA cache_size = -8000")
     db.execute("PRAGMA temp_store = MEMORY")

@@ -124,7 +124,7 @@ class Client(asyncio.Protocol):
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
         self._transport: asyncio.Transport | None = None
-        self._plain: asyncio.Transport | None = None
+        self._tcp_transport: asyncio.Transport | None = None
         self._socket_closed = asyncio.Event()
         self._unparsed = b""
         self._reply: asyncio.Future[Frame] | None = None
@@ -152,10 +152,10 @@ class Client(asyncio.Protocol):
 
     async def open(self, login: Login) -> None:
         """Connects, logs in and opens the channel. Raises ConnectionEnded or OSError."""
-        plain, _ = await self._loop.create_connection(lambda: self, login.host, login.port)
-        self._plain = plain
+        tcp_transport, _ = await self._loop.create_connection(lambda: self, login.host, login.port)
+        self._tcp_transport = tcp_transport
         if login.tls is not None:
-            self._transport = await self._loop.start_tls(plain, self, login.tls, server_hostname=login.host)
+            self._transport = await self._loop.start_tls(tcp_transport, self, login.tls, server_hostname=login.host)
         start = await self._request(b"AMQP\0\0\x09\x01", commands.Connection.Start)
         if "PLAIN" not in start.mechanisms.split():
             raise ConnectionEnded(f"the broker knows no login by password, but {start.mechanisms}", 403)
@@ -188,7 +188,7 @@ class Client(asyncio.Protocol):
     async def _close_socket(self) -> None:
         """Waits until the socket is closed, and aborts it after LINGER_S. Without the abort it would stay open for
         seconds after a refused login or a TLS shutdown, and for ever after an interrupted handshake."""
-        if self._plain is None:
+        if self._tcp_transport is None:
             return
         try:
             async with asyncio.timeout(LINGER_S):
@@ -196,7 +196,7 @@ class Client(asyncio.Protocol):
         except TimeoutError:
             pass
         finally:
-            self._plain.abort()
+            self._tcp_transport.abort()
         await asyncio.sleep(0)
 
     def _end(self, reason: ConnectionEnded) -> None:

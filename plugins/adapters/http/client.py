@@ -149,12 +149,12 @@ class Client:
         loop = asyncio.get_running_loop()
         now = loop.time()
         for origin, connections in list(self._idle.items()):
-            kept = deque(c for c in connections if c.is_usable and now - c.idle_since < c.keep_alive_s)
+            usable = deque(c for c in connections if c.is_usable and now - c.idle_since < c.keep_alive_s)
             for connection in connections:
-                if connection not in kept:
+                if connection not in usable:
                     connection.close()
-            if kept:
-                self._idle[origin] = kept
+            if usable:
+                self._idle[origin] = usable
             else:
                 del self._idle[origin]
         self._cleanup_timer = loop.call_later(IDLE_TIMEOUT_S, self._close_expired) if self._idle else None

@@ -26,7 +26,7 @@ MAX_NAME_BYTES: Final = 255
 MAX_HEADER_CHARS: Final = 10_000
 _WORD_BYTES: Final = 39
 """Bytes in one encoded word, so that its line stays within the 76 characters of RFC 2047."""
-_PLAIN: Final = re.compile(r"(?!.*=\?)[ -~]{0,900}")
+_NEEDS_NO_ENCODING: Final = re.compile(r"(?!.*=\?)[ -~]{0,900}")
 _MEDIA_TYPE: Final = re.compile(r"(?!multipart/|message/)[a-z0-9.+_-]{1,100}/[a-z0-9.+_-]{1,100}")
 _ADDRESS_HEADERS: Final = {"from_": "From", "to": "To", "cc": "Cc", "reply_to": "Reply-To"}
 
@@ -86,7 +86,10 @@ class Composer:
             headers["Auto-Submitted"] = "auto-generated"  # RFC 3834: out-of-office replies are not sent to it
         if self._id_header and self._id_header.lower() not in map(str.lower, headers.keys() | {"message-id"}):
             headers[self._id_header] = delivery.id
-        return {name: text if _PLAIN.fullmatch(_limited(text)) else _encoded(text) for name, text in headers.items()}
+        return {
+            name: text if _NEEDS_NO_ENCODING.fullmatch(_limited(text)) else _encoded(text)
+            for name, text in headers.items()
+        }
 
     def _content(self, delivery: Delivery, body: bytes) -> bytes:
         values, media = delivery.values, ContentType.parse(delivery.media_type)
@@ -123,8 +126,8 @@ def quoted(text: str) -> str:
 def _address(address: Address) -> str:
     if not address.name:
         return address.mailbox
-    is_plain = len(address.name) <= MAX_NAME_BYTES and _PLAIN.fullmatch(address.name)
-    return f"{quoted(address.name) if is_plain else _encoded(address.name)} <{address.mailbox}>"
+    is_ascii = len(address.name) <= MAX_NAME_BYTES and _NEEDS_NO_ENCODING.fullmatch(address.name)
+    return f"{quoted(address.name) if is_ascii else _encoded(address.name)} <{address.mailbox}>"
 
 
 def _body_text(body: bytes, media: ContentType) -> str:
@@ -147,7 +150,9 @@ def _attachment(name: str, media: ContentType, body: bytes) -> bytes:
     kind = media.name or mimetypes.guess_type(name)[0] or ""
     kind = kind if _MEDIA_TYPE.fullmatch(kind) else "application/octet-stream"
     charset = f"; charset={media.charset}" if re.fullmatch(r"[A-Za-z0-9_-]{1,40}", media.charset) else ""
-    file = f"filename={quoted(name)}" if _PLAIN.fullmatch(name) else f"filename*=utf-8''{quote(name, safe='')}"
+    file = (
+        f"filename={quoted(name)}" if _NEEDS_NO_ENCODING.fullmatch(name) else f"filename*=utf-8''{quote(name, safe='')}"
+    )
     head = f"Content-Type: {kind}{charset}\r\nContent-Disposition: attachment;\r\n {file}\r\n"
     return f"{head}Content-Transfer-Encoding: base64\r\n\r\n".encode() + base64.encodebytes(body).replace(
         b"\n", b"\r\n"

@@ -35,7 +35,7 @@ _BROKEN_PARTS: Final = (
 _BROKEN_BASE64: Final = (errors.InvalidBase64CharactersDefect, errors.InvalidBase64LengthDefect)
 
 
-class _PlainHeaders(Compat32):
+class _TextHeaders(Compat32):
     """Gives each header as one line of text. The newer policies raise errors for headers that mail programs write."""
 
     def header_fetch_parse(self, name: str, value: str) -> str:
@@ -47,11 +47,11 @@ def extract(raw: bytes, content: MailContent) -> list[Incoming]:
     """At least one message. Raises MessageError for a mail that is damaged, or lacks the part that `content` names."""
     try:
         if content.take == "mail":
-            mail = BytesHeaderParser(policy=_PlainHeaders()).parsebytes(raw)
+            mail = BytesHeaderParser(policy=_TextHeaders()).parsebytes(raw)
             return [_incoming(_describe(mail), mail, raw, "", "message/rfc822")]
         if raw.count(b"\n--") > 50 * MAX_PARTS:
             raise DecodeError(f"the mail has over {MAX_PARTS} parts", code="M215")
-        return _extract_parts(message_from_bytes(raw, policy=_PlainHeaders()), content)
+        return _extract_parts(message_from_bytes(raw, policy=_TextHeaders()), content)
     except RecursionError:
         raise DecodeError("the parts of the mail are nested too deep", code="M214") from None
     except (ValueError, LookupError, TypeError, errors.MessageError) as error:

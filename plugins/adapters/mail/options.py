@@ -78,8 +78,8 @@ class ClientOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tru
             return "tls"
         if self.starttls is False and self.tls is not None:
             raise OptionError("tls", "tls has no effect with starttls = false", "leave one of them out")
-        is_plain = self.tls is None and _LOOPBACK.fullmatch(host) if self.starttls is None else not self.starttls
-        return "none" if is_plain else "starttls"
+        is_unencrypted = self.tls is None and _LOOPBACK.fullmatch(host) if self.starttls is None else not self.starttls
+        return "none" if is_unencrypted else "starttls"
 
 
 class SmtpTarget(ClientOptions, frozen=True, forbid_unknown_fields=True, kw_only=True):

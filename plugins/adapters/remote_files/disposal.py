@@ -23,7 +23,7 @@ from msgspec import Struct
 from esb import Context
 
 MAX_NUMBER = 100_000
-MAX_KEPT = 10_000
+MAX_PENDING_DELETES = 10_000
 """Files that wait to be deleted. They count towards the entries of a listing."""
 
 
@@ -38,7 +38,7 @@ class Moved(Struct, frozen=True):
 
 class Disposal:
     """Never replaces a file in `done` or `bad`. `grown` has the paths of files in `bad` that were read too early, with
-    the reason. `kept` counts the files that wait to be deleted. Each method raises Refused or OSError."""
+    the reason. `pending` counts the files that wait to be deleted. Each method raises Refused or OSError."""
 
     def __init__(self, options: SourceOptions, context: Context) -> None:
         self._options = options
@@ -48,7 +48,7 @@ class Disposal:
         self._moved: deque[Moved] = deque()
         self._existing: set[str] = set()
         self.grown: dict[str, str] = {}
-        self.kept = 0
+        self.pending = 0
 
     def is_own_folder(self, path: str, parent: str, home: str) -> bool:
         """Whether a subfolder of `parent` is `done` or `bad`, of any day."""
@@ -67,21 +67,30 @@ class Disposal:
         elif self._options.after == "delete":
             if await session.size(file.path) not in (file.size, None):
                 raise Refused(f"it has changed since it was stored as message {message}, and is read again")
-            if file.claim and self._options.settled and self._options.trigger is None and self.kept < MAX_KEPT:
-                await session.rename(file.path, file.kept_path)  # its sender may only have paused
-                self.kept += 1
+            if (
+                file.claim
+                and self._options.settled
+                and self._options.trigger is None
+                and self.pending < MAX_PENDING_DELETES
+            ):
+                await session.rename(file.path, file.pending_delete_path)  # its sender may only have paused
+                self.pending += 1
             else:
                 await session.remove(file.path)
 
-    async def recheck_kept(self, session: Session, kept: RemoteFile, name: str, size: int, quiet_s: float) -> None:
+    async def recheck_pending(
+        self, session: Session, pending: RemoteFile, name: str, size: int, quiet_s: float
+    ) -> None:
         """Deletes a file that has not changed for long, or moves it to `bad` if it has grown. It was stored with this
         `name` and `size`."""
-        if kept.size > size:
-            await self._refuse_grown(session, RemoteFile(kept.folder, name, size, kept.mtime), kept.path, kept.size)
+        if pending.size > size:
+            await self._refuse_grown(
+                session, RemoteFile(pending.folder, name, size, pending.mtime), pending.path, pending.size
+            )
         elif quiet_s >= RECHECK_FACTOR * self._options.settled:
-            await session.remove(kept.path)
+            await session.remove(pending.path)
         else:
-            self.kept += 1
+            self.pending += 1
 
     async def refuse(self, session: Session, file: RemoteFile, reason: str, path: str = "") -> str:
         """Moves a file, which is at `path` if that is given, to `bad` with its reason. Returns its new path."""

@@ -14,7 +14,7 @@ from msgspec import Struct
 KEY_BYTES: Final = 12
 _CLAIMED: Final = re.compile(r"(.+)\.esb-([0-9a-f]{16})\.tmp", re.DOTALL)
 """Not hidden, because many FTP servers do not list hidden files."""
-_KEPT: Final = re.compile(r"(.+)\.esb-[0-9a-f]{6}-([0-9a-f]{1,16})\.tmp", re.DOTALL)
+_PENDING_DELETE: Final = re.compile(r"(.+)\.esb-[0-9a-f]{6}-([0-9a-f]{1,16})\.tmp", re.DOTALL)
 
 
 class RemoteFile(Struct, frozen=True):
@@ -37,7 +37,7 @@ class RemoteFile(Struct, frozen=True):
         return join(self.folder, f"{self.name}.esb-{self.claim}.tmp" if self.claim else self.name)
 
     @property
-    def kept_path(self) -> str:
+    def pending_delete_path(self) -> str:
         """The path at which the file waits to be deleted. The name has the size that is stored, so that a restart
         forgets nothing."""
         return join(self.folder, f"{self.name}.esb-{self.claim[:6]}-{self.size:x}.tmp")
@@ -54,9 +54,9 @@ def split_claimed(name: str) -> tuple[str, str]:
     return (found[1], found[2]) if found else (name, "")
 
 
-def split_kept(name: str) -> tuple[str, int] | None:
+def split_pending_delete(name: str) -> tuple[str, int] | None:
     """The original name and the stored size of a file that waits to be deleted."""
-    found = _KEPT.fullmatch(name)
+    found = _PENDING_DELETE.fullmatch(name)
     return (found[1], int(found[2], 16)) if found else None
 
 

@@ -13,7 +13,13 @@ from esb_plugins.adapters.remote_files.address import resolve
 from esb_plugins.adapters.remote_files.disposal import Disposal
 from esb_plugins.adapters.remote_files.download import MAX_INLINE_BYTES, Download, remove_stale_spools
 from esb_plugins.adapters.remote_files.options import SourceOptions, address_of
-from esb_plugins.adapters.remote_files.remote_file import KEY_BYTES, RemoteFile, new_claim, split_claimed, split_kept
+from esb_plugins.adapters.remote_files.remote_file import (
+    KEY_BYTES,
+    RemoteFile,
+    new_claim,
+    split_claimed,
+    split_pending_delete,
+)
 from esb_plugins.adapters.remote_files.selection import Release, Selection, first_seen
 from esb_plugins.adapters.remote_files.session import Refused, Session, Sessions, check_count
 from msgspec.structs import replace
@@ -116,8 +122,8 @@ class RemoteSource:
             self._stored &= {file.key for file in present}
         with self._reporting(self._root, "cannot be checked for incomplete files"):
             await self._disposal.recheck(session)
-        await self._recheck_kept(session, present, now)
-        folders = [[file for file in files if split_kept(file.name) is None] for files in folders]
+        await self._recheck_pending(session, present, now)
+        folders = [[file for file in files if split_pending_delete(file.name) is None] for files in folders]
         self._breaks = Counter({file: count for file, count in self._breaks.items() if file in self._since})
         is_settling = False
         for files in folders:
@@ -133,13 +139,13 @@ class RemoteSource:
                 await self._submit(session, [file], accept)
         return is_settling
 
-    async def _recheck_kept(self, session: Session, files: Sequence[RemoteFile], now: float) -> None:
+    async def _recheck_pending(self, session: Session, files: Sequence[RemoteFile], now: float) -> None:
         """Checks the files of this source that are stored and wait to be deleted."""
-        self._disposal.kept = 0
+        self._disposal.pending = 0
         for file in files if self._options.renames else ():
-            if (stored := split_kept(file.name)) is not None and self._selection.reads(stored[0]):
+            if (stored := split_pending_delete(file.name)) is not None and self._selection.reads(stored[0]):
                 with self._reporting(file.path, "cannot be moved or deleted"):
-                    await self._disposal.recheck_kept(session, file, *stored, now - self._since[file])
+                    await self._disposal.recheck_pending(session, file, *stored, now - self._since[file])
 
     async def _list(self, session: Session, folder: str, depth: int) -> list[list[RemoteFile]]:
         """The files of a folder, and with `recursive` of each subfolder."""

@@ -28,17 +28,17 @@ def keep_attributes(old: Any, new: Any, place: str, *, keep_null: bool = True) -
     changed = {}
     for key, value in new.items():
         if key in old and not key.startswith(("@", "#")):
-            kept = keep_attributes(old[key], value, f"{place}.{key}", keep_null=keep_null)
-            if kept is not value:
-                changed[key] = kept
+            restored = keep_attributes(old[key], value, f"{place}.{key}", keep_null=keep_null)
+            if restored is not value:
+                changed[key] = restored
     return {**new, **changed} if changed else new
 
 
 def _keep_in_list(old: list[Any], new: Any, place: str, keep_null: bool) -> Any:
     items = _as_list(new)
     if len(old) == len(items) == 1:
-        kept = keep_attributes(old[0], items[0], place, keep_null=keep_null)
-        return new if kept is items[0] else [kept]
+        restored = keep_attributes(old[0], items[0], place, keep_null=keep_null)
+        return new if restored is items[0] else [restored]
     values = {repr(item) for item in items if not isinstance(item, Mapping)}
     if not values or not any(map(_attributes, old)):
         return new
