@@ -119,9 +119,7 @@ def print_outdated(waiting: Sequence[Mapping[str, Any]], when: str = "") -> None
 def print_other_nodes(others: Sequence[str], command: str) -> None:
     """Prints a note when the group has other nodes: each machine reads only its own stores."""
     if others:
-        print_line(
-            f"! only the messages of this node were checked; for those of {', '.join(others)} run {command} there"
-        )
+        print_line(f"! only the messages of this node were checked; for {', '.join(others)} run {command} there")
 
 
 _COLOUR_OF_KIND: Mapping[str, str] = {"case": "green", "delivery": "green", "route": "green", "parts": "green"}

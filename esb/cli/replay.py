@@ -122,7 +122,7 @@ def replay_messages(
     "--through",
     metavar="plan:HASH|now",
     default="now",
-    help="Plan with the running configuration (now) or with that of a plan (plan:HASH).",
+    help="Plan with the running configuration (now) or with the one of a plan (plan:HASH).",
 )
 @click.option("--diff", is_flag=True, help="Only compare the waiting with the new output; nothing is changed.")
 @click.option("--why", "--reason", "why", default="", help="The reason; stored in the journal of actions.")

@@ -50,7 +50,7 @@ def read_key_lines(text: str, file: str) -> tuple[list[ApiKey], list[Problem]]:
             problems.append(Problem("E194", f"this key is ignored: {error}", "", file, number))
             continue
         if key.id in line_of_id:
-            message = f"this key replaces that of line {line_of_id[key.id]}, which has the same id"
+            message = f"this key replaces the key in line {line_of_id[key.id]}, which has the same id"
             problems.append(Problem("E194", message, "keep one of the two", file, number))
         line_of_id[key.id] = number
         keys.append(key)

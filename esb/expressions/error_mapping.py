@@ -43,7 +43,7 @@ class LazyMissingField(MissingField):
             return f"{self.place} is missing{f'; {hint}' if hint else ''}"
         if isinstance(owner, (list, tuple)):
             return f"{self.place} is missing: the list has {len(owner)} items, counted from 0"
-        return f"{self.place} is missing: what should hold it is {'null' if owner is None else 'empty'}"
+        return f"{self.place} is missing: its parent is {'null' if owner is None else 'empty'}"
 
     @property
     def errors(self) -> tuple[Problem, ...]:

@@ -36,7 +36,8 @@ _DELETE_ACTIONS = f"""DELETE FROM action WHERE rowid IN (SELECT rowid FROM actio
     (SELECT max(rowid) + 1 - :kept FROM action),
     coalesce((SELECT rowid FROM action WHERE at >= :before ORDER BY rowid LIMIT 1), 1 << 62)
 ) AND (NOT {_IS_PLAN} OR (what = '{LOOKUP_CHANGE}' AND rowid < (
-    SELECT rowid FROM action WHERE {_IS_PLAN} AND what <> 'approve' ORDER BY rowid DESC LIMIT 1 OFFSET {RETAINED_CHANGES}
+    SELECT rowid FROM action WHERE {_IS_PLAN} AND what <> 'approve'
+    ORDER BY rowid DESC LIMIT 1 OFFSET {RETAINED_CHANGES}
 ))) LIMIT :limit) RETURNING object"""
 _DELETE_PLANS = f"""DELETE FROM definition WHERE kind = 'plan' AND hash IN
 (SELECT substr(value, 6) FROM json_each(?) EXCEPT SELECT substr(object, 6) FROM action WHERE {_IS_PLAN})"""

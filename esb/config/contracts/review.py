@@ -111,7 +111,7 @@ def _check_sunsets(policy: VersionPolicy, name: str, diagnostics: Diagnostics, t
             continue
         if spec.sunset >= today:
             message = f"{name}@{version} is accepted until {spec.sunset} only"
-            diagnostics.warn(place, "W356", message, "tell the senders that still use it; the log has their names")
+            diagnostics.warn(place, "W356", message, "notify the senders that still use it; the log has their names")
         else:
             message = f"{name}@{version} ended on {spec.sunset}: its messages are rejected"
             diagnostics.warn(place, "W357", message, f"remove [version.{version}], or set a later date")

@@ -107,7 +107,7 @@ def _alert_mistakes(spec: AlertSpec, given: Mapping[str, Any]) -> Iterator[Mista
     if spec.errors is not None and spec.over < spec.every:
         yield ("over" if "over" in given else "every",), '"over" is shorter than "every"', "make over longer"
     if spec.escalate is not None and not set(spec.escalate.notify) - set(spec.notify):
-        yield ("escalate",), "the escalation notifies nobody else", "name a channel that notify does not have"
+        yield ("escalate",), "the escalation adds no channel", "name a channel that notify does not have"
 
 
 def _channel_mistakes(channel: Channel, given: Mapping[str, Any]) -> Iterator[Mistake]:

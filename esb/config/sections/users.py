@@ -28,7 +28,7 @@ def _find_faults(user: UserSpec, key_owner: str, name: str) -> dict[str, str]:
     if user.key_hash and not KEY_HASH.fullmatch(user.key_hash):
         faults["key_hash"] = "is not the hash of a key"
     elif user.key_hash and key_owner != name:
-        faults["key_hash"] = f'is also that of user "{key_owner}"'
+        faults["key_hash"] = f'is also the key of user "{key_owner}"'
     if user.password_hash:
         try:
             PasswordHash.parse(user.password_hash)

@@ -147,7 +147,7 @@ async def check_source(trial: Trial) -> None:
     with report.rule("it acknowledges only after accept has returned"):
         await _try_held(trial)
     await trial.mark_resources()
-    with report.rule("each message is accepted once, also that of a second client"):
+    with report.rule("each message is accepted once, also from a second client"):
         await _try_several(trial)
     for error in (Busy("check", retry_after=0.05), Closing("check"), StoreError("check")):
         with report.rule(f"after {type(error).__name__} the message stays with its sender") as seen:

@@ -232,7 +232,7 @@ class Client(asyncio.Protocol):
         finally:
             self._reply = None
         if not isinstance(reply, reply_type):
-            raise ConnectionEnded(f"the broker said {reply.name}, not {reply_type.name}")
+            raise ConnectionEnded(f"the broker sent {reply.name}, not {reply_type.name}")
         return reply
 
     def _check_open(self) -> None:
@@ -315,7 +315,7 @@ class Client(asyncio.Protocol):
             return
         self._silent_beats += 1
         if self._silent_beats > MAX_SILENT_BEATS:
-            self._abort(f"no sign of life from the broker for {MAX_SILENT_BEATS * self._beat_interval:g} s")
+            self._abort(f"no heartbeat from the broker for {MAX_SILENT_BEATS * self._beat_interval:g} s")
             return
         self._write(HEARTBEAT_FRAME)
         self._heartbeat_timer = self._loop.call_later(self._beat_interval, self._send_heartbeat)

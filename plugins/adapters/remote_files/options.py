@@ -101,7 +101,7 @@ def pinned_fingerprints(options: SftpOptions) -> frozenset[str]:
     """The fingerprints of `host_key`, which may be given as such or as public keys. Raises OptionError."""
     address = address_of(options)
     hint = (
-        'write host_key = "SHA256:..." as the owner of the server tells it; '
+        'write host_key = "SHA256:..." as the owner of the server gives it; '
         f"`ssh-keyscan -p {address.port} {address.host} | ssh-keygen -lf -` shows what the server presents"
     )
     if not options.host_key:
@@ -165,9 +165,7 @@ def _check_other_folder(option: str, path: str, address: Address) -> None:
     own = resolve(address.folder, "/~")
     if ".." in path.split("/") or "{" in path or not path.isprintable() or resolve(path, "/~", own) == own:
         hint = 'write a subfolder, or a path that begins with "/" or "~/"'
-        raise OptionError(
-            option, f"{option} must be another folder than that of the URL, without ..", hint, code="E240"
-        )
+        raise OptionError(option, f"{option} must be another folder than the URL names, without ..", hint, code="E240")
 
 
 def exclusive_names(options: SourceOptions) -> list[str]:

@@ -99,7 +99,7 @@ def read_position(options: SqlSource, checkpoint: bytes | None, reset: bytes | N
         floor = _parse_mark(str(options.growing), wanted.values, like) if wanted.values else start
         return Position(column=column, floor=floor, reset=(wanted.id, wanted.at))
     if saved.column not in ("", column):
-        raise ValueError(f"the saved position is that of {saved.column}; set a new one with `esb sources reset`")
+        raise ValueError(f"the saved position belongs to {saved.column}; set a new one with `esb sources reset`")
     return saved if saved.column else Position(column=column, floor=start, reset=saved.reset)
 
 

@@ -223,7 +223,7 @@ def load_codec(options: Options, context: Context) -> CopybookCodec:
     if not set(when) <= redefining:
         known = ", ".join(sorted(redefining)) or "none"
         raise OptionError(
-            "when", f"{min(set(when) - redefining)} redefines nothing", f"those that do: {known}", code="E385"
+            "when", f"{min(set(when) - redefining)} redefines nothing", f"these items do: {known}", code="E385"
         )
     numbers = NumberFormat(options.encoding, options.order, options.signs)
     format_name = _to_snake_case if options.names == "lower" else str

@@ -45,7 +45,7 @@ def check_names(names: Sequence[str], header: CsvRecord, options: ReadOptions, *
         faults += [f"has {_quote_names(unexpected)} besides"] if unexpected else []
         raise _error(f"the header (line {line}) is not as declared in columns: it {' and '.join(faults)}", line)
     if missing := [name for name in options.types if name not in names]:
-        raise _error(f"the header (line {line}) lacks {_quote_names(missing)}, of which types tells", line)
+        raise _error(f"the header (line {line}) lacks {_quote_names(missing)}, which types names", line)
 
 
 def _advise_columns(names: Sequence[str], header: CsvRecord, options: ReadOptions, skips_spaces: bool) -> str:

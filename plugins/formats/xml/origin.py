@@ -16,7 +16,7 @@ Path = tuple[str, ...]
 LOSSES: Final[Mapping[Loss, str]] = {
     "comments": "comments",
     "pi": "processing instructions",
-    "order": "elements of one name between those of another",
+    "order": "elements of one name between elements of another",
     "mixed": "texts between elements",
     "namespaces": "elements of one path in different namespaces",
 }

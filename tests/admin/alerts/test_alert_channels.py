@@ -198,7 +198,7 @@ def test_the_link_follows_the_admin_address(tmp_path: Path, bus: str, link: str)
         ({"alert": WATCH + 'silent = "1h"\ntargets = ["erp"]'}, "only targets are named"),
         ({"alert": WATCH + 'dead = 1\nwindow = "Mon-Fri"'}, '"window" has no effect'),
         ({"alert": WATCH + 'silent = "1h"\nwindow = "Mo-Fr"'}, "is not a time window"),
-        ({"alert": WATCH + 'dead = 1\nescalate = { after = "1h", notify = ["ops"] }'}, "nobody else"),
+        ({"alert": WATCH + 'dead = 1\nescalate = { after = "1h", notify = ["ops"] }'}, "adds no channel"),
         ({"alert": WATCH + 'dead = 1\nescalate = { after = "1h", notify = ["boss"] }'}, 'named "boss"'),
         ({"alert": "dead = 1\nnotify = []"}, 'nothing uses channel "ops"'),
         ({"channel": ""}, "exactly one of"),

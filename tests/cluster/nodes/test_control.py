@@ -86,12 +86,12 @@ async def test_a_plan_and_a_replay_say_whose_messages_they_did_not_look_at(broke
         )
         output = (await one.type("plan")).stdout
         assert "of the last 1 messages 1 change body" in output
-        assert "! only the messages of this node were checked; for those of b run esb plan there" in output
+        assert "! only the messages of this node were checked; for b run esb plan there" in output
         await until(lambda: _is_dead(one, sent.id))
         plan = json.loads((await one.type("plan", "--json")).stdout)
         assert plan["others"] == ["b"]
         shown = await one.type("dead", "replay", "--all", "--through", f"plan:{plan['hash']}", "--diff")
-        assert "for those of b run the same command there" in shown.stdout, shown.output
+        assert "for b run the same command there" in shown.stdout, shown.output
 
 
 async def test_one_node_replays_the_dead_letters_of_the_group_once(broker: Rabbit, tmp_path: Path) -> None:

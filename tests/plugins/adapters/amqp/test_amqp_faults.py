@@ -154,7 +154,7 @@ async def test_a_network_that_swallows_everything_is_noticed_by_the_heartbeat(
     async with proxy.serving(), running(tmp_path, through(proxy, source(broker, queue), broker)) as (bus, doubles):
         await until(lambda: doubles["erp"].bodies == [b"first"])
         proxy.deaf = True
-        await until(lambda: "no sign of life" in health(bus))
+        await until(lambda: "no heartbeat" in health(bus))
         proxy.deaf = False
         proxy.cut()
         await publish(broker, queue, aio_pika.Message(b"second"))
