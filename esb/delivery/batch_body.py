@@ -87,7 +87,7 @@ class _Documents:
 
 
 class _Lines:
-    """Writes the bodies one after the other, with their common header (such as that of a CSV file) once."""
+    """Writes the bodies one after the other, with their common header (such as a CSV header) once."""
 
     async def join(self, name: str, deliveries: Sequence[Delivery], bodies: Sequence[bytes], /) -> Joined:
         heads = {body[: delivery.head] for delivery, body in zip(deliveries, bodies, strict=True)}

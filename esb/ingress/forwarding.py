@@ -20,7 +20,7 @@ class Forwarding(Protocol):
         ...
 
     def owner_after_planning(self, route: str, message: Incoming, key: str | None, /) -> int | None:
-        """The same for a message that is planned, with its idempotency key."""
+        """The other worker that must accept a planned message, given its idempotency key."""
         ...
 
     async def forward(

@@ -72,7 +72,7 @@ class SourceState(msgspec.Struct):
 class SourceRunner(msgspec.Struct, frozen=True, kw_only=True):
     """The dependencies of a running source. `planner` finds the planner of a route, `make_acceptor` makes the source's
     `accept`, `end_pause` is called when a pause is over. `lease` waits while another worker runs the source, and gives
-    the share that this one runs. `config` returns the running configuration, which may be newer than that of
+    the share that this one runs. `config` returns the running configuration, which may be newer than the one in
     `services`."""
 
     services: BusServices

@@ -24,7 +24,7 @@ EXTRAS: Final = {
     "soap": ("xmlsec>=1.3.16",),
     "yaml": ("pyyaml>=6",),
 }  # fmt: skip
-"""The same as in pyproject.toml."""
+"""The extras with their libraries, as in pyproject.toml."""
 _REQUIREMENT: Final = re.compile(r"(?!esb[^\w.-])\w[\w.-]*(\[[\w,.-]+\])? ?[<>=~!]=?[\w.*,<>=~! ]+", re.IGNORECASE)
 
 

@@ -1,5 +1,4 @@
-"""Loads plugins: the shipped ones, those of the entry-point group `esb`, and the files in the folder `[bus]
-plugins`."""
+"""Loads plugins: the shipped ones, the entry points of the group `esb`, and the files in the folder `[bus] plugins`."""
 
 from __future__ import annotations
 
@@ -153,7 +152,7 @@ def load_plugins(folder: Path | None = None, *, extra: Iterable[object] = ()) ->
     A plugin of the folder or of an entry point that breaks a rule is left out with its reason. A route that needs it
     gets an error with its name, and the others run. Two plugins that define the same name are both left out, since the
     winner would depend on the order of loading. A fault in a shipped plugin, or in one of `extra`, raises ConfigError.
-    A shipped component or function whose name is not reserved gives way to that of any other plugin.
+    A shipped component or function whose name is not reserved is replaced by any other plugin that uses the name.
     """
     manager = _PluginManager("esb")
     manager.add_hookspecs(esb.plugin.hookspecs)

@@ -116,14 +116,7 @@ class CompiledCase(Struct, frozen=True, kw_only=True):
 
 
 class CompiledRoute(Struct, frozen=True, kw_only=True):
-    """One route, ready for planning.
-
-    `once`, `keys`: the idempotency key and the business keys; they see the message after the leading read and check
-    steps, of which there are `prefix_length`. `split_index`: the index of the split, None without one. `streaming`: the
-    split reads the body in pieces, not as a whole. `stops`: the indexes of all staged steps. `ignores_body`: planning
-    never reads the body. `blocking`: one of its steps blocks. `targets`: all targets that a message may reach. `taps`:
-    the targets of copies that steps send aside. `hide`: configured names of fields that are never shown.
-    `part_once`, `part_keys`: the keys of each part, as the split makes it."""
+    """One route, ready for planning."""
 
     spec: RouteSpec
     steps: tuple[CompiledStep, ...]
@@ -131,20 +124,33 @@ class CompiledRoute(Struct, frozen=True, kw_only=True):
     always: tuple[RecipientItem, ...]
     router: Router
     once: TemplateProgram | None
+    """The idempotency key. Like `keys` it sees the message after the leading read and check steps."""
     keys: Mapping[str, TemplateProgram]
+    """The business keys."""
     prefix_length: int
+    """The number of leading read and check steps."""
     split_index: int | None
+    """The index of the split; None without one."""
     stops: tuple[int, ...]
+    """The indexes of all staged steps."""
     streaming: bool
+    """Whether the split reads the body in pieces, not as a whole."""
     ignores_body: bool
+    """Whether planning never reads the body."""
     blocking: bool
+    """Whether one of the steps blocks."""
     config_hash: str
     targets: frozenset[str]
+    """All targets that a message may reach."""
     taps: Mapping[str, CompiledTarget] = {}
+    """The targets of copies that steps send aside."""
     hide: tuple[str, ...] = ()
+    """The configured names of fields that are never shown."""
     namespaces: Mapping[str, str] = {}
     part_once: TemplateProgram | None = None
+    """The idempotency key of each part, as the split makes it."""
     part_keys: Mapping[str, TemplateProgram] = {}
+    """The business keys of each part."""
 
     def next_stop(self, begin: int = 0) -> int | None:
         """The first staged step from `begin` on; None when planning reaches the deliveries."""
@@ -444,12 +450,12 @@ def _all_recipients(cases: Sequence[CompiledCase], always: Sequence[RecipientIte
 
 
 def all_steps(route: CompiledRoute) -> Iterator[CompiledStep]:
-    """Every step of the route, with those of its cases, recipients and targets."""
+    """Every step of the route, including the steps of its cases, recipients and targets."""
     yield from _all_steps(route.steps, route.cases, route.always)
 
 
 def hidden_fields(route: CompiledRoute) -> Iterator[str]:
-    """The names of fields that are never shown: those of the configuration and of the route's contracts."""
+    """The names of fields that are never shown, from the configuration and from the route's contracts."""
     yield from route.hide
     for step in all_steps(route):
         contract = step.members.contract

@@ -1,4 +1,4 @@
-"""Compares the answers of an old target with those of its replacement, which gets a copy of each delivery."""
+"""Compares the answers of an old target with the answers of its replacement, which gets a copy of each delivery."""
 
 from __future__ import annotations
 

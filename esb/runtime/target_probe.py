@@ -36,8 +36,8 @@ async def probe_target(spec: TargetSpec, services: BusServices) -> tuple[bool | 
 
 
 async def diagnose_target(spec: TargetSpec, services: BusServices, last_error: str) -> tuple[bool | None, str]:
-    """The same for an operator. `last_error` is code and text of a delivery that waits for a retry. It decides where
-    the response proves no more than a connection."""
+    """Probes a target for an operator. `last_error` is code and text of a delivery that waits for a retry. It decides
+    where the response proves no more than a connection."""
     ping = spec.component.ping
     if ping is None or spec.component.probe is None:
         return await probe_target(spec, services)

@@ -19,7 +19,7 @@ acceptors: dict[str, Accept] = {}
 
 
 class MemoryOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`keep` is the number of deliveries that are kept. `note` is stored with each, as that of a real target is."""
+    """`keep` is the number of deliveries that are kept. `note` is stored with each, like the note of a real target."""
 
     name: str
     keep: int = 10_000

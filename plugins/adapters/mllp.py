@@ -1,4 +1,4 @@
-"""The source and the target `mllp`: HL7 v2 over TCP. The rules of acknowledgements are those of the format `hl7`."""
+"""The source and the target `mllp`: HL7 v2 over TCP. The format `hl7` has the rules of acknowledgements."""
 
 import asyncio
 from collections.abc import AsyncIterator

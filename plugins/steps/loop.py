@@ -47,7 +47,7 @@ class LoopOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
 
 
 class LoopLimit(Struct, frozen=True):
-    """Decides when a loop ends, and what happens to the message then."""
+    """Decides when a loop ends, and the outcome of the message then."""
 
     again: Program
     most: int

@@ -1,6 +1,6 @@
 """The step `split`: creates one message for each row, element or item.
 
-The bus runs it part by part from the store: after a crash it goes on where it was.
+The bus runs it part by part from the store: after a crash it continues where it stopped.
 """
 
 from __future__ import annotations

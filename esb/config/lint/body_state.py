@@ -224,7 +224,7 @@ class BodyFlow:
         return contract is not None and not parses and self._fields.checks_tree(contract)
 
     def _check_columns(self, step: StepSpec, where: Place) -> None:
-        """Warns of a CSV file whose columns are those of the first item of a list, which can be empty."""
+        """Warns of a CSV file whose columns come from the first item of a list, which can be empty."""
         if not any(other.effect.body == "parts" for other in self._route.do):
             message = (
                 f"{self._prefix}a list without items cannot be written as {step.main_value}: its columns are unknown"
@@ -263,7 +263,7 @@ class BodyFlow:
                 self._diagnostics.add(place, "E224", message, "compare it, for example with == or >, or use has(...)")
 
     def _check_fields(self, text: str, place: Place, body: BodyState, *, template: bool) -> None:
-        """Checks the fields of a text against those that a contract or a map gives."""
+        """Checks the fields of a text against the known fields of a contract or a map."""
         if body.fields is not None:
             located = LocatedText(text, place, template, self._prefix)
             self._fields.check(located, body.fields)

@@ -1,5 +1,4 @@
-"""Compares what a route sends with what its recipient accepts: the contract of a target, a topic or a following
-route."""
+"""Compares the output of a route with the contract of its recipient: a target, a topic or a following route."""
 
 from __future__ import annotations
 
@@ -29,7 +28,7 @@ class ContractFlow:
         self._folder = (config.snapshot_folder or config.folder) / "contracts"
 
     def check(self, to: RecipientSpec, known: KnownFields | None) -> None:
-        """Reports fields that differ from those that the recipient accepts."""
+        """Reports fields that differ from the fields that the recipient accepts."""
         contract, recipient, owner = self._accepted_contract(to)
         wanted = self._fields.fields_of_contract(contract) if contract else None
         if known is None or wanted is None or known.origin == wanted.origin:

@@ -16,7 +16,7 @@ _URL: Final = re.compile(r"(?:([A-Z]+) )?https?://([^/:{}]+|\[[^\]]+\]):(\d+)(/[
 _FOLDER_MARK: Final = "{here}"
 """In a claim: the folder where relative paths start."""
 _IN_FOLDER: Final = " in folder "
-"""In a claim: stands between the pattern of a name and that of its folder."""
+"""In a claim: stands between the pattern of a name and the pattern of its folder."""
 _PORT: Final = "port "
 """Begins the claim of a port, which no component of another name may have either."""
 _LOOPBACK_HOSTS: Final = frozenset({"localhost", "127.0.0.1", "[::1]"})
@@ -35,7 +35,7 @@ class ExclusiveClaims:
         self._ports: list[tuple[ComponentSpec, str]] = []
 
     def add(self, spec: ComponentSpec, claims: Sequence[str]) -> None:
-        """Adds the claims of a component. Reports those that another place has, or that overlap with one."""
+        """Adds the claims of a component. Reports a claim that equals or overlaps the claim of another place."""
         component = spec.component
         for raw_claim in claims:
             claim = raw_claim.replace(_FOLDER_MARK, self._folder(spec))
@@ -70,7 +70,7 @@ class ExclusiveClaims:
 
     def check_ports(self) -> None:
         """Reports a port that is opened twice: by listeners that sources use, by sources with a port of their own, or
-        by one of those and the admin API."""
+        by one of these and the admin API."""
         config, known = self._config, dict[str, str]()
         sources = [source for route in config.routes.values() for source in route.sources]
         used = {source.option("listener") for source in sources if not isinstance(source.options, PortOptions)}

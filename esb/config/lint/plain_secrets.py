@@ -20,7 +20,8 @@ _SECRET_NAMES: Final = re.compile(
 
 
 def check_plain_secrets(config: Config, diagnostics: Diagnostics, expressions: ExpressionChecker) -> None:
-    """Warns of each plain secret. Everybody who reads the configuration, its history or a backup can read it."""
+    """Warns of each secret in plain text. Everybody who reads the configuration, its history or a backup
+    can read it."""
     for place, name, value in _constants(config, expressions):
         if isinstance(value, str) and value.strip() and _SECRET_NAMES.search(name):
             message = (

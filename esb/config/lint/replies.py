@@ -1,4 +1,4 @@
-"""Checks the replies to senders: what they can contain, where they come from, and when a refusal is too late."""
+"""Checks the replies to senders: their content, their origin, and refusals that come too late."""
 
 from __future__ import annotations
 

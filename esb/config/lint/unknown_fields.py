@@ -1,4 +1,4 @@
-"""Compares the fields that expressions read with those that the contract or a map gives."""
+"""Compares the fields that expressions read with the known fields of a contract or a map."""
 
 from __future__ import annotations
 

@@ -167,7 +167,7 @@ class ComponentReader:
     def _convert_with_codec(
         self, component: Component[Any], options: Mapping[str, Any], place: Place
     ) -> ParsedComponent | None:
-        """Converts the options of a read or a write, which include those of its format."""
+        """Converts the options of a read or a write, including the options of its format."""
         own = keys.struct_keys(component.options) - {_CODEC_OPTIONS}
         rest = {key: item for key, item in options.items() if key not in own}
         name = options[component.main]

@@ -1,4 +1,4 @@
-"""`once` and `keys` for each part of a split. They stand beside the split; those of the route move there when only a
+"""`once` and `keys` for each part of a split. They stand beside the split; the keys of the route move there when only a
 part can have their fields."""
 
 from __future__ import annotations

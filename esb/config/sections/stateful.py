@@ -61,8 +61,8 @@ def check_stateful(config: Config, route: RouteSpec, diagnostics: Diagnostics) -
 
 
 def _steps_outside_do(config: Config, route: RouteSpec) -> Iterator[StepSpec]:
-    """The steps of the route that are not directly in its `do`: those of cases, recipients and targets, and steps
-    within steps."""
+    """The steps of the route that are not directly in its `do`: in cases, recipients and targets, and within other
+    steps."""
     yield from (step for outer in route.do for inner in outer.inner for step in with_inner_steps(inner))
     yield from (step for case in route.cases for step in case.do)
     for to in route.recipients:

@@ -1,4 +1,4 @@
-"""Describes the parts of a configuration (routes, targets, steps, ...) as named texts for people. Pure."""
+"""Describes the parts of a configuration (routes, targets, steps, ...) as named, readable texts. Pure."""
 
 from __future__ import annotations
 

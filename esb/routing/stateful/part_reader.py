@@ -45,8 +45,8 @@ PartMessage = tuple[Message, NewBody, DecisionLog, bool, Exception | None]
 
 
 class PartReader:
-    """Reads and plans the parts of one message, a chunk at a time. Its methods run in threads, guarded by the
-    watchdog. With `has_digests`, `digests` has those of the parts so far, by which a corrected file is recognised."""
+    """Reads and plans the parts of one message, a chunk at a time. Its methods run in threads, guarded by the watchdog.
+    With `has_digests`, `digests` has a digest for each part so far, by which a corrected file is recognised."""
 
     def __init__(
         self, planner: Planner, row: OpenMessage, json: Codec, watchdog: Watchdog, listener: PlanListener | None = None

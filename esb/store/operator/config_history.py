@@ -134,7 +134,7 @@ class ChangeRecords(Struct, frozen=True):
 
     @property
     def newest(self) -> float:
-        """When the last one was made."""
+        """The time of the last one."""
         return self.actions[-1][0] if self.actions else 0.0
 
 

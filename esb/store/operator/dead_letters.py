@@ -61,7 +61,8 @@ class ActionResult(Struct, frozen=True):
 
 
 def _paced_due(now: float, place: int) -> float:
-    """When the n-th delivery of one action is due: a hundred thousand released deliveries must not delay new ones."""
+    """The due time of the n-th delivery of one action: a hundred thousand released deliveries must not
+    delay new ones."""
     return now + max(0, place - IMMEDIATE_DELIVERIES) / DELIVERIES_PER_S
 
 

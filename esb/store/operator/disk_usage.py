@@ -46,7 +46,8 @@ class DiskForecast(Struct, frozen=True):
 
     @property
     def full_in_days(self) -> float | None:
-        """When the disk is full if the trend goes on; None without a trend, or when the disk does not fill."""
+        """The days until the disk is full if the trend goes on; None without a trend, or when the disk does
+        not fill."""
         if self.shrinkage is None or self.shrinkage <= 0:
             return None
         days = self.samples[-1].free / self.shrinkage

@@ -1,4 +1,4 @@
-"""When each route had its last message."""
+"""The time of each route's last message."""
 
 from __future__ import annotations
 

@@ -47,8 +47,8 @@ AND instr(trace, CAST('cases' AS BLOB)) GROUP BY 1, 2"""
 
 
 class Cause(Struct, frozen=True):
-    """One kind of failure at a route or a target. `affected` counts messages or deliveries, `held` those that wait for
-    an operator. `seconds` is the time that all of them have lost."""
+    """One kind of failure at a route or a target. `affected` counts messages or deliveries, `held` the ones that wait
+    for an operator. `seconds` is the time that all of them have lost."""
 
     place: str
     cause: str

@@ -40,7 +40,8 @@ _PARKED = """SELECT route, (SELECT min(accepted_at) FROM held WHERE (state, rout
 
 
 class OldestOpen(Struct, frozen=True):
-    """When a message was accepted. Without `is_exact` it is the beginning of its hour or day in the accounting."""
+    """The time at which a message was accepted. Without `is_exact` it is the beginning of its hour or day in the
+    accounting."""
 
     at: float
     is_exact: bool

@@ -156,7 +156,7 @@ def check_accounting(db: sqlite3.Connection, since: float | None = None) -> Acco
 
 
 def check_accounting_now(db: sqlite3.Connection, since: float | None = None) -> AccountingCheck:
-    """The same in a read transaction of its own."""
+    """Checks the accounting in a read transaction of its own."""
     db.execute("BEGIN")
     try:
         return check_accounting(db, since)

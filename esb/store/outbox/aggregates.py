@@ -166,7 +166,7 @@ def read_due_groups(db: sqlite3.Connection, now: float, limit: int, size: int) -
 
 
 def next_due_time(db: sqlite3.Connection) -> float | None:
-    """When the next group's time comes."""
+    """The next due time of a group."""
     found: float | None = db.execute(_NEXT).fetchone()[0]
     return found
 

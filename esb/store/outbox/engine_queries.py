@@ -80,7 +80,7 @@ def next_due(db: sqlite3.Connection, target: str, after: float) -> float | None:
 
 
 def oldest_accepted(db: sqlite3.Connection, target: str) -> float | None:
-    """When the oldest message that waits for this target was accepted."""
+    """The acceptance time of the oldest message that waits for this target."""
     found: float | None = db.execute(_OLDEST, {"t": target}).fetchone()[0]
     return found
 
@@ -110,7 +110,7 @@ def stored_messages(db: sqlite3.Connection, rows: Sequence[int], path: Callable[
 def messages_with_answers(
     db: sqlite3.Connection, rows: Sequence[int], path: Callable[[str], Path], parts: int = 200
 ) -> list[OpenMessage]:
-    """The same with all answers that they and their first parts have had, to be planned once more by any
+    """Stored messages with all answers that they and their first parts have had, to be planned once more by any
     configuration."""
     found = stored_messages(db, rows, path)
     return [replace(message, recorded=read_recorded_answers(db, message.row, parts)) for message in found]

@@ -249,7 +249,8 @@ def no_reply_reason(db: sqlite3.Connection, uid: str, spec: ReplySpec) -> str | 
 
 
 def _no_reply_reason(db: sqlite3.Connection, top: int, spec: ReplySpec) -> str | None:
-    """The same by the message's row, whether it has ended or not; None also when there was an answer."""
+    """The reason why a message gives no reply, by its row, whether it has ended or not; None also when there was an
+    answer."""
     route = requested_route(spec.target or "")
     given = {"top": top, "target": spec.target, "route": route}
     if (

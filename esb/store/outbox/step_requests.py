@@ -180,7 +180,7 @@ def read_overdue(db: sqlite3.Connection, now: float, limit: int) -> list[int]:
 
 
 def next_overdue(db: sqlite3.Connection, now: float) -> float | None:
-    """When the time of the next request is over."""
+    """The next deadline of a request."""
     found: float | None = db.execute(_NEXT, (now,)).fetchone()[0]
     return found
 

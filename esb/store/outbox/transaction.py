@@ -184,7 +184,7 @@ def read_deliveries(db: sqlite3.Connection, numbers: Iterable[int]) -> list[Stor
 
 
 def iter_deliveries(db: sqlite3.Connection, numbers: Iterable[int]) -> Generator[StoredDelivery, None, None]:
-    """The same, row by row. Close it when it is not read to its end: it holds a read transaction."""
+    """Yields the deliveries row by row. Close it when it is not read to its end: it holds a read transaction."""
     with closing(db.execute(_READ, (msgspec.json.encode(list(numbers)),))) as cursor:
         yield from map(_delivery, cursor)
 

@@ -60,11 +60,7 @@ QUEUE_ARGUMENTS: Final[dict[str, Any]] = {
 
 
 class AmqpSource(Struct, frozen=True, forbid_unknown_fields=True):
-    """With `declare` esb creates a missing queue (durable, quorum) and binds it to `exchange` with each of `bindings`.
-    `refused` says what happens to a message that the route rejects for good: `keep` leaves it in the queue,
-    unacknowledged, and quarantines it before a quorum queue could delete it; `reject` sends it to the queue's dead
-    letter exchange, or deletes it when there is none. With `keep = "undelivered"` a message that is delivered at once
-    is only counted, not stored."""
+    """The options of the source `amqp`."""
 
     url: str
     queue: str
@@ -72,8 +68,13 @@ class AmqpSource(Struct, frozen=True, forbid_unknown_fields=True):
     password: Secret | None = None
     prefetch: int = 100
     refused: Literal["keep", "reject"] = "keep"
+    """The handling of a message that the route rejects permanently. `keep` leaves it in the queue, unacknowledged, and
+    quarantines it before a quorum queue could delete it. `reject` sends it to the queue's dead letter exchange, or
+    deletes it when there is none."""
     keep: Literal["all", "undelivered"] = "all"
+    """With "undelivered" a message that is delivered at once is only counted, not stored."""
     declare: bool = False
+    """Creates a missing queue (durable, quorum) and binds it to `exchange` with each of `bindings`."""
     exchange: str | None = None
     bindings: list[str] = []
     ca: str | None = None
@@ -307,7 +308,7 @@ def acknowledge(client: Client, stored: Sequence[int], others: Collection[int]) 
 
 
 def _after(earlier: Commit, accept: PipelinedAccept, client: Client) -> Submit:
-    """Submits messages that never overtake those of the `earlier` commit."""
+    """Submits messages that never overtake the messages of the `earlier` commit."""
     return lambda messages: accept.many_after(messages, partial(_may_follow, earlier, client))
 
 
