@@ -1,4 +1,4 @@
-"""`esb doctor` tells what it can, whatever is missing: a table, a store, workers, the broker."""
+"""`esb doctor` reports as much as it can without a configuration, a store, workers or the broker."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from esb.cli import esb
 from esb.clock import SystemClock
 from esb.store import open_store
 
-TABLE = """
+CONFIG = """
 esb = 1
 [bus]
 name = "ward"
@@ -34,7 +34,9 @@ def doctor(*words: str) -> tuple[Result, dict[str, str]]:
     return output, {item["what"]: f"{item['state']}: {item['said']}" for item in json.loads(output.stdout)["findings"]}
 
 
-def test_without_a_table_it_tells_about_the_machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_a_configuration_the_doctor_reports_on_the_machine(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("ESB_CONFIG", raising=False)
     monkeypatch.delenv("ESB_TABLE", raising=False)
@@ -54,26 +56,26 @@ async def made(folder: Path) -> None:
         pass
 
 
-def test_it_looks_into_the_stores_of_all_workers(tmp_path: Path) -> None:
+def test_the_doctor_checks_the_stores_of_all_workers(tmp_path: Path) -> None:
     for number in (1, 2):
         asyncio.run(made(tmp_path / "var" / "workers" / str(number)))
-    (tmp_path / "routes.toml").write_text(TABLE)
+    (tmp_path / "routes.toml").write_text(CONFIG)
     (tmp_path / "var" / "workers" / "2" / "esb.db").write_bytes(b"no database")
     output, found = doctor("-f", str(tmp_path))
     assert output.exit_code == 1
     assert found["store of worker 1"] == "good: quick_check: ok"
     assert found["accounting of worker 1"] == "good: balanced"
     assert found["store of worker 2"].startswith("bad: ")
-    (tmp_path / "routes.toml").write_text(TABLE.replace("to =", "too ="))
+    (tmp_path / "routes.toml").write_text(CONFIG.replace("to =", "too ="))
     _, found = doctor("-f", str(tmp_path))
     assert found["configuration"].startswith("bad: ")
     assert "disk" in found
 
 
-def test_it_tries_every_host_of_the_broker(tmp_path: Path) -> None:
+def test_the_doctor_tries_every_host_of_the_broker(tmp_path: Path) -> None:
     port = free_port()
     (tmp_path / "routes.toml").write_text(
-        TABLE.replace('name = "ward"', f'name = "ward"\nbroker = "amqp://127.0.0.1:{port}"')
+        CONFIG.replace('name = "ward"', f'name = "ward"\nbroker = "amqp://127.0.0.1:{port}"')
     )
     output, found = doctor("-f", str(tmp_path))
     assert output.exit_code == 1

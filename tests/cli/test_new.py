@@ -12,13 +12,13 @@ from support.paths import ROOT
 from esb.cli import esb
 
 TEMPLATES = sorted(path.stem for path in (ROOT / "examples" / "templates").glob("*-to-*.toml"))
-TABLE = 'esb = 1\n[defaults]\nowner = "tests@example.org"\n[target.erp]\nmemory = "erp"\n'
+CONFIG = 'esb = 1\n[defaults]\nowner = "tests@example.org"\n[target.erp]\nmemory = "erp"\n'
 
 
 @pytest.fixture
 def file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.chdir(tmp_path)
-    (tmp_path / "routes.toml").write_text(TABLE)
+    (tmp_path / "routes.toml").write_text(CONFIG)
     return tmp_path / "routes.toml"
 
 
@@ -27,7 +27,7 @@ def typed(line: str) -> Result:
 
 
 @pytest.mark.parametrize("template", TEMPLATES)
-def test_a_route_of_each_template_passes_its_own_test_in_a_new_table(template: str, file: Path) -> None:
+def test_a_route_of_each_template_passes_its_own_test_in_a_new_configuration(template: str, file: Path) -> None:
     assert typed(f"esb new {template} --target erp").exit_code == 0
     assert typed("esb check").exit_code == 0
     tested = typed("esb test")
@@ -41,13 +41,13 @@ def test_the_templates_that_come_with_esb_are_used_and_tested_where_they_lie(mon
     assert {line.split("\t")[0] for line in typed("esb new").stdout.splitlines()} == set(TEMPLATES)
 
 
-def test_a_second_route_has_another_name_and_the_template_stands_in_the_table_once(file: Path) -> None:
+def test_a_second_route_gets_another_name_and_the_template_is_written_once(file: Path) -> None:
     typed("esb new csv-to-http --target erp")
     assert typed("esb new csv-to-http --target erp --with folder=drop").stdout == "routes.toml: route csv-to-http-2\n"
     assert tomli.loads(file.read_text())["route"]["csv-to-http-2"]["with"] == {"target": "erp", "folder": "drop"}
 
 
-def test_a_name_that_a_route_has_is_refused_in_words(file: Path) -> None:
+def test_the_name_of_an_existing_route_is_refused(file: Path) -> None:
     assert typed("esb new csv-to-http --target erp --name branch").exit_code == 0
     before = file.read_text()
     ended = typed("esb new csv-to-http --target erp --name branch")
@@ -69,11 +69,11 @@ WRONG = {
 
 
 @pytest.mark.parametrize(("line", "expected"), WRONG.items())
-def test_what_would_not_work_is_told_and_nothing_is_written(line: str, expected: str, file: Path) -> None:
+def test_a_route_that_would_not_work_is_reported_and_not_written(line: str, expected: str, file: Path) -> None:
     ended = typed(line)
     assert ended.exit_code == 2
     assert expected in ended.output
-    assert file.read_text() == TABLE
+    assert file.read_text() == CONFIG
 
 
 SHOP = """
@@ -107,11 +107,11 @@ def test_an_operation_of_an_openapi_document_is_served_or_called_with_its_contra
     assert (made.exit_code, made.stdout) == (0, "routes.toml: route create-order\n")
     assert typed("esb new route --openapi shop.yaml --operation createOrder").exit_code == 0
     assert typed("esb new route --openapi shop.yaml --operation getOrder").exit_code == 0
-    table = tomli.loads(file.read_text())
+    config = tomli.loads(file.read_text())
     contract = "shop.openapi.yaml#/components/schemas/Order"
-    assert table["route"]["create-order"]["from"] == {"http": "POST /plants/{plantid}/orders"}
-    assert table["route"]["create-order"]["do"] == [{"read": "json"}, {"check": contract}]
-    assert table["target"]["create-order-2-api"] == {
+    assert config["route"]["create-order"]["from"] == {"http": "POST /plants/{plantid}/orders"}
+    assert config["route"]["create-order"]["do"] == [{"read": "json"}, {"check": contract}]
+    assert config["target"]["create-order-2-api"] == {
         "http": "POST https://shop.example.org/v1/plants/{source.path.plantid}/orders",
         "accepts": contract,
     }
@@ -126,5 +126,5 @@ def test_an_operation_that_makes_no_route_that_works_leaves_nothing_behind(file:
     ended = typed("esb new route --openapi shop.yaml --operation odd --target erp")
     assert (ended.exit_code, "add an example to the schema" in ended.output) == (2, True)
     assert typed("esb new route --openapi shop.yaml").exit_code == 2
-    assert file.read_text() == TABLE
+    assert file.read_text() == CONFIG
     assert list((file.parent / "contracts").iterdir()) == []

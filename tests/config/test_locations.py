@@ -11,10 +11,10 @@ from esb.config import locations as places
 from esb.config.loader import load
 from esb.errors import ConfigError
 
-TABLE = BEGIN + '[bus]\ndata = "store"\n[route.orders]\nfrom = { http = "POST /orders" }\nto = ["erp"]\n'
+CONFIG = BEGIN + '[bus]\ndata = "store"\n[route.orders]\nfrom = { http = "POST /orders" }\nto = ["erp"]\n'
 
 
-def test_the_table_is_the_one_that_is_named_else_that_of_the_environment_else_the_one_here(
+def test_the_configuration_is_found_by_argument_then_environment_then_current_folder(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -30,7 +30,7 @@ def test_the_table_is_the_one_that_is_named_else_that_of_the_environment_else_th
     assert places.find_config(None, {}) == tmp_path / "etc.toml"
 
 
-def test_no_table_is_said_with_what_to_do(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_configuration_is_reported_with_what_to_do(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(places, "SYSTEM_WIDE", tmp_path / "etc.toml")
     with pytest.raises(ConfigError, match="E103 there is no routes.toml here"):
@@ -41,8 +41,8 @@ def test_no_table_is_said_with_what_to_do(tmp_path: Path, monkeypatch: pytest.Mo
         places.find_config(None, {"ESB_TABLE": "nowhere.toml"})
 
 
-def test_the_last_good_table_comes_back_with_its_includes_and_contracts(tmp_path: Path) -> None:
-    main = "include = ['routes.d/*.toml']\n" + TABLE
+def test_the_last_good_configuration_comes_back_with_its_includes_and_contracts(tmp_path: Path) -> None:
+    main = "include = ['routes.d/*.toml']\n" + CONFIG
     file = written(tmp_path, main, routes_d__more='[route.more]\nfrom = { http = "POST /m" }\nto = "erp"\n')
     (tmp_path / "contracts").mkdir()
     (tmp_path / "contracts" / "order@1.json").write_text("{}")
@@ -66,7 +66,7 @@ def test_an_include_from_elsewhere_is_kept_too(tmp_path: Path) -> None:
     elsewhere.parent.mkdir()
     elsewhere.write_text('[route.more]\nfrom = { http = "POST /m" }\nto = "erp"\n')
     (tmp_path / "here").mkdir()
-    file = written(tmp_path / "here", f"include = ['{elsewhere}']\n" + TABLE)
+    file = written(tmp_path / "here", f"include = ['{elsewhere}']\n" + CONFIG)
     good = load(file, registry())
     places.save_last_good(good)
     elsewhere.unlink()
@@ -75,18 +75,18 @@ def test_an_include_from_elsewhere_is_kept_too(tmp_path: Path) -> None:
     assert load(file, registry(), text_overrides=kept.texts).hash == good.hash
 
 
-def test_a_table_that_never_ran_has_no_last_good_one(tmp_path: Path) -> None:
-    assert places.read_last_good(written(tmp_path, TABLE)) is None
+def test_a_configuration_that_never_ran_has_no_last_good_one(tmp_path: Path) -> None:
+    assert places.read_last_good(written(tmp_path, CONFIG)) is None
 
 
-def test_the_store_s_folder_is_read_from_a_broken_table_too(tmp_path: Path) -> None:
+def test_the_stores_folder_is_read_from_a_broken_configuration_too(tmp_path: Path) -> None:
     file = tmp_path / "routes.toml"
     assert places.data_folder(file) == tmp_path / "var"
     file.write_text("esb = 1\n[bus]\n  data = '/srv/esb'\n[route.x\n")
     assert places.data_folder(file) == Path("/srv/esb")
 
 
-def test_the_plugins_folder_is_known_before_the_table_is_read(tmp_path: Path) -> None:
+def test_the_plugins_folder_is_known_before_the_configuration_is_read(tmp_path: Path) -> None:
     file = written(tmp_path, 'esb = 1\n[bus]\nplugins = "adapters"\n')
     assert places.plugins_folder(file) == tmp_path / "adapters"
     file.write_text("no TOML")

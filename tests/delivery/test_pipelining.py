@@ -150,7 +150,7 @@ WINDOWS = ["before the confirms", "before the commit of the outcomes"]
 
 @pytest.mark.parametrize("window", WINDOWS)
 @pytest.mark.parametrize("way", WAYS)
-async def test_what_was_under_way_at_a_crash_is_repeated_with_its_id_and_marked_r16(
+async def test_a_delivery_under_way_at_a_crash_is_repeated_with_its_id_and_marked_r16(
     way: str, window: str, tmp_path: Path, attempts: list[Delivery]
 ) -> None:
     left, script = await die(tmp_path, way, window), Script(tmp_path)

@@ -12,7 +12,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec import Struct
 from support.plugin_context import FakeAccept, FakeServices, make_context
-from support.waiting import until
+from support.waiting import block_thread, until
 
 from esb import Component, Delivery, Incoming, Unavailable, hook
 from esb.plugin.blocking_adapter import open_component
@@ -111,7 +111,7 @@ async def run_source(driver, folder, accept):
 
 def spin(context, argument):
     while True:
-        time.sleep(0.001)
+        block_thread(0.001)
 
 
 async def test_a_target_with_sqlite3_delivers_with_the_default_configuration(tmp_path):

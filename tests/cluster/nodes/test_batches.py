@@ -12,8 +12,8 @@ from support.nodes import PLAIN, Node, node
 from support.servers.rabbit import Rabbit
 from support.waiting import until
 
+from esb import Delivery
 from esb.errors import Rejected
-from esb.plugin.interfaces import Delivery
 
 CONFIG = PLAIN.replace(
     'memory = "erp"\n', 'memory = "erp"\nbatch = {{ count = 20, wait = "200ms" }}\nretry = "quick"\n', 1

@@ -15,9 +15,9 @@ from support.nodes import BEGIN, PLAIN, Node, node
 from support.servers.rabbit import Rabbit, rabbit
 from support.waiting import be_slow, hang, until
 
+from esb import Delivery, Reply
 from esb.cluster.rabbitmq.topology import Topology
 from esb.errors import StoreError
-from esb.plugin.interfaces import Delivery, Reply
 from esb.testing.harness import Double
 
 FAST = '[retry.patient]\ntransient = {{ attempts = 3, first = "50ms", cap = "100ms", jitter = "0%" }}\n'

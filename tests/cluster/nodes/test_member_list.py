@@ -1,4 +1,4 @@
-"""Who belongs to a group, and which of several notices holds."""
+"""The members of a group, and which of several notices wins."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def pause(at: float, on: bool, by: str, reason: str = "") -> Notice:
     return Notice("target", "erp", at, on, reason, None, by)
 
 
-def test_a_node_is_waited_for_while_it_speaks_and_is_remembered_when_it_does_not() -> None:
+def test_a_node_is_waited_for_while_it_is_heard_and_remembered_when_it_is_silent() -> None:
     roster = MemberList(ME)
     assert roster.record_news(news("g-2", "b"), 100.0)
     assert not roster.record_news(news("g-2", "b"), 105.0), "nothing new"
@@ -42,7 +42,7 @@ def test_a_node_is_waited_for_while_it_speaks_and_is_remembered_when_it_does_not
     ],
     ids=["speaks", "died", "nothing can be heard", "listened to just now", "listened to for long"],
 )  # fmt: skip
-def test_a_node_is_taken_for_dead_only_where_it_could_have_been_heard(
+def test_a_node_counts_as_dead_only_while_it_could_have_been_heard(
     now: float, since: float | None, standing: str
 ) -> None:
     roster = MemberList(ME)
@@ -62,7 +62,7 @@ def test_nodes_of_one_name_are_told_apart_by_their_ids() -> None:
     assert roster.name_of("g-3") == "c"
 
 
-def test_a_node_that_was_struck_off_is_back_when_it_speaks() -> None:
+def test_a_removed_node_is_a_member_again_when_it_is_heard() -> None:
     roster = MemberList(ME)
     roster.record_news(news("g-2", "b"), 1.0)
     struck = Notice("node", "g-2", 50.0, True)
@@ -85,7 +85,7 @@ def test_a_node_that_was_struck_off_is_back_when_it_speaks() -> None:
     ],
     ids=["resumed", "paused", "probed", "a probe undoes no person", "a person ends a trip", "tripped since"],
 )
-def test_the_same_holds_in_whatever_order_notices_arrive_r27(notices: list[Notice], holds: str) -> None:
+def test_the_order_of_notices_does_not_change_the_result_r27(notices: list[Notice], holds: str) -> None:
     for some in permutations(notices):
         roster = MemberList(ME)
         for notice in some:
@@ -94,7 +94,7 @@ def test_the_same_holds_in_whatever_order_notices_arrive_r27(notices: list[Notic
         assert ("" if standing is None else standing.reason) == holds
 
 
-def test_what_is_done_here_is_newer_than_all_that_is_known_whatever_the_clocks_say() -> None:
+def test_a_local_change_is_newer_than_all_known_ones_whatever_the_clocks_say() -> None:
     roster = MemberList(ME)
     roster.apply_notice(pause(1000.0, True, "ann", "an hour ahead"))
     assert roster.apply_notice(roster.with_latest_time(pause(5.0, False, "bob")))

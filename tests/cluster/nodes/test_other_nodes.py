@@ -1,4 +1,4 @@
-"""What one node of a group knows of another one's deliveries, and what that must never hold up (R23)."""
+"""A node's state about the deliveries of another node never blocks or loses one of them (R23)."""
 
 from __future__ import annotations
 
@@ -73,9 +73,7 @@ async def _state(one: Node, uid: str, state: str) -> bool:
     return await one.state(uid) == state
 
 
-async def test_a_dead_delivery_that_is_released_reaches_the_node_that_had_it_dead_r23(
-    cluster: Cluster, tmp_path: Path
-) -> None:
+async def test_a_released_dead_letter_reaches_the_node_at_which_it_failed_r23(cluster: Cluster, tmp_path: Path) -> None:
     async with pair(tmp_path, cluster) as (one, two):
         two.targets["erp"].answer(Rejected("no"))
         sent = await one.send("{}")
@@ -87,7 +85,7 @@ async def test_a_dead_delivery_that_is_released_reaches_the_node_that_had_it_dea
         await until(lambda: _state(one, sent.id, "done"))
 
 
-async def test_what_is_reclaimed_is_settled_also_where_its_outcome_was_lost_on_the_way_home_r23(
+async def test_a_reclaimed_delivery_is_settled_also_when_its_receipt_was_lost_r23(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     async with pair(tmp_path, cluster) as (one, _):
@@ -142,7 +140,7 @@ async def test_a_node_goes_on_when_its_store_cannot_be_read_for_the_events_of_ot
         await until(lambda: _state(one, sent.id, "done"))
 
 
-async def test_what_the_broker_gave_up_is_dead_also_when_the_store_was_full_just_then_r22(
+async def test_a_frame_that_the_broker_gave_up_becomes_dead_letters_also_when_the_store_was_full_r22(
     cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with node(tmp_path, URL, PLAIN, "g", "a") as one:
@@ -166,7 +164,7 @@ async def test_what_the_broker_gave_up_is_dead_also_when_the_store_was_full_just
         assert failed
 
 
-async def test_what_is_settled_before_it_goes_out_again_stays_at_home_r23(
+async def test_a_delivery_settled_before_its_resend_is_not_forwarded_again_r23(
     cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("esb.cluster.nodes.publisher.RETRY_DELAY_S", 5.0)
@@ -187,7 +185,9 @@ async def test_what_is_settled_before_it_goes_out_again_stays_at_home_r23(
         assert [sum(item.id.encode() in body for body in bodies) for item in (sent, following)] == [1, 1]
 
 
-async def test_a_slip_goes_on_from_the_stop_that_another_node_delivered_r23(cluster: Cluster, tmp_path: Path) -> None:
+async def test_a_routing_slip_goes_on_from_the_stop_that_another_node_delivered_r23(
+    cluster: Cluster, tmp_path: Path
+) -> None:
     to = 'to = {{ slip = "{{body.slip}}", allow = ["erp", "wms"] }}'
     text = PLAIN.replace('to = ["erp"]', to) + '[target.wms]\nmemory = "wms"\n'
     async with pair(tmp_path, cluster, text) as (one, two):
@@ -199,7 +199,7 @@ async def test_a_slip_goes_on_from_the_stop_that_another_node_delivered_r23(clus
         assert len([*one.targets["wms"].taken, *two.targets["wms"].taken]) == 1
 
 
-async def test_which_member_may_have_it_is_not_known_to_another_node_so_that_a_person_decides_r16(
+async def test_a_delivery_is_parked_when_another_node_cannot_know_which_member_may_have_it_r16(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     members = '[target.a]\nmemory = "a"\n[target.b]\nmemory = "b"\n'
@@ -221,7 +221,7 @@ async def _parked(one: Node) -> bool:
     return len(await held_items.found(one.bus.store, "parked")) == 1
 
 
-async def test_what_may_not_be_sent_twice_is_parked_when_the_node_dies_before_the_outcome_is_written_r16(
+async def test_an_unrepeatable_delivery_is_parked_when_the_node_dies_before_its_outcome_is_written_r16(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     text = PLAIN + '[retry.patient]\nunknown = {{ as = "park" }}\n'
@@ -278,7 +278,7 @@ async def test_a_pause_that_is_over_holds_up_nothing_where_no_delivery_waited_at
 @pytest.mark.parametrize(
     "step", ["", '{{ enrich = "route:number", with = "{{body.n}}", into = "body.n" }}, {{ write = "json" }},']
 )
-async def test_a_sender_hears_a_target_behind_another_route_though_another_node_delivers_r6_r23(
+async def test_a_sender_gets_the_answer_of_a_target_behind_another_route_though_another_node_delivers_r6_r23(
     cluster: Cluster, tmp_path: Path, step: str
 ) -> None:
     text = PLAIN.replace('"nodes" }}', '"nodes", reply = "from:erp" }}').replace('to = ["erp"]', 'to = ["route:last"]')
@@ -294,7 +294,7 @@ async def test_a_sender_hears_a_target_behind_another_route_though_another_node_
         assert len(two.targets["erp"].taken) == 1
 
 
-async def test_a_target_is_told_that_it_may_have_what_a_node_had_under_way_that_is_no_more_r16(
+async def test_a_delivery_that_a_dead_node_had_under_way_is_marked_as_a_possible_repeat_r16(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     """Else a folder with `exists = "number"` would get a second file."""
@@ -340,7 +340,7 @@ async def test_a_delivery_that_comes_again_while_an_outdated_copy_returns_is_not
         assert len(one.targets["erp"].received) == 2
 
 
-async def test_what_another_node_may_have_begun_is_parked_after_it_came_back_unstarted_r16(
+async def test_a_delivery_that_another_node_may_have_begun_is_parked_after_it_came_back_unstarted_r16(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     begun, over = asyncio.Event(), asyncio.Event()
@@ -399,7 +399,7 @@ async def test_deliveries_whose_frame_the_broker_has_lost_are_sent_again_in_thei
         assert one.targets["erp"].taken[0].maybe_sent
 
 
-async def test_the_next_of_a_key_goes_on_when_the_connection_is_lost_while_a_receipt_is_committed_r23(
+async def test_the_next_delivery_of_a_key_goes_on_when_the_connection_is_lost_during_the_commit_of_a_receipt_r23(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     async with node(tmp_path, URL, ORDERED, "g", "a") as one:

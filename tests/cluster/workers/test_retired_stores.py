@@ -1,4 +1,4 @@
-"""A store whose worker is no more stays for as long as it holds anything, then it stands in nobody's way (R28)."""
+"""The store of a removed worker is kept while it holds anything, then it is archived (R28)."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from esb.store.sqlite.locations import find_stores, worker_folder
 DAY = 86_400.0
 
 
-async def test_a_store_without_a_worker_is_kept_for_what_waits_for_keys_and_for_journeys_r28(tmp_path: Path) -> None:
+async def test_a_store_without_a_worker_is_kept_while_it_has_deliveries_keys_or_journeys_r28(tmp_path: Path) -> None:
     folder = worker_folder(tmp_path, 2)
     async with opened(folder) as store:
         assert not count_contents(folder, NOW)
@@ -32,7 +32,7 @@ async def test_a_store_without_a_worker_is_kept_for_what_waits_for_keys_and_for_
     assert find_stores(tmp_path) == {2: folder}
 
 
-async def test_a_store_that_holds_nothing_is_put_aside_with_its_books_r28(tmp_path: Path) -> None:
+async def test_an_empty_store_is_archived_with_its_accounts_r28(tmp_path: Path) -> None:
     for folder in (tmp_path, worker_folder(tmp_path, 1), worker_folder(tmp_path, 2)):
         async with opened(folder):
             pass
@@ -46,7 +46,7 @@ async def test_a_store_that_holds_nothing_is_put_aside_with_its_books_r28(tmp_pa
     }
 
 
-async def test_workers_know_where_a_source_stood_in_the_time_without_them_r28(tmp_path: Path) -> None:
+async def test_workers_know_the_position_of_a_source_from_before_there_were_workers_r28(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         await store.write(
             lambda transaction: transaction.db.execute("INSERT INTO cursor (source, value) VALUES ('timer', x'07')")

@@ -1,4 +1,4 @@
-"""Programs as targets: nothing but what is named goes in, and nothing of them is left."""
+"""Programs as targets get only the named environment, and leave no process behind."""
 
 from __future__ import annotations
 
