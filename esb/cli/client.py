@@ -232,7 +232,9 @@ async def _request(
 
     filled_path, fields = _fill_path(path, request)
     url = f"{'https' if tls else 'http'}://{'esb' if isinstance(address, Path) else address}{filled_path}"
-    content: dict[str, Any] = {"json": fields} if method == "POST" else {"params": _query_pairs(fields)}
+    content: dict[str, Any] = (
+        {"json": _select_fields(path, fields)} if method == "POST" else {"params": _query_pairs(fields)}
+    )
     headers = {} if key is None else {"Authorization": f"Bearer {key}"}
     timeout = aiohttp.ClientTimeout(total=REQUEST_TIMEOUT_S.get(path, 300))
     try:
@@ -265,19 +267,16 @@ def _fill_path(path: str, request: Mapping[str, Any]) -> tuple[str, dict[str, An
     from urllib.parse import quote
 
     fields = {name: value for name, value in request.items() if value is not None}
-    if "{" not in path:
-        return path, _select_fields(path, fields)
     filled = path
     for name in list(fields):
         if f"{{{name}}}" in filled:
             filled = filled.replace(f"{{{name}}}", quote(str(fields.pop(name)), safe=""))
-    return filled, _select_fields(path, fields)
+    return filled, fields
 
 
 def _select_fields(path: str, fields: dict[str, Any]) -> dict[str, Any]:
-    """Only the fields that the endpoint accepts; not every endpoint has `actor`."""
-    if not fields:
-        return fields  # the endpoints import the whole bus, which would double the time of `esb status`
+    """Only the fields that the endpoint accepts in a body; not every endpoint has `actor`. A query needs no such
+    filter, since the bus ignores its unknown parameters, and so does not import the engine with the endpoints."""
     from esb.admin.endpoints import ENDPOINTS
 
     names = {item.name for endpoint in ENDPOINTS if endpoint.path == path for item in endpoint.parameters}

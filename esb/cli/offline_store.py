@@ -10,9 +10,10 @@ from msgspec.structs import replace
 
 from esb.admin.api.merge_responses import merge_values
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints import ENDPOINTS
+from esb.admin.endpoints import ENDPOINTS, Endpoint
 from esb.admin.operation.backup import BackedUp, back_up_workers, describe_backup, parse_folder
 from esb.admin.request_parsing import NotFound
+from esb.admin.serializers import to_plain
 from esb.admin.store_access import open_read_access, writable_access
 from esb.clock import SystemClock
 from esb.cluster.nodes.member_list import Member, MemberList
@@ -71,6 +72,7 @@ def read_other_nodes(data: Path) -> list[str]:
 
 async def _call_store(config: Config, method: str, path: str, request: Mapping[str, Any]) -> Any:
     endpoint = next(endpoint for endpoint in ENDPOINTS if endpoint.method == method and endpoint.path == path)
+    request = _parse_request(endpoint, request)
     if method == "GET" and not request.get("unmask"):  # each view of hidden values is recorded
         with open_read_access(config.data_folder) as access:
             return await endpoint.handler(ControlBus(config, access, None), request)
@@ -81,6 +83,13 @@ async def _call_store(config: Config, method: str, path: str, request: Mapping[s
             return await endpoint.handler(ControlBus(config, writable_access(store), None), request)
     except StoreLocked as error:
         raise ConnectionError(str(error)) from error
+
+
+def _parse_request(endpoint: Endpoint, request: Mapping[str, Any]) -> Mapping[str, Any]:
+    """The request as a running bus would get it. Raises BadRequest."""
+    fields = {name: value for name, value in to_plain(request).items() if value is not None}
+    query = {name: "1" if value is True else value for name, value in fields.items()}
+    return endpoint.parse({"path": fields, "query": query, "body": fields})
 
 
 def _is_older(data: Path) -> bool:
