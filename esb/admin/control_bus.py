@@ -10,10 +10,7 @@ from typing import Any, TypeVar
 from esb.admin.access.redactor import Redactor, open_redactor
 from esb.admin.messages.backlog import Backlog
 from esb.admin.messages.past_configs import LoadedConfig, PastConfigs
-from esb.admin.request_parsing import (
-    BusNotRunning,
-    check_name,
-)
+from esb.admin.request_parsing import BusNotRunning, check_name
 from esb.admin.request_types import Unmasking
 from esb.admin.store_access import StoreAccess
 from esb.config.model import Config

@@ -24,7 +24,7 @@ _NO_PASSWORD: Final = PasswordHash(ScryptCost(), bytes(16), bytes(32))
 """Checked for a name without a password, so that the time of a refusal does not show who has one."""
 
 Users = Callable[[], Mapping[str, UserSpec]]
-"""Gives the users of the configuration that runs now."""
+"""Returns the users of the configuration that runs now."""
 
 
 class Login(Struct, frozen=True):
@@ -63,7 +63,7 @@ class LoginCheck:
         return login
 
     def _charge(self, address: str) -> float:
-        """Counts an attempt as wrong until it is proven right. Gives the wait for the earlier ones."""
+        """Counts an attempt as wrong until it is proven right. Returns the wait for the earlier ones."""
         now = self._clock.now()
         self._answer_at = {name: at for name, at in self._answer_at.items() if at > now + 0.001}
         wait = self._answer_at.get(address, now) - now

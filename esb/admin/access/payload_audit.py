@@ -15,7 +15,7 @@ log = logging.getLogger("esb.admin")
 
 VIEW_ACTION: Final = "view payloads"
 REPEAT_S: Final = 600.0
-"""A page that renews itself shows the same again and again: the same view is recorded once in this time."""
+"""Live pages repeat their requests, so an equal view is recorded only once in this time."""
 MAX_NAMED_IDS: Final = 100
 _SUBJECT_PARAMETERS: Final = ("route", "target", "name")
 

@@ -20,7 +20,7 @@ def hide_quoted(text: str) -> str:
 
 
 def hide_in_reasons(response: Any, is_reason: bool = False) -> Any:
-    """Plain values without what their reasons quote."""
+    """Plain values with the quoted parts of their reasons hidden."""
     if isinstance(response, str):
         return hide_quoted(response) if is_reason else response
     if isinstance(response, list):

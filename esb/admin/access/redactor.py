@@ -94,7 +94,8 @@ class Redactor:
         return re.sub(values, lambda found: self._placeholders[found[0]], text) if values else text
 
     def redact_note(self, text: str) -> str:
-        """What a target said about a message. The response to a batch may have hidden values of the other messages."""
+        """Redacts a target's response to a message. The response to a batch may have hidden values of the other
+        messages."""
         if self._config.field_classes and not self.unmasked and (batch := _BATCH_NOTE.match(text)):
             return batch[0]
         if not self.knows_hidden_values and text and not (len(text) == 3 and text.isdigit()):
@@ -119,7 +120,7 @@ class Redactor:
         return self.redact_decisions(value)
 
     def redact_answer(self, text: str) -> str:
-        """What a target answered to a failed attempt."""
+        """Redacts a target's response to a failed attempt."""
         return self.redact_text(text)
 
     def redact_example(self, text: str) -> str:
@@ -131,7 +132,7 @@ class Redactor:
         return value if self.unmasked else self._mask.tree(to_plain(value))
 
     def redact_source(self, source: Mapping[str, Any]) -> Any:
-        """What the source knew about a message."""
+        """Redacts the fields that a source has recorded for a message."""
         return self.redact_decisions(source)
 
     def redact_fields(self, values: Mapping[str, str]) -> dict[str, str]:

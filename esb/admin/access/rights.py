@@ -1,4 +1,4 @@
-"""Who is asking, and what this person may do."""
+"""The caller of a request, and the checks of the caller's rights."""
 
 from __future__ import annotations
 

@@ -34,7 +34,7 @@ _PAGE_ADDRESS: Final = re.compile(r"/(ui/[!-~]*|\?[!-~]*)?")
 
 
 class SignIn:
-    """Decides who gets a response. `may_unmask` is false where hidden values are shown to nobody."""
+    """Authenticates each request. `may_unmask` is false where hidden values are shown to nobody."""
 
     def __init__(self, logins: LoginCheck, clock: Clock, *, may_unmask: bool) -> None:
         self._logins = logins

@@ -46,7 +46,7 @@ class Observation(Struct, frozen=True):
 
 
 class Undecided(Struct, frozen=True):
-    """A condition of which nobody can say now whether it holds."""
+    """A condition that cannot be evaluated now."""
 
     subject: str
     kind: Kind
@@ -66,7 +66,7 @@ Result = Symptom | Undecided
 
 
 def check_conditions(seen: Observation) -> tuple[list[Finding], set[FindingKey]]:
-    """What the alerts find, and the keys of the findings that can be neither confirmed nor cleared."""
+    """The findings of the alerts, and the keys of the findings that can be neither confirmed nor cleared."""
     senders: dict[str, list[str]] = {}
     for route in seen.status["routes"]:
         for name in route.get("to", ()):
@@ -206,7 +206,7 @@ def _check_silence(alert: Alert, route: Status, seen: Observation) -> Iterator[R
     name, limit = route["name"], alert.spec.silent
     if limit is None or seen.config.routes[name].off:
         return
-    if not seen.trends.has_heard(name):
+    if not seen.trends.has_exact_time(name):
         yield Undecided(f"source.{name}", "silent")  # only a message ends a silence, and a restart does not
     hours, zone = _hours_of(alert, name, seen.config), bus_time_zone(seen.config)
     if route["paused"] or (hours is not None and not hours.is_open(seen.now, zone)):

@@ -78,7 +78,7 @@ async def read_figures(control: ControlBus, request: NoParameters) -> AlertFigur
 
 
 async def _read_disk_full(control: ControlBus, now: float) -> list[str]:
-    """When the disk will be full; nothing when it does not fill within ten years."""
+    """The time at which the disk will be full; empty when it does not fill within ten years."""
     days = (await control.query(disk_usage.read_forecast, control.config.data_folder, now)).full_in_days
     return [] if days is None else [format_time(now + days * disk_usage.DAY_S)]
 

@@ -21,8 +21,8 @@ from esb.store.operator.route_figures import read_oldest_open
 
 
 class Details(Struct, frozen=True):
-    """What the status does not have: route, target, state and count of held deliveries, the certificates, and the
-    time of each route's oldest open message."""
+    """Figures that the status lacks: route, target, state and count of held deliveries, the certificates, and the time
+    of each route's oldest open message."""
 
     held: Sequence[tuple[str, str, str, int]] = ()
     certificates: Sequence[CertificateEnd] = ()

@@ -1,4 +1,4 @@
-"""How findings open, change and resolve incidents, and which notifications are due. Pure functions."""
+"""Opens, changes and resolves incidents by findings, and decides which notifications are due. Pure functions."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
-"""What a notification says, in the form of each channel. It has names, numbers and error codes, and never a text that
-came from a message or from another system. Pure functions."""
+"""The content of a notification, in the form of each channel. It has names, numbers and error codes, and never a text
+that came from a message or from another system. Pure functions."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _MAX_SUMMARY_CHARS: Final = 500
 
 
 class RouteContact(Struct, frozen=True):
-    """Who answers for a route."""
+    """The owner of a route, with contact and runbook."""
 
     name: str
     owner: str

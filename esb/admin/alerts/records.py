@@ -17,7 +17,7 @@ Kind = Literal[
     "down", "problem", "errors", "age", "silent", "disk", "few", "many", "dead", "parked", "quarantined", "certificate",
     "notice", "review",
 ]  # fmt: skip
-"""What was found. "few" and "many" are the two sides of `volume`; "problem" and "notice" those of `problems`."""
+"""The kind of a finding. "few" and "many" are the two sides of `volume`; "problem" and "notice" those of `problems`."""
 WORST_FIRST: Final[tuple[Kind, ...]] = get_args(Kind)
 _FAILING: Final = frozenset(WORST_FIRST[: WORST_FIRST.index("few")])
 MAX_RESOLVED: Final = 100
@@ -66,16 +66,15 @@ class Notice(Struct, frozen=True):
 
 
 class Notified(Struct, frozen=True):
-    """When a channel was last notified of an incident, and how bad the incident was at the last check."""
+    """The time of a channel's last notification of an incident, and the incident's rank at the last check."""
 
     at: float
     rank: int
 
 
 class AlertIncident(Struct, frozen=True, kw_only=True):
-    """Everything that alerts have found about one subject, from the first finding until the last one is over.
-    `findings` has the worst first. `worst` is the worst that it ever had. Of two copies the one `revised` later
-    counts."""
+    """The findings about one subject, from the first one until the last one is over. `findings` has the worst first.
+    `worst` is the worst that it ever had. The copy that was `revised` last counts."""
 
     id: str
     opened: float
@@ -146,7 +145,7 @@ def incident_json(incident: AlertIncident) -> IncidentJson:
 
 
 def list_other_titles(incident: AlertIncident) -> list[str]:
-    """What else was found about the subject."""
+    """The titles of the subject's other findings."""
     return list(dict.fromkeys(item.title for item in incident.findings if item.title not in incident.leading.title))
 
 

@@ -1,4 +1,4 @@
-"""What one check cannot see: the attempts of the last minutes, and the exact time of a route's last message."""
+"""Figures that need several checks: the attempts of the last minutes, and the exact time of a route's last message."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class Attempts(Struct, frozen=True):
 
 
 class Trends:
-    """Lives in the memory of the process that watches. After a start it fills again."""
+    """The recent figures, in the memory of the watching process. They are empty after a start."""
 
     def __init__(self) -> None:
         self._started: float | None = None
@@ -29,7 +29,7 @@ class Trends:
         self._absent: list[str] = []
         self._steps: dict[str, deque[tuple[float, Attempts]]] = {}
         self._last: dict[str, tuple[int, float]] = {}
-        self._heard: set[str] = set()
+        self._exact: set[str] = set()
 
     def add(self, status: Status, figures: Mapping[str, Any], now: float, keep_s: float) -> None:
         """Records one check. Totals jump when a member leaves or returns; such a step is not counted."""
@@ -46,7 +46,7 @@ class Trends:
             while steps and steps[0][0] <= now - keep_s:
                 steps.popleft()
         self._totals, self._absent = totals, absent
-        self._heard |= {route["name"] for route in status["routes"] if self._shows_message(route)}
+        self._exact |= {route["name"] for route in status["routes"] if self._shows_message(route)}
         self._last = {route["name"]: self._find_last(route, now) for route in status["routes"]}
 
     def _shows_message(self, route: Status) -> bool:
@@ -67,16 +67,16 @@ class Trends:
         return Attempts(sum(step.failed for step in steps), sum(step.delivered for step in steps))
 
     def covers(self, seconds: float, now: float) -> bool:
-        """Whether it has watched for so long."""
+        """Whether the first check is at least so many seconds ago."""
         return self._started is not None and now - self._started >= seconds
 
     def last_message(self, route: str) -> float:
         """The time since which the route has had no message."""
         return self._last[route][1]
 
-    def has_heard(self, route: str) -> bool:
+    def has_exact_time(self, route: str) -> bool:
         """Whether `last_message` is the time of a message, and not only the latest time that one can have had."""
-        return route in self._heard
+        return route in self._exact
 
 
 def latest_message_time(route: Status, now: float) -> float | None:

@@ -1,7 +1,7 @@
 """Checks the alerts of a running bus, in one worker of one node, and sends the notifications.
 
 Every member keeps a copy of the incidents in its store, so that another one can take over. The watcher reads all copies
-at each check, and sends out what a member lacks. A notification is stored before it is sent."""
+at each check, and sends out the incidents that a member lacks. A notification is stored before it is sent."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ _MESSAGE_KIND: Final = "incidents"
 _JOB: Final = "alerts"
 
 ReadGroup = Callable[[str], Awaitable[Any]]
-"""Gives the merged response of all workers and nodes to a GET request."""
+"""Returns the merged response of all workers and nodes to a GET request."""
 
 
 async def run_alerts(bus: Bus) -> None:
@@ -82,7 +82,8 @@ def group_reader(bus: Bus) -> ReadGroup:
 
 
 class AlertWatcher:
-    """Has the incidents in memory too, so that it notifies also while the store cannot be written."""
+    """Checks the alerts. It keeps the incidents in memory too, so that it can notify while the store cannot be
+    written."""
 
     def __init__(self, bus: Bus, read: ReadGroup) -> None:
         self._bus = bus
@@ -127,7 +128,7 @@ class AlertWatcher:
         self._failing_since = None
 
     async def _report_failure(self) -> None:
-        """Tells the channels of every alert that nothing is watched. The other incidents stay as they are."""
+        """Notifies the channels of every alert that the checks fail. The other incidents stay as they are."""
         config, now = self._bus.config, self._bus.clock.now()
         since = self._failing_since = now if self._failing_since is None else self._failing_since
         if now - since < BLIND_AFTER_S:

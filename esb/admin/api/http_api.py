@@ -230,7 +230,7 @@ def json_response(status: int, response: Any) -> web.Response:
 
 
 def serve_api(bus: Bus, metrics: Metrics) -> AbstractAsyncContextManager[str]:
-    """Serves the admin API of a bus and gives its address."""
+    """Serves the admin API of a bus and yields its address."""
     key = None if bus.config.bus.admin_key is None else bus.services.secret(bus.config.bus.admin_key)
     addresses = admin_addresses(bus.config)
     is_worker = bus.cluster.workers.own_folder is not None  # the socket of the whole bus is its supervisor's
@@ -249,7 +249,7 @@ async def serve_application(
     key: str | None,
     application: Callable[[str | None, frozenset[str]], web.Application],
 ) -> AsyncIterator[str]:
-    """Serves an application at each address, and gives the addresses as text. The key is for the last address, which
+    """Serves an application at each address, and yields the addresses as text. The key is for the last address, which
     is the configured one. A socket beside it is protected by its file mode."""
     async with AsyncExitStack() as stack:
         for address in reversed(addresses):  # commands use the first one: when it responds, all are open

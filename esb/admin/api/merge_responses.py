@@ -87,7 +87,7 @@ def _apply_limit(response: Any, limit: Any) -> Any:
 
 def merge_values(values: Sequence[Any]) -> Any:
     """Merges values of one place: numbers are added, booleans are combined by "and", lists are joined with one entry
-    for each identity. Of texts the first that is not empty counts."""
+    for each identity. The first text that is not empty counts."""
     first = next((item for item in values if item is not None), None)
     if isinstance(first, dict) and "by_key" in first:
         return _merge_searches(values)
@@ -105,7 +105,7 @@ def merge_values(values: Sequence[Any]) -> Any:
 
 
 def _merge_searches(responses: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
-    """One page of a search. Where one member knows the key, what the others have found as text is left out."""
+    """One page of a search. Where one member knows the key, the text matches of the others are left out."""
     by_key = any(item["by_key"] for item in responses)
     pages, limit = [item for item in responses if item["by_key"] == by_key], responses[0]["limit"]
     rows = [row for item in pages for row in item["found"]]

@@ -278,7 +278,7 @@ class WorkersApi(AdminApi):
 
 
 def serve_workers_api(config: Config, client: WorkersClient) -> AbstractAsyncContextManager[str]:
-    """Serves the API at the admin address of the configuration and gives the address."""
+    """Serves the API at the admin address of the configuration and yields the address."""
     client.data_folder = config.data_folder
     client.users = config.users
     client.has_other_nodes = config.bus.broker != "embedded"

@@ -54,7 +54,7 @@ def _merge_forms(forms: list[list[Field]]) -> Iterator[Field]:
 
 
 def _resolve(schema: Any, root: Mapping[str, Any], seen: frozenset[str]) -> tuple[Mapping[str, Any], frozenset[str]]:
-    """The schema with what it refers to. A schema that contains itself is followed once."""
+    """The schema with its references resolved. A schema that contains itself is followed once."""
     if not isinstance(schema, Mapping):
         return {}, seen
     reference = schema.get("$ref")

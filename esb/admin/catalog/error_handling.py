@@ -1,4 +1,4 @@
-"""What happens to a message of a route when something goes wrong, in words. Pure functions."""
+"""Describes the error handling of a route in words. Pure functions."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from esb.config.model import OutcomeSpec, RouteSpec, TargetSpec
 from esb.config.policies.retry import RetryPolicy
 
 Rule = tuple[str, str]
-"""An event, and what esb does then."""
+"""An event, and the reaction of esb."""
 
 _OUTCOMES: Final = {
     "quarantine": "It is quarantined until an operator mends or discards it.",
@@ -31,7 +31,7 @@ _WHEN_STUCK: Final = {
 
 
 def describe_outcome(outcome: OutcomeSpec) -> str:
-    """What happens to a message that goes to no target."""
+    """Describes the outcome of a message that goes to no target."""
     if outcome.kind == "reply":
         return f"It is refused with status {outcome.status}, or quarantined where no sender waits."
     return _OUTCOMES[outcome.kind]

@@ -1,4 +1,4 @@
-"""The plan: what the configuration on disk would change, and its effect on waiting and recent messages."""
+"""The plan: the changes of the configuration on disk, and their effect on waiting and recent messages."""
 
 from __future__ import annotations
 
@@ -204,7 +204,7 @@ def _impact_json(impact: Impact) -> ImpactJson:
 
 
 def describe_warnings(response: Mapping[str, Any]) -> Iterator[str]:
-    """What a person must know before applying a plan. The graver sentences begin with "! "."""
+    """The warnings of a plan. Serious ones begin with "! "."""
     if response["refused"]:
         yield "! restart needed: esb cannot make this change while it runs"
     for item in response["waiting"]:

@@ -158,8 +158,8 @@ async def replan_deliveries(control: ControlBus, request: OutputsRequest) -> Res
 
 @contextmanager
 def _withdraw_rows(bus: Bus, rows: Sequence[DeliveryRow]) -> Iterator[list[str]]:
-    """Withdraws deliveries from the lanes for the duration of the block. Gives the ids of those that were not in
-    progress."""
+    """Withdraws deliveries from the lanes for the duration of the block. Yields the ids of the deliveries that were not
+    in progress."""
     withdrawn = []
     for row in rows:
         window = bus.outbound.relay.windows.get(row.target)

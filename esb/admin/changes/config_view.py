@@ -120,7 +120,7 @@ def _mask_of(bus: Bus) -> Mask:
 
 
 async def show_config(control: ControlBus, request: NoParameters) -> ConfigJson:
-    """`changed` says whether the files on disk differ from those that run; `notice` is what the bus says about them."""
+    """`changed` says whether the files on disk differ from those that run; `notice` is the bus's remark about them."""
     bus = control.require_bus()
     config = bus.config
     return {
@@ -156,7 +156,8 @@ def _as_in_files(config: Config) -> Config:
 
 
 async def compare_earlier(control: ControlBus, request: EarlierRequest) -> RollbackChanges:
-    """What a rollback to the configuration with this hash would change. Raises UnknownConfig and ConfigError."""
+    """The changes that a rollback to the configuration with this hash would make. Raises UnknownConfig and
+    ConfigError."""
     bus = control.require_bus()
     wanted, definition = await config_versions.find_earlier(bus, request["table"])
     if not await asyncio.to_thread(lambda: is_unchanged(bus.registry, plugins_folder(bus.config.file))):
@@ -198,7 +199,7 @@ def _mask_value(key: str, value: Any, mask: Mask) -> Any:
 
 
 async def show_route(control: ControlBus, request: Named) -> RouteConfig:
-    """The way of a message through a route, and its settings."""
+    """The sources, steps, cases, recipients and settings of a route."""
     bus = control.require_bus()
     route, mask = bus.config.routes[check_name("route", request["name"], bus.config.routes)], _mask_of(bus)
     return {
@@ -225,7 +226,7 @@ async def show_route(control: ControlBus, request: Named) -> RouteConfig:
 
 
 async def show_target(control: ControlBus, request: Named) -> TargetConfig:
-    """Where a target sends, who sends to it, and its settings."""
+    """The address of a target, the routes that send to it, and its settings."""
     bus = control.require_bus()
     target, mask = bus.config.targets[check_name("target", request["name"], bus.config.targets)], _mask_of(bus)
     groups = [name for name, other in bus.config.targets.items() if target.name in other.members]

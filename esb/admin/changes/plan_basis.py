@@ -42,7 +42,7 @@ class PlanBasis(Struct, frozen=True):
 def open_plan_basis(
     file: Path | None, wanted: Config, registry: Registry, running_hash: str | None, running_file: Path
 ) -> Iterator[PlanBasis]:
-    """Gives the configuration with this hash for the duration of the block; without a hash, the last one that ran.
+    """Yields the configuration with this hash for the duration of the block; without a hash, the last one that ran.
     Raises NothingToCompare."""
     if running_hash == wanted.hash:
         yield PlanBasis(wanted, registry, True, True, running_file)

@@ -57,7 +57,7 @@ def make_plan(request: PlanJob) -> MadePlan | PlanErrors:
 
 
 def main() -> None:
-    """What plugins print goes to standard error."""
+    """Makes one plan. The output of plugins goes to standard error."""
     logging.disable(logging.CRITICAL)
     with os.fdopen(os.dup(1), "wb") as output:
         os.dup2(2, 1)

@@ -30,7 +30,7 @@ class SignedPlan(MadePlan):
 
 
 async def show_plan(control: ControlBus, request: PlanRequest) -> SignedPlan | PlanHashes | PlanErrors:
-    """What `esb plan --json` prints, with `signed`: who has approved it. Where nothing changes, the response has
+    """The plan as `esb plan --json` prints it, with its approvers in `signed`. Where nothing changes, the response has
     the hashes only; where no plan can be made, only `errors`. Raises Busy when it takes too long."""
     bus = control.require_bus()
     last = request.get("last", DEFAULT_LAST)

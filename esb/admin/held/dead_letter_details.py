@@ -31,10 +31,10 @@ PREVIEW_BYTES = 4000
 MAX_ANSWER_CHARS = 200
 
 ReplayToFailure = Callable[[DeadLetterRecord, bytes], Awaitable[bytes | None]]
-"""Gives the body of a message where its planning failed, from the body that it was planned with; None when that cannot
-be found out."""
+"""Returns the body of a message where its planning failed, from the body that it was planned with; None when that
+cannot be found out."""
 NamedEncoding = Callable[[str, str], str]
-"""Gives the encoding that the configuration names for the bodies of a route, or for those that it gives to a target."""
+"""Returns the encoding that the configuration names for the bodies of a route or a target."""
 
 
 ErrorClass = TypedDict("ErrorClass", {"class": str})

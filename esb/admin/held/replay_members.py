@@ -1,4 +1,4 @@
-"""What the other workers and nodes have made of their part of a replay."""
+"""Asks the other workers and nodes for the results of their parts of a replay."""
 
 from __future__ import annotations
 

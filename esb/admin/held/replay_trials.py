@@ -1,4 +1,4 @@
-"""What a replay selects, and what the trial of an item means. Commands import this module, so it loads no engine."""
+"""Selects the items of a replay and interprets their trials. Commands import this module, so it loads no engine."""
 
 from __future__ import annotations
 

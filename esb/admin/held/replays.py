@@ -129,8 +129,8 @@ class ReplayStopped(WithNext):
 
 
 async def preview_replay(control: ControlBus, request: PreviewRequest) -> ReplayPreview:
-    """What a replay would send now. Nothing is changed. `selected` counts all items, `counts` the oldest ones, which
-    are planned; `deliveries` shows the first of those."""
+    """The dry run of a replay. Nothing is changed. `selected` counts all items, `counts` the oldest ones, which are
+    planned; `deliveries` shows the first of those."""
     items, through = await control.query(select_items, request, MAX_ROWS), request.get("through") or "now"
     redactor, limit = masking_redactor(control.config, request), parse_limit(request, 20)
     trials: list[DeliveryTrial] = []
@@ -238,7 +238,7 @@ async def show_replay(control: ControlBus, request: Named) -> ReplayJson:
 
 
 async def stop_replay(control: ControlBus, request: StopReplayRequest) -> ReplayStopped:
-    """Stops a replay: nothing more is sent. What was sent is still delivered. Raises NotFound."""
+    """Stops a replay: nothing more is sent. Items that were sent are still delivered. Raises NotFound."""
     run, action = await _find_run(control, request), parse_action(request, "stop replay")
     stopped = await control.access.commit(partial(replay_runs.stop_run, name=run.name, act=action))
     return {"stopped": int(stopped), "next": f"esb replays show {run.name}"}

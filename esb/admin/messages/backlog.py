@@ -118,8 +118,7 @@ class Backlog:
         return backlog if waits is None else {**backlog, **waits}
 
     def _next_attempt(self, item: message_queries.TargetFigures, halts: Mapping[str, Halt]) -> str | None:
-        """When the next delivery goes out; None while the target is halted without an end, or nothing has a due
-        time."""
+        """The time of the next delivery; None while the target is halted without an end, or nothing has a due time."""
         halt = halts.get(item.target)
         if halt is not None:
             return None if halt.until is None else format_time(halt.until)

@@ -11,7 +11,7 @@ MADE_WORDS = {
     "part": "part of", "gathered": "gathered from", "replay": "replay of", "route": "passed on from",
     "call": "request of", "tap": "copy of", "event": "event of",
 }  # fmt: skip
-"""How a message was made from another one."""
+"""Words for each way in which a message is made from another one."""
 
 _DECISION_DETAILS = ("part", "carry", "raw_json", "leaves")
 """Decisions that are not printed, or are printed in another form."""
@@ -24,7 +24,7 @@ def format_failure(attempt: Any, target: str) -> str:
 
 
 def format_outcome(response: Any) -> str:
-    """Where the message goes, or its final state with the reason."""
+    """The recipients of the message, or its final state with the reason."""
     words = {"delivery": "", "route": "route ", "topic": "topic "}
     to = [words[line["kind"]] + line["name"] for line in response["lines"] if line["kind"] in words and line["taken"]]
     if response["state"] == "open" and to:
@@ -33,7 +33,7 @@ def format_outcome(response: Any) -> str:
 
 
 def format_case(case: Any) -> str:
-    """Why a case was true or not, by the stored decision."""
+    """Explains the result of a case from the stored decision."""
     leaves = [f"{leaf['text']} is {'true' if leaf['true'] else 'false'}" for leaf in case["leaves"]]
     return f"{case['missing']} is missing" if case["missing"] else ", ".join(leaves) or "otherwise"
 

@@ -155,8 +155,8 @@ class PastConfigs(Struct, frozen=True):
                 ) from error
 
     async def recall_cases(self, journey: Journey) -> Sequence[CaseDecision]:
-        """Which cases were evaluated for a message, and which of their conditions were true, from the stored decisions.
-        Empty when the configuration of that time is not available."""
+        """The evaluated cases of a message with the results of their conditions, from the stored decisions. Empty when
+        the configuration of that time is not available."""
         decisions = _decode_decisions(journey.trace) if journey.trace else DecisionLog()
         if not (decisions.cases or decisions.missing or decisions.step == "cases"):
             return ()

@@ -1,4 +1,4 @@
-"""The search for messages. It finds only what its response may show: a hidden value finds nothing."""
+"""The search for messages. It matches only texts that its response may show, never a hidden value."""
 
 from __future__ import annotations
 
@@ -139,7 +139,7 @@ async def _is_past_last_page(control: ControlBus, search: Search) -> bool:
 
 
 async def _collect(control: ControlBus, search: Search, limit: int, redactor: Redactor) -> SearchPage:
-    """One page of messages. It reads one more, which tells whether there is a next page."""
+    """One page of messages. It reads one more row, to find out whether there is a next page."""
     deadline = monotonic() + TIME_LIMIT_S
     hits: list[Hit] = []
     while True:

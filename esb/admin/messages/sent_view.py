@@ -1,4 +1,4 @@
-"""What a delivery sent and what its target answered, as people see it."""
+"""The request of a delivery and the response of its target, redacted for display."""
 
 from __future__ import annotations
 

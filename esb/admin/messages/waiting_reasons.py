@@ -56,8 +56,8 @@ class WaitReason(Struct, frozen=True):
 
 
 class Halt(Struct, frozen=True):
-    """Why a target accepts nothing now. `kind` is the cause, a key of `_HALTS`. With `stopped` the bus is not running
-    and must be started first."""
+    """The reason why a target accepts nothing now. `kind` is the cause, a key of `_HALTS`. With `stopped` the bus is
+    not running and must be started first."""
 
     kind: str
     reason: str
@@ -166,8 +166,8 @@ def explain_delivery(
     *,
     in_progress: bool = False,
 ) -> WaitReason | None:
-    """Why a delivery waits; None when it has ended. `halt` is the halt of its target. `ahead` is the id and the state
-    of the first delivery with the same order key, where that is another one."""
+    """Explains why a delivery waits; None when it has ended. `halt` is the halt of its target. `ahead` is the id and
+    the state of the first delivery with the same order key, where that is another one."""
     if row.state in ("dead", "parked"):
         return _explain_dead_letter(row)
     if row.state not in ("due", "forwarded"):
@@ -199,8 +199,8 @@ def explain_delivery(
 
 
 def explain_unplanned(stage: str, accepted: float, stopped: str, halt: Halt | None) -> WaitReason:
-    """Why a message waits that does not have its deliveries yet. `stopped` is the reason why its route is stopped;
-    `halt` applies to all messages: the bus is not running, or the broker is away."""
+    """Explains why a message waits that does not have its deliveries yet. `stopped` is the reason why its route is
+    stopped; `halt` applies to all messages: the bus is not running, or the broker is away."""
     if halt is not None and halt.kind == "stopped":
         return explain_halt("", halt, accepted)
     if stage == KEY_PENDING:

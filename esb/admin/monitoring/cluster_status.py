@@ -1,4 +1,4 @@
-"""The group's part of the status: nodes that are down, the configuration of each node, and who polls for a route."""
+"""The group's part of the status: silent nodes, the configuration of each node, and the polling node of a route."""
 
 from __future__ import annotations
 

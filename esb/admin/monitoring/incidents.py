@@ -1,4 +1,4 @@
-"""Everything in a status that needs attention, for the page, the metrics and `esb status`. Pure functions."""
+"""Finds the incidents in a status, for the page, the metrics and `esb status`. Pure functions."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any, Final, Literal
 from msgspec import Struct
 
 Severity = Literal["failing", "attention", "paused"]
-"""Messages are held up now; something waits for a person; somebody has stopped it on purpose."""
+"""The severity of an incident. "failing" holds up messages, "attention" waits for a person, "paused" is on purpose."""
 SEVERITIES: Final = ("failing", "attention", "paused")
 _INTENDED_HALTS: Final = frozenset({"off", "table", "person", "window"})
 _HELD_WORDS: Final = {
@@ -25,8 +25,8 @@ Status = Mapping[str, Any]
 class Incident(Struct, frozen=True):
     """One thing that is wrong with a component such as `target.erp`, and the command that helps first.
 
-    `line` says it in the terminal. It is empty where another line of `esb status` names the cause. `held` is the kind
-    of the items, where the incident is that some are held."""
+    `line` is its text in the terminal. It is empty where another line of `esb status` names the cause. `held` is the
+    kind of the items, for an incident about held items."""
 
     severity: Severity
     component: str
@@ -88,7 +88,7 @@ def component_name(component: str) -> str:
 
 
 def halt_kind(target: Status) -> str:
-    """Who or what has stopped a target; "" while it gets deliveries."""
+    """The kind of a target's halt; "" while it gets deliveries."""
     return str(target["halt"]["kind"]) if target.get("halt") else ""
 
 

@@ -6,8 +6,10 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from typing import TypedDict
 
+from msgspec import Struct
+
 from esb.admin.control_bus import ControlBus
-from esb.admin.messages.waiting_reasons import HaltJson, halt_json, last_error_text
+from esb.admin.messages.waiting_reasons import Halt, HaltJson, halt_json, last_error_text
 from esb.admin.monitoring.cluster_status import polling_nodes
 from esb.admin.monitoring.route_activity import RouteActivity, list_route_recipients, read_activity
 from esb.admin.serializers import format_time
@@ -15,10 +17,7 @@ from esb.config.model import RouteSpec
 from esb.ingress.source_runner import SourceState
 from esb.redaction import mask
 from esb.store.operator import message_queries, waiting_queries
-from esb.store.outbox import repairs
-
-Pauses = Mapping[tuple[str, str], str]
-"""The reason of each stored pause, by scope and name."""
+from esb.store.outbox import engine_queries, repairs
 
 
 class RouteStatus(RouteActivity):
@@ -62,11 +61,31 @@ class TargetStatus(TargetCounts, TargetFailures):
     halt: HaltJson | None
 
 
-async def list_routes(control: ControlBus, pauses: Pauses) -> list[RouteStatus]:
+class StoredFigures(Struct, frozen=True):
+    """The figures of the store, by name. `pauses` has the reason of each pause by scope and name."""
+
+    targets: Mapping[str, message_queries.TargetFigures]
+    routes: Mapping[str, message_queries.RouteFigures]
+    pauses: Mapping[tuple[str, str], str]
+    retries: Mapping[str, tuple[int, message_queries.AttemptRow | None]]
+    halts: Mapping[str, Halt]
+
+
+async def read_stored_figures(control: ControlBus) -> StoredFigures:
+    """Reads the figures that the routes and the targets of one status share."""
+    return StoredFigures(
+        {item.target: item for item in await control.query(message_queries.targets)},
+        {item.route: item for item in await control.query(message_queries.routes)},
+        {(item.scope, item.name): item.reason for item in await control.query(engine_queries.pauses)},
+        await control.query(waiting_queries.retrying),
+        await control.backlog.read_halts(),
+    )
+
+
+async def list_routes(control: ControlBus, stored: StoredFigures) -> list[RouteStatus]:
     """The routes of the configuration."""
-    config, bus = control.config, control.bus
+    config, bus, totals = control.config, control.bus, stored.routes
     recipients = await control.remember("recipients", lambda: asyncio.to_thread(list_route_recipients, config))
-    totals = {item.route: item for item in await control.query(message_queries.routes)}
     repaired = await control.query(repairs.read_counts)
     activity = await read_activity(config, control.query, bus, control.current_time)
     sources = _sources_by_route(control)
@@ -82,7 +101,7 @@ async def list_routes(control: ControlBus, pauses: Pauses) -> list[RouteStatus]:
             "accepted": totals[name].came if name in totals else 0,
             "open": totals[name].open if name in totals else 0,
             "states": dict(totals[name].closed) if name in totals else {},
-            "paused": _pause_reason(spec, pauses.get(("route", name)), sources.get(name, ())),
+            "paused": _pause_reason(spec, stored.pauses.get(("route", name)), sources.get(name, ())),
             "stopped": config.stopped_routes.get(name, ""),
             "polled_by": polling_nodes(bus, sources.get(name, ())) if is_clustered else [],
             **activity[name],
@@ -107,27 +126,23 @@ def _pause_reason(spec: RouteSpec, stored: str | None, states: Sequence[SourceSt
     return spec.off or stored or spec.paused or ""
 
 
-async def list_targets(control: ControlBus, pauses: Pauses) -> list[TargetStatus]:
+def list_targets(control: ControlBus, stored: StoredFigures) -> list[TargetStatus]:
     """The targets of the configuration, then removed ones that the store still knows."""
-    figures = {item.target: item for item in await control.query(message_queries.targets)}
-    retries, halts = await control.query(waiting_queries.retrying), await control.backlog.read_halts()
     return [
         {
-            **_target_figures(control, name, figures.get(name), pauses),
-            **_failure_status(control, name, pauses, retries),
-            "halt": halt_json(name, halts.get(name)),
+            **_target_figures(control, name, stored),
+            **_failure_status(control, name, stored),
+            "halt": halt_json(name, stored.halts.get(name)),
         }
-        for name in dict.fromkeys([*control.config.targets, *control.config.absent_targets, *figures])
+        for name in dict.fromkeys([*control.config.targets, *control.config.absent_targets, *stored.targets])
     ]
 
 
-def _target_figures(
-    control: ControlBus, name: str, figures: message_queries.TargetFigures | None, pauses: Pauses
-) -> TargetCounts:
-    spec = control.config.targets.get(name)
+def _target_figures(control: ControlBus, name: str, stored: StoredFigures) -> TargetCounts:
+    spec, figures = control.config.targets.get(name), stored.targets.get(name)
     lane = control.bus.outbound.lanes.get(name) if control.bus is not None else None
     pause = None if lane is None else lane.flow.pause
-    paused = pauses.get(("target", name), "") if pause is None else pause.reason
+    paused = stored.pauses.get(("target", name), "") if pause is None else pause.reason
     return {
         "name": name,
         "about": "" if spec is None else spec.about,
@@ -144,13 +159,11 @@ def _target_figures(
     }
 
 
-def _failure_status(
-    control: ControlBus, name: str, pauses: Pauses, retries: Mapping[str, tuple[int, message_queries.AttemptRow | None]]
-) -> TargetFailures:
+def _failure_status(control: ControlBus, name: str, stored: StoredFigures) -> TargetFailures:
     """The last error of a target with deliveries to retry; "" while it is paused, which has its own reason."""
     lane = control.bus.outbound.lanes.get(name) if control.bus is not None else None
-    paused = ("target", name) in pauses if lane is None else lane.flow.pause is not None
-    count, last = retries.get(name, (0, None))
+    paused = ("target", name) in stored.pauses if lane is None else lane.flow.pause is not None
+    count, last = stored.retries.get(name, (0, None))
     error = "" if lane is None else mask(lane.flow.failure_summary)
     if not error and last is not None:
         error = f"{last.code} {last_error_text(last)}"

@@ -1,4 +1,4 @@
-"""Keeps the newest lines of the log in memory, and gives them out masked."""
+"""Keeps the newest lines of the log in memory, and serves them masked."""
 
 from __future__ import annotations
 

@@ -12,13 +12,13 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.messages.backlog import OpenGroups
 from esb.admin.monitoring.cluster_status import NodeStatus, count_lost_queues, list_node_states
 from esb.admin.monitoring.health import list_problems
-from esb.admin.monitoring.part_status import RouteStatus, TargetStatus, list_routes, list_targets
+from esb.admin.monitoring.part_status import RouteStatus, TargetStatus, list_routes, list_targets, read_stored_figures
 from esb.admin.monitoring.subscription_lag import SubscriptionLag, list_lag
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import ProblemJson, format_time
 from esb.routing.shadow_comparison import compared_targets
 from esb.store.operator import dead_letter_queries
-from esb.store.outbox import accounting, engine_queries, shadow_answers
+from esb.store.outbox import accounting, shadow_answers
 
 
 class CanaryFigures(TypedDict):
@@ -76,7 +76,7 @@ class BusStatus(TypedDict):
 
 async def read_status(control: ControlBus, request: NoParameters) -> BusStatus:
     """Routes, targets, the backlog, dead letters and problems."""
-    pauses = {(item.scope, item.name): item.reason for item in await control.query(engine_queries.pauses)}
+    stored = await read_stored_figures(control)
     incidents = await read_incidents(control.query)
     running = control.bus is not None
     return {
@@ -96,8 +96,8 @@ async def read_status(control: ControlBus, request: NoParameters) -> BusStatus:
         "disk_free": shutil.disk_usage(control.config.data_folder).free,
         "probes": _probe_results(control),
         "connections": _connection_figures(control),
-        "routes": await list_routes(control, pauses),
-        "targets": await list_targets(control, pauses),
+        "routes": await list_routes(control, stored),
+        "targets": list_targets(control, stored),
         "rounds": await control.backlog.list_open_groups(),
         "subscriptions": await list_lag(control.config, control.query, control.bus),
         "compared": await _comparison_figures(control),

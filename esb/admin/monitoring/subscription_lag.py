@@ -1,4 +1,4 @@
-"""How far subscriptions are behind the published events."""
+"""The lag of subscriptions behind the published events."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Endpoints for the nodes of a group: who is up, who is missing since when, and the removal of a node."""
+"""Endpoints that list the nodes of a group with their states, and remove a node."""
 
 from __future__ import annotations
 
@@ -61,13 +61,13 @@ def _peer_row(peers: AnyMembership, item: Member) -> NodeJson:
 
 
 def _unknown_reason(peers: AnyMembership) -> str:
-    """Why the state of a node is unknown."""
+    """The reason why the state of a node is unknown."""
     return _NOT_CONNECTED_YET if peers.connected else _BROKER_AWAY
 
 
 async def forget_node(control: ControlBus, request: ForgetNodeRequest) -> Forgotten:
     """Removes a node from the member list; it is back as soon as it sends a sign of life. Raises NodeStateUnknown when
-    the node may be alive and nobody can tell, unless the request has `unheard`."""
+    the state of the node is unknown, unless the request has `unheard`."""
     peers, name = control.require_bus().cluster.membership, request["name"]
     if not peers.is_clustered:
         raise BadRequest("this bus runs without a broker and has no other nodes")

@@ -64,7 +64,7 @@ def _parse_scope(control: ControlBus, request: PauseRequest | ResumeRequest) -> 
 
 
 async def drain_bus(control: ControlBus, request: Action) -> Drained:
-    """Closes the sources and waits for what is in progress. The process goes on and answers requests."""
+    """Closes the sources and waits for the deliveries in progress. The process goes on and answers requests."""
     bus = control.require_bus()
     with suppress(EsbError):  # a bus with a full disk can be drained too
         await control.record_action(parse_action(request, "drain"), "bus")

@@ -1,4 +1,4 @@
-"""Endpoints for the positions of sources: where each stands, and the reset of one."""
+"""Endpoints that list and reset the positions of sources."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The pages of the configuration: what runs, its history, the plan for the files on disk, and the way back."""
+"""The pages of the configuration: the running one, its history, the plan for the files on disk, and rollback."""
 
 from __future__ import annotations
 
@@ -105,18 +105,18 @@ async def approve(visit: Visit) -> web.Response:
 
 async def show_rollback(visit: Visit) -> web.Response:
     earlier, nodes = await asyncio.gather(
-        visit.get("/config/earlier", table=visit.request.match_info["table"]), visit.get("/nodes")
+        visit.get("/config/earlier", table=visit.request.match_info["hash"]), visit.get("/nodes")
     )
     return visit.render("config_rollback.html", earlier=earlier, nodes=nodes["nodes"])
 
 
 async def roll_back(visit: Visit) -> web.Response:
-    table, reason = visit.request.match_info["table"], (await visit.form()).get("reason", "").strip()
+    config_hash, reason = visit.request.match_info["hash"], (await visit.form()).get("reason", "").strip()
     try:
-        response = await visit.post("/rollback", table=table, reason=reason)
+        response = await visit.post("/rollback", table=config_hash, reason=reason)
     except Refused as error:
         return visit.redirect("/ui/config", _refusal("Not rolled back", error))
-    line = command("rollback", table[:12], reason and "--why", reason)
+    line = command("rollback", config_hash[:12], reason and "--why", reason)
     return visit.redirect("/ui/config", _describe_change(response, line))
 
 

@@ -1,7 +1,7 @@
 """Keeps open pages up to date by server-sent events.
 
-Time is divided into rounds. In a round each endpoint is asked once for all browsers, and each page is rendered once
-for each person. A round lasts the longer the more it has cost, which limits what browsers take from the bus."""
+Time is divided into rounds. In a round each endpoint is asked once for all browsers, and each page is rendered once for
+each person. A costly round lasts longer, which limits the processor time that browsers take from the bus."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from esb.errors import EsbError
 MIN_ROUND_S: Final = 2.0
 MAX_ROUND_S: Final = 10.0
 ROUND_PER_COST: Final = 50
-"""A round lasts so many times the time of its work."""
+"""The length of a round, as a multiple of the time of its work."""
 MAX_STREAMS: Final = 200
 
 
@@ -38,7 +38,7 @@ class Event(Struct, frozen=True):
 
 
 class Round(Struct):
-    """What was read and rendered since `began`, and the seconds that this took."""
+    """The responses and pages that were cached since `began`, and the seconds that this took."""
 
     began: float
     cost: float = 0.0

@@ -54,7 +54,7 @@ async def read_overview(visit: Visit) -> Overview:
 
 
 async def read_problems_of(visit: Visit, address: str) -> list[Problem]:
-    """The problems that lead to the page with this address, which is none of held items. Raises Refused."""
+    """The problems that link to the page with this address, which must not be a page of held items. Raises Refused."""
     status = {**await visit.get("/status"), "held": []}
 
     def select(failing: Sequence[Any]) -> list[Problem]:

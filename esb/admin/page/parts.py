@@ -1,4 +1,4 @@
-"""What the pages of a route and of a target share: their figures, their problems, pause and resume."""
+"""The shared parts of the pages of routes and targets: figures, problems, pause and resume."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The problems of a bus for people: what is wrong, since when, whom it hits and what to do. Pure functions."""
+"""The problems of a bus for people, each with its cause, start, affected routes and remedy. Pure functions."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ _SYSTEM_PAGE: Final = ("Open the system page", "/ui/system")
 
 
 class Problem(Struct, frozen=True, kw_only=True):
-    """One problem. `routes` are the entries of the status that it hits. `messages` is the number of messages that it
-    holds up, `impact` says that in words. `page` is the text and the address of the link to its details."""
+    """One problem. `routes` are the affected entries of the status. `messages` is the number of messages that it holds
+    up, `impact` says that in words. `page` is the text and the address of the link to its details."""
 
     id: str
     severity: str

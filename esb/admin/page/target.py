@@ -17,7 +17,7 @@ SHOWN_ROWS: Final = 10
 
 
 def estimate_end(target: Mapping[str, Any], shrinkage_per_s: float) -> tuple[str, str]:
-    """When the backlog is gone, and what that rests on."""
+    """Estimates when the backlog will be empty, and names the basis of the estimate."""
     if not target["waiting"]:
         return "Now", "nothing waits"
     if target["halt"]:

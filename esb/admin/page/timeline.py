@@ -1,4 +1,4 @@
-"""Turns the way of a message over routes and nodes into one list of events. Pure."""
+"""Turns the path of a message over routes and nodes into one list of events. Pure."""
 
 from __future__ import annotations
 

@@ -42,8 +42,8 @@ class Notice(Struct, frozen=True):
 
 
 class Site(Struct, frozen=True, kw_only=True):
-    """What all pages of one admin address share. `call` gives the status and the JSON values of an endpoint for the
-    whole group, with the rights of the caller."""
+    """The shared state of all pages at one admin address. `call` gives the status and the JSON values of an endpoint
+    for the whole group, with the rights of the caller."""
 
     name: str
     call: Callable[[Principal, Endpoint, Mapping[str, Any]], Awaitable[tuple[int, Any]]]
@@ -86,7 +86,7 @@ class Visit:
         return response
 
     def refusal(self, method: str, path: str) -> str:
-        """Why this person may not call an endpoint; "" with the right to it."""
+        """The reason why this person may not call an endpoint; "" when it is allowed."""
         try:
             authorize(self.principal, _ENDPOINTS[method, path], {})
         except EsbError as error:
