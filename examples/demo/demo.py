@@ -1,14 +1,14 @@
-"""The main job on real input, with everything going wrong that usually does. `make demo` runs it; `make demo KEEP=1`
-leaves the bus running, `make demo-rabbit` runs it on RabbitMQ. It uses the shipped routes.toml, with free ports, in a
-folder of its own."""
+"""Sends orders through esb while a target fails and esb is killed. `make demo` runs it, `make demo KEEP=1` leaves esb
+running, and `make demo-rabbit` runs it on RabbitMQ. It uses the shipped routes.toml, with free ports, in a folder of
+its own. It prints fewer than 40 lines, and ends with an error when a result is not as it says."""
 
 from __future__ import annotations
 
+import csv
 import http.client
 import json
 import math
 import os
-import re
 import secrets
 import shutil
 import signal
@@ -35,10 +35,10 @@ ROWS = 40
 TRICKLE, LEDGER_DOWN_FOR = 3000, 250
 """Orders that come while the bus is kept running, and how many of them find the ledger down."""
 CUSTOMERS = ("ACME", "Huber GmbH", "Nordwind AS", "ACME", "Rossi S.p.A.", "Okafor Ltd", "ACME")
-CANARY = """canary = { table = "routes.next.toml", share = "20%", sticky_by = '{body.Order["@id"]}',
+CANARY = """canary = { config = "routes.next.toml", share = "20%", sticky_by = '{body.Order["@id"]}',
   undo_if = ["output differs > 1%"] }"""
 TRIED = (71, 72, 73)
-"""Orders of the trial; the first is among those that the tried table sends."""
+"""Orders of the trial; the first is among those that the canary sends."""
 
 
 def say(text: str) -> None:
@@ -80,18 +80,18 @@ class NotAcknowledged(SystemExit):
 
 
 class CutShort(SystemExit):
-    """Somebody has enough: everything that was started is ended."""
+    """A signal has ended the demo."""
 
 
 def cut_short(number: int, _frame: Any) -> None:
-    """Once: what ends the processes is not disturbed."""
+    """Raises CutShort once. Further signals are ignored, so that the cleanup can finish."""
     for known in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(known, signal.SIG_IGN)
     raise CutShort(128 + number)
 
 
 class Demo:
-    """The story, one method a scene."""
+    """The steps of the demo, and the processes that they start."""
 
     def __init__(self, broker: str = "embedded") -> None:
         self.broker = broker
@@ -103,14 +103,15 @@ class Demo:
     def prepare(self) -> None:
         shutil.rmtree(ROOM, ignore_errors=True)
         (ROOM / "drop").mkdir(parents=True)
-        table = (ROOT / "routes.toml").read_text()
+        config = (ROOT / "routes.toml").read_text()
         for old, new in ((8080, self.http), (9001, self.shop), (9002, self.ledger)):
-            table = table.replace(f"127.0.0.1:{old}", f"127.0.0.1:{new}")
-        table = table.replace("[bus]\n", f'[bus]\nadmin = "127.0.0.1:{self.admin}"\n', 1)
-        (ROOM / "routes.toml").write_text(table + self.users())
-        say("1. The table is checked before anything runs: esb check")
+            config = config.replace(f"127.0.0.1:{old}", f"127.0.0.1:{new}")
+        config = config.replace("[bus]\n", f'[bus]\nadmin = "127.0.0.1:{self.admin}"\n', 1)
+        (ROOM / "routes.toml").write_text(config + self.users())
+        say("esb takes orders as XML and CSV, and delivers them as JSON to a shop, a ledger and an archive.\n")
+        say("1. The configuration, routes.toml, is checked and tested before it runs (esb check, esb test).")
         esb("check")
-        say("   clean; and its own tests pass: " + esb("test").strip().splitlines()[-1])
+        say(f"   No errors. Tests: {esb('test').strip().splitlines()[-1]}.")
 
     def users(self) -> str:
         """One user for each role, named after it. The viewer sees no payloads."""
@@ -140,7 +141,7 @@ class Demo:
         return process
 
     def status(self) -> Any:
-        """What `esb status --json` says, without a process for each look; None while the bus is away."""
+        """The JSON of `esb status`, read from the admin socket; None while the bus is down."""
         asking = http.client.HTTPConnection("esb")
         asking.sock = socket.socket(socket.AF_UNIX)
         try:
@@ -167,12 +168,10 @@ class Demo:
         part = ROOM / "drop" / ".branch-7.part"
         part.write_text(text)
         part.rename(ROOM / "drop" / "branch-7.csv")
-        say(
-            f"2. A branch office drops a CSV with {ROWS} rows; line 13 lacks a field, line 25 has a quantity of 'many'."
-        )
+        say(f"2. A branch office drops a CSV file with {ROWS} orders. Two of its rows are invalid.")
 
     def post(self, number: int, customer: str = "ACME") -> None:
-        """Posts one XML order until its fate is known: its own number is its key, so a resend changes nothing."""
+        """Posts one XML order until it is accepted. Its number is its idempotency key, so a resend changes nothing."""
         customer = "unknown" if number == 5 else customer
         total = "25000.00" if number % 10 == 0 else f"{number}.90"
         order = (
@@ -191,41 +190,41 @@ class Demo:
         _, answer = call(f"http://127.0.0.1:{port}/taken")
         return {order["id"]: order for order in answer["taken"]}
 
-    def story(self, keep: bool) -> None:
+    def run(self, keep: bool) -> None:
         self.prepare()
         shop = self.targets(True, False)
         ledger = self.targets(False, True)
         bus = self.bus()
         self.drop_rows()
-        say(f"3. A partner posts {ORDERS} XML orders; the shop goes down, then the bus is killed (SIGKILL).")
+        say(f"3. A partner posts {ORDERS} XML orders, and two things go wrong:")
         for number in range(ORDERS // 3):
             self.post(number)
         shop.send_signal(signal.SIGKILL)
-        say("   ... the shop is down; orders go on being accepted")
+        say("   The shop goes down. esb still accepts orders, and keeps them on disk.")
         for number in range(ORDERS // 3, 2 * ORDERS // 3):
             self.post(number)
         bus.send_signal(signal.SIGKILL)
         bus.wait()
-        say(f"   ... the bus is killed with {len(self.acknowledged)} orders acknowledged; its partner finds it gone")
+        say(f"   esb itself is killed (kill -9) after {len(self.acknowledged)} orders, and is started again.")
         bus = self.bus()
-        say("   ... the bus is back, the shop is not")
-        for number in range(ORDERS):
-            if f"X{number}" not in self.acknowledged:
-                self.post(number)
+        for number in range(2 * ORDERS // 3, ORDERS):
+            self.post(number)
         shop = self.targets(True, False)
-        say("4. The shop comes back (it lost nothing of ours: what it had taken it takes again, with the same ids).")
+        say("4. The shop comes back, and gets the orders that have waited.")
         esb("waiting", "now", "shop")
         self.settle()
-        self.verdict()
+        self.count_orders()
         self.plan()
         self.canary()
         self.dead_letter()
-        self.page()
         if keep:
             self.stay(ledger)
         bus.send_signal(signal.SIGTERM)
-        bus.wait(40)
-        say(f"9. SIGTERM: the bus drained and ended with exit code {bus.returncode}.")
+        if bus.wait(40) != 0:
+            raise SystemExit(f"esb ended with exit code {bus.returncode}; see {ROOM / 'run.log'}")
+        say(f"\nesb has stopped cleanly. Its files and its log are in {ROOM.relative_to(ROOT)}.")
+        if not keep:
+            say(f"To see the live page in your browser: make {ROOM.name} KEEP=1")
 
     def settle(self) -> None:
         def done() -> bool:
@@ -235,91 +234,78 @@ class Demo:
         self.wait(done, "every delivery to have its outcome")
         self.wait(lambda: (ROOM / "drop" / "done" / "branch-7.csv").exists(), "the file to be done")
 
-    def verdict(self) -> None:
+    def count_orders(self) -> None:
         lines = [line for file in (ROOM / "archive").glob("*.jsonl") for line in file.read_text().splitlines()]
         archive = [json.loads(line) for line in lines]
         archived = {order["id"] for order in archive}
         orders = {name for name in archived if name.startswith("X")}
         rows = {name for name in archived if name.startswith("R")}
         lost = self.acknowledged - orders
-        said = f"{len(self.acknowledged)} orders were acknowledged, {len(orders)} arrived in the archive"
-        say(f"5. {said}, {len(lost)} are lost.")
-        each = f"{len(archive)} lines, {len(archived)} different"
-        say(f"   {len(rows)} of {ROWS} rows went out as JSON, each once: {each}.")
+        accepted = len(self.acknowledged)
+        say(f"   XML: {accepted} orders were accepted, {len(orders)} arrived in the archive, {len(lost)} are lost.")
         (bad,) = (ROOM / "drop" / "bad").glob("*.bad.csv")
-        say(f"   The 2 bad rows came back in drop/bad/{bad.name}:")
-        for line in bad.read_text().splitlines():
-            say(f"       {line}")
+        say(f"   CSV: {len(rows)} of {ROWS} rows arrived. The others are returned in {bad.name}, with the reason:")
+        for row in csv.DictReader(bad.read_text().splitlines(), delimiter=";"):
+            say(f"       order {row['order']}: {row['reason'].partition(';')[0]}")
         account = json.loads(esb("account", "--json"))
-        say(f"   esb account: balanced = {str(account['balanced']).lower()}")
         if lost or len(rows) != ROWS - 2 or len(archive) != len(archived) or not account["balanced"]:
-            raise SystemExit("the demo did not come out as promised")
+            raise SystemExit("orders are lost or doubled, or the accounting does not balance")
+        say("   The archive has no order twice, and every message is accounted for (esb account).")
 
     def plan(self) -> None:
-        """What a wrong map would do is seen before it does it."""
-        table = (ROOM / "routes.toml").read_text()
+        """Shows the effect of a wrong map before it runs."""
+        config = (ROOM / "routes.toml").read_text()
         wrong = """'body.Order.?Client.orValue("unknown")'"""
-        (ROOM / "routes.next.toml").write_text(table.replace("'body.Order.Customer'", wrong))
-        say("6. Somebody looks for the customer in a field that is not there. esb plan -f routes.next.toml")
-        self.show(esb("plan", "-f", "routes.next.toml"))
-        example = json.loads(esb("messages", "--key", "order=X7", "--json"))["messages"][0]["id"]
-        say("   Why did order X7 go to the shop? esb explain ID")
-        told = esb("explain", example).splitlines()
-        self.show("\n".join(line for line in told if re.search("(case|leaf|delivery|=>) ", line)))
+        (ROOM / "routes.next.toml").write_text(config.replace("'body.Order.Customer'", wrong))
+        say("5. Somebody edits the configuration, and reads the customer from a field that does not exist.")
+        say("   Before the change runs, esb shows what it would have done to the real orders (esb plan):")
+        impact = json.loads(esb("plan", "-f", "routes.next.toml", "--json"))["impact"]
+        (group,) = impact["groups"]
+        say(f"       {group['count']} of the last {impact['looked']} messages would change: {group['details'][0]}")
 
     def canary(self) -> None:
-        """It is tried all the same, undone, and what it did is mended."""
+        """Tries the wrong map on some orders, waits until esb undoes it, and sends the wrong order again."""
         if self.broker != "embedded":
-            say("   To try it on some of the orders takes a bus of one process: make demo")
+            say("6. (A trial of the change on some of the orders is shown by: make demo)")
             return
-        say("   It is tried all the same, on a fifth of the orders: [bus] canary, esb apply")
-        table = ROOM / "routes.toml"
-        table.write_text(table.read_text().replace("[bus]\n", f"[bus]\n{CANARY}\n", 1))
+        say("6. The change is tried anyway, but only on a fifth of the new orders (a canary).")
+        config = ROOM / "routes.toml"
+        config.write_text(config.read_text().replace("[bus]\n", f"[bus]\n{CANARY}\n", 1))
         esb("apply", json.loads(esb("plan", "--json"))["hash"])
         since = datetime.now(UTC).isoformat()
         for number in TRIED:
             self.post(number)
         tried, dead = ("canary", "status", "--json"), ("dead", "list", "--since", since, "--json")
         self.wait(lambda: json.loads(esb(*tried))["state"] == "undone", "the canary to be undone")
-        self.show(esb("canary", "status"))
-        self.wait(lambda: json.loads(esb(*dead))["deliveries"], "the shop to refuse what it sent")
-        say("   The shop refused what it sent. esb dead replay --since TIME --through now, first with --diff")
-        self.show(esb("dead", "replay", "--since", since, "--through", "now", "--diff"))
+        say("   esb sees that the results differ, and undoes the change by itself.")
+        self.wait(lambda: json.loads(esb(*dead))["deliveries"], "the shop to refuse the wrong order")
         esb("dead", "replay", "--since", since, "--through", "now")
         if self.taken(self.shop)[f"X{TRIED[0]}"]["customer"] != "ACME":
-            raise SystemExit("the order should have arrived as the running table makes it")
-        say("   It has arrived as the running table makes it.")
-
-    def show(self, text: str) -> None:
-        for line in text.strip().splitlines():
-            say(f"       {line}")
+            raise SystemExit("the order should have arrived with its customer")
+        say("   The shop has refused a wrong order. It is sent again with the right customer (esb dead replay).")
 
     def dead_letter(self) -> None:
-        say("7. One order is a dead letter: the shop does not know its customer. esb dead list")
-        self.show(esb("dead", "list"))
+        (group,) = json.loads(esb("dead", "list", "--json"))["groups"]
+        say("7. The shop also refused an order of a new customer. esb keeps it as a dead letter (esb dead list):")
+        say(f"       the shop {group['reason']}: {json.loads(group['answer'])['error']}")
         if "X5" in self.taken(self.shop):
             raise SystemExit("the order of an unknown customer should have been refused")
         call(f"http://127.0.0.1:{self.shop}/learn", b"")
         esb("dead", "replay", "--target", "shop")
         self.wait(lambda: "X5" in self.taken(self.shop), "the replayed order")
-        say("   The shop learns the customer; esb dead replay --target shop: the order has arrived.")
-        self.wait(lambda: json.loads(esb("account", "--json"))["balanced"], "the books to balance")
-
-    def page(self) -> None:
-        page = ROOM / "status.html"
-        page.write_text(esb("status", "--html"))
-        say(f"8. A page to look at: {page.relative_to(ROOT)}")
+        say("   The customer is added to the shop, and the order is sent again. It arrives.")
+        self.wait(lambda: json.loads(esb("account", "--json"))["balanced"], "the accounting to balance")
 
     def stay(self, ledger: subprocess.Popen[bytes]) -> None:
-        """Until Ctrl-C or SIGTERM, after which the story goes on to its end. The page gets something to show."""
+        """Keeps the bus running until Ctrl-C or SIGTERM, with traffic and problems for the page to show."""
         with suppress(CutShort):
             ledger.kill()
             call(f"http://127.0.0.1:{self.shop}/forget", b"")
             for number, customer in enumerate(("unknown", "closed", "unknown", "ACME", "unknown", "ACME"), 97):
                 self.post(number, customer)
-            say(f"   Open http://127.0.0.1:{self.admin}/ and sign in as admin, operator or viewer.")
-            say(f"   The password is {self.password}. The ledger is down now, and the shop refuses three orders.")
-            say(f"   The bus goes on running: http://127.0.0.1:{self.http}/orders takes orders (Ctrl-C ends it).")
+            say(f"\nOpen http://127.0.0.1:{self.admin}/ and sign in as admin, operator or viewer.")
+            say(f"The password is {self.password}. The ledger is down now, and the shop refuses three orders.")
+            say(f"esb runs until Ctrl-C, and takes orders at http://127.0.0.1:{self.http}/orders.")
             self.trickle()
             signal.pause()
 
@@ -340,22 +326,20 @@ class Demo:
 
 
 def main() -> None:
-    began = time.monotonic()
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, cut_short)
     with ExitStack() as stack:
         broker = "embedded"
         if RABBIT:
-            say("0. A RabbitMQ of the demo's own is started; the bus forwards every delivery over it.")
+            say("The demo starts its own RabbitMQ. Every delivery passes it.")
             sys.path.insert(0, str(ROOT / "tests"))
-            from rabbit import rabbit
+            from support.servers.rabbit import rabbit
 
             shutil.rmtree(ROOM.with_name("demo-broker"), ignore_errors=True)
             broker = stack.enter_context(rabbit(ROOM.with_name("demo-broker"))).url
         demo = Demo(broker)
         stack.callback(demo.end)
-        demo.story("--keep" in sys.argv)
-    say(f"Nothing was lost and nothing was silent, in {time.monotonic() - began:.0f} s.")
+        demo.run("--keep" in sys.argv)
 
 
 if __name__ == "__main__":

@@ -21,10 +21,10 @@ VENV = Path(sys.executable).parents[1]
 
 
 @contextmanager
-def made(job: str) -> Iterator[subprocess.Popen[str]]:
-    """`make JOB KEEP=1` in a session of its own, as a terminal has one."""
+def made(*words: str) -> Iterator[subprocess.Popen[str]]:
+    """`make WORDS` in a session of its own, as a terminal has one."""
     with subprocess.Popen(
-        ["make", "--no-print-directory", f"VENV={VENV}", "-o", f"{VENV}/.run", job, "KEEP=1"],
+        ["make", "--no-print-directory", f"VENV={VENV}", "-o", f"{VENV}/.run", *words],
         cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, start_new_session=True,
     ) as process:  # fmt: skip
         try:
@@ -67,10 +67,10 @@ def all_gone(*names: str) -> list[str]:
 
 @pytest.mark.rabbitmq
 def test_the_demo_on_rabbitmq_loses_nothing_and_ends_by_ctrl_c_with_all_its_processes() -> None:
-    with made("demo-rabbit") as process:
-        output = read_until(process, "The bus goes on running")
-        assert "60 orders were acknowledged, 60 arrived in the archive, 0 are lost." in output
-        assert "balanced = true" in output
+    with made("demo-rabbit", "KEEP=1") as process:
+        output = read_until(process, "esb runs until Ctrl-C")
+        assert "60 orders were accepted, 60 arrived in the archive, 0 are lost." in output
+        assert "every message is accounted for" in output
         address, password = re.findall(r"Open (\S+) and .*\n.*password is (\w+)", output)[0]
         browser = urllib.request.build_opener(urllib.request.HTTPCookieProcessor())
         with browser.open(f"{address}login", f"user=viewer&key={password}".encode(), timeout=60) as page:
@@ -79,13 +79,29 @@ def test_the_demo_on_rabbitmq_loses_nothing_and_ends_by_ctrl_c_with_all_its_proc
         os.killpg(process.pid, signal.SIGINT)
         assert process.stdout is not None
         rest = process.stdout.read()
-    assert "the bus drained and ended with exit code 0" in rest
+    assert "esb has stopped cleanly" in rest
     assert "Traceback" not in rest
     assert all_gone("demo-rabbit", "demo-broker") == []
 
 
-def test_a_demo_that_is_cut_short_leaves_no_process_and_no_traceback() -> None:
+@pytest.mark.slow
+def test_the_demo_prints_under_40_plain_lines_and_ends_with_the_way_to_the_live_page() -> None:
     with made("demo") as process:
+        lines = process.communicate()[0].splitlines()
+    assert process.returncode == 0, lines
+    dry_run = ["make", "--no-print-directory", "--dry-run", "--always-make", ".venv/.run"]
+    installation = subprocess.run(dry_run, cwd=ROOT, check=True, capture_output=True, text=True).stdout.splitlines()
+    assert len(installation) + len(lines) < 40
+    assert [line for line in lines if len(line) > 120 or re.search(r"\t|[0-9a-f]{12}|\btable\b", line)] == []
+    text = "\n".join(lines)
+    assert "60 orders were accepted, 60 arrived in the archive, 0 are lost." in text
+    assert '59 of the last 61 messages would change: customer: "unknown", was "ACME"' in text
+    assert lines[-1] == "To see the live page in your browser: make demo KEEP=1"
+    assert all_gone("demo") == []
+
+
+def test_a_demo_that_is_cut_short_leaves_no_process_and_no_traceback() -> None:
+    with made("demo", "KEEP=1") as process:
         read_until(process, "A branch office drops a CSV")
         assert left_over("demo")
         os.killpg(process.pid, signal.SIGTERM)
