@@ -75,6 +75,7 @@ COMMANDS = {
     "key": CommandEntry("secrets:key", "Create API keys"),
     "user": CommandEntry("users:user", "Make keys and password hashes for users"),
     "secrets": CommandEntry("secrets:secrets", "List secrets without their values"),
+    "docs": CommandEntry("docs:docs", "Show a page of the manual, or explain an error code"),
     "doctor": CommandEntry("doctor:doctor", "Check the machine, the configuration and the store"),
 }
 

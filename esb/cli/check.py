@@ -119,9 +119,9 @@ def _print_schema(file: Path | None) -> None:
 
 
 def _print_explanation(code: str) -> None:
-    from esb.config.tools.error_pages import read_error_page
+    from esb.cli.docs import format_error_page
 
-    text = read_error_page(code.upper())
+    text = format_error_page(code)
     if text is None:
         raise CommandError(f"unknown code {code}", 2)
     print_text(text)

@@ -11,7 +11,7 @@ GROUPS: Final = {
         "They need no running bus.",
         (
             *("init", "new", "check", "fmt", "render", "graph", "test", "mock", "explain", "eval", "convert"),
-            "catalog",
+            *("catalog", "docs"),
             *("record", "plugin", "library", "contracts", "schemas", "lookups", "key", "user", "secrets", "doctor"),
         ),
     ),
@@ -55,6 +55,8 @@ GROUPS: Final = {
 }
 """The description and the commands of each group, by title."""
 COMMAND_HINTS: Final = {
+    "help": "esb --help lists the commands, esb docs shows the manual",
+    "man": "esb docs",
     "start": "esb run",
     "stop": "SIGTERM stops the bus: systemctl stop esb, or kill PID",
     "restart": "SIGTERM stops the bus, esb run starts it: systemctl restart esb",

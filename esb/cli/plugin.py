@@ -114,8 +114,7 @@ def check(path: Path, connect: bool, as_json: bool) -> None:
     print_response({"findings": rows}, as_json, _print_findings)
     if not rows:
         print_line(
-            f"{path} has no component to check. Functions for python steps are not checked: "
-            "docs/tasks/write-a-plugin.md",
+            f"{path} has no component to check. Functions for python steps are not checked: esb docs write-a-plugin",
             err=True,
         )
     if not all(item.passed for item in findings):

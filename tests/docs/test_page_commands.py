@@ -18,16 +18,20 @@ pytestmark = pytest.mark.slow
 
 DOCS = ROOT / "docs"
 SAMPLE = (ROOT / "esb" / "config" / "starter" / "sample.xml").read_text()
+INSTALL = "docs/getting-started/install.md"
 NOT_RUN = {
-    ("README.md", "make demo"): "installs and takes a minute; it has a test of its own time in CI",
-    ("README.md", "mkdir drop"): "the folder is for the next line",
-    ("README.md", ".venv/bin/esb run -f routes.toml"): "runs until it is stopped; the second block starts a bus too",
-    ("README.md", "make test"): "is what runs this",
+    ("README.md", "make demo"): "tests/examples/test_demo.py runs it",
+    ("README.md", "make demo KEEP=1"): "the same",
+    ("README.md", "make test"): "runs tests itself",
+    (INSTALL, "python3 -m venv .venv"): "prepares the next line",
+    (INSTALL, ".venv/bin/pip install ."): "needs a package index; .ci/smoke installs the wheel in this way",
+    (INSTALL, "export PATH=$PWD/.venv/bin:$PATH"): "belongs to the line before",
 }
 """What is not typed here, and why."""
 ELSEWHERE = {
     "docs/tasks/record-traffic.md": "tests/testing/test_recordings.py",
     "README.md": "tests/docs/test_readme.py",
+    INSTALL: ".ci/smoke",
     "docs/reference/commands.md": "tests/docs/test_runbook_commands.py",
 }
 """Pages whose blocks another file types. The examples of error pages: tests/docs/test_error_examples.py; those of
@@ -316,9 +320,11 @@ def test_what_is_not_run_still_stands_in_its_page() -> None:
         assert [line for block in blocks(ROOT / page) for item in commands(block) if item.text.startswith(line)], line
 
 
-def test_every_shell_block_of_the_readme_is_run_or_in_the_list() -> None:
-    first, _, second, *rest = blocks(ROOT / "README.md")
-    assert {("README.md", item.text.split(" #")[0].strip()) for item in commands(first)} == NOT_RUN.keys()
+def test_every_shell_block_of_the_readme_and_the_installation_is_run_or_in_the_list() -> None:
+    first, second, *rest = blocks(ROOT / "README.md")
+    (install,) = blocks(ROOT / INSTALL)
+    shown = {("README.md", item.text.split(" #")[0].strip()) for item in commands(first)}
+    assert shown | {(INSTALL, item.text) for item in commands(install)} == NOT_RUN.keys()
     assert second.kind == "sh"
     assert [block for block in rest if block.kind in ("sh", "console", "bash")] == []
 

@@ -13,13 +13,12 @@ from support.paths import ROOT
 
 pytestmark = pytest.mark.slow
 
-SECOND = blocks(ROOT / "README.md")[2]
-"""The drawing between the two is a block without a language."""
+SECOND = blocks(ROOT / "README.md")[1]
 
 
 def test_the_second_block_is_the_one_that_the_project_promises() -> None:
     kinds = [block.kind for block in blocks(ROOT / "README.md")]
-    assert kinds[:3] == ["sh", "", "sh"]
+    assert kinds[:2] == ["sh", "sh"]
     wanted = "esb init shop\ncd shop\nesb run &\nesb send orders sample.xml\nesb status\nesb dead list\n"
     assert SECOND.text == wanted
 
@@ -48,6 +47,15 @@ def test_the_wheel_is_what_runs(installed: Path, tmp_path: Path) -> None:
     assert len(places) == 3
     assert [place for place in places if not Path(place).is_relative_to(installed.parent / "lib")] == []
     assert [place for place in places if Path(place).is_relative_to(ROOT)] == []
+
+
+def test_the_wheel_carries_every_page_of_the_manual(installed: Path, tmp_path: Path) -> None:
+    (carried,) = installed.parent.glob("lib/*/site-packages/esb/docs")
+    pages = [{page.relative_to(folder) for page in folder.rglob("*.md")} for folder in (carried, ROOT / "docs")]
+    assert pages[0] == pages[1]
+    for words, shown in ([], "troubleshooting"), (["sftp"], "# SFTP"), (["e203"], "# E203"):
+        command = [installed / "esb", "docs", *words]
+        assert shown in subprocess.run(command, cwd=tmp_path, check=True, capture_output=True, text=True).stdout
 
 
 @pytest.mark.timeout(120)

@@ -107,6 +107,7 @@ class Night:
             "ROUTE": "orders",
             "WHY": "'by hand'",
             "CODE": "E203",
+            "TOPIC": "glossary",
             "NAME": "telex",
             "AUTH": "partners",
         }

@@ -16,7 +16,7 @@ _IDENTIFIER: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 
 
 Kind = Literal["json", "xsd", "toml", "avsc"]
-"""JSON Schema, XML Schema, a field table, an Avro schema."""
+"""JSON Schema, XML Schema, a field list, an Avro schema."""
 
 
 class Checker(Protocol):
@@ -34,7 +34,7 @@ class Contract:
     """One contract. `files` are its file and all files that it refers to, `hash` is the SHA-256 (hex) of them.
 
     `secret` are the names of the fields whose values must not be shown: those with `"writeOnly": true` or an `x-class`
-    in JSON Schema, those with a class in a field table.
+    in JSON Schema, those with a class in a field list.
     """
 
     def __init__(self, name: str, kind: Kind, files: Sequence[Path], checker: Checker) -> None:

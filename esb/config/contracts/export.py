@@ -66,7 +66,7 @@ def _read_avro(file: Path) -> Any:
 
 
 def _export_field_table(table: FieldTable) -> Any:
-    """The schema of a field table. Code tables are left out: they may be confidential, such as a list of customers."""
+    """The schema of a field list. Code tables are left out: they may be confidential, such as a list of customers."""
     return _export_field(table.root, closed=not table.allows_others)
 
 

@@ -1,4 +1,4 @@
-"""A fast check whether a tree is valid by a field table. Only invalid messages, the minority, need the slower check
+"""A fast check whether a tree is valid by a field list. Only invalid messages, the minority, need the slower check
 that explains what is wrong."""
 
 from __future__ import annotations

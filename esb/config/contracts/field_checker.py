@@ -1,4 +1,4 @@
-"""Checks a message against a field table: first the fields, then the rules."""
+"""Checks a message against a field list: first the fields, then the rules."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ FieldPath = tuple[str | int, ...]
 
 
 class FieldChecker:
-    """Checks the tree of a body against a field table.
+    """Checks the tree of a body against a field list.
 
     In CSV and XML a text is read as the type of the field, and an empty text counts as missing. When the type of a
     field is not `list`, each item of a list is checked.
@@ -37,7 +37,7 @@ class FieldChecker:
 
     def check(self, message: Message, formats: bool, /) -> list[Problem]:
         if type(message.body) is bytes:
-            text = "a field table needs the fields of the body; add a read before the check"
+            text = "a field list needs the fields of the body; add a read before the check"
             raise MessageError(text, code="M280", place="body")
         problems: list[Problem] = []
         typed = message.format in _TYPED_FORMATS

@@ -1,4 +1,4 @@
-"""Reads field tables (`contracts/NAME@VERSION.toml`) and reports each error at its line."""
+"""Reads field lists (`contracts/NAME@VERSION.toml`) and reports each error at its line."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ class FieldTable(Struct, frozen=True):
     rule_specs: Sequence[RuleSpec]
 
     def to_json_schema(self) -> dict[str, Any]:
-        """The field table as JSON Schema, as far as that can express it. Fields and rules whose severity is `note` or
+        """The field list as JSON Schema, as far as that can express it. Fields and rules whose severity is `note` or
         `warn` are left out, because messages may break them."""
         schema = _field_schema(self.root, closed=not self.allows_others)
         strict = {rule.name: rule.holds for rule in self.rule_specs if is_blocking(rule.severity)}
@@ -124,7 +124,7 @@ _JSON_TYPES: Final[Mapping[Kind, Sequence[str]]] = {
 
 
 def _field_schema(field: Field, *, closed: bool) -> dict[str, Any]:
-    """The JSON Schema of one field and those below it. For a list it describes the items, as a field table does."""
+    """The JSON Schema of one field and those below it. For a list it describes the items, as a field list does."""
     spec = field.spec
     schema: dict[str, Any] = {}
     if is_blocking(spec.severity):
@@ -178,7 +178,7 @@ class FieldTableParser:
         self._codes: Mapping[str, Any] = {}
 
     def parse(self) -> FieldTable | None:
-        """The field table; None when the settings beside the fields are invalid. All errors are collected."""
+        """The field list; None when the settings beside the fields are invalid. All errors are collected."""
         rest = {key: value for key, value in self._content.items() if key != "field"}
         head = values.convert(rest, _Head, (), self._diagnostics, other_keys=("field",))
         if head is None:

@@ -24,7 +24,7 @@ class ContractFolder:
     """The contracts of one folder. Files outside of it are never read."""
 
     def __init__(self, folder: Path, environment: Environment | None = None) -> None:
-        """`environment` compiles the rules of field tables and must know `RULE_VARIABLES`."""
+        """`environment` compiles the rules of field lists and must know `RULE_VARIABLES`."""
         self.folder = folder
         self._environment = environment or Environment(variables=RULE_VARIABLES)
         self._loaded: dict[str, Contract] = {}
@@ -46,7 +46,7 @@ class ContractFolder:
 
     def get(self, name: str) -> Contract:
         """Loads a contract. Raises OptionError when it does not exist or is invalid, and ConfigError with all errors of
-        a field table."""
+        a field list."""
         if name not in self._loaded:
             self._loaded[name] = self._load(name)
         return self._loaded[name]

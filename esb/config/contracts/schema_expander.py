@@ -13,7 +13,7 @@ from esb.config.contracts.openapi import load_schema, split_name
 from esb.config.contracts.schema_files import BASE_URI, SchemaFolder, read_json
 
 SUFFIXES: Final = (".json", ".xsd", ".toml", ".avsc")
-"""JSON Schema, XML Schema, a field table, an Avro schema."""
+"""JSON Schema, XML Schema, a field list, an Avro schema."""
 ExpandedSchema = Mapping[str, Any]
 _MAX_DEPTH: Final = 40
 _ANNOTATIONS: Final = frozenset({"$id", "$schema", "$comment", "title", "description", "examples", "default", "$defs"})
@@ -43,7 +43,7 @@ def find_schema(folder: Path, name: str) -> tuple[Path, Any]:
 
 
 def read_schema(file: Path) -> Any:
-    """A contract of any kind as JSON Schema. Raises ValueError and OSError, and ConfigError for a field table."""
+    """A contract of any kind as JSON Schema. Raises ValueError and OSError, and ConfigError for a field list."""
     match file.suffix:
         case ".json":
             return read_json(file)

@@ -1,4 +1,4 @@
-"""The value types of a field table: how a value is read, and the range in which it must be."""
+"""The value types of a field list: how a value is read, and the range in which it must be."""
 
 from __future__ import annotations
 

@@ -106,7 +106,7 @@ class SyntaxProblem:
             return self._offset, self._message, hint
         if not self._text[self._offset :].strip() and self._statement < self._offset:
             return self._statement, self._message, self._hint_at(self._statement) or "it begins here and is not closed"
-        return self._offset, self._message, "docs/reference/configuration.md shows the format of each section"
+        return self._offset, self._message, "esb docs configuration shows the format of each section"
 
     def _hint_at(self, offset: int) -> str:
         """The hint of `_HINTS` for the text around an offset, or ""."""

@@ -219,7 +219,8 @@ def _format_component(item: Component[Any]) -> str:
     needs = "".join(f" Needs `pip install 'esb[{extra}]'`." for extra in sorted(set(item.needs.values())))
     example = item.example.strip("\n")
     description = f"{item.about.rstrip('.')}.{about}{needs}"
-    return f"### {item.name}\n\n{description}\n\n{_format_table(iter(rows))}\n\n```\n{example}\n```\n"
+    title = f"{'Format' if item.kind == 'codec' else item.kind.capitalize()} `{item.name}`"
+    return f"### {title}\n\n{description}\n\n{_format_table(iter(rows))}\n\n```\n{example}\n```\n"
 
 
 def build_page(registry: Registry) -> str:

@@ -133,7 +133,7 @@ def _need_one(options: SqlOptions, *choices: str) -> None:
     if len(given) > 1:
         raise OptionError(given[1], f"{given[0]} and {given[1]} exclude each other", "keep one")
     if not given:
-        raise OptionError("sql", f"sql needs one of {', '.join(choices)}", "see docs/reference/adapters/sql.md")
+        raise OptionError("sql", f"sql needs one of {', '.join(choices)}", "see esb docs sql")
 
 
 def _need_beside(options: SqlOptions, option: str, needed: str) -> None:

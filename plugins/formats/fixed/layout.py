@@ -84,6 +84,4 @@ def _check_record(path: Path, name: str, record: Record) -> None:
 
 
 def _layout_error(path: Path, problem: Any) -> OptionError:
-    return OptionError(
-        "layout", f"{path.name}: {problem}", "docs/reference/formats/fixed-width.md has one", code="E385"
-    )
+    return OptionError("layout", f"{path.name}: {problem}", "esb docs fixed-width shows a layout", code="E385")

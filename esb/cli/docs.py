@@ -1,0 +1,128 @@
+"""`esb docs`: shows the manual in the terminal."""
+
+from __future__ import annotations
+
+import difflib
+import re
+import sys
+from collections import defaultdict
+from pathlib import Path
+from typing import Final
+
+import click
+
+from esb.cli.output import CommandError
+from esb.cli.terminal import print_text
+from esb.config.tools.error_pages import MANUAL, read_error_page
+
+_INDEX: Final = "README.md"
+_REFERENCE: Final = MANUAL / "reference"
+_LINK: Final = re.compile(r"!?\[([^\[\]]*)\]\(([^)#:\s]*)(?:#[^)]*)?\)")
+"""A link within the manual: its label and its path."""
+_HEADING: Final = re.compile(r"#+ (?:esb ([a-z -]+)|(?:Step )?`\[*(\w+))")
+"""The name in a heading such as "esb dead show ID", "Step `map`" or "`[retry.NAME]`"."""
+_HTML: Final = re.compile(r'^<!--.*-->\n|<a id="[^"]*"></a>\n?', re.MULTILINE)
+
+
+@click.command(epilog="Example: esb docs; esb docs troubleshooting; esb docs sftp; esb docs E203")
+@click.argument("words", metavar="[TOPIC or CODE]", nargs=-1)
+def docs(words: tuple[str, ...]) -> None:
+    """Show a page of the manual, or list the topics.
+
+    A topic is also an error code, a command, a section of the configuration, or the name of a source, target, step or
+    format."""
+    name = "-".join(words).lower().replace(" ", "-")
+    text = find_text(name) if name else format_topics()
+    if text is None:
+        similar = ", ".join(similar_topics(name))
+        hint = f"did you mean {similar}? " if similar else ""
+        raise CommandError(f'no topic "{" ".join(words)}"; {hint}esb docs lists the topics', 2)
+    if sys.stdout.isatty():
+        click.echo_via_pager(text)
+    else:
+        print_text(text)
+
+
+def find_text(name: str) -> str | None:
+    """The page of a code, topic or component, or else the sections of the reference with this name."""
+    if text := format_error_page(name):
+        return text
+    if page := list_topics().get(name) or list_components().get(name):
+        return format_page(page.read_text("utf-8"), page.parent)
+    text = list_sections().get(name)
+    return text and format_page(text, _REFERENCE)
+
+
+def format_error_page(code: str) -> str | None:
+    """The page of an error code for the terminal; None when there is none."""
+    text = read_error_page(code.upper())
+    return text and format_page(text, _REFERENCE / "errors")
+
+
+def format_page(text: str, folder: Path) -> str:
+    """Markdown for the terminal: a link to another page becomes the command that shows it."""
+
+    def format_link(link: re.Match[str]) -> str:
+        target = (folder / link[2]).resolve()
+        is_page = target.suffix == ".md" and target.is_relative_to(MANUAL.resolve())
+        return f"{link[1]} (esb docs {topic_name(target)})" if is_page else link[1]
+
+    return _LINK.sub(format_link, _HTML.sub("", text)).rstrip()
+
+
+def topic_name(page: Path) -> str:
+    """The name of the file, or of the folder for its index."""
+    return page.parent.name if page.name == _INDEX else page.stem
+
+
+def list_topics() -> dict[str, Path]:
+    """The pages by topic, without those of error codes. The index of a folder comes before its pages."""
+    pages = [page for page in MANUAL.glob("*/**/*.md") if page.parent.name != "errors"]
+    parts = [Path(path).parent.name for _, path in _LINK.findall((MANUAL / _INDEX).read_text("utf-8"))]
+    pages.sort(
+        key=lambda page: (parts.index(page.relative_to(MANUAL).parts[0]), page.parent, page.name != _INDEX, page)
+    )
+    return {topic_name(page): page for page in pages}
+
+
+def list_components() -> dict[str, Path]:
+    """The pages of sources, targets and formats by name. Their index links to them as [`NAME`](PAGE)."""
+    return {
+        label.strip("`"): index.parent / path
+        for index in _REFERENCE.glob(f"*/{_INDEX}")
+        for label, path in _LINK.findall(index.read_text("utf-8"))
+        if label.startswith("`")
+    }
+
+
+def list_sections() -> dict[str, str]:
+    """The text on each command, step and `[section]` of the configuration. A command without a section of its own has
+    the one of its group."""
+    pages = "".join((_REFERENCE / name).read_text("utf-8") for name in ("commands.md", "configuration.md"))
+    groups: dict[str, str] = {}
+    sections: dict[str, str] = defaultdict(str)
+    for text in re.split(r"^(?=##+ )", pages, flags=re.MULTILINE):
+        groups |= dict.fromkeys(re.findall(r"^\| `esb (\w+)` \|", text, re.MULTILINE), text)
+        if heading := _HEADING.match(text):
+            sections[(heading[1] or heading[2]).strip().replace(" ", "-")] += text
+    return groups | sections
+
+
+def format_topics() -> str:
+    """One line for each topic, with the title of its page."""
+    lines = ["esb docs TOPIC shows a page. Error codes, commands, steps and adapters are topics too."]
+    for name, page in list_topics().items():
+        lines.append(f"\n{name:<32}{_title(page)}" if page.name == _INDEX else f"  {name:<30}{_title(page)}")
+    return "\n".join(lines)
+
+
+def similar_topics(name: str) -> list[str]:
+    """Topics whose name or title contains the name, then those with a similar spelling."""
+    topics = list_topics()
+    found = [key for key, page in topics.items() if name in f"{key} {_title(page)}".lower().replace(" ", "-")]
+    names = {*topics, *list_components(), *list_sections()}
+    return list(dict.fromkeys([*found, *difflib.get_close_matches(name, names, cutoff=0.7)]))[:5]
+
+
+def _title(page: Path) -> str:
+    return str(re.findall(r"^# (.+)", page.read_text("utf-8"), re.MULTILINE)[0])
