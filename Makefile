@@ -16,11 +16,11 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: check fix bench docs site soak wheel wheelhouse lock clean
 
 demo: $(RUN)
-	$(PY) examples/demo/demo.py $(if $(KEEP),--keep)
+	@$(PY) examples/demo/demo.py $(if $(KEEP),--keep)
 
 demo-rabbit: $(RUN)
 	.ci/packages rabbitmq-server
-	$(PY) examples/demo/demo.py --rabbit $(if $(KEEP),--keep)
+	@$(PY) examples/demo/demo.py --rabbit $(if $(KEEP),--keep)
 
 # Python alone: no root, no server.
 test: $(BYTECODE)
@@ -87,6 +87,10 @@ docs: $(DEV)
 	$(PY) -m esb.cli.reference docs/reference/commands.md
 	PYTHONPATH=tests $(PY) -m support.adapter_overview
 	$(PY) -m esb.config.tools.plugin_reference docs/reference/plugins/plugin-interface.md
+
+# The manual as a static site with search. Fails on a dead link.
+site: $(DEV)
+	$(PY) docs/site/build.py docs .build/site
 
 soak: $(DEV)
 	.ci/packages strace openssl rabbitmq-server
