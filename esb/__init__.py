@@ -55,6 +55,7 @@ from esb.network.serving import dial_frames, serve_frames
 from esb.network.tls import Tls
 from esb.plugin.component import Trait
 from esb.plugin.effects import StepEffect
+from esb.plugin.extras import install_hint
 from esb.plugin.hookspecs import blocking, hook
 from esb.plugin.interfaces import (
     Accept,
@@ -234,6 +235,7 @@ __all__ = [
     "framed_source_peer",
     "framed_target_peer",
     "hook",
+    "install_hint",
     "instead",
     "is_secret",
     "key_text",

@@ -32,6 +32,7 @@ from esb.config.locations import find_config, rejection_reason, save_last_good
 from esb.config.model import Config
 from esb.config.tools.describe import describe_inputs
 from esb.errors import ConfigError, SecretMissing, StoreError
+from esb.plugin.extras import install_hint
 from esb.plugin.registry import Registry
 from esb.plugin.stragglers import GIVE_UP_S
 from esb.routing.spans import Tracer
@@ -303,7 +304,7 @@ async def _open_tracer(config: Config, stack: AsyncExitStack) -> Tracer | None:
     try:
         from esb.runtime.otlp_tracer import open_tracer
     except ImportError:
-        log.error("no spans are sent: tracing needs pip install 'esb[otel]'")
+        log.error("no spans are sent: tracing needs %s", install_hint("otel"))
         return None
     return await stack.enter_async_context(open_tracer(config, config.bus.tracing))
 

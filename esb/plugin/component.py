@@ -99,7 +99,7 @@ class Component(Struct, Generic[O], frozen=True, kw_only=True):
     traits: Callable[[O], Iterable[Trait]] | None = None
     """The properties of a source, target or codec with these options."""
     needs: Mapping[str, str] = {}
-    """Import names and the extras that install them: `{"asyncssh": "sftp"}`."""
+    """Import names, each with a requirement that has a version, or an extra of esb: `{"faxmodem": "fax-modem>=2"}`."""
     needs_with: Callable[[O], Mapping[str, str]] | None = None
     """Like `needs`, for packages that only some options need."""
     check: Callable[[O], None] | None = None

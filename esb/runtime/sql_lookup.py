@@ -16,6 +16,7 @@ from uuid import UUID
 
 from esb.config.sections.lookups import SQLITE_PREFIX
 from esb.errors import EsbError, describe
+from esb.plugin.extras import install_hint
 from esb.redaction import shown
 
 QUERY_TIMEOUT_S: Final = 30.0
@@ -39,7 +40,7 @@ def read_rows(url: str, sql: str, password: str | None, folder: Path) -> bytes:
         else:
             columns, rows = asyncio.run(_postgres(url, sql, password))
     except ImportError as error:
-        raise LookupUnavailable("PostgreSQL needs: pip install 'esb[postgres]'") from error
+        raise LookupUnavailable(f"PostgreSQL needs: {install_hint('postgres')}") from error
     except (OSError, sqlite3.Error, ValueError, TimeoutError) as error:
         raise LookupUnavailable(f"the database returned no rows: {describe(error)}") from error
     if len(rows) > MAX_ROWS:

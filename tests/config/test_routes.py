@@ -107,7 +107,7 @@ def test_a_missing_extra_is_reported_with_the_line_to_type() -> None:
         needs={"no_such_module": "sftp"},
     )  # fmt: skip
     assert errors(HEAD + '[target.x]\nsftp = "host"\n', plugins=with_component(sftp)) == [
-        '5:1 E204 target "x": "sftp" needs a package that is not installed; pip install \'esb[sftp]\''
+        "5:1 E204 target \"x\": \"sftp\" needs a package that is not installed; pip install 'asyncssh>=2.21' 'bcrypt>=4'"
     ]
 
 

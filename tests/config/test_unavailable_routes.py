@@ -68,7 +68,9 @@ def test_a_package_that_is_not_installed_stops_its_route() -> None:
         open=lambda options, context: nullcontext(None), needs={"no_such_module": "sftp"},
     )  # fmt: skip
     config = loaded(f'{HEAD}{OUT}{GOOD}[route.needs]\nfrom = {{ sftp = "x" }}\nto = ["out"]\n', plugins=without(sftp))
-    assert config.stopped_routes == {"needs": "sftp needs the package no_such_module: pip install 'esb[sftp]'"}
+    assert config.stopped_routes == {
+        "needs": "sftp needs the package no_such_module: pip install 'asyncssh>=2.21' 'bcrypt>=4'"
+    }
 
 
 def test_a_mistake_beside_a_refused_plugin_is_an_error_of_the_configuration() -> None:

@@ -10,6 +10,7 @@ from typing import Any, Final
 from esb.config.contracts.schema_bundle import Dialect, SchemaBundle, resolve_pointer
 from esb.config.contracts.schema_files import SchemaFolder, read_json
 from esb.errors import MessageError, OptionError
+from esb.plugin.extras import install_hint
 from esb.plugin.registry import read_yaml
 from esb.redaction import one_line
 
@@ -32,7 +33,7 @@ def read_document(file: Path) -> Any:
     try:
         return read_yaml(file.read_bytes())
     except ImportError:
-        raise ValueError("YAML needs: pip install 'esb[yaml]'") from None
+        raise ValueError(f"YAML needs: {install_hint('yaml')}") from None
     except MessageError as error:
         raise ValueError(str(error)) from error
 

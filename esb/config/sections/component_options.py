@@ -13,6 +13,7 @@ from esb.config.toml import keys
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, closest_name, message_prefix, suggest_name, suggest_word
 from esb.plugin.component import Trait
+from esb.plugin.extras import install_hint
 from esb.plugin.interfaces import RESERVED_KEYS, Component, Kind
 from esb.plugin.registry import PluginFile, Registry
 from esb.plugin.validation import declaration_fault
@@ -137,10 +138,9 @@ class ComponentReader:
         for module, extra in {**component.needs, **also}.items():
             if importlib.util.find_spec(module.partition(".")[0]) is None:
                 message = f'{message_prefix(place)}"{component.name}" needs a package that is not installed'
-                reason = f"{component.name} needs the package {module}: pip install 'esb[{extra}]'"
-                self._diagnostics.add_unavailable(
-                    place, "E204", message, f"pip install 'esb[{extra}]'", reason, key=True
-                )
+                hint = install_hint(extra, module)
+                reason = f"{component.name} needs the package {module}: {hint}"
+                self._diagnostics.add_unavailable(place, "E204", message, hint, reason, key=True)
                 return False
         return True
 

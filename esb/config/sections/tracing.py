@@ -9,6 +9,7 @@ from typing import Final
 from esb.config.model import Config, Place
 from esb.config.sections.logins import check_reference
 from esb.config.toml.diagnostics import Diagnostics
+from esb.plugin.extras import install_hint
 from esb.redaction import is_login_header
 
 _PLACE: Final[Place] = ("bus", "tracing")
@@ -30,7 +31,7 @@ def check_tracing(config: Config, diagnostics: Diagnostics) -> None:
         if value.startswith("secret:") or is_login_header(name):
             check_reference(value, config.secrets, (*_PLACE, "headers", name), diagnostics)
     if not all(map(_is_installed, _MODULES)):
-        message, hint = "tracing needs a package that is not installed", "pip install 'esb[otel]'"
+        message, hint = "tracing needs a package that is not installed", install_hint("otel")
         diagnostics.add_unavailable(_PLACE, "E204", message, hint, f"{message}: {hint}", key=True)
 
 

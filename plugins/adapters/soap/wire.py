@@ -14,7 +14,7 @@ from esb_plugins.adapters.soap.security import read_security, write_security, wr
 from esb_plugins.formats.xml.parser import Element, Parser
 from lxml import etree
 
-from esb import ContentType, Context, DecodeError, OptionError, Unavailable
+from esb import ContentType, Context, DecodeError, OptionError, Unavailable, install_hint
 
 T = TypeVar("T")
 MAX_NAMESPACE_CHARS: Final = 1024
@@ -120,4 +120,4 @@ def _require_xmlsec(option: str) -> None:
         import xmlsec  # noqa: F401
     except ImportError as error:
         message = f"signatures need the package xmlsec: {error}"
-        raise OptionError(option, message, "pip install 'esb[soap]'", code="E204") from error
+        raise OptionError(option, message, install_hint("soap"), code="E204") from error

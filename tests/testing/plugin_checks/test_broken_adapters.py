@@ -149,8 +149,10 @@ def test_an_error_in_a_plugin_of_several_files_has_its_file_and_line(tmp_path: P
 
 
 def test_a_missing_library_is_named(tmp_path: Path) -> None:
-    (finding,) = check_plugin(write(tmp_path, "target", ('kind="target",', 'kind="target", needs={"nolib": "lab"},')))
-    assert (finding.tried, "pip install" in finding.detail) == (False, True)
+    (finding,) = check_plugin(
+        write(tmp_path, "target", ('kind="target",', 'kind="target", needs={"nolib": "lab>=2"},'))
+    )
+    assert (finding.tried, "pip install 'lab>=2'" in finding.detail) == (False, True)
 
 
 def test_functions_are_tried(tmp_path: Path) -> None:

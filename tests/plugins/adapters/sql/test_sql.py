@@ -40,6 +40,7 @@ from esb import (
 )
 from esb.cli import esb
 from esb.cluster.standalone import LocalLeases
+from esb.plugin.extras import install_hint
 from esb.store.operator import source_resets
 from esb.testing.harness import Harness, open_harness
 
@@ -694,7 +695,9 @@ def test_check_names_the_extra_of_the_scheme(
     assert CliRunner().invoke(esb, ["check", "-f", str(file)]).exit_code == 0
     file.write_text(text.replace("URL", url))
     result = CliRunner().invoke(esb, ["check", "-f", str(file)])
-    assert result.exit_code != 0 and f"pip install 'esb[{extra}]'" in result.output
+    assert (
+        result.exit_code != 0 and f"pip install '{module}>=" in result.output and install_hint(extra) in result.output
+    )
 
 
 @pytest.mark.parametrize(
