@@ -162,13 +162,25 @@ def test_plugins_import_only_the_public_interface():
 
 def test_the_packages_of_plugins_import_only_lower_ones():
     """A format knows no step and no adapter, a step no adapter."""
-    order = ["formats", "steps", "adapters"]
+    order = ["formats", "steps", "file_kit", "adapters"]
     faults = [
         f"{name}:{line} imports {imported}"
         for name, tree in TREES.items()
         if name.startswith("esb_plugins.")
         for imported, line in imports(tree)
         if imported.startswith("esb_plugins.") and order.index(imported.split(".")[1]) > order.index(name.split(".")[1])
+    ]
+    assert faults == []
+
+
+def test_the_adapters_for_local_and_remote_files_share_only_the_kit():
+    sides = ("esb_plugins.adapters.file.", "esb_plugins.adapters.remote_files.")
+    faults = [
+        f"{name}:{line} imports {imported}"
+        for own, other in (sides, sides[::-1])
+        for name, tree in TREES.items()
+        for imported, line in imports(tree)
+        if name.startswith(own) and imported.startswith(other)
     ]
     assert faults == []
 

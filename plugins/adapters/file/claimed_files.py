@@ -11,8 +11,9 @@ import stat
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
-from esb_plugins.adapters.file import file_names
-from esb_plugins.adapters.file.durable_files import MAX_NAME_BYTES, FileState, move_unsynced, read_state, sync_folder
+from esb_plugins.adapters.file.durable_files import FileState, move_unsynced, read_state, sync_folder
+from esb_plugins.file_kit import file_names
+from esb_plugins.file_kit.new_names import MAX_NAME_BYTES
 
 _CLAIMED_NAME = re.compile(r"([0-9a-f]{32})\.(.+)", re.DOTALL)
 _CLAIM_ID = re.compile(r"[0-9a-f]{32}")

@@ -13,19 +13,17 @@ import stat
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from itertools import count
 from pathlib import Path
 from typing import BinaryIO, Final
 from uuid import uuid4
 
+from esb_plugins.file_kit.new_names import numbered_names
 from msgspec import Struct
 
 PART_NAME = re.compile(r"\.[0-9a-f]{32}\.part")
 """Names of temporary files that are being written."""
 STALE_PART_S = 3600.0
 """Age after which a temporary file is abandoned."""
-MAX_NAME_BYTES = 255
-"""Maximum length of a file name on common file systems."""
 
 
 class FileState(Struct, frozen=True):
@@ -57,22 +55,6 @@ def read_file(path: Path, limit: int) -> tuple[str, bytes | None]:
             return hashlib.sha256(data).hexdigest(), data
         file.seek(0)
         return hashlib.file_digest(file, "sha256").hexdigest(), None
-
-
-def numbered_names(name: str) -> Iterator[str]:
-    """Yields the name, then the same name with a number before its endings. Long names are shortened."""
-    yield name
-    stem, dot, ending = name.partition(".")
-    for number in count(2):
-        yield fit_name(stem, f"-{number}{dot}{ending}")
-
-
-def fit_name(stem: str, ending: str) -> str:
-    """Joins stem and ending to a name of at most 255 bytes, by shortening the stem."""
-    stem_bytes = MAX_NAME_BYTES - len(os.fsencode(ending))
-    if stem_bytes <= 0:
-        return os.fsdecode(os.fsencode(ending)[-MAX_NAME_BYTES:])
-    return os.fsdecode(os.fsencode(stem)[:stem_bytes]) + ending
 
 
 NO_HARD_LINK_ERRORS: Final = frozenset({errno.EPERM, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS, errno.EMLINK})

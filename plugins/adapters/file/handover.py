@@ -4,7 +4,6 @@ reason."""
 from __future__ import annotations
 
 import asyncio
-import os
 import shutil
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
@@ -12,17 +11,19 @@ from itertools import groupby
 from pathlib import Path
 from typing import Any
 
-from esb_plugins.adapters.file import archives, claimed_files, durable_files, rejected_lines, rejected_rows
+from esb_plugins.adapters.file import archives, claimed_files, durable_files
 from esb_plugins.adapters.file.archives import Member, Unpack
 from esb_plugins.adapters.file.early_files import AcceptedFile, EarlyFiles, describe_grown, find_grown
 from esb_plugins.adapters.file.outcome_folders import OutcomeFolder
 from esb_plugins.adapters.file.trace_context import read_context
+from esb_plugins.file_kit.file_names import display_name
+from esb_plugins.file_kit.new_names import fit_name
+from esb_plugins.file_kit.rejected_files import rejected_files
+from esb_plugins.file_kit.source_rules import MAX_BATCH_FILES
 from msgspec import Struct
 
 from esb import Accept, Accepted, Busy, Closing, Context, Incoming, MessageError, StoreError
 
-MAX_BATCH_FILES = 64
-"""Number of files that are submitted together, in one commit."""
 MAX_INLINE_BYTES = 65_536
 """Maximum size of a file that is submitted as bytes. The bus reads a larger one itself, in chunks."""
 RETRY_DELAY_S = 1.0
@@ -177,11 +178,8 @@ class Handover:
         nothing."""
         place = self._bad.path_at(item.folder, self._context.clock.now())
         place.mkdir(parents=True, exist_ok=True)
-        if rejected_lines.is_json_lines(item.name):
-            rejected_lines.write_rejected(place, item.name, rejected)
-            return
-        name = durable_files.fit_name(item.name.removesuffix(".csv"), ".bad.csv")
-        durable_files.write_new_file(place, name, rejected_rows.format_rejected(rejected))
+        for name, content in rejected_files(item.name, rejected).items():
+            durable_files.write_new_file(place, name, content)
 
     async def _on_refused(self, item: FileItem, reason: str, message: str = "") -> bool:
         text = f"{reason}\n" + (f"message {message}: esb quarantine show {message}" if message else "")
@@ -326,17 +324,12 @@ def _remove_scratch(scratch: Path) -> None:
 def _write_to_bad(path: Path, place: Path, name: str, reason: bytes, member: bool) -> Path:
     """Moves a file into a folder, writes the reason beside it, and returns its new path. An archive member is written
     once, although its archive is extracted again after a crash."""
-    name = durable_files.fit_name(name, "")
+    name = fit_name(name, "")
     place.mkdir(parents=True, exist_ok=True)
     existing = durable_files.find_copy(path, place, name) if member else None
     name = existing or durable_files.find_free_name(path, place, name)
-    durable_files.replace_file(place / durable_files.fit_name(name, ".reason.txt"), reason)
+    durable_files.replace_file(place / fit_name(name, ".reason.txt"), reason)
     if existing is None:
         durable_files.move_file(path, place, name)
         claimed_files.remove_claim_folder(path)
     return place / name
-
-
-def display_name(name: str) -> str:
-    """Returns a file name as text; bytes that are not UTF-8 are escaped."""
-    return os.fsencode(name).decode("utf-8", "backslashreplace")

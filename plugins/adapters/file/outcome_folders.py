@@ -7,7 +7,7 @@ from datetime import datetime
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
-TODAY_PLACEHOLDER = "{today}"
+from esb_plugins.file_kit.source_rules import TODAY_PLACEHOLDER
 
 
 class OutcomeFolder:

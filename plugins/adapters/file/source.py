@@ -12,21 +12,22 @@ from pathlib import Path
 from typing import Literal
 from zoneinfo import ZoneInfo
 
-from esb_plugins.adapters.file import claimed_files, file_names, unread_files
+from esb_plugins.adapters.file import claimed_files, unread_files
 from esb_plugins.adapters.file.archives import Unpack
 from esb_plugins.adapters.file.durable_files import FileState
 from esb_plugins.adapters.file.folder_lock import FolderLock
-from esb_plugins.adapters.file.handover import Handover, display_name, split_batches
-from esb_plugins.adapters.file.outcome_folders import TODAY_PLACEHOLDER, OutcomeFolder
+from esb_plugins.adapters.file.handover import Handover, split_batches
+from esb_plugins.adapters.file.outcome_folders import OutcomeFolder
 from esb_plugins.adapters.file.peers import source_peer
-from esb_plugins.adapters.file.triggers import Trigger, claim_release, finish_releases, is_marker_name
+from esb_plugins.adapters.file.triggers import claim_release, find_releases, finish_releases
 from esb_plugins.adapters.file.unread_files import Unread
+from esb_plugins.file_kit import file_names, source_rules
+from esb_plugins.file_kit.file_names import check_match, display_name
+from esb_plugins.file_kit.markers import Trigger, check_trigger
+from esb_plugins.file_kit.source_rules import RECHECK_FACTOR, TODAY_PLACEHOLDER
 from msgspec import Struct
 
 from esb import Accept, Component, Context, Duration, OptionError, Sample
-
-RECHECK_FACTOR = 30
-"""An accepted file is checked for growth after this many times `settled`: its sender may still be writing."""
 
 
 class FileOptions(Struct, frozen=True, forbid_unknown_fields=True):
@@ -135,7 +136,7 @@ class FileSource:
                 async for batch in batches:
                     await self._submit(batch, folder, accept)
             return
-        for release in await self._context.thread(self._trigger.find_releases, folder, present, ready):
+        for release in await self._context.thread(find_releases, self._trigger, folder, present, ready):
             on_error = partial(self._block, folder)
             claimed = await self._context.thread(claim_release, folder, folder / "work", release, on_error)
             await self._submit(claimed, folder, accept)
@@ -234,14 +235,14 @@ class FileSource:
         """Why this source does not read a file now; None when it will."""
         trigger = self._trigger
         if trigger is not None and trigger.is_marker(name):
-            return Unread("it is a marker file, and its data file is missing", unread_files.UNREAD_AFTER_S)
+            return Unread("it is a marker file, and its data file is missing", source_rules.UNREAD_AFTER_S)
         if name.endswith(".bad.csv"):
             return Unread("its name ends in .bad.csv; if its rows are corrected, give it another name", 0.0)
         if not self.accepts(folder, name) or not file_names.matches(name, self._options.match):
-            return Unread("no route reads a file of this name; correct match or the name", unread_files.UNREAD_AFTER_S)
+            return Unread("no route reads a file of this name; correct match or the name", source_rules.UNREAD_AFTER_S)
         if trigger is None:
             return None
-        age = unread_files.MARKER_AFTER_S if trigger.is_shared else unread_files.UNREAD_AFTER_S
+        age = source_rules.MARKER_AFTER_S if trigger.is_shared else source_rules.UNREAD_AFTER_S
         return Unread(f"it waits for its marker file {trigger.marker_name(name)}", age)
 
     def _watched_folders(self) -> list[Path]:
@@ -341,26 +342,6 @@ def check_options(options: FileOptions) -> None:
     check_trigger(options.trigger)
     if isinstance(options.unpack, Unpack) and min(options.unpack.files, options.unpack.size, options.unpack.ratio) < 1:
         raise OptionError("unpack", "a limit must be 1 or more", "leave out a limit to keep its default")
-
-
-def check_match(match: str | Sequence[str]) -> None:
-    """Raises OptionError for a pattern that can match no file."""
-    for text in file_names.as_patterns(match) or ("",):
-        try:
-            file_names.check_pattern(text)
-        except ValueError as error:
-            message, _, hint = str(error).rpartition("; ")
-            raise OptionError("match", message, hint) from None
-
-
-def check_trigger(trigger: str | None) -> None:
-    """Raises OptionError for a trigger that cannot be the name of a file."""
-    if trigger is not None and not is_marker_name(trigger):
-        raise OptionError(
-            "trigger",
-            "trigger must be the name of a marker file",
-            'write "all.ok", "NAME.ok" for one marker per file, or "STEM.ok" for its name without the ending',
-        )
 
 
 def exclusive_names(options: FileOptions) -> list[str]:

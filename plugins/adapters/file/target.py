@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
-import re
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from itertools import islice
@@ -19,6 +18,7 @@ from esb_plugins.adapters.file.journal import HeadMismatch, Journal, journal_nam
 from esb_plugins.adapters.file.peers import target_peer
 from esb_plugins.adapters.file.rolling import Roll, RolledNames, check_roll
 from esb_plugins.adapters.file.trace_context import write_context
+from esb_plugins.file_kit.new_names import MAX_NAME_BYTES, check_name
 from msgspec import Struct
 
 from esb import (
@@ -35,8 +35,6 @@ from esb import (
 
 _MAX_INLINE_BYTES: Final = 1_000_000
 """A larger body is written in chunks."""
-_NOT_IN_NAME: Final = re.compile(r"[/\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]")
-"""Control characters and direction marks would act in the terminal of a person who lists the folder."""
 _MAX_OPEN_INDEXES: Final = 16
 """Appended files whose index of ids stays open. Names by day or customer would use up the file descriptors."""
 _MAX_ROLL_SUFFIX_BYTES: Final = 40
@@ -161,7 +159,7 @@ class FileTarget:
     def _journal(self, name: str) -> Journal:
         journal = self._journals.pop(name, None)
         if journal is None:
-            if len(os.fsencode(journal_name(name))) > durable_files.MAX_NAME_BYTES - (
+            if len(os.fsencode(journal_name(name))) > MAX_NAME_BYTES - (
                 0 if self._options.roll is None else _MAX_ROLL_SUFFIX_BYTES
             ):
                 raise Rejected(f"the name {name!r:.40}... is too long for its journal beside it", code="D472")
@@ -172,12 +170,6 @@ class FileTarget:
         for unused in islice(reversed(self._journals.values()), _MAX_OPEN_INDEXES, _MAX_OPEN_INDEXES + 1):
             unused.close_index()
         return journal
-
-
-def check_name(name: str) -> None:
-    """Raises Rejected for a text that cannot be the name of a file."""
-    if not name or _NOT_IN_NAME.search(name) or name.startswith((".", "-")) or len(os.fsencode(name)) > 255:
-        raise Rejected(f"{name[:40]!r} cannot be a file's name", code="D470")
 
 
 @asynccontextmanager

@@ -15,12 +15,11 @@ from uuid import uuid4
 
 from esb_plugins.adapters.file import claimed_files, durable_files
 from esb_plugins.adapters.file.durable_files import FileState
+from esb_plugins.file_kit.markers import Trigger
 from msgspec import Struct
 
 OnError = Callable[[str, OSError], None]
 """Gets the name of a file that cannot be moved, and the error."""
-NAME_PLACEHOLDER = "NAME"
-STEM_PLACEHOLDER = "STEM"
 _RECORD_NAME = re.compile(r"\.[0-9a-f]{32}\.release")
 
 
@@ -31,57 +30,22 @@ class Release(Struct, frozen=True):
     files: tuple[FileState, ...]
 
 
-class Trigger:
-    """The marker pattern. `all.ok` releases all files of its folder, `NAME.ok` the file called NAME, and `STEM.ok` the
-    files with this name without its ending: `a.ok` releases `a.csv`. The marker may be written in capitals."""
-
-    def __init__(self, text: str) -> None:
-        self._text = text
-        self._placeholder = next((word for word in (NAME_PLACEHOLDER, STEM_PLACEHOLDER) if word in text), "")
-        begin, _, end = text.partition(self._placeholder) if self._placeholder else (text, "", "")
-        self._spellings = tuple(dict.fromkeys([(begin, end), (begin.upper(), end.upper())]))
-        middle = ".+" if self._placeholder else ""
-        self._pattern = re.compile(re.escape(begin) + middle + re.escape(end), re.DOTALL | re.IGNORECASE)
-
-    @property
-    def is_shared(self) -> bool:
-        """Whether one marker releases all files of the folder."""
-        return not self._placeholder
-
-    def is_marker(self, name: str) -> bool:
-        return self._pattern.fullmatch(name) is not None
-
-    def marker_name(self, name: str) -> str:
-        """The name of the marker that releases a file."""
-        return self._text.replace(self._placeholder, self._key(name), 1) if self._placeholder else self._text
-
-    def find_releases(self, folder: Path, present: Sequence[FileState], ready: Sequence[FileState]) -> list[Release]:
-        """Returns the releases of a folder. A marker for several files releases them only when all of them that are
-        present are settled."""
-        expected = Counter(self._key(item.name) for item in present)
-        groups: dict[str, list[FileState]] = {}
-        for item in ready:
-            groups.setdefault(self._key(item.name), []).append(item)
-        found = (
-            (self._find_marker(folder, key), files) for key, files in groups.items() if len(files) >= expected[key]
-        )
-        return [Release(marker, tuple(files)) for marker, files in found if marker is not None]
-
-    def _key(self, name: str) -> str:
-        """The part of a name that its marker has too."""
-        if self._placeholder == STEM_PLACEHOLDER:
-            return name.rpartition(".")[0] or name
-        return name if self._placeholder else ""
-
-    def _find_marker(self, folder: Path, key: str) -> FileState | None:
-        names = (f"{begin}{key}{end}" for begin, end in self._spellings)
-        return next((state for name in names if (state := durable_files.read_state(folder, name))), None)
+def find_releases(
+    trigger: Trigger, folder: Path, present: Sequence[FileState], ready: Sequence[FileState]
+) -> list[Release]:
+    """Returns the releases of a folder. A marker for several files releases them only when all of them that are present
+    are settled."""
+    expected = Counter(trigger.key(item.name) for item in present)
+    groups: dict[str, list[FileState]] = {}
+    for item in ready:
+        groups.setdefault(trigger.key(item.name), []).append(item)
+    settled = {key: files for key, files in groups.items() if len(files) >= expected[key]}
+    found = ((_find_marker(folder, trigger.marker_spellings(key)), files) for key, files in settled.items())
+    return [Release(marker, tuple(files)) for marker, files in found if marker is not None]
 
 
-def is_marker_name(text: str) -> bool:
-    """Whether a trigger can be the name of a marker file."""
-    is_name = text not in ("", NAME_PLACEHOLDER, STEM_PLACEHOLDER) and text == text.strip()
-    return is_name and not any(letter in text for letter in "/*?[{")
+def _find_marker(folder: Path, names: Sequence[str]) -> FileState | None:
+    return next((state for name in names if (state := durable_files.read_state(folder, name))), None)
 
 
 def claim_release(

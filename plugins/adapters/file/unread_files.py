@@ -9,10 +9,6 @@ from pathlib import Path
 
 from msgspec import Struct
 
-UNREAD_AFTER_S = 3600.0
-"""Age at which an unread file is reported."""
-MARKER_AFTER_S = 25 * 3600.0
-"""The age at which files are reported that wait for one marker file together, which often comes once a day."""
 SEARCH_INTERVAL_S = 60.0
 """Time between two searches, because a folder can have many files."""
 MAX_NAMES = 100

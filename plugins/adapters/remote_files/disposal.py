@@ -9,15 +9,14 @@ from datetime import datetime
 from posixpath import basename, join
 from zoneinfo import ZoneInfo
 
-from esb_plugins.adapters.file import rejected_lines, rejected_rows
-from esb_plugins.adapters.file.durable_files import fit_name, numbered_names
-from esb_plugins.adapters.file.handover import display_name
-from esb_plugins.adapters.file.outcome_folders import TODAY_PLACEHOLDER
-from esb_plugins.adapters.file.source import RECHECK_FACTOR
 from esb_plugins.adapters.remote_files.address import is_relative, resolve
 from esb_plugins.adapters.remote_files.options import SourceOptions
 from esb_plugins.adapters.remote_files.remote_file import RemoteFile
 from esb_plugins.adapters.remote_files.session import Refused, Session, chunks_of
+from esb_plugins.file_kit.file_names import display_name
+from esb_plugins.file_kit.new_names import fit_name, numbered_names
+from esb_plugins.file_kit.rejected_files import rejected_files
+from esb_plugins.file_kit.source_rules import RECHECK_FACTOR, TODAY_PLACEHOLDER
 from msgspec import Struct
 
 from esb import Context
@@ -106,11 +105,7 @@ class Disposal:
     ) -> None:
         """Writes the rejected rows of a file into `bad`."""
         folder = await self._folder(session, self._options.bad, file)
-        if rejected_lines.is_json_lines(file.name):
-            files = rejected_lines.format_rejected(file.name, rejected)
-        else:
-            files = {fit_name(file.name.removesuffix(".csv"), ".bad.csv"): rejected_rows.format_rejected(rejected)}
-        for name, content in files.items():
+        for name, content in rejected_files(file.name, rejected).items():
             await session.upload(await _free_path(session, folder, name), chunks_of(content))
 
     async def recheck(self, session: Session) -> None:

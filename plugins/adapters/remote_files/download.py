@@ -12,9 +12,9 @@ from pathlib import Path
 from posixpath import join, relpath
 from typing import IO, Final
 
-from esb_plugins.adapters.file.handover import display_name
 from esb_plugins.adapters.remote_files.remote_file import RemoteFile
 from esb_plugins.adapters.remote_files.session import Refused, Session
+from esb_plugins.file_kit.file_names import display_name
 
 from esb import Context, Incoming
 

@@ -7,10 +7,11 @@ import hashlib
 import re
 from typing import Annotated, Final, Literal
 
-from esb_plugins.adapters.file import file_names
-from esb_plugins.adapters.file.outcome_folders import TODAY_PLACEHOLDER
-from esb_plugins.adapters.file.source import check_match, check_trigger
 from esb_plugins.adapters.remote_files.address import IMPLICIT_TLS_PORT, Address, parse_address, resolve
+from esb_plugins.file_kit import file_names
+from esb_plugins.file_kit.file_names import check_match
+from esb_plugins.file_kit.markers import check_trigger
+from esb_plugins.file_kit.source_rules import TODAY_PLACEHOLDER
 from msgspec import Meta, Struct
 
 from esb import Duration, NameTemplate, OptionError, Secret, Size, Tls

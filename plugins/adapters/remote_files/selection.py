@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 
-from esb_plugins.adapters.file import file_names, unread_files
-from esb_plugins.adapters.file.triggers import Trigger
 from esb_plugins.adapters.remote_files.options import SourceOptions
 from esb_plugins.adapters.remote_files.remote_file import RemoteFile
+from esb_plugins.file_kit import file_names, source_rules
+from esb_plugins.file_kit.markers import Trigger
 from msgspec import Struct
 
 
@@ -58,13 +58,13 @@ class Selection:
 
     def unread_reason(self, name: str, age_s: float) -> str | None:
         """Why a file that has been there for this long is not read; None when that is no problem."""
-        if name.startswith(".") or age_s < unread_files.UNREAD_AFTER_S:
+        if name.startswith(".") or age_s < source_rules.UNREAD_AFTER_S:
             return None
         if self.is_marker(name):
             return "it is a marker file, and its data file is missing"
         if not self.reads(name):
             return "no route reads a file of this name; correct match or the name"
-        if self.trigger is None or (self.trigger.is_shared and age_s < unread_files.MARKER_AFTER_S):
+        if self.trigger is None or (self.trigger.is_shared and age_s < source_rules.MARKER_AFTER_S):
             return None
         return f"it waits for its marker file {self.trigger.marker_name(name)}"
 

@@ -8,7 +8,6 @@ from contextlib import ExitStack, asynccontextmanager, contextmanager, nullconte
 from posixpath import join
 from typing import Final
 
-from esb_plugins.adapters.file.handover import MAX_BATCH_FILES, display_name
 from esb_plugins.adapters.remote_files.address import resolve
 from esb_plugins.adapters.remote_files.disposal import Disposal
 from esb_plugins.adapters.remote_files.download import MAX_INLINE_BYTES, Download, remove_stale_spools
@@ -22,6 +21,8 @@ from esb_plugins.adapters.remote_files.remote_file import (
 )
 from esb_plugins.adapters.remote_files.selection import Release, Selection, first_seen
 from esb_plugins.adapters.remote_files.session import Refused, Session, Sessions, check_count
+from esb_plugins.file_kit.file_names import display_name
+from esb_plugins.file_kit.source_rules import MAX_BATCH_FILES
 from msgspec.structs import replace
 
 from esb import (

@@ -11,11 +11,10 @@ from functools import partial
 from posixpath import join
 from typing import Final
 
-from esb_plugins.adapters.file.durable_files import numbered_names
-from esb_plugins.adapters.file.target import check_name
 from esb_plugins.adapters.remote_files.address import resolve
 from esb_plugins.adapters.remote_files.options import TargetOptions, address_of
 from esb_plugins.adapters.remote_files.session import CHUNK_BYTES, Refused, Session, Sessions, chunks_of
+from esb_plugins.file_kit.new_names import check_name, numbered_names
 from msgspec import Struct
 
 from esb import Context, Delivery, MaybeSent, Receipt, Rejected, Unavailable, describe

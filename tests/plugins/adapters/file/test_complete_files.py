@@ -6,7 +6,8 @@ import errno
 from pathlib import Path
 
 import pytest
-from esb_plugins.adapters.file import file_names, unread_files
+from esb_plugins.adapters.file import unread_files
+from esb_plugins.file_kit import file_names, source_rules
 from support.dry_runs import HEAD, run_command
 from support.file_bus import file_bus
 from support.waiting import until
@@ -199,7 +200,7 @@ def test_unusual_names_are_allowed(pattern: str) -> None:
 
 
 async def test_old_files_that_no_route_reads_are_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(unread_files, "UNREAD_AFTER_S", 0.1)
+    monkeypatch.setattr(source_rules, "UNREAD_AFTER_S", 0.1)
     monkeypatch.setattr(unread_files, "SEARCH_INTERVAL_S", 0.0)
     options = 'done", match = "*.csv", trigger = "NAME.ok"'
     async with file_bus(tmp_path, CONFIG.replace('done"', options, 1)) as bus:

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from esb_plugins.adapters.file import claimed_files, durable_files, triggers
 from esb_plugins.adapters.file.source import FileOptions, check_options
-from esb_plugins.adapters.file.triggers import Trigger
+from esb_plugins.file_kit.markers import Trigger
 from support.file_bus import file_bus, ten_polls
 from support.waiting import until
 
@@ -93,8 +93,8 @@ def test_one_marker_for_all_waits_until_all_of_them_are_settled(tmp_path: Path) 
         (tmp_path / name).write_text(name)
     trigger = Trigger("all.ok")
     present = [item for item in claimed_files.scan_folder(tmp_path, "*") if not trigger.is_marker(item.name)]
-    assert trigger.find_releases(tmp_path, present, present[:1]) == []
-    (release,) = trigger.find_releases(tmp_path, present, present)
+    assert triggers.find_releases(trigger, tmp_path, present, present[:1]) == []
+    (release,) = triggers.find_releases(trigger, tmp_path, present, present)
     assert [item.name for item in release.files] == ["a", "b"]
 
 
@@ -132,7 +132,7 @@ def test_at_any_crash_point_files_are_claimed_once_and_the_marker_releases_no_la
     def start() -> None:
         triggers.finish_releases(tmp_path, work)
         present = [item for item in claimed_files.scan_folder(tmp_path, "*.csv") if not trigger.is_marker(item.name)]
-        for release in trigger.find_releases(tmp_path, present, present):
+        for release in triggers.find_releases(trigger, tmp_path, present, present):
             triggers.claim_release(tmp_path, work, release)
 
     with monkeypatch.context() as patch:
@@ -160,8 +160,8 @@ def test_a_marker_that_came_again_after_a_crash_is_not_used_up_for_the_file_befo
     (tmp_path / "a").write_text("first")
     (tmp_path / "a.ok").touch()
     trigger = Trigger("NAME.ok")
-    (release,) = trigger.find_releases(
-        tmp_path, claimed_files.scan_folder(tmp_path, "a"), claimed_files.scan_folder(tmp_path, "a")
+    (release,) = triggers.find_releases(
+        trigger, tmp_path, claimed_files.scan_folder(tmp_path, "a"), claimed_files.scan_folder(tmp_path, "a")
     )
     (tmp_path / "a").rename(tmp_path / "away")
     (tmp_path / "a.ok").rename(tmp_path / "away.ok")
@@ -169,8 +169,8 @@ def test_a_marker_that_came_again_after_a_crash_is_not_used_up_for_the_file_befo
     (tmp_path / "a.ok").touch()
     assert triggers.claim_release(tmp_path, tmp_path / "work", release) == []
     assert (tmp_path / "a.ok").exists()
-    (again,) = trigger.find_releases(
-        tmp_path, claimed_files.scan_folder(tmp_path, "a"), claimed_files.scan_folder(tmp_path, "a")
+    (again,) = triggers.find_releases(
+        trigger, tmp_path, claimed_files.scan_folder(tmp_path, "a"), claimed_files.scan_folder(tmp_path, "a")
     )
     (claimed,) = triggers.claim_release(tmp_path, tmp_path / "work", again)
     assert claimed.read_text() == "second"
@@ -183,12 +183,12 @@ def test_a_marker_stays_for_a_file_that_was_rewritten_after_the_poll(tmp_path: P
     marker = tmp_path / text.replace("NAME", "a")
     marker.touch()
     found = claimed_files.scan_folder(tmp_path, "a")
-    (release,) = Trigger(text).find_releases(tmp_path, found, found)
+    (release,) = triggers.find_releases(Trigger(text), tmp_path, found, found)
     (tmp_path / "a").write_text("mended")
     assert triggers.claim_release(tmp_path, tmp_path / "work", release) == []
     assert marker.exists()
     found = claimed_files.scan_folder(tmp_path, "a")
-    (release,) = Trigger(text).find_releases(tmp_path, found, found)
+    (release,) = triggers.find_releases(Trigger(text), tmp_path, found, found)
     (claimed,) = triggers.claim_release(tmp_path, tmp_path / "work", release)
     assert claimed.read_text() == "mended"
 
@@ -197,7 +197,7 @@ def test_a_failed_claim_is_repeated_by_the_next_poll(tmp_path: Path, monkeypatch
     (tmp_path / "a\nb").write_text("a")
     (tmp_path / "a\nb.ok").touch()
     found = claimed_files.scan_folder(tmp_path, "a?b")
-    (release,) = Trigger("NAME.ok").find_releases(tmp_path, found, found)
+    (release,) = triggers.find_releases(Trigger("NAME.ok"), tmp_path, found, found)
 
     def away(*given: object) -> None:
         raise OSError(errno.ESTALE, "Stale file handle")

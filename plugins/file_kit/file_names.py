@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Sequence
 from fnmatch import fnmatchcase
 from typing import Final
 from unicodedata import normalize
+
+from esb import OptionError
 
 IGNORED_ENDINGS: Final = (".bad.csv", ".part", ".tmp", ".reason.txt")
 """Endings that a file source never reads."""
@@ -71,3 +74,18 @@ def check_pattern(pattern: str) -> None:
         raise ValueError(f'{shown} matches only hidden files, which are never read; write for example "*.csv"')
     if pattern.endswith(IGNORED_ENDINGS):
         raise ValueError(f"{shown} matches only files that are never read; name the ending of complete files")
+
+
+def check_match(match: str | Sequence[str]) -> None:
+    """Raises OptionError for a pattern that can match no file."""
+    for text in as_patterns(match) or ("",):
+        try:
+            check_pattern(text)
+        except ValueError as error:
+            message, _, hint = str(error).rpartition("; ")
+            raise OptionError("match", message, hint) from None
+
+
+def display_name(name: str) -> str:
+    """Returns a file name as text; bytes that are not UTF-8 are escaped."""
+    return os.fsencode(name).decode("utf-8", "backslashreplace")

@@ -1,12 +1,11 @@
-"""Writes the rejected lines of a JSON Lines file as JSON Lines, so that the corrected file can be read again."""
+"""Formats the rejected lines of a JSON Lines file as JSON Lines, so that the corrected file can be read again."""
 
 from __future__ import annotations
 
 import codecs
 from collections.abc import Sequence
-from pathlib import Path
 
-from esb_plugins.adapters.file import durable_files
+from esb_plugins.file_kit.new_names import fit_name
 
 
 def is_json_lines(name: str) -> bool:
@@ -14,17 +13,11 @@ def is_json_lines(name: str) -> bool:
     return name.lower().endswith((".jsonl", ".ndjson"))
 
 
-def write_rejected(folder: Path, name: str, rejected: Sequence[tuple[int | None, bytes, str]]) -> None:
-    """Writes the files of `format_rejected`."""
-    for file_name, content in format_rejected(name, rejected).items():
-        durable_files.write_new_file(folder, file_name, content)
-
-
 def format_rejected(name: str, rejected: Sequence[tuple[int | None, bytes, str]]) -> dict[str, bytes]:
     """`NAME.bad.jsonl` with the lines as they came, and `NAME.bad.jsonl.reason.txt` with their reasons."""
     stem, _, ending = name.rpartition(".")
     encoding = "utf-16" if rejected[0][1].startswith(codecs.BOM_UTF16) else "latin-1"  # latin-1 keeps any bytes
     lines = "".join(f"{raw.decode(encoding)}\n" for _, raw, _ in rejected).encode(encoding)
-    name = durable_files.fit_name(stem, f".bad.{ending}")
+    name = fit_name(stem, f".bad.{ending}")
     reasons = "".join(f"{reason}\n" if line is None else f"line {line}: {reason}\n" for line, _, reason in rejected)
-    return {name: lines, durable_files.fit_name(name, ".reason.txt"): reasons.encode()}
+    return {name: lines, fit_name(name, ".reason.txt"): reasons.encode()}

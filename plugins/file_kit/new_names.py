@@ -1,0 +1,38 @@
+"""Makes and checks the names of the files that esb writes."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator
+from itertools import count
+from typing import Final
+
+from esb import Rejected
+
+MAX_NAME_BYTES = 255
+"""Maximum length of a file name on common file systems."""
+_NOT_IN_NAME: Final = re.compile(r"[/\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]")
+"""Control characters and direction marks would act in the terminal of a person who lists the folder."""
+
+
+def numbered_names(name: str) -> Iterator[str]:
+    """Yields the name, then the same name with a number before its endings. Long names are shortened."""
+    yield name
+    stem, dot, ending = name.partition(".")
+    for number in count(2):
+        yield fit_name(stem, f"-{number}{dot}{ending}")
+
+
+def fit_name(stem: str, ending: str) -> str:
+    """Joins stem and ending to a name of at most 255 bytes, by shortening the stem."""
+    stem_bytes = MAX_NAME_BYTES - len(os.fsencode(ending))
+    if stem_bytes <= 0:
+        return os.fsdecode(os.fsencode(ending)[-MAX_NAME_BYTES:])
+    return os.fsdecode(os.fsencode(stem)[:stem_bytes]) + ending
+
+
+def check_name(name: str) -> None:
+    """Raises Rejected for a text that cannot be the name of a file."""
+    if not name or _NOT_IN_NAME.search(name) or name.startswith((".", "-")) or len(os.fsencode(name)) > MAX_NAME_BYTES:
+        raise Rejected(f"{name[:40]!r} cannot be a file's name", code="D470")

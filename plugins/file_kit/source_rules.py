@@ -1,0 +1,12 @@
+"""The constants that make all sources of files behave alike."""
+
+TODAY_PLACEHOLDER = "{today}"
+"""Stands for the date in the options `done` and `bad`."""
+MAX_BATCH_FILES = 64
+"""Number of files that are submitted together, in one commit."""
+RECHECK_FACTOR = 30
+"""An accepted file is checked for growth after this many times `settled`: its sender may still be writing."""
+UNREAD_AFTER_S = 3600.0
+"""Age at which an unread file is reported."""
+MARKER_AFTER_S = 25 * 3600.0
+"""The age at which files are reported that wait for one marker file together, which often comes once a day."""
