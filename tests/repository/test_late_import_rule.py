@@ -1,0 +1,48 @@
+"""Code imports late in one way: by an import statement in a function, which mypy checks."""
+
+import ast
+
+from support.paths import ROOT
+
+BY_TEXT = {"import_module", "__import__", "resolve_name", "lazy_peer", "LazyLoader"}
+CATALOGS = {
+    "esb/plugin/on_demand.py": "the shipped plugins in ON_DEMAND",
+    "esb/plugin/registry.py": "the other plugins",
+    "esb/plugin/samples.py": "lazy_peer, which only plugins of others call",
+    "esb/cli/__init__.py": "the commands in COMMANDS",
+}
+
+
+def imports_by_text(source: str) -> bool:
+    """Whether the code calls a function that imports a module named by a text."""
+    tree = ast.parse(source)
+    imports = (node for node in ast.walk(tree) if isinstance(node, ast.ImportFrom))
+    known = {
+        item.asname or item.name
+        for node in imports
+        if node.module in ("importlib", "pkgutil", "esb")
+        for item in node.names
+        if item.name in BY_TEXT
+    }
+    return any(
+        (isinstance(node, ast.Name) and node.id in {*known, "__import__"})
+        or (isinstance(node, ast.Attribute) and node.attr in BY_TEXT)
+        for node in ast.walk(tree)
+    )
+
+
+def test_only_the_catalogs_of_plugins_and_commands_import_a_module_by_a_text():
+    sources = {
+        str(path.relative_to(ROOT)): path.read_text()
+        for top in ("esb", "plugins")
+        for path in (ROOT / top).rglob("*.py")
+    }
+    found = {name for name, text in sources.items() if any(word in text for word in BY_TEXT) and imports_by_text(text)}
+    assert found == set(CATALOGS)
+
+
+def test_the_rule_finds_each_form():
+    assert imports_by_text("from importlib import import_module as load\nopen = lambda: load('a').open()")
+    assert imports_by_text("import pkgutil\npkgutil.resolve_name('a:b')")
+    assert imports_by_text("from esb import lazy_peer\nlazy_peer('a:b')")
+    assert not imports_by_text("def open():\n    from a import b")
