@@ -112,17 +112,18 @@ def format_topics() -> str:
     """One line for each topic, with the title of its page."""
     lines = ["esb docs TOPIC shows a page. Error codes, commands, steps and adapters are topics too."]
     for name, page in list_topics().items():
-        lines.append(f"\n{name:<32}{_title(page)}" if page.name == _INDEX else f"  {name:<30}{_title(page)}")
+        title = _headings(page)[0]
+        lines.append(f"\n{name:<32}{title}" if page.name == _INDEX else f"  {name:<30}{title}")
     return "\n".join(lines)
 
 
 def similar_topics(name: str) -> list[str]:
-    """Topics whose name or title contains the name, then those with a similar spelling."""
+    """Topics whose name or a heading contains the name, then those with a similar spelling."""
     topics = list_topics()
-    found = [key for key, page in topics.items() if name in f"{key} {_title(page)}".lower().replace(" ", "-")]
+    found = [key for key, page in topics.items() if name in "-".join([key, *_headings(page)]).lower().replace(" ", "-")]
     names = {*topics, *list_components(), *list_sections()}
     return list(dict.fromkeys([*found, *difflib.get_close_matches(name, names, cutoff=0.7)]))[:5]
 
 
-def _title(page: Path) -> str:
-    return str(re.findall(r"^# (.+)", page.read_text("utf-8"), re.MULTILINE)[0])
+def _headings(page: Path) -> list[str]:
+    return re.findall(r"^##? (.+)", page.read_text("utf-8"), re.MULTILINE)

@@ -50,7 +50,13 @@ def test_every_shipped_component_and_every_command_is_a_topic() -> None:
 
 
 @pytest.mark.parametrize(
-    ("topic", "suggested"), [("trubleshooting", "troubleshooting"), ("kafka", "external-programs"), ("sfpt", "sftp")]
+    ("topic", "suggested"),
+    [
+        ("trubleshooting", "troubleshooting"),
+        ("kafka", "external-programs"),
+        ("sfpt", "sftp"),
+        ("dead letter", "replay"),
+    ],
 )
 def test_an_unknown_topic_ends_with_2_and_names_similar_ones(topic: str, suggested: str) -> None:
     code, output = run_command("docs", topic)
