@@ -223,7 +223,7 @@ class ConfigBuilder:
         value = self._merged.get(key, {})
         if isinstance(value, dict):
             return value
-        right = f"[{key}.NAME]" if key in keys.NAMED_TABLES else f"[{key}]"
+        right = f"[{key}.NAME]" if key in keys.NAMED_SECTIONS else f"[{key}]"
         self._diagnostics.add((key,), "E112", f"{key} must be a section", f"write {right}", key=True)
         return {}
 

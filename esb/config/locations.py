@@ -185,7 +185,7 @@ def copy_worker_snapshot(data: Path, worker_data: Path) -> None:
 
 
 def rejection_reason(file: Path) -> str:
-    """Why the files on disk must not be loaded; "" when they are accepted or have changed since."""
+    """The reason not to load the files on disk; "" when they are accepted or have changed since."""
     place = data_folder(file) / _REJECTED_FILE
     files, _, reason = place.read_text().partition("\n") if place.is_file() else ("", "", "")
     # Earlier versions hashed absolute paths.

@@ -160,7 +160,7 @@ class CaseSpec(Struct, frozen=True, kw_only=True):
 
 
 class Retention(Struct, frozen=True, forbid_unknown_fields=True):
-    """How long a closed message is kept: its body, and its journey (the rows without the body)."""
+    """The retention of a closed message: its body, and its journey (the rows without the body)."""
 
     body: Duration = Duration(7 * 86400)
     journey: Duration = Duration(90 * 86400)
@@ -216,7 +216,7 @@ class RouteSpec(Struct, frozen=True, kw_only=True):
 
 
 class TargetBacklog(Struct, frozen=True, forbid_unknown_fields=True):
-    """How much may wait for one target before its sources are refused. None: a quarter of the outbox limit."""
+    """The backlog of one target at which its sources are refused. None: a quarter of the outbox limit."""
 
     rows: Annotated[int, Meta(ge=1)] | None = None
     size: Size | None = None
@@ -297,7 +297,7 @@ class Listener(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class OutboxLimits(Struct, frozen=True, forbid_unknown_fields=True):
-    """How much the store holds before sources are refused. The backlog limit of a target defaults to a quarter of
+    """The size of the outbox at which sources are refused. The backlog limit of a target defaults to a quarter of
     it."""
 
     rows: int = 10_000_000

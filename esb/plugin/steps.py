@@ -33,13 +33,13 @@ class Folded(Struct, frozen=True, kw_only=True):
     """The handling of the message. "taken" stores its `item` until the aggregation group ends, "waits" holds it until
     it is released, "passes" lets it continue, "dropped" and "parked" end it."""
     reason: str = ""
-    """Why the message is dropped or parked."""
+    """The reason for dropping or parking the message."""
     item: Any = None
     """The message's contribution to the group; `Fold.body` gets it."""
     place: int = 0
     """The position of the item in the group."""
     ends: str = ""
-    """Why the group is complete. One message is then made of all its items."""
+    """The reason why the group is complete. One message is then made of all its items."""
     frees: int | None = None
     """Releases the waiting messages up to this place, in order. Allowed only in the result of `on_timeout`."""
 

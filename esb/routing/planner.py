@@ -217,14 +217,14 @@ class Planner:
             )
         return replace(self.plan_after(message, body, "part", split_at, decisions, listener), **keys)
 
-    def _add_part_keys(self, message: Message, place: dict[str, Any]) -> None:
-        """Adds the keys of a part to its `place`, as far as they can be computed. Raises MessageError."""
+    def _add_part_keys(self, message: Message, fields: dict[str, Any]) -> None:
+        """Adds the keys of a part to its `fields`, as far as they can be computed. Raises MessageError."""
         if self.route.part_keys:
-            place["keys"] = fill_business_keys(self.route.part_keys, self.scope(message))
+            fields["keys"] = fill_business_keys(self.route.part_keys, self.scope(message))
         if self.route.part_once is not None and PROBE_HEADER not in message.headers:
             key = fill_part_once(self.route.part_once, self.scope(message))
             payload = content_digest(message.body, message.raw)
-            place["part_key"] = PartKey(key, payload, float(self.spec.once_for), self.spec.duplicate)
+            fields["part_key"] = PartKey(key, payload, float(self.spec.once_for), self.spec.duplicate)
 
     def plan_after(
         self, message: Message, body: NewBody, made: MessageOrigin, after: int, decisions: DecisionLog,
@@ -249,11 +249,11 @@ class Planner:
     ) -> NewMessage:
         """A part that cannot be read. It is quarantined alone, and the other parts continue."""
         assert decisions.part is not None
-        place: dict[str, Any] = {"parent": uid, "part": decisions.part[0], "last": last}
+        fields: dict[str, Any] = {"parent": uid, "part": decisions.part[0], "last": last}
         if type(message.body) is not bytes:
             with suppress(MessageError):
-                self._add_part_keys(message, place)
-        return self.end_with_error(message, body, "part", decisions, error, **place)
+                self._add_part_keys(message, fields)
+        return self.end_with_error(message, body, "part", decisions, error, **fields)
 
     def end_with_error(
         self,
@@ -262,22 +262,22 @@ class Planner:
         made: MessageOrigin,
         decisions: DecisionLog,
         error: Exception,
-        **place: Any,
+        **fields: Any,
     ) -> NewMessage:
-        """Ends a stored message because of an error: in the state of a PlanEnded, else quarantined. `place` has
+        """Ends a stored message because of an error: in the state of a PlanEnded, else quarantined. `fields` are
         the position and the keys of a part."""
         context = PlanContext(decisions, message.raw, message.headers)
         errors = error.errors if isinstance(error, MessageError) else ()
         ending = error if isinstance(error, PlanEnded) else PlanEnded("quarantined", describe(error), errors)
-        return replace(self._record_end(message, body, made, ending, context), **place)
+        return replace(self._record_end(message, body, made, ending, context), **fields)
 
     def call_step(self, stop: int, message: Message, call: Callable[[Message], T], decisions: DecisionLog) -> T | None:
         """Calls a function of a staged step, with the `if` and the error handling of any other step. None means that
         the message skips the step. Raises PlanEnded or Invalid."""
-        aside = StepCall(call)
+        stand_in = StepCall(call)
         context = PlanContext(decisions, message.raw, message.headers)
-        self._steps.run([replace(self.route.steps[stop], step=aside)], [message], context)
-        return aside.result
+        self._steps.run([replace(self.route.steps[stop], step=stand_in)], [message], context)
+        return stand_in.result
 
     def plan_request(self, stop: int, question: Question, number: int, until: float | None) -> PlannedRequest:
         """Plans a request of a staged step as a delivery with this number. Raises PlanEnded or Invalid."""

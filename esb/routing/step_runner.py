@@ -147,7 +147,7 @@ class PlanListener:
 
 
 class RecipientFailure(Struct, frozen=True):
-    """Why one of several recipients gets nothing, and the step that failed."""
+    """The reason why one of several recipients gets nothing, and the step that failed."""
 
     ending: PlanEnded
     step: str

@@ -102,7 +102,7 @@ class CheckVersions(Check):
         name = version.contract.name
         if version.sunset is not None and (name, message.caller) not in self._warned:
             self._warned.add((name, message.caller))
-            sender = message.caller or "somebody"
+            sender = message.caller or "a sender"
             log.warning(
                 "route %s: %s still sends %s, taken until %s",
                 message.route,

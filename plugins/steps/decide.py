@@ -60,7 +60,7 @@ class Decide:
         """Names the lines of the rows that apply, for `esb explain`."""
         lines = [str(row.line) for row in self._decision.matching_rules(message)]
         applied = lines if self._decision.every else lines[:1]
-        return f"{self._decision.name}, line {', '.join(applied)}" if applied else "no row fits: miss is taken"
+        return f"{self._decision.name}, line {', '.join(applied)}" if applied else "no row fits: miss applies"
 
 
 def _open(options: DecideOptions, context: Context) -> AbstractAsyncContextManager[Decide]:

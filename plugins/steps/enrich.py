@@ -69,7 +69,7 @@ class LookupEnrich:
         try:
             self._lookup.find(self._key.fill(message))
         except MissingField as error:
-            return f"{error}: miss is taken"
+            return f"{error}: miss applies"
         return f"found in {self._lookup.name}"
 
 

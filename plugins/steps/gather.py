@@ -32,8 +32,8 @@ SPLIT_PARTS = "split"
 
 
 class Until(Struct, frozen=True, forbid_unknown_fields=True):
-    """What completes a group, whichever comes first: the number of messages, no further message for a time, its age, or
-    a message for which `when` is true."""
+    """Conditions of which the first completes a group: the number of messages, no further message for a time, its age,
+    or a message for which `when` is true."""
 
     count: Template | None = None
     idle: Duration | None = None
@@ -125,8 +125,8 @@ class Gather(Fold):
             None if until.idle is None else f"none has come for {until.idle}",
             None if until.max_age is None else f"the first is {until.max_age} old",
         ]
-        said = ", or ".join(end for end in conditions if end is not None)
-        return f'taken into the group "{self.key(message)}", which ends when {said}'
+        ends = ", or ".join(end for end in conditions if end is not None)
+        return f'taken into the group "{self.key(message)}", which ends when {ends}'
 
     def body(self, items: Sequence[Any]) -> Any:
         match self._options.into:

@@ -35,7 +35,7 @@ class Reply:
     def explain_result(self, message: Message) -> str:
         """Describes the reply, for `esb explain`."""
         receiver = "the caller" if self._key is None else "the sender of another message"
-        return f"{receiver} hears it, with status {self._status}"
+        return f"{receiver} gets it as the reply, with status {self._status}"
 
     def _build_reply(self, message: Message) -> Message:
         value = self._value.fill(message)

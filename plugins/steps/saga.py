@@ -26,7 +26,7 @@ from esb import (
 )
 
 
-class Deed(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+class SagaCall(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """`ask` is the target that does the work, `undo` the one that reverses it. Both get the message, or the value of
     `key`."""
 
@@ -39,7 +39,7 @@ class SagaOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     """`into` is the field of the body for the responses, by target name; later calls and the undo calls can use them.
     `timeout` limits how long one target is tried."""
 
-    deeds: tuple[Deed, ...]
+    calls: tuple[SagaCall, ...]
     into: str | None = None
     timeout: Duration | None = None
 
@@ -52,7 +52,7 @@ class Saga:
     ) -> None:
         self.targets = _all_targets(options)
         self.timeout = None if options.timeout is None else float(options.timeout)
-        self._deeds = options.deeds
+        self._calls = options.calls
         self._keys = keys
         self._into = into
         self._codec = codec
@@ -62,22 +62,22 @@ class Saga:
         """Returns the request for the next action. After a failure returns the requests that undo, in reverse order."""
         failed = self._failed_index(answers)
         if failed is None:
-            place = next((at for at, deed in enumerate(self._deeds) if deed.ask not in answers), None)
-            return None if place is None else self._build_request(place, self._deeds[place].ask, message, answers)
+            place = next((at for at, call in enumerate(self._calls) if call.ask not in answers), None)
+            return None if place is None else self._build_request(place, self._calls[place].ask, message, answers)
         for place in self._undo_order(failed, answers):
-            deed = self._deeds[place]
-            if deed.undo is not None and Question.undoing(deed.ask) not in answers:
-                return self._build_request(place, deed.undo, message, answers, undoes=deed.ask)
+            call = self._calls[place]
+            if call.undo is not None and Question.undoing(call.ask) not in answers:
+                return self._build_request(place, call.undo, message, answers, undoes=call.ask)
         return None
 
     def _failed_index(self, answers: Mapping[str, Answer]) -> int | None:
         """Returns the index of the failed action, or None."""
-        requested = (at for at, deed in enumerate(self._deeds) if deed.ask in answers)
-        return next((at for at in requested if not answers[self._deeds[at].ask].done), None)
+        requested = (at for at, call in enumerate(self._calls) if call.ask in answers)
+        return next((at for at in requested if not answers[self._calls[at].ask].done), None)
 
     def _undo_order(self, failed: int, answers: Mapping[str, Answer]) -> Sequence[int]:
         """Returns the actions to undo, the last first. An action without an answer may have succeeded."""
-        return range(failed if answers[self._deeds[failed].ask].unsure else failed - 1, -1, -1)
+        return range(failed if answers[self._calls[failed].ask].unsure else failed - 1, -1, -1)
 
     def _build_request(
         self, place: int, target: str, message: Message, answers: Mapping[str, Answer], undoes: str = ""
@@ -95,7 +95,7 @@ class Saga:
         """Returns the message with the answers so far."""
         if self._into is None:
             return message
-        answered = [deed.ask for deed in self._deeds if deed.ask in answers and answers[deed.ask].done]
+        answered = [call.ask for call in self._calls if call.ask in answers and answers[call.ask].done]
         return message.with_fields(
             [(self._into, {name: self._answer_tree(answers[name]) for name in answered})], "saga"
         )
@@ -111,34 +111,34 @@ class Saga:
         failed = self._failed_index(answers)
         if failed is None:
             return (self._with_answers(message, answers),)
-        failures = [self._undo_failure(self._deeds[place], answers) for place in self._undo_order(failed, answers)]
-        deed = self._deeds[failed].ask
-        reason = f"{deed} failed: {answers[deed].reason}"
+        failures = [self._undo_failure(self._calls[place], answers) for place in self._undo_order(failed, answers)]
+        call = self._calls[failed].ask
+        reason = f"{call} failed: {answers[call].reason}"
         remaining = ", ".join(filter(None, failures))
         text = f"undone: {reason}" if not remaining else f"not all undone ({remaining}): {reason}"
         raise MessageError(text, code="M660" if not remaining else "M661", place="saga")
 
-    def _undo_failure(self, deed: Deed, answers: Mapping[str, Answer]) -> str:
+    def _undo_failure(self, call: SagaCall, answers: Mapping[str, Answer]) -> str:
         """Returns the reason why an action was not undone, or "" when it was."""
-        if deed.undo is None:
-            return f"{deed.ask} has no undo"
-        answer = answers.get(Question.undoing(deed.ask))
-        return "" if answer is None or answer.done else f"{deed.undo}: {answer.reason}"
+        if call.undo is None:
+            return f"{call.ask} has no undo"
+        answer = answers.get(Question.undoing(call.ask))
+        return "" if answer is None or answer.done else f"{call.undo}: {answer.reason}"
 
 
 def _all_targets(options: SagaOptions) -> tuple[str, ...]:
-    return tuple(dict.fromkeys(name for deed in options.deeds for name in (deed.ask, deed.undo) if name is not None))
+    return tuple(dict.fromkeys(name for call in options.calls for name in (call.ask, call.undo) if name is not None))
 
 
 def _check(options: SagaOptions) -> None:
-    targets = [deed.ask for deed in options.deeds]
+    targets = [call.ask for call in options.calls]
     if not targets or len(set(targets)) < len(targets):
         hint = 'write saga = [{ ask = "stock", undo = "stock-release" }, { ask = "bank" }]'
-        raise OptionError("deeds", "saga needs targets, and each of them only once", hint, code="E660")
+        raise OptionError("calls", "saga needs targets, and each of them only once", hint, code="E660")
 
 
 def _open(options: SagaOptions, context: Context) -> AbstractAsyncContextManager[Saga]:
-    keys = [None if deed.key is None else context.template(deed.key) for deed in options.deeds]
+    keys = [None if call.key is None else context.template(call.key) for call in options.calls]
     into = None if options.into is None else TreePath.field(options.into, "into")
     return nullcontext(Saga(options, keys, into, context.codec))
 
@@ -151,7 +151,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             name="saga",
             about="Calls targets one after the other. When one rejects the call, the earlier ones are undone",
             options=SagaOptions,
-            main="deeds",
+            main="calls",
             open=_open,
             trusted=True,
             effect=lambda options: StepEffect(body="same", sets=(options.into,) if options.into else (), undoes=True),

@@ -4,7 +4,7 @@ like the original, and a wrong declaration or member is an error."""
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import nullcontext
 from functools import cache
 from types import SimpleNamespace
@@ -20,6 +20,7 @@ from esb import (
     CodecMembers,
     Component,
     ConfigError,
+    Delivery,
     FoldMembers,
     Message,
     OptionError,
@@ -53,6 +54,10 @@ class Plugin:
     @hook
     def esb_sources(self) -> list[Component[Any]]:
         return [one for one in self._components if one.kind == "source"]
+
+    @hook
+    def esb_targets(self) -> list[Component[Any]]:
+        return [one for one in self._components if one.kind == "target"]
 
     @hook
     def esb_codecs(self) -> list[Component[Any]]:
@@ -257,3 +262,25 @@ async def test_a_bus_does_not_start_with_a_wrong_member(component: Component[Any
     with pytest.raises(ConfigError, match=fault):
         async with open_harness(route(steps), plugins=[Plugin(component)]):
             pass
+
+
+class Pipelined:
+    def __init__(self) -> None:
+        self.calls: set[str] = set()
+
+    async def deliver(self, delivery: Delivery) -> None:
+        self.calls.add("single")
+
+    async def deliver_pipelined(self, deliveries: Mapping[int, Delivery], results: dict[int, Any]) -> None:
+        self.calls.add("pipelined")
+        results.update(dict.fromkeys(deliveries))
+
+
+@pytest.mark.parametrize("trusted", [True, False])
+async def test_only_a_trusted_target_is_pipelined(trusted: bool) -> None:
+    target = Pipelined()
+    text = route('{read="json"}, {split="body"}', to="own") + '[target.own]\nown = ""\nconcurrency = 32\n'
+    async with open_harness(text, plugins=[Plugin(own(target, kind="target", trusted=trusted))], real=["own"]) as bus:
+        await bus.send("r", "[1, 2, 3, 4, 5, 6]")
+        await bus.settled()
+    assert target.calls and ("pipelined" in target.calls) == trusted

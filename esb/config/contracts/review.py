@@ -25,7 +25,7 @@ from esb.message.message import Headers, Message
 from esb.redaction import one_line
 
 SUNSET_NOTICE: Final = timedelta(days=60)
-"""How long before its last day a version causes a warning."""
+"""The time before a version's last day in which it causes a warning."""
 
 
 class Codec(Protocol):

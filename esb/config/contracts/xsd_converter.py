@@ -212,7 +212,7 @@ def _parse_number(text: str) -> Any:
 
 
 def _occurrences(part: ElementTree.Element) -> Schema:
-    """How often an element can occur; by default exactly once."""
+    """The number of times that an element can occur; by default exactly once."""
     most, least = part.get("maxOccurs", "1"), part.get("minOccurs", "1")
     limits: Schema = {} if most == "unbounded" else {"maxItems": int(most)}
     return {**limits, "minItems": int(least)} if int(least) > 1 else limits

@@ -12,7 +12,7 @@ from esb.config.lint.body_state import BodyFlow, option_place
 from esb.config.lint.conflict_status import check_conflict_status
 from esb.config.lint.dead_cases import CaseReachability
 from esb.config.lint.duplicate_targets import check_duplicate_targets
-from esb.config.lint.exclusive_claims import ExclusiveClaims
+from esb.config.lint.exclusive_names import ExclusiveNames
 from esb.config.lint.loops import RouteLoops
 from esb.config.lint.plain_secrets import check_plain_secrets
 from esb.config.lint.replies import ReplyRules
@@ -75,7 +75,7 @@ class Linter:
         self._context = context
         self._expressions = ExpressionChecker(config, registry, diagnostics)
         self._fields = FieldAccessChecker(config, diagnostics, self._expressions)
-        self._claims = ExclusiveClaims(config, diagnostics)
+        self._exclusive = ExclusiveNames(config, diagnostics)
         self._seen: set[Place] = set()
         self._header_once_places: set[Place] = set()
 
@@ -98,9 +98,9 @@ class Linter:
         check_canary(self._config, self._diagnostics, self._expressions)
         CaseReachability(self._config, self._diagnostics, self._expressions).check()
         RouteLoops(self._config, self._diagnostics, self._expressions).check()
-        self._claims.check_calls_to_self()
+        self._exclusive.check_calls_to_self()
         check_calls(self._config, self._diagnostics)
-        self._claims.check_ports()
+        self._exclusive.check_ports()
         check_plain_secrets(self._config, self._diagnostics, self._expressions)
         _check_similar_names(self._config, self._diagnostics)
         check_target_names(self._config, self._diagnostics)
@@ -262,11 +262,11 @@ class Linter:
         try:
             if component.check is not None:
                 component.check(spec.options)
-            claims = () if component.exclusive_names is None else component.exclusive_names(spec.options)
+            names = () if component.exclusive_names is None else component.exclusive_names(spec.options)
         except OptionError as error:
             self._diagnostics.problems += locate_option_error(spec, error, self._config)
             return
-        self._claims.add(spec, claims)
+        self._exclusive.add(spec, names)
         for warning in () if component.warnings is None else component.warnings(spec.options):
             located = locate_option_error(spec, warning, self._config)
             self._diagnostics.problems += [replace(problem, severity="warning") for problem in located]
@@ -278,8 +278,8 @@ class Linter:
         policy = self._config.retry.get(spec.retry)
         named = spec.id_header is not None or "headers" not in keys.struct_keys(component.options)
         knows = component.idempotent == "yes" or (component.idempotent == "by id" and named)
-        harmless = component.safe_to_repeat is not None and component.safe_to_repeat(spec.options)
-        if policy is None or policy.unknown.as_ == "park" or knows or harmless:
+        is_safe = component.safe_to_repeat is not None and component.safe_to_repeat(spec.options)
+        if policy is None or policy.unknown.as_ == "park" or knows or is_safe:
             return
         message = f'if a response gets lost, target "{spec.name}" may receive a message twice'
         hint = "accept that"

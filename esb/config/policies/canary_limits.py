@@ -28,7 +28,7 @@ class CanaryLimit(Struct, frozen=True):
 
 
 class DeliveryCounts(Struct, frozen=True):
-    """How many messages one configuration has sent, and how many of them failed or were parked."""
+    """Counts of the messages that one configuration has sent, and of the failed and parked ones among them."""
 
     sent: int = 0
     failed: int = 0

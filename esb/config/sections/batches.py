@@ -15,7 +15,7 @@ from esb.config.toml.diagnostics import Diagnostics, suggest_word
 from esb.plugin.option_types import NameTemplate, Template
 
 MAX_WAIT_S = 600
-"""How long a delivery may wait for others. Longer groups are built by a gather step."""
+"""The longest wait of a delivery for others. Longer groups are built by a gather step."""
 
 
 def read_batch(context: ParseContext, value: Mapping[str, Any], place: Place) -> BatchSpec | None:
@@ -55,7 +55,7 @@ def check_batches(config: Config, diagnostics: Diagnostics, expressions: Express
 
 
 def _find_conflicts(config: Config, target: TargetSpec) -> Iterator[tuple[str, str]]:
-    """Why the target cannot have a batch, each with a hint."""
+    """The reasons against a batch for the target, each with a hint."""
     if target.members:
         yield "it sends each delivery to one of several targets", "remove batch"
     for group in config.targets.values():

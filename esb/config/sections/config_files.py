@@ -159,7 +159,7 @@ class ConfigFiles:
     def _merge_file(self, merged: dict[str, Any], content: Mapping[str, Any], source: TomlFile) -> None:
         source_map = self._diagnostics.source_map
         for key, value in content.items():
-            if key in keys.TABLE_ARRAYS and isinstance(value, list):
+            if key in keys.SECTION_LISTS and isinstance(value, list):
                 self._merge_list(merged, key, value, source)
             elif isinstance(value, dict) and isinstance(merged.get(key, {}), dict):
                 self._merge_named(merged, key, value, source)
@@ -176,14 +176,14 @@ class ConfigFiles:
     def _merge_named(self, merged: dict[str, Any], key: str, value: Mapping[str, Any], source: TomlFile) -> None:
         source_map = self._diagnostics.source_map
         source_map.add((key,), source_map.location((key,))[0] if key in merged else source)  # type: ignore[index]  # the key has a location
-        table = merged.setdefault(key, {})
+        section = merged.setdefault(key, {})
         for name, content in value.items():
             place: Place = (key, name)
-            if name in table:
+            if name in section:
                 self._report_duplicate(place, source)
             else:
                 source_map.add(place, source)
-                table[name] = content
+                section[name] = content
 
     def _report_duplicate(self, place: Place, source: TomlFile) -> None:
         source_map = self._diagnostics.source_map

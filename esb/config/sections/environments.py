@@ -18,7 +18,7 @@ ENVIRONMENT_VARIABLE: Final = "ESB_ENV"
 ENVIRONMENT_FILE: Final = "environment"
 """The file in a snapshot with the name of the environment that it ran in."""
 _FIXED_NAMES: Final = frozenset(
-    {*keys.NAMED_TABLES, *keys.SINGLE_TABLES} - {"secrets", "auth", "user", "listener", "retry", "alert", "notify"}
+    {*keys.NAMED_SECTIONS, *keys.SINGLE_SECTIONS} - {"secrets", "auth", "user", "listener", "retry", "alert", "notify"}
 )
 """Sections to which an environment may add no names. It may add secrets, logins, users, listeners, retry policies
 and alerts."""

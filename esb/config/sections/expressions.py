@@ -115,7 +115,7 @@ class ExpressionChecker:
                 )  # fmt: skip
 
     def _left_out_plugin(self, finding: Finding, text: str) -> str:
-        """Why the plugin of an unknown function was left out; "" for any other problem."""
+        """The reason for leaving out the plugin of an unknown function; "" for any other problem."""
         word = _IDENTIFIER.match(text, finding.offset)
         plugin = self._registry.refused_plugin(word[0]) if finding.code == "E222" and word is not None else None
         return "" if plugin is None else f"the plugin {plugin.name} was not loaded: {plugin.refused}"
@@ -166,12 +166,12 @@ class ExpressionChecker:
             if isinstance(value, str):
                 self.check(value, here, template=False, scope=scope)
             elif isinstance(value, Mapping):
-                self._check_map_table(value, here, scope)
+                self._check_nested_field(value, here, scope)
             elif isinstance(value, (list, float)) or type(value).__module__ == "datetime":
                 message = f"{message_prefix(place)}{key} has an invalid value"
                 self._diagnostics.add(here, "E174", message, "write CEL in quotes, a number, true or false")
 
-    def _check_map_table(self, value: Mapping[str, Any], place: Place, scope: Scope) -> None:
+    def _check_nested_field(self, value: Mapping[str, Any], place: Place, scope: Scope) -> None:
         keys = set(value)
         if keys == {"text"} and isinstance(value["text"], str):
             return

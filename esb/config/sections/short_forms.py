@@ -110,7 +110,7 @@ def parse_reply(value: Any) -> ReplySpec:
     if isinstance(value, str):
         return _parse_reply_text(value)
     if isinstance(value, Mapping):
-        return _with_timeout(_parse_reply_table(value), value)
+        return _with_timeout(_parse_long_reply(value), value)
     raise ShortFormError("E143", "this is not a reply", _REPLY_HINT)
 
 
@@ -134,7 +134,7 @@ def _parse_reply_text(value: str, key: str = "") -> ReplySpec:
     return ReplySpec(answered, int(status), target or None)
 
 
-def _parse_reply_table(value: Mapping[str, Any]) -> ReplySpec:
+def _parse_long_reply(value: Mapping[str, Any]) -> ReplySpec:
     for key in value:
         if key not in ("answer", "from", "timeout", "late"):
             hint = suggest_word(key, ("answer", "from", "timeout", "late"))

@@ -15,7 +15,7 @@ from esb.plugin.remote_steps import requested_route
 
 
 class UseContext(NamedTuple):
-    """What applies to the steps of a `use`: its condition, `bad` and `note`, the names that led here, and the route
+    """Settings for the steps of a `use`: its condition, `bad` and `note`, the names that led here, and the route
     or target (`owner`) in whose `do` it began."""
 
     owner: Place = ()

@@ -50,7 +50,7 @@ def _places_of_names(spec: ComponentSpec) -> Iterator[tuple[str, Place]]:
 
 
 def _member_conflict(member: TargetSpec) -> str:
-    """What the target has that a member of a group must not have; "" when there is nothing."""
+    """A setting of the target that a member of a group must not have; "" when there is none."""
     if member.members:
         return "members itself"
     return "steps of its own" if member.do else "an order of its own" if member.order_by is not None else ""

@@ -77,7 +77,7 @@ def _check_stand_ins(probe: ProbeSpec, targets: Mapping[str, Any], diagnostics: 
 def stand_in_conflicts(
     name: str, to: str, stand_ins: Mapping[str, str], targets: Mapping[str, Any]
 ) -> Iterator[tuple[str, str]]:
-    """Why the target `to` cannot get the deliveries of the target `name`, each with a hint."""
+    """The reasons why the target `to` cannot get the deliveries of the target `name`, each with a hint."""
     kinds = targets[name].component.name, targets[to].component.name
     if kinds[0] != kinds[1]:
         yield f"{name} is a target of kind {kinds[0]}, {to} one of kind {kinds[1]}", f"name one of kind {kinds[0]}"

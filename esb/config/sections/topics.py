@@ -18,7 +18,7 @@ TOPIC_PATTERN_HINT: Final = (
 
 
 def read_topics(found: Iterable[tuple[str, Mapping[str, Any]]], context: ParseContext) -> dict[str, TopicSpec]:
-    """Reads `[topic."order.created"]`. Reports a name without quotes, of which TOML makes nested tables."""
+    """Reads `[topic."order.created"]`. Reports a name without quotes, of which TOML makes nested sections."""
     result = {}
     for name, value in found:
         place: Place = ("topic", name)
@@ -37,7 +37,7 @@ def read_topics(found: Iterable[tuple[str, Mapping[str, Any]]], context: ParseCo
 
 
 def retention_by_name(config: Config) -> dict[str, Retention]:
-    """How long closed messages are kept, by route and by topic: events are messages too."""
+    """The retention of closed messages, by route and by topic: events are messages too."""
     topics = {f"{TOPIC_PREFIX}{name}": Retention(body=spec.keep) for name, spec in config.topics.items()}
     return {**{name: route.retain for name, route in config.routes.items()}, **topics}
 

@@ -1,5 +1,5 @@
-"""What this machine cannot run of a valid configuration: routes and targets that need a plugin that was left out, or
-a package that is not installed. Pure functions."""
+"""Finds the routes and targets of a valid configuration that this machine cannot run: they need a plugin that was left
+out, or a package that is not installed. Pure functions."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def find_stopped_routes(
     maps: Mapping[str, MapSpec],
     unavailable: Mapping[Place, str],
 ) -> dict[str, str]:
-    """Why each route does not run that needs something in `unavailable` (by section, such as ("target", "erp")): the
+    """The reason for each route that needs something in `unavailable` (by section, such as ("target", "erp")): the
     route itself, one of its targets, its steps or a map, or a route that it hands over to."""
     if not unavailable:
         return {}

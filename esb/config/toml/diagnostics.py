@@ -14,7 +14,7 @@ from esb.config.toml.positions import Positions
 from esb.errors import Problem
 from esb.redaction import mask_login
 
-_PREFIXED_TABLES: Final = frozenset(
+_PREFIXED_SECTIONS: Final = frozenset(
     {
         "route", "target", "map", "steps", "retry", "auth", "listener", "template", "policy", "topic", "lookup",
         "decision", "user", "alert", "notify",
@@ -77,7 +77,7 @@ class Location(NamedTuple):
 
 
 class Expansion(NamedTuple):
-    """How a value got to a place of the merged configuration where no file has it.
+    """The origin of a value at a place of the merged configuration where no file has it.
 
     The value stands in `template`, or `route` has passed it to the template (`given`). `exact` means that the value is
     unchanged, so that an offset into its text is valid.
@@ -205,7 +205,7 @@ class Diagnostics:
         self.unavailable[place] = reason
 
     def unavailable_reason(self, place: Place) -> str | None:
-        """Why the component at a place, or one inside it, is unavailable on this machine; None when it is available."""
+        """The reason why this machine lacks the component at a place, or one inside it; None when it has them."""
         return next((why for found, why in self.unavailable.items() if found[: len(place)] == place), None)
 
     def add(
@@ -242,6 +242,6 @@ class Diagnostics:
 
 def message_prefix(place: Place) -> str:
     """The beginning of a message about a place in a named section, `route "orders": `; "" for other places."""
-    if len(place) > 1 and place[0] in _PREFIXED_TABLES:
+    if len(place) > 1 and place[0] in _PREFIXED_SECTIONS:
         return f'{place[0]} "{place[1]}": '
     return ""

@@ -30,7 +30,7 @@ def format_toml(text: str, file: str) -> str:
     """The formatted text; formatting it again changes nothing. Raises ConfigError when the text is not valid TOML."""
     text = text.replace("\r\n", "\n")
     before = syntax.parse(text, file)
-    formatted = "".join(f"{line}\n" for line in _align_comments(_space_tables(list(_split_lines(text)))))
+    formatted = "".join(f"{line}\n" for line in _align_comments(_space_sections(list(_split_lines(text)))))
     if repr(syntax.parse(formatted, file)) != repr(before):
         raise EsbError(f"{file}: another layout would change what it means; it is left as it is")
     return formatted
@@ -74,7 +74,7 @@ def _separator(last: str, token: str, was_blank: bool) -> str:
     return " " if was_blank else ""
 
 
-def _space_tables(lines: list[Line]) -> list[Line]:
+def _space_sections(lines: list[Line]) -> list[Line]:
     """Puts one blank line before each section and its comment, never two in a row, none at the beginning
     and the end."""
     spaced: list[Line] = []

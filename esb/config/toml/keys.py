@@ -1,4 +1,4 @@
-"""The keys of each table of `routes.toml`, and hints for a key that stands in the wrong table."""
+"""The keys of each section of `routes.toml`, and hints for a key that stands in the wrong section."""
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ from esb.config.toml.diagnostics import Diagnostics
 from esb.config.toml.positions import KeyPath, Positions
 from esb.plugin.interfaces import RESERVED_KEYS
 
-NAMED_TABLES: Final = (
+NAMED_SECTIONS: Final = (
     "auth", "listener", "retry", "steps", "target", "map", "lookup", "decision", "template", "policy", "topic", "route",
     "user", "alert", "notify",
 )  # fmt: skip
-"""Tables that contain named tables: `[route.orders]`."""
-SINGLE_TABLES: Final = ("secrets", "namespaces", "var")
+"""Sections that contain named sections: `[route.orders]`."""
+SINGLE_SECTIONS: Final = ("secrets", "namespaces", "var")
 MAIN_FILE_ONLY: Final = ("include", "bus", "defaults")
-TABLE_ARRAYS: Final = ("test", "probe", "waive")
-"""Arrays of tables, to which every file can add: `[[test]]`."""
-TOP_LEVEL: Final = frozenset({*NAMED_TABLES, *SINGLE_TABLES, *MAIN_FILE_ONLY, *TABLE_ARRAYS, "esb"})
+SECTION_LISTS: Final = ("test", "probe", "waive")
+"""Lists of sections, to which every file can add: `[[test]]`."""
+TOP_LEVEL: Final = frozenset({*NAMED_SECTIONS, *SINGLE_SECTIONS, *MAIN_FILE_ONLY, *SECTION_LISTS, "esb"})
 
 USE_STEP: Final = "use"
 CONTRACT_STEP: Final = "check"
@@ -59,11 +59,11 @@ STEP: Final = frozenset({"if", "bad", "note"})
 
 
 def struct_keys(kind: type[msgspec.Struct]) -> frozenset[str]:
-    """The keys of the TOML table that a Struct stands for."""
+    """The keys of the section that a Struct stands for."""
     return frozenset(kind.__struct_encode_fields__)
 
 
-_KEYS_OF_TABLE: Final[Mapping[str, frozenset[str]]] = {
+_KEYS_OF_SECTION: Final[Mapping[str, frozenset[str]]] = {
     "bus": struct_keys(BusSettings),
     "defaults": struct_keys(Defaults),
     "listener": struct_keys(Listener),
@@ -73,17 +73,17 @@ _KEYS_OF_TABLE: Final[Mapping[str, frozenset[str]]] = {
 
 
 def _keys_at(path: KeyPath) -> frozenset[str]:
-    """The keys that a table can have; none when they depend on a plugin."""
+    """The keys that a section can have; none when they depend on a plugin."""
     if not path:
         return frozenset({"esb", "include"})
     if len(path) == 4 and path[0] == "route" and path[2] == "cases":
         return CASE
     depth = 1 if path[0] in MAIN_FILE_ONLY else 2
-    return _KEYS_OF_TABLE.get(str(path[0]), frozenset()) if len(path) == depth else frozenset()
+    return _KEYS_OF_SECTION.get(str(path[0]), frozenset()) if len(path) == depth else frozenset()
 
 
-def _suggest_other_table(place: Place, key: str) -> str:
-    """The hint for a key that belongs to another table, or ""."""
+def _suggest_other_section(place: Place, key: str) -> str:
+    """The hint for a key that belongs to another section, or ""."""
     if key == "keep" and place[:1] == ("route",) and place[2:3] in ((), ("from",)):
         return (
             'it belongs to a source amqp, or to a split: { split = "rows", keep = "undelivered" }; times are in retain'
@@ -92,13 +92,13 @@ def _suggest_other_table(place: Place, key: str) -> str:
         return ""
     if place[0] == "route" and key in SOURCE - {"name"}:
         return f"it belongs to a source: from = {{ ..., {key} = ... }}"
-    tables = ("defaults", "bus", "route", "target", "listener")
-    table = next((name for name in tables if name != place[0] and key in _KEYS_OF_TABLE[name]), "")
-    return f"it belongs to {f'[{table}]' if table in MAIN_FILE_ONLY else f'a [{table}.NAME]'}" if table else ""
+    sections = ("defaults", "bus", "route", "target", "listener")
+    section = next((name for name in sections if name != place[0] and key in _KEYS_OF_SECTION[name]), "")
+    return f"it belongs to {f'[{section}]' if section in MAIN_FILE_ONLY else f'a [{section}.NAME]'}" if section else ""
 
 
 def explain_misplaced(diagnostics: Diagnostics, place: Place, key: str) -> str:
-    """The hint for a key that belongs to an enclosing table but stands below the header of an inner one, or ""."""
+    """The hint for a key that belongs to an enclosing section but stands below the header of an inner one, or ""."""
     location = diagnostics.source_map.location((*place, key))
     if location is None:
         return ""
@@ -112,7 +112,7 @@ def explain_misplaced(diagnostics: Diagnostics, place: Place, key: str) -> str:
 
 
 def _header_of(positions: Positions, path: KeyPath) -> KeyPath:
-    """The innermost table around a path that has a header of its own."""
+    """The innermost section around a path that has a header of its own."""
     return next((path[:length] for length in range(len(path), 0, -1) if positions.has_header(path[:length])), ())
 
 
@@ -122,6 +122,6 @@ def _format_header(path: KeyPath) -> str:
 
 
 def add_unknown_key(diagnostics: Diagnostics, place: Place, key: str, hint: str, prefix: str) -> None:
-    """Adds the problem of a key that its table does not have."""
-    suggestion = explain_misplaced(diagnostics, place, key) or _suggest_other_table(place, key) or hint
+    """Adds the problem of a key that its section does not have."""
+    suggestion = explain_misplaced(diagnostics, place, key) or _suggest_other_section(place, key) or hint
     diagnostics.add((*place, key), "E110", f'{prefix}unknown key "{key}"', suggestion, key=True)

@@ -34,7 +34,7 @@ class Offsets(NamedTuple):
 class Positions:
     """The offsets of one text by path. Lines and columns count from 1.
 
-    `current_table` is the section in which the text ends, `last_statement` the offset of the last statement. A `broken`
+    `current_section` is the one in which the text ends, `last_statement` the offset of the last statement. A `broken`
     text is scanned up to the error.
     """
 
@@ -44,7 +44,7 @@ class Positions:
         self._line_starts = [0, *(match.end() for match in re.finditer("\n", text))]
         self._last_index: dict[KeyPath, int] = {}
         self._headers: set[KeyPath] = set()
-        self.current_table: KeyPath = ()
+        self.current_section: KeyPath = ()
         self.last_statement = 0
         with suppress(*((AssertionError, IndexError) if broken else ())):
             self._scan()
@@ -87,7 +87,7 @@ class Positions:
         bare = statement.lstrip("[")
         names, _ = Positions(bare, broken=True)._scan_key(len(bare) - len(bare.lstrip(" \t")))
         if len(bare) == len(statement):
-            return (*self.current_table, *names)
+            return (*self.current_section, *names)
         path: KeyPath = ()
         for name in names[:-1]:
             path = self._last_element((*path, name))
@@ -126,7 +126,7 @@ class Positions:
             elif text[place] == "[":
                 place = self._scan_header(place, 1)
             else:
-                place = self._scan_pair(place, self.current_table)
+                place = self._scan_pair(place, self.current_section)
 
     def _skip_blank(self, place: int) -> int:
         match = _BLANK_LINES.match(self._text, place)
@@ -155,7 +155,7 @@ class Positions:
             self._offsets.setdefault(path[:length], Offsets(first, start))
         self._offsets.setdefault(path, Offsets(start if brackets == 2 else self._last_name_offset(first, place), start))
         self._headers.add(path)
-        self.current_table = path
+        self.current_section = path
         return self._skip_spaces(place) + brackets
 
     def _last_name_offset(self, first: int, end: int) -> int:
@@ -209,7 +209,7 @@ class Positions:
         text = self._text
         match text[place]:
             case "{":
-                return self._scan_inline_table(place + 1, path)
+                return self._scan_braces(place + 1, path)
             case "[":
                 return self._scan_array(place + 1, path)
             case '"':
@@ -222,7 +222,7 @@ class Positions:
         assert match is not None, text[place : place + 20]
         return match.end()
 
-    def _scan_inline_table(self, place: int, path: KeyPath) -> int:
+    def _scan_braces(self, place: int, path: KeyPath) -> int:
         while True:
             place = self._skip_blank(place)
             if self._text[place] == "}":

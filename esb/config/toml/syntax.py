@@ -168,7 +168,7 @@ class SyntaxProblem:
         return brackets
 
     def _explain_duplicate(self) -> tuple[int, str, str]:
-        """The explanation for a table or key that is defined twice, with both places."""
+        """The explanation for a section or key that is defined twice, with both places."""
         if (inline := re.search("key '(.+)'$", self._message)) is not None:
             return self._explain_inline_duplicate(inline[1])
         before = Positions(self._text[: self._statement])

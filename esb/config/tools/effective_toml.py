@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from esb.config.toml.writer import format_key, format_value
-from esb.config.tools.effective_values import SINGLE_TABLES, Node, Value
+from esb.config.tools.effective_values import SINGLE_SECTIONS, Node, Value
 
 _ORIGIN_COLUMN: Final = 56
 """The column of the origins, unless a value is longer."""
@@ -20,15 +20,15 @@ def format_config(found: dict[str, Node]) -> Iterator[str]:
     for key, node in found.items():
         if isinstance(node, list):
             for item in node:
-                yield from _format_table(f"[[{format_key(key)}]]", item)
-        elif isinstance(node, dict) and key in SINGLE_TABLES:
-            yield from _format_table(f"[{format_key(key)}]", node)
+                yield from _format_section(f"[[{format_key(key)}]]", item)
+        elif isinstance(node, dict) and key in SINGLE_SECTIONS:
+            yield from _format_section(f"[{format_key(key)}]", node)
         elif isinstance(node, dict):
             for name, inner in node.items():
-                yield from _format_table(f"[{format_key(key)}.{format_key(name)}]", inner)
+                yield from _format_section(f"[{format_key(key)}.{format_key(name)}]", inner)
 
 
-def _format_table(header: str, node: Node) -> Iterator[str]:
+def _format_section(header: str, node: Node) -> Iterator[str]:
     yield ""
     yield header
     assert isinstance(node, dict)

@@ -18,8 +18,8 @@ from esb.plugin.option_types import Duration, Percent, Rate, Size
 from esb.plugin.registry import Registry
 
 DEFAULT: Final = "default"
-SINGLE_TABLES: Final = ("esb", "bus", "defaults", "secrets", "namespaces", "var")
-"""Keys whose table has values. The tables of other keys have a table for each name."""
+SINGLE_SECTIONS: Final = ("esb", "bus", "defaults", "secrets", "namespaces", "var")
+"""Keys whose section has values. The sections of other keys have a section for each name."""
 _ROUTE_KEYS: Final = ("owner", "bad", "unmatched", "match", "once_for", "duplicate", "retain")
 _TARGET_KEYS: Final = ("owner", "concurrency", "when_stuck", "retry", "timeout")
 """Keys of a route and of a target that are always shown, even with their default."""
@@ -46,11 +46,11 @@ def effective_config(config: Config, registry: Registry, sections: Sequence[Plac
 
 
 def list_sections(config: Config) -> list[Place]:
-    """The places of all tables in their order, such as `("bus",)` and `("route", "orders")`."""
+    """The places of all sections in their order, such as `("bus",)` and `("route", "orders")`."""
     values = {"esb": {}, "bus": {}, "defaults": {}, **config.raw_values, **_named_settings(config)}
     places: list[Place] = []
     for key, value in values.items():
-        is_named = isinstance(value, Mapping) and key not in SINGLE_TABLES
+        is_named = isinstance(value, Mapping) and key not in SINGLE_SECTIONS
         places += [(key, name) for name in value] if is_named else [(key,)]
     return [place for place in places if place[0] not in _RESOLVED_KEYS]
 
@@ -175,7 +175,7 @@ class EffectiveConfigBuilder:
         return result
 
     def _fill_in(self, node: Node, settings: Struct) -> Node:
-        """Adds the missing keys to a table of settings."""
+        """Adds the missing keys to a section of settings."""
         if not isinstance(node, dict):
             return node
         result = dict(node)
@@ -199,7 +199,7 @@ def _all_components(config: Config) -> Iterator[ComponentSpec]:
 
 
 def _is_nested(value: Any) -> bool:
-    """Whether a value is a table of settings. An outcome counts as a single value in all its forms."""
+    """Whether a value is a section of settings. An outcome counts as a single value in all its forms."""
     return isinstance(value, Struct) and not isinstance(value, OutcomeSpec)
 
 

@@ -81,10 +81,10 @@ class ExplainWriter(PlanListener):
         if step.kind != "fold":
             return
         try:
-            text, well = self._mask.text(step.step.explain(message)), True
+            text, is_ok = self._mask.text(step.step.explain(message)), True
         except Exception as error:
-            text, well = f"{_error_name(error)} {self._mask.text(describe(error))}", False
-        self.lines.append(ExplainLine("step", step.name, text, well))
+            text, is_ok = f"{_error_name(error)} {self._mask.text(describe(error))}", False
+        self.lines.append(ExplainLine("step", step.name, text, is_ok))
 
     def _add_unused_fields(self, reads: Iterable[str], body: Any) -> None:
         """Adds a line with the message's fields that a map does not use."""

@@ -11,7 +11,7 @@ import pytest
 from support.paths import ROOT
 from support.small_configs import BEGIN, HEAD, lint_messages, registry, written
 
-from esb.config.lint.exclusive_claims import patterns_overlap
+from esb.config.lint.exclusive_names import patterns_overlap
 from esb.config.loader import load_with_problems
 from esb.config.sections.waivers import WaiverResult, apply_waivers
 from esb.errors import Problem

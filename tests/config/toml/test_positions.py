@@ -95,5 +95,5 @@ def test_the_end_of_a_text_is_its_closing_quote() -> None:
 def test_a_broken_text_is_read_as_far_as_it_goes() -> None:
     spots = Positions('[a]\nx = 1\n[b]\ny = "no end', broken=True)
     assert ("a", "x") in spots
-    assert spots.current_table == ("b",)
+    assert spots.current_section == ("b",)
     assert spots.last_statement == 14

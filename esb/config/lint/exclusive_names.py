@@ -1,4 +1,4 @@
-"""Reports resources that several places claim: the same path of a listener, the same files of a folder, the same
+"""Reports resources that several places use: the same path of a listener, the same files of a folder, the same
 port."""
 
 from __future__ import annotations
@@ -14,17 +14,17 @@ from esb.network.options import LISTENER_PREFIX, PortOptions
 
 _URL: Final = re.compile(r"(?:([A-Z]+) )?https?://([^/:{}]+|\[[^\]]+\]):(\d+)(/[^?#]*)")
 _FOLDER_MARK: Final = "{here}"
-"""In a claim: the folder where relative paths start."""
+"""In an exclusive name: the folder where relative paths start."""
 _IN_FOLDER: Final = " in folder "
-"""In a claim: stands between the pattern of a name and the pattern of its folder."""
+"""In an exclusive name: stands between the pattern of a file and the pattern of its folder."""
 _PORT: Final = "port "
-"""Begins the claim of a port, which no component of another name may have either."""
+"""Begins the exclusive name of a port, which no component of another name may have either."""
 _LOOPBACK_HOSTS: Final = frozenset({"localhost", "127.0.0.1", "[::1]"})
 _ALL_INTERFACES: Final = frozenset({"", "0.0.0.0", "[::]"})
 
 
-class ExclusiveClaims:
-    """Records the first place that claims each exclusive resource."""
+class ExclusiveNames:
+    """Records the first place that uses each exclusive resource."""
 
     def __init__(self, config: Config, diagnostics: Diagnostics) -> None:
         self._config = config
@@ -34,20 +34,20 @@ class ExclusiveClaims:
         self._patterns: dict[tuple[str, str], list[tuple[str, str]]] = {}
         self._ports: list[tuple[ComponentSpec, str]] = []
 
-    def add(self, spec: ComponentSpec, claims: Sequence[str]) -> None:
-        """Adds the claims of a component. Reports a claim that equals or overlaps the claim of another place."""
+    def add(self, spec: ComponentSpec, patterns: Sequence[str]) -> None:
+        """Adds the exclusive names of a component. Reports a name that equals or overlaps one of another place."""
         component = spec.component
-        for raw_claim in claims:
-            claim = raw_claim.replace(_FOLDER_MARK, self._folder(spec))
-            key = (component.kind, "" if claim.startswith(_PORT) else component.name, claim)
+        for declared in patterns:
+            pattern = declared.replace(_FOLDER_MARK, self._folder(spec))
+            key = (component.kind, "" if pattern.startswith(_PORT) else component.name, pattern)
             first = self._first.setdefault(key, spec.place)
             if first != spec.place:
-                message = f"{message_prefix(spec.place)}{claim} is already used by {_section_name(first)}"
+                message = f"{message_prefix(spec.place)}{pattern} is already used by {_section_name(first)}"
                 self._diagnostics.add((*spec.place, component.name), "E182", message, "change one of them")
-            elif claim.startswith(_PORT) and component.kind == "source":
-                self._ports.append((spec, claim.removeprefix(_PORT)))
-            elif "*" in claim or "?" in claim or _IN_FOLDER in claim:
-                self._check_overlap(claim, spec)
+            elif pattern.startswith(_PORT) and component.kind == "source":
+                self._ports.append((spec, pattern.removeprefix(_PORT)))
+            elif "*" in pattern or "?" in pattern or _IN_FOLDER in pattern:
+                self._check_overlap(pattern, spec)
 
     def _folder(self, spec: ComponentSpec) -> str:
         """The folder where its relative paths start, relative to the main file's folder."""
@@ -55,18 +55,18 @@ class ExclusiveClaims:
             return ""
         return f"{os.path.relpath(spec.folder, self._config.folder)}/"
 
-    def _check_overlap(self, claim: str, spec: ComponentSpec) -> None:
+    def _check_overlap(self, pattern: str, spec: ComponentSpec) -> None:
         kind = (spec.component.kind, spec.component.name)
         known = self._patterns.setdefault(kind, [])
-        end = claim.replace("?", "*").rpartition("*")[2]
+        end = pattern.replace("?", "*").rpartition("*")[2]
         for other in [other for its, other in known if its.endswith(end) or end.endswith(its)]:
             first = self._first[*kind, other]
-            if first != spec.place and _claims_overlap(claim, other):
-                message = f"{message_prefix(spec.place)}{claim} overlaps with {other} of {_section_name(first)}"
+            if first != spec.place and _names_overlap(pattern, other):
+                message = f"{message_prefix(spec.place)}{pattern} overlaps with {other} of {_section_name(first)}"
                 hint = "a file that matches both is read by only one of them: write patterns that do not overlap"
                 self._diagnostics.warn((*spec.place, kind[1]), "W325", message, hint)
                 break
-        known.append((end, claim))
+        known.append((end, pattern))
 
     def check_ports(self) -> None:
         """Reports a port that is opened twice: by listeners that sources use, by sources with a port of their own, or
@@ -82,9 +82,9 @@ class ExclusiveClaims:
                     self._diagnostics.add(("listener", name, "bind"), "E252", message, hint)
                 known.setdefault(listener.bind, f'listener "{name}"')
         known.setdefault(config.bus.admin or "", "the admin API")
-        for spec, claimed in self._ports:
-            named = config.listeners.get(claimed.removeprefix(LISTENER_PREFIX))
-            address = claimed.strip() if named is None else named.bind
+        for spec, port in self._ports:
+            named = config.listeners.get(port.removeprefix(LISTENER_PREFIX))
+            address = port.strip() if named is None else named.bind
             if (first := _find_port(address, known)) is not None:
                 message = f"{message_prefix(spec.place)}{address} is also the port of {first}"
                 self._diagnostics.add((*spec.place, spec.component.name), "E252", message, "use another port")
@@ -93,10 +93,10 @@ class ExclusiveClaims:
     def check_calls_to_self(self) -> None:
         """Warns of targets that call a route of this bus and wait for its deliveries: after a failure both would
         retry."""
-        served = {claim: place for (kind, _, claim), place in self._first.items() if kind == "source"}
+        served = {pattern: place for (kind, _, pattern), place in self._first.items() if kind == "source"}
         for target in self._config.targets.values():
-            for claim in self._called_claims(target):
-                place = served.get(claim)
+            for pattern in self._called_paths(target):
+                place = served.get(pattern)
                 route = None if place is None else self._config.routes.get(str(place[1]))
                 sources = () if route is None else route.sources
                 reply = next((source.reply for source in sources if source.place == place), ReplySpec())
@@ -108,8 +108,8 @@ class ExclusiveClaims:
                     hint = f'write to = ["route:{route.name}"] instead, or use reply = "202 after stored" there'
                     self._diagnostics.warn(target.place, "W323", f'target "{target.name}": {message}', hint, key=True)
 
-    def _called_claims(self, target: TargetSpec) -> Iterator[str]:
-        """The URL of a target as a claim of this bus's own listeners, if it leads to one."""
+    def _called_paths(self, target: TargetSpec) -> Iterator[str]:
+        """The URL of a target as an exclusive name on this bus's own listeners, if it leads to one."""
         found = _URL.match(str(target.main_value))
         if found is None:
             return
@@ -135,7 +135,7 @@ def _section_name(place: Place) -> str:
     return " ".join(str(part) for part in place[:2])
 
 
-def _claims_overlap(one: str, other: str) -> bool:
+def _names_overlap(one: str, other: str) -> bool:
     """Compares names and folders apart, so that no `*` reaches over both."""
     return all(map(patterns_overlap, one.partition(_IN_FOLDER), other.partition(_IN_FOLDER)))
 
