@@ -25,7 +25,7 @@ EXTRAS: Final = {
     "yaml": ("pyyaml>=6",),
 }  # fmt: skip
 """The extras with their libraries, as in pyproject.toml."""
-_REQUIREMENT: Final = re.compile(r"(?!esb[^\w.-])\w[\w.-]*(\[[\w,.-]+\])? ?[<>=~!]=?[\w.*,<>=~! ]+", re.IGNORECASE)
+_REQUIREMENT: Final = re.compile(r"(?!esb(?![\w.-]))\w[\w.-]*(\[[\w,.-]+\])? ?[<>=~!]=?[\w.*,<>=~! ]+", re.IGNORECASE)
 
 
 def install_hint(package: str, module: str = "") -> str:

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import shlex
+
 from support.paths import ROOT
 
+from esb.plugin.extras import EXTRAS
 from esb.plugin.registry import load_plugins
 from esb.testing.plugin_checks import Finding, check_shipped
 
@@ -37,7 +40,8 @@ REGISTRY = load_plugins()
 
 def row(kind: str, name: str, findings: list[Finding]) -> str:
     page, peers = KNOWN[name]
-    extras = ", ".join(f"`esb[{extra}]`" for extra in dict.fromkeys(REGISTRY.components[kind, name].needs.values()))
+    needed = dict.fromkeys(REGISTRY.components[kind, name].needs.values())
+    extras = ", ".join(f"`{shlex.join(EXTRAS[extra])}`" for extra in needed)
     tried = [item for item in findings if item.tried]
     kept = f"{sum(item.passed for item in tried)} of {len(tried)}"
     extras = "by database" if name == "sql" else extras

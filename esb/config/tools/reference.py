@@ -22,6 +22,7 @@ from esb.config.sections.decisions import DecisionOptions
 from esb.config.sections.lookups import LookupOptions
 from esb.network.tls import Tls
 from esb.plugin import option_types as units
+from esb.plugin.extras import install_hint
 from esb.plugin.interfaces import Component
 from esb.plugin.registry import Registry, load_plugins
 
@@ -216,7 +217,7 @@ def _format_component(item: Component[Any]) -> str:
         key = item.name if field == item.main else field
         if field != "codec_options" and not (item.kind == "codec" and field == item.main):
             rows.append(_format_row(key, kind, preset, words.get(key, {})))
-    needs = "".join(f" Needs `pip install 'esb[{extra}]'`." for extra in sorted(set(item.needs.values())))
+    needs = "".join(f" Needs `{install_hint(extra)}`." for extra in sorted(set(item.needs.values())))
     example = item.example.strip("\n")
     description = f"{item.about.rstrip('.')}.{about}{needs}"
     title = f"{'Format' if item.kind == 'codec' else item.kind.capitalize()} `{item.name}`"
