@@ -155,7 +155,8 @@ def _import_engine() -> None:
     """Imports `esb run`. Modules live as long as the process, so the garbage collector skips them."""
     gc.disable()
     try:
-        importlib.import_module("esb.cli.run")
+        import esb.cli.run  # noqa: F401
+
         gc.freeze()
     finally:
         gc.enable()

@@ -40,7 +40,7 @@ class FailurePolicy(Protocol):
         """Whether another node may repeat the delivery only if this node had not begun it."""
 
     def recorded_begins(self) -> int:
-        """How many deliveries the lane begins at once when begins are recorded for other nodes, 0 when they are not."""
+        """The number of deliveries that begin at once when begins are recorded for other nodes, 0 when they are not."""
 
     def age(self, since: float, now: float, /) -> float:
         """The age of a delivery in seconds, without the time in which its target was paused."""

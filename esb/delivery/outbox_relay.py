@@ -27,7 +27,7 @@ MAX_BYTES = 8_000_000
 """The size of their bodies. One row may always be in memory."""
 
 ROOM_WAIT_S = 0.1
-"""How long a split waits for a crowded window. A target that needs longer gets its rows from the store."""
+"""Seconds that a split waits for a crowded window. A target that needs longer gets its rows from the store."""
 
 BATCH_POLL_S = 0.005
 """Seconds between two checks whether all deliveries of a batch are back."""

@@ -51,7 +51,7 @@ _outcome_key = attrgetter("route", "made", "nr", "media", "values", "exchange")
 
 
 class BatchFailure(Struct, frozen=True):
-    """How the failure of one delivery of a batch counts. With an `id` the whole batch failed: that is one failure of
+    """The weight of a failed delivery of a batch. With an `id` the whole batch failed: that is one failure of
     the target, held against it where `counts` is true, and `mask` hides the secrets of all its bodies. A delivery that
     was rejected by itself leaves the batch: `leaves_batch`."""
 

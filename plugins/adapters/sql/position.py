@@ -22,7 +22,7 @@ from msgspec.structs import replace
 from esb import read_moment
 
 SHARED_VALUE_S: Final = 30 * 86400.0
-"""How long new rows may get the same value as the floor, as they do in a column of dates. Afterwards the rows at the
+"""Time in which new rows may get the same value as the floor, as in a column of dates. Afterwards the rows at the
 floor are not read again: the bus recognises a row for 90 days only."""
 MAX_OFFSET_S: Final = 15 * 3600.0
 """A time without an offset may be that far ahead of UTC."""

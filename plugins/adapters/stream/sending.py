@@ -11,7 +11,7 @@ from esb_plugins.adapters.stream.framing import Dialect
 from esb import Connection, ConnectionPool, Delivery, Receipt, Rejected, Reply, Unavailable
 
 CLOSE_WAIT_S: Final = 5.0
-"""How long a peer that gets one message a connection is given to close it, or to cut it off."""
+"""Time that a peer with one message per connection has to close it, or to cut it off."""
 PAUSE_FACTOR: Final = 1.5
 """The pause after a message is longer than `quiet` by this factor, so that the peer surely sees it."""
 MEDIA_TYPE: Final = "application/octet-stream"

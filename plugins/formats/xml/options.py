@@ -13,7 +13,7 @@ Loss = Literal["comments", "pi", "order", "mixed", "namespaces"]
 
 
 class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """How XML is read and written."""
+    """The options for reading and writing XML."""
 
     format: Literal["xml"] = "xml"
     encoding: Encoding | None = None

@@ -11,7 +11,7 @@ from esb_plugins.formats.xml.reader import TEXT_KEY
 from msgspec import Struct
 
 Form = Literal["absent", "repeated", "text", "empty", "attributed", "parent"]
-"""How a name has occurred. "text" and "empty" have no attributes, "attributed" has attributes and no children."""
+"""A form in which a name occurs. "text" and "empty" have no attributes, "attributed" has attributes and no children."""
 _MAX_LEVELS: Final = 12
 _MAX_NAMES: Final = 300
 
