@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from esb.config.sections.part_keys import keeps_all_parts
 from esb.message.message import PROBE_HEADER
 from esb.routing.planner import Planner
-from esb.routing.stateful.stage_context import StageContext, claim_id
+from esb.routing.stateful.stage_context import StageContext, work_id
 from esb.store.records import Progress
 
 
@@ -43,7 +43,7 @@ class ChunkWriter:
             await self.commit(progress)
             return
         progress = replace(progress, keeps_all_parts=False)
-        position = claim_id(row, progress.next_index - len(progress.made))
+        position = work_id(row, progress.next_index - len(progress.made))
         if not progress.made:
             await self.commit(progress)
             return

@@ -27,13 +27,13 @@ async def make_group_message(
     only_last = step.fold_members.needs_only_last
     new_size = sum(len(item.value or b"") for item in finished.new_items)
     size = 0 if only_last else new_size + await store.read(aggregates.read_size, group)
-    claim = f"group:{group.name.step}:{group.number}"
+    work_id = f"group:{group.name.step}:{group.number}"
     error = group_size_error(step, size)
-    if (crashes := store.count_crashes("claim", claim)) >= MAX_GROUP_CRASHES:
+    if (crashes := store.count_crashes("claim", work_id)) >= MAX_GROUP_CRASHES:
         error = _memory_error(size, f"the process died {crashes} times")
     if error is None:
         if size > LARGE_BYTES:
-            until_commit.enter_context(store.inflight.track("claim", claim))
+            until_commit.enter_context(store.inflight.track("claim", work_id))
         try:
             items = await store.read(aggregates.read_last_item if only_last else aggregates.read_items, group)
             size = sum(len(item.value or b"") for item in (*items, *finished.new_items))

@@ -111,16 +111,16 @@ class StageContext(Struct, frozen=True, kw_only=True):
     def track(self, row: OpenMessage, parts_done: int = 0) -> AbstractContextManager[None]:
         """Records in the journal that this message is being planned, and how far it has come. After a crash the next
         start knows the suspect; a message that advanced between two crashes is not to blame."""
-        block = self.store.inflight.track("claim", claim_id(row, parts_done))
+        block = self.store.inflight.track("claim", work_id(row, parts_done))
         return block if self.tracer is None else _in_span(block, self.tracer, row)
 
     def count_crashes(self, row: OpenMessage, parts_done: int = 0) -> int:
         """How often the process crashed while this message was being planned."""
-        return self.store.count_crashes("claim", claim_id(row, parts_done))
+        return self.store.count_crashes("claim", work_id(row, parts_done))
 
     async def forget_crashes(self, row: OpenMessage, crashes: int, parts_done: int = 0) -> str:
         """Clears the crashes of a message that is quarantined because of them. Returns the reason."""
-        await self.store.forget_crashes(claim_id(row, parts_done))
+        await self.store.forget_crashes(work_id(row, parts_done))
         return f"poison: the process died {crashes} times while this message was planned"
 
 
@@ -148,6 +148,6 @@ def config_lost(row: OpenMessage) -> Progress:
     return Progress(message=row, state="unmatched", reason=reason)
 
 
-def claim_id(row: OpenMessage, parts_done: int) -> str:
+def work_id(row: OpenMessage, parts_done: int) -> str:
     """The journal's id of a message that is being planned, with the number of parts so far."""
     return f"{row.stage}:{row.uid}:{parts_done}"
