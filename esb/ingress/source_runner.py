@@ -92,6 +92,15 @@ def sources_of(config: Config) -> Iterator[tuple[str, RouteSpec, SourceSpec]]:
             yield source_name(route.name, number), route, source
 
 
+def source_id_lifetimes(config: Config) -> dict[str, float]:
+    """The seconds for which a source may repeat a message, by source. Sources that declare nothing are left out."""
+    return {
+        name: seconds
+        for name, _, spec in sources_of(config)
+        if (declared := spec.component.source_id_lifetime) and (seconds := declared(spec.options)) is not None
+    }
+
+
 def declared_encoding(planner: Planner | None) -> str | None:
     """The encoding that a route's first read step declares, for its sources."""
     return None if planner is None else first_read_encoding(planner.route)

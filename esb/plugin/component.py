@@ -134,6 +134,9 @@ class Component(Struct, Generic[O], frozen=True, kw_only=True):
     rereads: Callable[[O], bool] | None = None
     """With these options only the source's node knows what it has read, and another node would read all of it again. So
     no other node takes it over while the broker is away."""
+    source_id_lifetime: Callable[[O], float | None] | None = None
+    """Seconds after which the source cannot repeat a message with these options, so that its `source_id` is deleted.
+    Only hours in which the source stores new messages count, and its newest 10,000 ids stay. None: 90 days."""
     answers: bool = False
     """The sender gets the route's `reply`."""
     on_closed: Callable[[O, Context], Awaitable[None]] | None = None

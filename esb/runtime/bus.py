@@ -28,7 +28,7 @@ from esb.delivery.lane import Lane
 from esb.delivery.lane_context import LaneContext, LocalOutcomes, keeps_sent, policies_of, replies_of
 from esb.delivery.outbox_relay import OutboxRelay
 from esb.ingress.ingress_context import IngressContext
-from esb.ingress.source_runner import SourceState, stop_sources
+from esb.ingress.source_runner import SourceState, source_id_lifetimes, stop_sources
 from esb.ingress.topic_subscriptions import Subscriptions
 from esb.metrics import Counters, NullCounters, QualityCounters
 from esb.plugin.registry import Registry
@@ -236,7 +236,9 @@ class Bus:
 
     async def _prune(self) -> None:
         config = self.config
-        await self.store.run_maintenance(retention_by_name(config), config.defaults.retain.space)
+        await self.store.run_maintenance(
+            retention_by_name(config), config.defaults.retain.space, source_id_lifetimes(config)
+        )
 
     def _wake_idle(self) -> None:
         """Polls the store for rows that were written without a notification."""

@@ -141,6 +141,7 @@ TIMER = Component(
     warnings=_warnings,
     trusted=True,
     check=check_options,
+    source_id_lifetime=lambda options: 86400.0,  # a tick comes again only when the clock is set back
     example='from = { timer = "nightly", cron = "0 2 * * *", zone = "Europe/Berlin" }',
     placement="one node",
 )

@@ -84,6 +84,7 @@ TOPIC = Component(
     traits=lambda options: ["subscription"],
     trusted=True,
     check=check_options,
+    source_id_lifetime=lambda options: 6 * 3600.0,
     example='from = { topic = "order.*", name = "billing", start = "earliest" }',
 )
 

@@ -102,7 +102,7 @@ async def test_status_shows_a_failing_maintenance_job_for_as_long_as_it_fails(mo
 
     async with open_harness(CONFIG, plugins=[Plugin()]) as bus:
         with monkeypatch.context() as patch:
-            patch.setattr(bus.bus.store, "run_maintenance", lambda retains, space: fails())
+            patch.setattr(bus.bus.store, "run_maintenance", lambda *rules: fails())
             assert await problems(bus) == ["pruning: no room"]
         assert await problems(bus) == []
 

@@ -368,5 +368,6 @@ SOURCE = Component(
         media_type="application/json",
         source_peer=source_peer,
     ),
+    source_id_lifetime=lambda options: 6 * 3600.0 if options.prefetch <= 10_000 else None,
     example='from = { amqp = "amqp://mq.example.org:5672/shop", queue = "orders" }',
 )

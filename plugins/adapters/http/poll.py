@@ -47,6 +47,8 @@ POLL: Final = Component(
     trusted=True,
     check=check_options,
     position=_describe_position,
+    # With a `state` an API may give an item again at any time. Without one only an unfinished page comes again.
+    source_id_lifetime=lambda options: None if options.state else 7 * 86400.0,
     rereads=lambda options: True,
     placement="one node",
     sample=Sample(

@@ -68,6 +68,7 @@ SMTP_SOURCE: Final = Component(
     exclusive_names=lambda options: options.port().exclusive_names(),
     needs={"aiosmtpd": "mail"},
     sample=Sample(body=_SAMPLE_BODY, source_peer=peers.smtp_client),
+    source_id_lifetime=lambda options: 7 * 86400.0,  # mail servers give up after about five days
     example='from = { smtp = "127.0.0.1:2525", recipients = ["orders@example.org"], match = "*.csv" }',
 )
 
