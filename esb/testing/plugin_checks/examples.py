@@ -15,8 +15,10 @@ from esb.config.loader import load_with_problems
 from esb.config.model import Config
 from esb.config.toml.keys import FORMAT_STEPS
 from esb.errors import ConfigError, Problem
-from esb.plugin.interfaces import Component
+from esb.plugin.interfaces import RESERVED_KEYS, Component
+from esb.plugin.option_types import decode_option
 from esb.plugin.registry import Registry
+from esb.plugin.remote_steps import requested_route
 from esb.plugin.samples import Sample
 
 
@@ -46,6 +48,8 @@ class Example:
         """Writes the configuration and loads it. Each secret is a file in the folder `secrets`, unless the example's
         `own_secrets` are to be used. Raises ConfigError."""
         sample = self._component.sample or Sample(body=b"")
+        for name in self._asked_targets():
+            self.document["target"].setdefault(name, {"memory": name})
         secrets = self.document.setdefault("secrets", {})
         used = re.findall(r"secret:([\w.-]+)", repr(self.document))
         made = {name for name in (*secrets, *used) if not (own_secrets and name in secrets)}
@@ -60,6 +64,19 @@ class Example:
         if errors or config is None:
             raise ConfigError(errors)
         return config
+
+    def _asked_targets(self) -> list[str]:
+        """The targets that a step's example sends requests to; it need not define them."""
+        component = self._component
+        if component.asks is None or component.effect is None:
+            return []
+        given = {key: value for key, value in self.options.items() if key not in RESERVED_KEYS["step"]}
+        given[component.main] = given.pop(component.name)
+        try:
+            names = component.asks(msgspec.convert(given, component.options, dec_hook=decode_option))
+        except msgspec.ValidationError:
+            return []  # loading reports it with its place
+        return [name for name in names if requested_route(name) is None and name not in self.document.get("lookup", {})]
 
 
 def _parse(kind: str, example: str) -> dict[str, Any]:
