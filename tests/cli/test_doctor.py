@@ -29,7 +29,7 @@ to = ["out"]
 
 
 def doctor(*words: str) -> tuple[Result, dict[str, str]]:
-    """What it finds, by what it looked at."""
+    """The findings of the doctor, by subject."""
     output = CliRunner().invoke(esb, ["doctor", "--json", *words], prog_name="esb")
     return output, {item["what"]: f"{item['state']}: {item['said']}" for item in json.loads(output.stdout)["findings"]}
 

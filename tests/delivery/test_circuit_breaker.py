@@ -33,7 +33,7 @@ to = ["erp"]
 
 
 async def halt(bus: Harness) -> Mapping[str, Any] | None:
-    """What `esb status` says of the target."""
+    """The state of the target in `esb status`."""
     answer = await read_status(ControlBus(bus.bus.config, writable_access(bus.bus.store), bus.bus), {})
     found: Mapping[str, Any] | None = answer["targets"][0]["halt"]
     return found

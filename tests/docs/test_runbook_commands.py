@@ -1,5 +1,4 @@
-"""What `docs/tasks/troubleshooting.md`, `docs/reference/commands.md` and every other page and error page tell to type within a sentence is typed in a
-bad night: it runs, and ends as it should."""
+"""Every command within a sentence of the manual runs against a bus in an incident, and ends as it should."""
 
 from __future__ import annotations
 
@@ -12,7 +11,7 @@ import click
 import pytest
 from click.testing import CliRunner
 from support.documents import Terminal, blocks, commands
-from support.incident_bus import Night, bad_night
+from support.incident_bus import Incident, open_incident
 from support.paths import ROOT
 
 from esb.cli import esb
@@ -20,8 +19,8 @@ from esb.cli import esb
 pytestmark = pytest.mark.slow
 
 DOCS = ROOT / "docs"
-NIGHT = DOCS / "tasks" / "troubleshooting.md"
-PAGES = [ROOT / "README.md", *sorted(path for path in DOCS.rglob("*.md") if path != NIGHT)]
+TROUBLESHOOTING = DOCS / "tasks" / "troubleshooting.md"
+PAGES = [ROOT / "README.md", *sorted(path for path in DOCS.rglob("*.md") if path != TROUBLESHOOTING)]
 ENDS = {
     "esb status --fail-if-any": 1,
     "esb alerts test CHANNEL": 2,
@@ -86,14 +85,14 @@ ENDS = {
     "esb replays stop NAME": 1,
     "esb test --live --target TARGET=REPLACEMENT": 2,
 }
-"""What does not end with 0 in such a night: something is wrong, a target is away, something is dead, the name that a page
+"""What does not end with 0 in such an incident: something is wrong, a target is away, something is dead, the name that a page
 shows as wrong, no target and no group of that name, no other plan, no table before and nobody who signs, one test for a
 whole table, nothing that breaks the rule of a page, no lookup of that name, no subscription, no target that is compared, no
 document of another shop, no other environment and no library, a restore over the store that is there, and a broker where there is none."""
 NOT_HERE = {
     "esb run": "the bus runs; every other test of documents begins with it",
     "esb run -f routes.toml": "the same",
-    "esb run --broker amqp://...": "needs a broker; tests/broker and `make demo-rabbit` run it",
+    "esb run --broker amqp://...": "needs a broker; tests/cluster and `make demo-rabbit` run it",
     "esb run --workers 4": "tests/cluster/workers/test_workers.py runs it",
     "esb run --last-good": "has a test of its own below",
     "esb tail": "ends with Ctrl-C; with --count it is typed",
@@ -125,8 +124,8 @@ def inline(page: Path) -> list[str]:
     return [" ".join(found.replace("\\|", "|").split()) for found in re.findall(r"`(esb [a-zA-Z][^`]*)`", text)]
 
 
-def told() -> list[str]:
-    """Everything but 3am, each once; what takes all that is held comes last."""
+def page_commands() -> list[str]:
+    """The commands of all other pages, each once. Those that take all held items come last."""
     found = [line for page in PAGES for line in inline(page)]
     found += [
         item.text
@@ -146,28 +145,28 @@ def _takes(line: str) -> bool:
 
 
 @pytest.fixture(scope="module")
-def night(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Night]:
-    with bad_night(tmp_path_factory.mktemp("night")) as made:
+def incident(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Incident]:
+    with open_incident(tmp_path_factory.mktemp("incident")) as made:
         yield made
 
 
-def typed(night: Night, line: str) -> str:
+def typed(incident: Incident, line: str) -> str:
     """What a command of a page prints, run in this process; it ends as it should."""
-    words = shlex.split(re.sub(r"\s+(>|#) ?.*", "", night.filled(line)))
+    words = shlex.split(re.sub(r"\s+(>|#) ?.*", "", incident.filled(line)))
     output = CliRunner().invoke(esb, words[1:], prog_name="esb")
     assert output.exception is None or isinstance(output.exception, SystemExit), output.exception
     assert output.exit_code == ENDS.get(line, 0), f"{shlex.join(words)} ended with {output.exit_code}\n{output.output}"
     return output.output
 
 
-def test_the_page_for_three_in_the_morning(night: Night, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_commands_of_the_troubleshooting_page_run(incident: Incident, monkeypatch: pytest.MonkeyPatch) -> None:
     """Every command of it, in its order."""
-    monkeypatch.chdir(night.folder)
-    lines = [line for line in inline(NIGHT) if line not in NOT_HERE]
+    monkeypatch.chdir(incident.folder)
+    lines = [line for line in inline(TROUBLESHOOTING) if line not in NOT_HERE]
     assert len(lines) > 15
     output = {}
     for line in lines:
-        text = typed(night, line)
+        text = typed(incident, line)
         output.setdefault(line, text)
     assert "! target.bank is paused by the bus: login refused" in output["esb status"]
     assert re.search(r"bad\s+target bank\s.*login", output["esb doctor"])
@@ -179,11 +178,11 @@ def test_the_page_for_three_in_the_morning(night: Night, monkeypatch: pytest.Mon
     assert "balanced" in output["esb account"].splitlines()
     assert "done" in output["esb trace order=4711"]
     assert "by the configuration that accepted it" in output["esb explain ID"]
-    typed(night, "esb resume route orders")
-    assert "not XML" in (night.folder / "drop" / "bad" / "away.xml.reason.txt").read_text()
+    typed(incident, "esb resume route orders")
+    assert "not XML" in (incident.folder / "drop" / "bad" / "away.xml.reason.txt").read_text()
 
 
-def test_the_broken_table_of_three_in_the_morning(tmp_path: Path) -> None:
+def test_the_troubleshooting_page_recovers_from_a_broken_configuration(tmp_path: Path) -> None:
     """`esb check` says 2, and `esb run --last-good` runs the last one that ran, loudly."""
     terminal = Terminal(tmp_path)
     try:
@@ -202,14 +201,14 @@ def test_the_broken_table_of_three_in_the_morning(tmp_path: Path) -> None:
         terminal.close()
 
 
-@pytest.mark.parametrize("line", told())
-def test_a_command_of_a_page_runs(night: Night, line: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(night.folder)
-    typed(night, line)
+@pytest.mark.parametrize("line", page_commands())
+def test_a_command_of_a_page_runs(incident: Incident, line: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(incident.folder)
+    typed(incident, line)
 
 
 def test_what_is_not_typed_still_stands_somewhere() -> None:
-    found = {line for page in [*PAGES, NIGHT] for line in inline(page)}
+    found = {line for page in [*PAGES, TROUBLESHOOTING] for line in inline(page)}
     found |= {
         item.text
         for block in blocks(DOCS / "reference" / "commands.md")

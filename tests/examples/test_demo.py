@@ -35,7 +35,7 @@ def made(*words: str) -> Iterator[subprocess.Popen[str]]:
 
 
 def read_until(process: subprocess.Popen[str], words: str) -> str:
-    """What it says up to the line with these words."""
+    """The output up to the line with these words."""
     assert process.stdout is not None
     output = ""
     for line in process.stdout:

@@ -1,5 +1,4 @@
-"""A stored message is explained by planning it once more, with the table that accepted it (R20); what it was is told by
-the bits of its decision when the body is gone."""
+"""A stored message is explained by planning it again, or by the bits of its decision when the body is gone (R20)."""
 
 from __future__ import annotations
 

@@ -88,18 +88,18 @@ FILES = {
 }
 
 
-class Night:
+class Incident:
     """The folder, the bus in it, and what its reader knows."""
 
     def __init__(self, folder: Path, running_bus: BusProcess) -> None:
         self.folder = folder
-        self._house = running_bus
+        self._bus = running_bus
 
     def ask(self, path: str) -> Any:
-        return asyncio.run(self._house.ask(path))[1]
+        return asyncio.run(self._bus.ask(path))[1]
 
     def filled(self, line: str) -> str:
-        """A command of a page with its placeholders filled by what holds tonight: `ID` is one that the verb can use."""
+        """A command of a page with its placeholders filled from the incident: `ID` is one that the verb can use."""
         words = line.split()
         kind = words[1] if len(words) > 1 else ""
         known = {
@@ -131,12 +131,12 @@ def _post(port: int, body: str) -> None:
         assert answer.status == 202
 
 
-async def _until(night: Night, running_bus: BusProcess) -> None:
-    """Returns when the night is as bad as it gets."""
+async def _wait_for_problems(incident: Incident, running_bus: BusProcess) -> None:
+    """Returns when every problem of the incident is there."""
 
     async def has_every_problem() -> bool:
         held = {kind: (await running_bus.ask(f"/held/{kind}"))[1]["groups"] for kind in HELD}
-        back = (night.folder / "drop" / "bad" / "away.xml.reason.txt").exists()
+        back = (incident.folder / "drop" / "bad" / "away.xml.reason.txt").exists()
         enough = back and all(sum(group["count"] for group in held[kind]) >= count for kind, count in HELD.items())
         _, status = await running_bus.ask("/status")
         targets = {item["name"]: item for item in status["targets"]}
@@ -146,7 +146,7 @@ async def _until(night: Night, running_bus: BusProcess) -> None:
 
 
 @contextmanager
-def bad_night(folder: Path) -> Iterator[Night]:
+def open_incident(folder: Path) -> Iterator[Incident]:
     """A running bus with all that goes wrong; ended and cleaned up at the end."""
     erp, bank, away = Neighbour(), Neighbour(), free_port()
     erp.answer = lambda path, body: (400, b"no such article") if b"none" in body else (200, b"taken")
@@ -173,9 +173,9 @@ def bad_night(folder: Path) -> Iterator[Night]:
         for number in range(3):
             _post(port, ORDER.format(id=100 + number, customer="new", total="1"))
             _post(port, ORDER.format(id=200 + number, customer="bank", total="1"))
-        night = Night(folder, running_bus)
-        asyncio.run(_until(night, running_bus))
-        yield night
+        incident = Incident(folder, running_bus)
+        asyncio.run(_wait_for_problems(incident, running_bus))
+        yield incident
 
 
 def _ended(running_bus: BusProcess) -> None:

@@ -157,7 +157,7 @@ async def test_a_test_is_tried_in_the_running_bus() -> None:
 
 
 async def in_time(harness: Harness, work: Coroutine[Any, Any, Any]) -> Any:
-    """What it gives, while the clock is moved."""
+    """The result of the awaitable, while the clock is moved."""
     task = asyncio.ensure_future(work)
     while not task.done():
         await harness.advance(1)

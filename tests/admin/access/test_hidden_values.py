@@ -112,7 +112,7 @@ def seen_in(text: str) -> list[str]:
 
 
 def asked_for(door: str, ids: Mapping[str, str]) -> list[dict[str, Any]]:
-    """Questions to a door: for each message where it takes an id."""
+    """Requests to an endpoint: one for each message where it takes an id."""
     if "{id}" in door:
         return [{"id": name, "body": "1"} for name in ids.values()]
     if "{kind}" in door:
