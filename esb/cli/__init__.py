@@ -136,9 +136,10 @@ def _print_version(context: click.Context, option: click.Parameter, is_given: bo
     if is_given and not context.resilient_parsing:
         from importlib.metadata import version
 
+        from esb.cli.terminal import print_line
         from esb.store.sqlite.migrations import schema_version
 
-        click.echo(f"esb, version {version('esb')} (store format {schema_version()})")
+        print_line(f"esb, version {version('esb')} (store format {schema_version()})")
         context.exit()
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final, Literal, NotRequired, TypedDict
 
 from esb.admin.access.redactor import WITHHELD, Redactor
@@ -22,8 +22,8 @@ class StepFields(TypedDict):
     name: str
     count: int
     body: BodyJson | None
-    lines: list[tuple[str, str]]
-    headers: list[tuple[str, str]]
+    lines: Sequence[Sequence[str]]
+    headers: Sequence[Sequence[str]]
 
 
 class StepJson(StepFields):
