@@ -105,13 +105,13 @@ async def approve(visit: Visit) -> web.Response:
 
 async def show_rollback(visit: Visit) -> web.Response:
     earlier, nodes = await asyncio.gather(
-        visit.get("/config/earlier", table=visit.request.match_info["hash"]), visit.get("/nodes")
+        visit.get("/config/earlier", table=visit.request.match_info["table"]), visit.get("/nodes")
     )
     return visit.render("config_rollback.html", earlier=earlier, nodes=nodes["nodes"])
 
 
 async def roll_back(visit: Visit) -> web.Response:
-    config_hash, reason = visit.request.match_info["hash"], (await visit.form()).get("reason", "").strip()
+    config_hash, reason = visit.request.match_info["table"], (await visit.form()).get("reason", "").strip()
     try:
         response = await visit.post("/rollback", table=config_hash, reason=reason)
     except Refused as error:
