@@ -145,5 +145,6 @@ def declaration_fault(component: Component[Any], options: Any) -> str:
         except msgspec.ValidationError as error:
             return f"declares a wrong effect: {error}"
         declared.append(effect.body)
-    needed = [(word, name) for word in declared for name in _OPTIONS_NEEDED.get(word, ()) if not hasattr(options, name)]
+    kind = component.options  # not the value: its properties may raise before the component's own check has run
+    needed = [(word, name) for word in declared for name in _OPTIONS_NEEDED.get(word, ()) if not hasattr(kind, name)]
     return next((f'declares "{word}", but has no option {name}' for word, name in needed), "")
