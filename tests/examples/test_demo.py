@@ -31,7 +31,7 @@ def made(*words: str) -> Iterator[subprocess.Popen[str]]:
             yield process
         finally:
             if process.poll() is None:
-                process.kill()
+                os.killpg(process.pid, signal.SIGTERM)  # the demo then ends its own processes
 
 
 def read_until(process: subprocess.Popen[str], words: str) -> str:
@@ -75,7 +75,7 @@ def test_the_demo_on_rabbitmq_loses_nothing_and_ends_by_ctrl_c_with_all_its_proc
         browser = urllib.request.build_opener(urllib.request.HTTPCookieProcessor())
         with browser.open(f"{address}login", f"user=viewer&key={password}".encode(), timeout=60) as page:
             assert b"order-files" in page.read()
-        assert any("rabbitmq" in name for name in left_over("demo-rabbit", "demo-broker"))
+        assert any("-s rabbit boot" in name for name in left_over("demo-rabbit", "demo-broker"))
         os.killpg(process.pid, signal.SIGINT)
         assert process.stdout is not None
         rest = process.stdout.read()
