@@ -29,6 +29,7 @@ _UNIT_NS: Final = {
 }
 _OFFSET: Final = re.compile(r"([+-]?)(\d\d):(\d\d)", re.ASCII)
 _TIME_OF_DAY: Final = re.compile(r"%[HIcX]")
+_YEAR: Final = re.compile(r"%[YyGcxDF]")
 _FRACTION: Final = re.compile(r"(?<=:\d\d)[.,](\d{1,9})", re.ASCII)
 NS_PER_SECOND: Final = 10**9
 
@@ -182,7 +183,10 @@ class DateFunctions:
         if "%f" in form and (found := _FRACTION.search(value)) and len(found[1]) > 6:
             text, fraction = value[: found.start(1) + 6] + value[found.end() :], found[1][6:]
         try:
-            stamp = datetime.strptime(text, form)
+            if "%Y" in form or _YEAR.search(form.replace("%%", "")):
+                stamp = datetime.strptime(text, form)
+            else:  # Python 3.15 refuses a day without a year; the versions before it assume 1900
+                stamp = datetime.strptime(f"1900|{text}", f"%Y|{form}")
             if stamp.tzinfo is None:
                 stamp = stamp.replace(tzinfo=self._zone(where, "date()"))
                 if _TIME_OF_DAY.search(form.replace("%%", "")):

@@ -43,6 +43,7 @@ NANO = "2026-03-01T02:10:00.123456789Z"
         ("formatDate(now, '%H:%M', 'Asia/Kathmandu')", "07:55"),
         ("now.formatDate('100%%')", "100%"),
         ("date('24.12.2026', '%d.%m.%Y')", datetime(2026, 12, 24, tzinfo=UTC)),
+        ("date('24.12.', '%d.%m.')", datetime(1900, 12, 24, tzinfo=UTC)),
         ("date('24.12.2026 10:00', '%d.%m.%Y %H:%M', 'Europe/Berlin')", datetime(2026, 12, 24, 9, tzinfo=UTC)),
         ("date('2026-12-24T10:00:00+0100', '%Y-%m-%dT%H:%M:%S%z')", datetime(2026, 12, 24, 9, tzinfo=UTC)),
         ("string(date('10:00:00.123456789 24.12.2026', '%H:%M:%S.%f %d.%m.%Y'))", "2026-12-24T10:00:00.123456789Z"),

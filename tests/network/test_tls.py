@@ -43,7 +43,7 @@ def any_python(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) 
 @pytest.mark.usefixtures("any_python")
 @pytest.mark.parametrize("ca", ["ca.pem", "erp.pem"], ids=["authority-without-key-usage", "not-a-root"])
 def test_a_certificate_in_ca_is_trusted_on_every_python(tmp_path: Path, ca: str) -> None:
-    pair = Authority(tmp_path).issue("erp")
+    pair = Authority(tmp_path, has_key_usage=False).issue("erp")
     assert shake_hands(Tls(ca=ca).client(tmp_path), pair) == "TLSv1.3"
 
 

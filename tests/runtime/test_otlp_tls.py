@@ -33,7 +33,7 @@ async def test_the_receiver_is_checked_by_ca_alone_on_every_python(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ca: str, is_trusted: bool
 ) -> None:
     """By urllib3's own flags Python 3.13 refuses the first file, and Python 3.11 the second."""
-    pair, registry = Authority(tmp_path).issue("collector"), load_plugins()
+    pair, registry = Authority(tmp_path, has_key_usage=False).issue("collector"), load_plugins()
     other = Authority(tmp_path, "other")
     monkeypatch.setenv("REQUESTS_CA_BUNDLE", str(other.cert if is_trusted else tmp_path / "ca.pem"))
     if not is_trusted:

@@ -23,15 +23,17 @@ class Pair(Struct, frozen=True):
 
 
 class Authority:
-    """Signs certificates; its own is `ca.pem` in `folder`."""
+    """Signs certificates; its own is `ca.pem` in `folder`. Without a key usage, as from a plain `openssl req -x509`, the
+    default context of Python 3.13 refuses it."""
 
-    def __init__(self, folder: Path, name: str = "ca") -> None:
+    def __init__(self, folder: Path, name: str = "ca", *, has_key_usage: bool = True) -> None:
         folder.mkdir(parents=True, exist_ok=True)
         self.folder = folder
         self.cert = folder / f"{name}.pem"
         self._key = folder / f"{name}.key"
         made = ["-x509", "-days", "3650", "-subj", f"/CN=esb test {name}", "-out", str(self.cert)]
-        _openssl("req", *_new_key(self._key), *made)
+        usage = ["-addext", "keyUsage=critical,keyCertSign,cRLSign"] if has_key_usage else []
+        _openssl("req", *_new_key(self._key), *made, *usage)
 
     def issue(self, name: str, host: str = "127.0.0.1", *, begin: float = -3600, end: float = 365 * 86_400) -> Pair:
         """A certificate for `host`, valid from `begin` to `end` in seconds from now."""

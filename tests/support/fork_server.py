@@ -6,6 +6,7 @@ process id, and at its end its exit code and processor time. A process is killed
 
 from __future__ import annotations
 
+import ctypes
 import gc
 import importlib
 import marshal
@@ -21,6 +22,7 @@ import time
 from contextlib import suppress
 
 MAX_REQUEST_BYTES = 1 << 18
+SYS_PIDFD_OPEN = 434
 LIBRARIES = ["aio_pika", "jinja2", "jsonschema_rs", "lxml.etree", "re2", "rich.console", "tomlkit", "watchfiles"]
 
 
@@ -72,7 +74,7 @@ def serve(listener: socket.socket) -> tuple[list[str], str, dict[str, str], list
                 clients[pid] = client
                 _answer(client, pid)
                 selector.register(client, selectors.EVENT_READ, pid)
-                selector.register(os.pidfd_open(pid), selectors.EVENT_READ, pid)
+                selector.register(_open_pidfd(pid), selectors.EVENT_READ, pid)
             elif isinstance(key.fileobj, socket.socket):
                 selector.unregister(key.fileobj)
                 os.kill(key.data, signal.SIGKILL)
@@ -83,6 +85,14 @@ def serve(listener: socket.socket) -> tuple[list[str], str, dict[str, str], list
                     _answer(client, (os.waitstatus_to_exitcode(status), usage.ru_utime + usage.ru_stime))
                     selector.unregister(client)
     os._exit(0)
+
+
+def _open_pidfd(pid: int) -> int:
+    """The Python of conda-forge is built without `os.pidfd_open`."""
+    file = ctypes.CDLL(None, use_errno=True).syscall(SYS_PIDFD_OPEN, pid, 0)
+    if file < 0:
+        raise OSError(ctypes.get_errno(), "pidfd_open failed")
+    return file
 
 
 def _answer(client: socket.socket, value: object) -> None:
