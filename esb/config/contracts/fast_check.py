@@ -26,7 +26,7 @@ _MAX_FAST_DIGITS: Final = 16
 
 
 def compile_check(field: Field, explain: ExplainInvalid, *, typed: bool, closed: bool) -> IsValid:
-    """Compiles the check of a field and those below it into one function, because a call for each value would cost more
+    """Compiles the check of a field and its subfields into one function, because a call for each value would cost more
     than the check itself.
 
     The function returns True only when there is no problem at all. `typed` means that the format distinguishes numbers
@@ -52,8 +52,8 @@ def compile_check(field: Field, explain: ExplainInvalid, *, typed: bool, closed:
 
 
 def _compile_value_check(field: Field, explain: ExplainInvalid, typed: bool, *, closed: bool) -> IsValid:
-    """The check for one field and those below it. When its type is not `list`, the check applies to each item of a
-    list."""
+    """The check for one field and its subfields. When its type is not `list`, the check applies to each
+    item of a list."""
     check_subfields = compile_check(field, explain, typed=typed, closed=closed) if field.subfields else None
     is_list = field.spec.type == "list"
     if check_subfields is not None and field.spec.type is None and not _has_limits(field):

@@ -74,7 +74,7 @@ class FieldChecker:
             problems += [self._problem("is not allowed", None, (*path, name), None) for name in unknown]
 
     def _check_field(self, field: Field, value: Any, path: FieldPath, typed: bool, problems: list[Problem]) -> None:
-        """Adds the problems of one field and of those below it."""
+        """Adds the problems of one field and its subfields."""
         if type(value) is list and field.spec.type != "list":
             for index, item in enumerate(value):
                 self._check_field(field, item, (*path, index), typed, problems)

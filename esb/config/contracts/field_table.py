@@ -21,7 +21,7 @@ from esb.message.tree_path import TreePath
 
 Severity = Literal["note", "warn", "quarantine", "reject"]
 RULE_VARIABLES: Final = frozenset({"body", "header", "codes", "now", "today", "message"})
-"""The variables that a rule can use. `codes` are the code tables of its file."""
+"""The variables that a rule can use. `codes` are the code lists of its file."""
 
 
 class FieldSpec(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -80,8 +80,8 @@ class Rule(Struct, frozen=True):
 
 
 class FieldTable(Struct, frozen=True):
-    """The whole file. `root` has the fields, `allows_others` tells whether a message can have other fields,
-    `rule_specs` are the rules as the file has them."""
+    """The whole file. `root` has the fields, `allows_others` permits further fields in a message, `rule_specs` are the
+    rules as written in the file."""
 
     root: Field
     rules: Sequence[Rule]
@@ -204,7 +204,7 @@ class FieldTableParser:
     def _flatten(
         self, fields: Mapping[str, Any], place: Place, parent: tuple[str, ...]
     ) -> Iterator[tuple[Place, tuple[str, ...], FieldSpec]]:
-        """Each field with its place and path. A table within a field is another field."""
+        """Each field with its place and path. A `{ ... }` within a field is another field."""
         for name, value in fields.items():
             own_place: Place = (*place, name)
             path = self._parse_path(name, own_place)

@@ -117,7 +117,7 @@ def _with_absolute_references(schema: Any, base: str) -> Any:
 
 
 def merge_schemas(one: ExpandedSchema, other: ExpandedSchema) -> dict[str, Any]:
-    """A schema that accepts only what both schemas accept."""
+    """A schema that accepts only the values that both schemas accept."""
     merged = dict(one)
     for key, value in other.items():
         merged[key] = value if key not in merged or merged[key] == value else _merge_keyword(key, merged[key], value)

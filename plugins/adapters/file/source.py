@@ -113,8 +113,8 @@ class FileSource:
         self._context.health("degraded", f"{problems[0]}{more}")
 
     async def _poll(self, folders: Sequence[Path], accept: Accept) -> None:
-        """Submits the files of the watched folder, and with `recursive` those of its subfolders. A subfolder that
-        cannot be used does not affect the others."""
+        """Submits the files of the watched folder, and with `recursive` of its subfolders. A subfolder that cannot be
+        used does not affect the others."""
         for folder in folders:
             try:
                 await self._poll_folder(folder, accept)
@@ -147,7 +147,7 @@ class FileSource:
         self._blocked[display_name(str(place))] = error.strerror or str(error)
 
     async def _submit(self, paths: Sequence[Path], folder: Path, accept: Accept) -> None:
-        """Submits claimed files, without those that another source of the same folder is submitting."""
+        """Submits claimed files, without the files that another source of the same folder is submitting."""
         in_progress = self._active.in_progress
         own = [path for path in paths if path not in in_progress]
         in_progress.update(own)
@@ -274,8 +274,8 @@ class FileSource:
         return hidden or self._done.matches(folder, parent) or self._bad.matches(folder, parent)
 
     def _scan(self, folder: Path) -> tuple[list[FileState], list[FileState]]:
-        """Returns all files of the folder, and those whose size and time did not change for `settled`, measured by the
-        clock of the bus. Both lists have the configured order."""
+        """Returns all files of the folder, and the settled ones, whose size and time did not change for `settled`,
+        measured by the clock of the bus. Both lists have the configured order."""
         begun = self._context.clock.now()
         trigger = self._trigger
         present = [

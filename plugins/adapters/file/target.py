@@ -42,8 +42,8 @@ _MAX_ROLL_SUFFIX_BYTES: Final = 40
 
 
 class FileTargetOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`exists` says what happens when the file name exists. `append` adds lines to one file; with `roll` a new file
-    begins regularly."""
+    """`exists` decides about a file name that is in use. `append` adds lines to one file; with `roll` a new file begins
+    regularly."""
 
     folder: str
     name: NameTemplate = NameTemplate("{message.id}")

@@ -45,7 +45,7 @@ class SqlSource(SqlOptions, frozen=True, forbid_unknown_fields=True, kw_only=Tru
 
 
 class SqlTarget(SqlOptions, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """One of `table`, `procedure` and `statement` says what is done with a row."""
+    """One of `table`, `procedure` and `statement` decides how a row is written."""
 
     upsert: str | tuple[str, ...] = ()
     procedure: str | None = None
