@@ -299,7 +299,7 @@ class StoreLocked(StoreError):
 
 
 _CONNECT_FAILED = re.compile(r"\[Errno (\d+)\] Connect call failed \('([^']+)', (\d+)[^)]*\)")
-"""What asyncio says when a connection cannot be opened."""
+"""The text of asyncio for a connection that cannot be opened."""
 
 
 def describe(error: BaseException) -> str:

@@ -55,8 +55,9 @@ class NullCounters:
 class QualityCounters(NullCounters):
     """Forwards every event, and counts duplicates and rejected messages for the store, which has no rows for them.
 
-    A killed process loses the counts since the last `save`, but no message. `failed_attempts` are those of each
-    target since the start."""
+    A killed process loses the counts since the last `save`, but no message. `failed_attempts` are counted for each
+    target since the start.
+    """
 
     def __init__(self, counters: Counters) -> None:
         self._counters = counters

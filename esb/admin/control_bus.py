@@ -67,7 +67,7 @@ class ControlBus:
         return await open_redactor(self.config, self.access, request, object)
 
     def wake_lanes(self, targets: Iterable[str] | None) -> None:
-        """Tells a running bus that deliveries of these targets are due; None means any target."""
+        """Notifies a running bus that deliveries of these targets are due; None means any target."""
         if self.bus is not None:
             self.bus.outbound.wake(targets)
 

@@ -57,7 +57,7 @@ class ProblemJson(TypedDict):
 
 
 class BodyJson(TypedDict):
-    """Either `text` or `base64`. `size` is that of the whole body; `cut` marks a body with only its beginning."""
+    """Either `text` or `base64`. `size` counts the whole body; `cut` marks a body with only its beginning."""
 
     text: NotRequired[str]
     base64: NotRequired[str]

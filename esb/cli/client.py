@@ -210,7 +210,7 @@ async def _call_any_address(config: Config, method: str, path: str, request: Map
 
 
 def _client_tls(config: Config, address: Address) -> ssl.SSLContext | None:
-    """Trusts the certificate of `[bus] admin_tls` itself, under any name: the address may be that of every interface.
+    """Trusts the certificate of `[bus] admin_tls` itself, under any name: the address may stand for every interface.
     Where the file is missing, the authorities of the system check the server."""
     if config.bus.admin_tls is None or isinstance(address, Path):
         return None

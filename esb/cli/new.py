@@ -58,8 +58,8 @@ def new(
 ) -> None:  # fmt: skip
     """Add a route from a template to the configuration, with a test. Without TEMPLATE: list the templates.
 
-    The templates are those of the configuration and those that come with esb. The latter are copied into the
-    configuration too."""
+    A template comes from the configuration or with esb. A template of esb is copied into the configuration too.
+    """
     config, registry = load_config(file)
     if openapi is not None or operation is not None:
         if template != "route" or openapi is None or operation is None or given:

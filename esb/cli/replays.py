@@ -53,7 +53,7 @@ def show_replay(context: click.Context, name: str, file: Path | None, as_json: b
 @json_option
 @click.pass_context
 def stop_replay(context: click.Context, name: str, file: Path | None, as_json: bool) -> None:
-    """Stop a replay. What was sent is still delivered; the other items stay as they are."""
+    """Stop a replay. Items that were sent are still delivered; the others stay as they are."""
     response = _stop(file or context.obj, name)
     print_response(
         response, as_json, lambda found: print_line("stopped" if found["stopped"] else "it had ended before")

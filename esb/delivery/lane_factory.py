@@ -38,7 +38,7 @@ def make_lane(
     has_journal: bool,
     key_owner: Sender | None = None,
 ) -> Lane:
-    """A lane that does not run yet. `lanes` are those of the bus, for a target that is a group of others. With
+    """A lane that does not run yet. `lanes` are all lanes of the bus, for a target that is a group of others. With
     `has_journal` the deliveries are rows of this node's store. `key_owner` sends to the node that owns the key of a
     message, when the target is that node's internal one."""
     settings = LaneSettings(spec, config.retry[spec.retry], context.policies)

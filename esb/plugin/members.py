@@ -102,7 +102,7 @@ class StepMembers(_Members, frozen=True, kw_only=True):
 
 
 class FoldMembers(_Members, frozen=True, kw_only=True):
-    """The optional members of an opened `Fold`, beside those of any step."""
+    """The optional members of an opened `Fold`, beside the members of any step."""
 
     needs_only_last: bool = False
     """`Fold.body` uses only the last item, so the others are not read."""

@@ -16,7 +16,7 @@ import msgspec
 from esb.auth import open_auth
 from esb.clock import Clock
 from esb.config.contracts import Contract, ContractFolder
-from esb.config.contracts.field_table import RULE_VARIABLES
+from esb.config.contracts.field_list import RULE_VARIABLES
 from esb.config.model import ComponentSpec, Config, Listener, SourceSpec
 from esb.config.pseudonyms import build_mask
 from esb.config.sections.expressions import bus_time_zone

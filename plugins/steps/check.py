@@ -130,7 +130,7 @@ def esb_steps() -> Iterable[Component[Any]]:
         Component(
             kind="step",
             name="check",
-            about="Checks the message against a contract: JSON Schema, XML Schema, Avro schema or field table.",
+            about="Checks the message against a contract: JSON Schema, XML Schema, Avro schema or field list.",
             options=CheckOptions,
             main="contract",
             open=_open,

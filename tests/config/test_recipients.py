@@ -36,4 +36,4 @@ def test_a_wrong_choice_is_reported_where_it_stands() -> None:
 
 def test_a_plan_says_what_a_message_may_name_now() -> None:
     (change,) = compare_configs(loaded(config_text('["a"]')), loaded(config_text('["a", "b"]')))
-    assert change.said == "to: added b if named by {body.to}"
+    assert change.text == "to: added b if named by {body.to}"

@@ -165,7 +165,7 @@ def test_an_unchanged_plugin_is_no_change_when_it_is_loaded_again(tmp_path):
     before, _ = load_config(tmp_path / "routes.toml")
     project(tmp_path, text + route(name="second"), {"other.py": plugin("other")})
     changes = compare_configs(before, load_config(tmp_path / "routes.toml")[0])
-    assert [(item.name, item.said) for item in changes] == [("second", "is new")]
+    assert [(item.name, item.text) for item in changes] == [("second", "is new")]
 
 
 def test_convert_and_eval_find_the_plugins_of_the_configuration_here(tmp_path, monkeypatch):

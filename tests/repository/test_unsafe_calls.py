@@ -18,7 +18,7 @@ ALLOWED = {
     ("plugins/formats/yaml/reader.py", "yaml"),
     ("plugins/formats/yaml/writer.py", "yaml"),
 }
-"""The one generator of code: from a parsed and checked expression or field table, never from a message. The
+"""The one generator of code: from a parsed and checked expression or field list, never from a message. The
 importer of plugins runs the bytes whose owner and hash it has checked. Of YAML's
 library only events are used, which build nothing."""
 

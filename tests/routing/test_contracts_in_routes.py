@@ -99,7 +99,7 @@ async def test_a_targets_contract_looks_at_the_very_bytes_also_of_what_no_step_h
         assert bus.targets["erp"].bodies == [b'{"id":  1}']
 
 
-async def test_a_target_that_takes_csv_accepts_it_by_a_field_table() -> None:
+async def test_a_target_that_takes_csv_accepts_it_by_a_field_list() -> None:
     files = {"contracts/erp-order@3.toml": '[field]\ntotal = { type = "decimal", range = "..9", required = true }'}
     async with open_harness(ACCEPTS.replace("FORMAT", "csv"), files=files) as bus:
         assert await fate(bus, {"id": "1", "total": 9}) == ("done", "")

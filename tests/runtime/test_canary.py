@@ -84,7 +84,7 @@ async def test_messages_of_one_customer_go_one_way_and_keep_their_configuration_
             ways.setdefault(customer, set()).add(ONE if ONE in body else TWO)
         assert {len(way) for way in ways.values()} == {1}
         assert set().union(*ways.values()) == {ONE, TWO}
-        kept = await bus.bus.store.messages(table=trial.config.hash[:12])
+        kept = await bus.bus.store.messages(config_hash=trial.config.hash[:12])
         assert len(kept) == sum(TWO in body for body in bus.targets["erp"].bodies)
         assert trial.evidence.impact.counts == {"body": 60}, "both tables plan every message"
         for uid in trial.evidence.impact.groups[0].examples:
@@ -258,7 +258,7 @@ async def test_a_start_goes_on_with_the_same_configuration_its_evidence_and_the_
         assert trial.evidence.impact.counts == {"body": 3}
         await orders(bus, 1)
         assert trial.why == "output differs > 3%: 4 of 4 messages have a different result"
-        assert len(await bus.bus.store.messages(table=trial.config.hash)) == 4
+        assert len(await bus.bus.store.messages(config_hash=trial.config.hash)) == 4
     async with started(tmp_path, clock) as bus:
         assert bus.bus.canary.trial is not None
         assert (bus.bus.canary.trial.state, bus.bus.canary.trial.why) == ("undone", trial.why)

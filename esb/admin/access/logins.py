@@ -21,7 +21,7 @@ REFUSAL_DELAY_S: Final = 0.5
 MAX_WAIT_S: Final = 5.0
 """An address whose refusals have added up to a longer wait is refused at once."""
 _NO_PASSWORD: Final = PasswordHash(ScryptCost(), bytes(16), bytes(32))
-"""Checked for a name without a password, so that the time of a refusal does not show who has one."""
+"""Checked for a name without a password, so that the time of a refusal does not show which users have one."""
 
 Users = Callable[[], Mapping[str, UserSpec]]
 """Returns the users of the configuration that runs now."""
@@ -47,7 +47,7 @@ class LoginCheck:
         self._hashing = asyncio.Lock()
 
     async def check(self, secret: str, address: str, name: str = "") -> Login | None:
-        """The login of a key, or of a name with its password; None for a wrong one. Raises Busy, without looking at the
+        """The login of a key, or of a name with its password; None for a wrong one. Raises Busy, without checking the
         secret, after too many wrong ones."""
         wait = self._charge(address)
         login = self._find_key(secret, name) or (await self._check_password(name, secret) if name else None)

@@ -1,4 +1,4 @@
-"""Writes to the journal who has seen the content of messages."""
+"""Writes each view of message content to the journal, with its user."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class PayloadAudit:
 
     async def record(self, caller: Principal, endpoint: Endpoint, parameters: Mapping[str, Any], response: Any) -> None:
         """Records a response with payloads. Raises Busy when it must not be shown for lack of a record. The admin key
-        is then only logged: somebody must be able to look into a bus with a full disk."""
+        is then only logged: an operator must be able to inspect a bus with a full disk."""
         if endpoint.payloads == "never" or "withhold" in parameters or not caller.is_remote:
             return
         if _is_empty(response) or (endpoint.payload_field and not _has_field(response, endpoint.payload_field)):

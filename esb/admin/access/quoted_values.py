@@ -33,7 +33,7 @@ def hide_in_reasons(response: Any, is_reason: bool = False) -> Any:
 def _is_reason(field: str, entry: Mapping[str, Any]) -> bool:
     match field:
         case "why":
-            return "actor" not in entry  # else it has the words of a person
+            return "actor" not in entry  # with an actor it is an operator's own text
         case "text":
             return "code" in entry  # a failed attempt
         case "said":

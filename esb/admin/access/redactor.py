@@ -171,25 +171,25 @@ class Redactor:
         fields is not shown at all; with `[bus] hide`, a body of segments."""
         if body is None or self.unmasked:
             return body_json(body, media, cut)
-        plain = body_json(body, media, None if cut is None else 4 * cut)
-        assert plain is not None
+        result = body_json(body, media, None if cut is None else 4 * cut)
+        assert result is not None
         if self._hides_segments(body) or (
             self._config.field_classes
-            and not ("text" in plain and (_is_readable(body, media) or self._mask.csv_delimiter(plain["text"])))
+            and not ("text" in result and (_is_readable(body, media) or self._mask.csv_delimiter(result["text"])))
         ):
             notice = "(bytes in which no field can be found; --unmask shows them)"
             return with_media({"text": notice, "masked": True, "size": len(body)}, media)
-        if "text" not in plain and not self._config.bus.hide:
+        if "text" not in result and not self._config.bus.hide:
             return body_json(body, media, cut)
-        text = readable_text(plain)
+        text = readable_text(result)
         redacted = await asyncio.to_thread(self._mask.body, text)
-        if "text" not in plain and redacted == text:
+        if "text" not in result and redacted == text:
             return body_json(body, media, cut)
-        plain.pop("base64", None)
-        plain["text"] = redacted[:cut]
+        result.pop("base64", None)
+        result["text"] = redacted[:cut]
         if cut is not None and len(redacted) > cut:
-            plain["cut"] = True
-        return plain if redacted == text else {**plain, "masked": True}
+            result["cut"] = True
+        return result if redacted == text else {**result, "masked": True}
 
 
 class WithholdingRedactor(Redactor):

@@ -77,7 +77,7 @@ def authorize(principal: Principal, endpoint: Endpoint, parameters: Mapping[str,
     withheld from a user without the right. Raises Forbidden."""
     require_role(principal, endpoint.needed_role)
     if parameters.get("disk") or str(parameters.get("through", "")).startswith("plan:"):
-        require_role(principal, "admin")  # the bus would load files and plugins that nobody has applied
+        require_role(principal, "admin")  # the bus would load files and plugins that were never applied
     if endpoint.payloads == "always" or "unmask" in parameters:
         require_payloads(principal)
     if "unmask" in parameters and not principal.may_unmask:

@@ -13,7 +13,7 @@ from esb.config.credentials import hash_key
 
 SESSION_S: Final = 12 * 3600
 MAX_SESSIONS_PER_USER: Final = 100
-"""With one more session the oldest of this user ends."""
+"""The limit of sessions for one user. A further session ends the oldest one."""
 
 
 class Session(Struct, frozen=True):

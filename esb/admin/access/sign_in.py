@@ -34,7 +34,7 @@ _PAGE_ADDRESS: Final = re.compile(r"/(ui/[!-~]*|\?[!-~]*)?")
 
 
 class SignIn:
-    """Authenticates each request. `may_unmask` is false where hidden values are shown to nobody."""
+    """Authenticates each request. `may_unmask` is false where hidden values are never shown."""
 
     def __init__(self, logins: LoginCheck, clock: Clock, *, may_unmask: bool) -> None:
         self._logins = logins
@@ -123,13 +123,15 @@ def session_token(request: web.Request) -> str:
 
 
 def _cookie_name(request: web.Request) -> str:
-    """Browsers share cookies between the ports of a host, and each port may be another bus."""
+    """The name of the cookie, with the port: browsers share cookies between the ports of a host, and each port may be
+    another bus."""
     port = request.host.rpartition(":")[2]
     return f"esb_session_{port}" if port.isascii() and port.isdigit() else "esb_session"
 
 
 async def _refuse_forgery(request: web.Request, principal: Principal) -> None:
-    """A browser sends its cookie with requests that other sites cause. Those may only open a page."""
+    """Refuses forged requests. A browser sends its cookie with requests that other sites cause; such a request may only
+    open a page."""
     if request.method in ("GET", "HEAD"):
         if is_from_other_site(request) and not (_PAGE_ADDRESS.fullmatch(request.raw_path) and _is_link(request)):
             raise Forbidden("another site may only link to a page")

@@ -275,7 +275,8 @@ def _check_certificates(spec: AlertSpec, seen: Observation) -> Iterator[Result]:
 
 
 def _check_disk(spec: AlertSpec, seen: Observation) -> Iterator[Result]:
-    """The subject is that of a store which refuses messages: the cause is the same."""
+    """Checks the disk. Its finding has the same subject as a store that refuses messages, because the cause is the
+    same."""
     full = min((datetime.fromisoformat(text).timestamp() for text in seen.figures["disk_full"]), default=None)
     if spec.disk_free is not None and seen.status["disk_free"] < spec.disk_free:
         title = f"The disk of the store has less than {spec.disk_free} free"
@@ -287,7 +288,7 @@ def _check_disk(spec: AlertSpec, seen: Observation) -> Iterator[Result]:
 
 
 def _list_problems(status: Status) -> Iterator[Symptom]:
-    """The problems of the status, without their reasons: those may repeat a part of a message."""
+    """The problems of the status, without their reasons: a reason may repeat a part of a message."""
     without_broker = {f"target.{item['name']}" for item in status["targets"] if halt_kind(item) == "broker"}
     for item in list_incidents({**status, "alerts": ()}):
         command = item.command or "esb status"

@@ -121,7 +121,7 @@ def _list_lines(item: Notification) -> list[str]:
 
 
 def slack_body(item: Notification) -> dict[str, Any]:
-    """For an incoming webhook of Slack, Mattermost or Rocket.Chat. Slack reads &, < and > as markup."""
+    """The body for an incoming webhook of Slack, Mattermost or Rocket.Chat. Slack reads &, < and > as markup."""
     return {"text": html.escape("\n".join([item.headline, *_list_lines(item)]), quote=False)}
 
 

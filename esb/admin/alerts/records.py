@@ -17,7 +17,8 @@ Kind = Literal[
     "down", "problem", "errors", "age", "silent", "disk", "few", "many", "dead", "parked", "quarantined", "certificate",
     "notice", "review",
 ]  # fmt: skip
-"""The kind of a finding. "few" and "many" are the two sides of `volume`; "problem" and "notice" those of `problems`."""
+"""The kind of a finding. "few" and "many" are the two sides of `volume`; "problem" and "notice" belong to
+`problems`."""
 WORST_FIRST: Final[tuple[Kind, ...]] = get_args(Kind)
 _FAILING: Final = frozenset(WORST_FIRST[: WORST_FIRST.index("few")])
 MAX_RESOLVED: Final = 100
@@ -55,7 +56,7 @@ class Finding(Struct, frozen=True, kw_only=True):
 
 
 class Notice(Struct, frozen=True):
-    """A notification that its channel has not accepted yet. `error` is that of the last attempt."""
+    """A notification that its channel has not accepted yet. `error` is from the last attempt."""
 
     channel: str
     event: Event

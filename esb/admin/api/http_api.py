@@ -50,7 +50,8 @@ log = logging.getLogger("esb.admin")
 
 MAX_BODY_BYTES = 64_000_000
 USERS_PATH, VIEWS_PATH = "/worker/users", "/worker/views"
-"""For the supervisor of a worker, on the socket only: it has neither the running configuration nor a store."""
+"""The paths for the supervisor of a worker, on the socket only: it has neither the running configuration
+nor a store."""
 _SECURITY_HEADERS = {
     "Content-Security-Policy": "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; "
     "connect-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'",

@@ -121,7 +121,7 @@ def _timed_out(item: MemberResponse) -> MemberResponse:
 class WorkersClient:
     """Sends requests to the workers of one machine. `sockets` has the admin socket of each by name. With
     `has_other_nodes` one of the workers also asks the nodes on other machines. `data_folder` keeps the files for the
-    next start. `users` are those of the configuration that the workers run."""
+    next start. `users` come from the configuration that the workers run."""
 
     def __init__(self, sockets: Mapping[str, Path]) -> None:
         self.sockets = sockets
@@ -133,14 +133,14 @@ class WorkersClient:
 
     async def request(self, method: str, path: str, body: bytes = b"", *, here: bool = False) -> tuple[int, Any]:
         """Status and merged response of all workers and, unless `here` is set, of all other nodes."""
-        plain, _, query = path.partition("?")
-        if plain in _ALL_OR_NONE_PATHS:
+        bare_path, _, query = path.partition("?")
+        if bare_path in _ALL_OR_NONE_PATHS:
             return await self.change_all(path, json.loads(body or b"{}"))
-        if plain in _ONE_WORKER_PATHS:
+        if bare_path in _ONE_WORKER_PATHS:
             return merge_responses(await self._request_any(method, path, body))
-        if here or not self.has_other_nodes or plain in _LOCAL_PATHS:
+        if here or not self.has_other_nodes or bare_path in _LOCAL_PATHS:
             responses = await self._request_all(method, path, body)
-            return merge_responses(_combine_ready(responses) if plain == "/ready" else responses)
+            return merge_responses(_combine_ready(responses) if bare_path == "/ready" else responses)
         responses, others = await asyncio.gather(
             self._request_all(method, path, body), self._request_any(method, path, body, scope="others")
         )
@@ -243,7 +243,7 @@ class WorkersClient:
 
 
 class WorkersApi(AdminApi):
-    """The admin API for all workers, with the same endpoints as that of one bus."""
+    """The admin API for all workers, with the same endpoints as the API of one bus."""
 
     def __init__(
         self, config: Config, client: WorkersClient, *, key: str | None = None, hosts: frozenset[str] = frozenset()

@@ -24,7 +24,7 @@ class Field(Struct, frozen=True):
 
 
 def list_fields(schema: Any, schemas: Mapping[str, Any]) -> list[Field]:
-    """The first fields of a schema. `schemas` are those that it refers to, by name."""
+    """The first fields of a schema. `schemas` are its referenced schemas, by name."""
     return list(islice(_fields_below(schema, "", {"components": {"schemas": schemas}}, frozenset()), MAX_FIELDS))
 
 

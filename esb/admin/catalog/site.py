@@ -28,8 +28,8 @@ _STATIC_FILES: Final = ("style.css", "catalog.css", "icon.svg")
 
 def page_name(kind: str, name: str) -> str:
     """The file of a route or a contract. A name with other characters gets a checksum, so that no two are the same."""
-    plain = re.sub(r"[^a-z0-9_@-]", "_", name)[:100]
-    return f"{kind}-{plain}.html" if plain == name else f"{kind}-{plain}-{zlib.crc32(name.encode()):08x}.html"
+    slug = re.sub(r"[^a-z0-9_@-]", "_", name)[:100]
+    return f"{kind}-{slug}.html" if slug == name else f"{kind}-{slug}-{zlib.crc32(name.encode()):08x}.html"
 
 
 def without_logins(text: str) -> str:
@@ -127,7 +127,7 @@ def _ends(names: Sequence[str]) -> list[str]:
 
 
 def _describe_versions(contract: Contract) -> list[Mapping[str, Any]]:
-    """The fields and the definition of each version. The export leaves out code tables, which may be confidential."""
+    """The fields and the definition of each version. The export leaves out code lists, which may be confidential."""
     if isinstance(contract, VersionedContract):
         return [item for version in contract.versions for item in _describe_versions(version.contract)]
     schema, schemas = export_contract(contract)

@@ -54,7 +54,7 @@ async def _read_signers(bus: Bus, response: MadePlan) -> list[str]:
 
 
 async def _run_process(request: PlanJob) -> MadePlan | PlanErrors:
-    """`-P` keeps modules of the working directory out."""
+    """Runs the process of the plan. `-P` keeps modules of the working directory out."""
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-P", "-m", "esb.admin.changes.plan_main",
         stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE,

@@ -1,5 +1,5 @@
-"""Endpoints for shadow comparison: where the responses of a new target differ from those of the old one (`compare =
-true` at an `any_of`)."""
+"""Endpoints for shadow comparison: where the responses of a new target differ from the old target's (`compare = true`
+at an `any_of`)."""
 
 from __future__ import annotations
 

@@ -30,7 +30,7 @@ _MARKS: Final = {
 _XML_ENCODING: Final = re.compile(rb"<\?xml[^>]*?encoding\s*=\s*[\"']([\w.-]+)")
 _LINE_END: Final = re.compile(r"(\r\n|\r|\n)")
 _NOT_TEXT: Final = re.compile("[\x00-\x08\x0e-\x19\x1b]")
-"""Control characters that no text has. Those of HL7 frames and the end mark of DOS pass a form unchanged."""
+"""Control characters that no text has. The marks of HL7 frames and the end mark of DOS pass a form unchanged."""
 
 
 class EditableText(Struct, frozen=True):
@@ -93,9 +93,9 @@ def apply_edit(body: bytes, media: str, edited: str, named: str = "") -> bytes:
     before = decode_body(body, media, named)
     pieces = _LINE_END.split(before.text)
     old, ends, new = pieces[::2], pieces[1::2], _LINE_END.split(edited)[::2]
-    kept = {position: ends[number] for number, position in _match_lines(old, new) if number < len(ends)}
+    old_ends = {position: ends[number] for number, position in _match_lines(old, new) if number < len(ends)}
     usual = max(dict.fromkeys(ends), key=ends.count, default="\n")
-    text = "".join(line + kept.get(position, usual) for position, line in enumerate(new[:-1])) + new[-1]
+    text = "".join(line + old_ends.get(position, usual) for position, line in enumerate(new[:-1])) + new[-1]
     try:
         return before.mark + text.encode(before.encoding)
     except UnicodeEncodeError as error:
@@ -106,7 +106,7 @@ def apply_edit(body: bytes, media: str, edited: str, named: str = "") -> bytes:
 
 
 def _match_lines(old: Sequence[str], new: Sequence[str]) -> Iterator[tuple[int, int]]:
-    """The numbers of old lines, each with that of the new line that is the same or takes its place."""
+    """The numbers of old lines, each with the number of the new line that is the same or takes its place."""
     head = _count_equal(old, new)
     tail = _count_equal(old[head:][::-1], new[head:][::-1])
     yield from ((number, number) for number in range(head))

@@ -243,7 +243,7 @@ async def waive_rule(control: ControlBus, request: WaiveRequest) -> Waived:
 
 
 async def discard_held(control: ControlBus, request: DiscardRequest) -> Discarded:
-    """Discards items for good, with the reason."""
+    """Discards items permanently, with the reason."""
     kind, selection, action = request["kind"], parse_required_selection(request), parse_action(request, "discard")
     if not action.why:
         raise BadRequest("discarding needs a reason")
@@ -306,7 +306,7 @@ async def fix_held(control: ControlBus, request: FixRequest) -> Edited:
 async def _select_rows(
     control: ControlBus, kind: HeldQueue, selection: Selection
 ) -> tuple[Sequence[int], Sequence[int]]:
-    """The rows of the selected deliveries, and those of the selected messages."""
+    """The rows of the selected deliveries and of the selected messages."""
     rows = await control.query(dead_letter_queries.read_dead_letters, kind, selection, limit=MAX_ROWS)
     deliveries = [item.row for item in rows if item.kind == "delivery"]
     return deliveries, [item.row for item in rows if item.kind == "message"]

@@ -46,7 +46,7 @@ class Pace(Struct, frozen=True):
         return max(1, min(size * 2, math.floor(self.per_second)))
 
     def duration_s(self, size: int) -> float:
-        """The least time from the start of a step to that of the next."""
+        """The least time from the start of a step to the start of the next."""
         return max(1.0, size / self.per_second)
 
 

@@ -30,7 +30,7 @@ class Planning(Struct, frozen=True):
 
 @asynccontextmanager
 async def open_planning(control: ControlBus, through: str) -> AsyncIterator[Planning]:
-    """The configuration that `through` names: the running one, that on disk, or one that a plan has applied. Raises
+    """The configuration that `through` names: the running one, the one on disk, or one that a plan has applied. Raises
     BadRequest, PlanOutdated and ConfigUnavailable."""
     bus, past, plan = control.require_bus(), control.past_configs, check_through(through).removeprefix("plan:")
     if plan == through:

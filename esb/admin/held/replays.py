@@ -53,7 +53,7 @@ MAX_TRIED: Final = 200
 """Items of one store that a dry run plans; the replay plans each of the others before it sends it."""
 MAX_OUTPUTS: Final = 3
 """Outputs of one item that a dry run shows."""
-MAX_KEPT_IDS: Final = 50
+MAX_RECORDED_IDS: Final = 50
 """Ids of a selection that the record of a replay keeps: as many as can be ticked on a page."""
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9-]{0,63}")
 
@@ -130,7 +130,7 @@ class ReplayStopped(WithNext):
 
 async def preview_replay(control: ControlBus, request: PreviewRequest) -> ReplayPreview:
     """The dry run of a replay. Nothing is changed. `selected` counts all items, `counts` the oldest ones, which are
-    planned; `deliveries` shows the first of those."""
+    planned; `deliveries` shows the first planned ones."""
     items, through = await control.query(select_items, request, MAX_ROWS), request.get("through") or "now"
     redactor, limit = masking_redactor(control.config, request), parse_limit(request, 20)
     trials: list[DeliveryTrial] = []
@@ -195,7 +195,7 @@ async def start_replay(control: ControlBus, request: StartReplayRequest) -> Repl
         raise PlanOutdated("the configuration has changed since the dry run: look at a new one")
     action, now = parse_action(request, "replay"), bus.clock.now()
     run = ReplayRun(
-        name=name, kind=request["kind"], selection=_kept_selection(request), through=through, rate=str(rate),
+        name=name, kind=request["kind"], selection=_recorded_selection(request), through=through, rate=str(rate),
         actor=action.actor, why=action.why, started=now, last=now, bus_started=bus.started, selected=len(items),
     )  # fmt: skip
     pace = Pace(rate.per_second * _share(bus, len(items), parse_integer(request.get("total"))), float(wait))
@@ -213,10 +213,10 @@ def parse_option(kind: type[U], option: str, text: str) -> U:
         raise BadRequest(f"{option}: {error}") from None
 
 
-def _kept_selection(request: Mapping[str, Any]) -> dict[str, Any]:
+def _recorded_selection(request: Mapping[str, Any]) -> dict[str, Any]:
     selection = {name: request[name] for name in SELECTION_OPTIONS if request.get(name)}
     ids = request.get("ids") or ()
-    return selection | ({"ids": list(ids[:MAX_KEPT_IDS])} if ids and not request.get("all") else {})
+    return selection | ({"ids": list(ids[:MAX_RECORDED_IDS])} if ids and not request.get("all") else {})
 
 
 def _share(bus: Bus, own: int, total: int | None) -> float:

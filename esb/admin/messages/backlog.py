@@ -1,4 +1,4 @@
-"""The backlog: each waiting delivery and message with the reason, its times, and what a person can do."""
+"""The backlog: each waiting delivery and message with the reason, its times, and advice."""
 
 from __future__ import annotations
 

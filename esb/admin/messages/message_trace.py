@@ -103,7 +103,7 @@ async def _source_event(control: ControlBus, message: MessageDetails) -> str | N
 
 
 async def _subscriber_messages(control: ControlBus, event: str) -> list[str]:
-    """The messages that were made from an event, including those of replays."""
+    """The messages that were made from an event, including replays."""
     uids = []
     for route, source in local_subscriptions(control.config):
         standing = await control.access.query(topic_events.read_subscription, source.name)
@@ -204,7 +204,7 @@ def _explain_without_body(journey: Journey, cases: Sequence[CaseDecision]) -> Ex
     lines = [line for case in cases for line in _case_lines(case)]
     lines += [ExplainLine("delivery", item.target, item.state, True) for item in journey.deliveries]
     return Explanation(
-        tuple(lines), journey.message.state, journey.message.reason, None, table=journey.config_hash, bare=True
+        tuple(lines), journey.message.state, journey.message.reason, None, config_hash=journey.config_hash, bare=True
     )  # fmt: skip
 
 

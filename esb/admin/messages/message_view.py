@@ -74,7 +74,7 @@ async def list_messages(control: ControlBus, request: MessagesRequest) -> Messag
         state=request.get("state"),
         since=parse_time(request.get("since")),
         key=request.get("key") or None,
-        table=request.get("table") or None,
+        config_hash=request.get("table") or None,
         limit=parse_limit(request, 100),
         after=request.get("after"),
     )

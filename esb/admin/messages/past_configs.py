@@ -40,7 +40,8 @@ from esb.store.outbox import engine_queries
 MAX_ROUTERS = 64
 """Compiled case lists that are cached."""
 KEEP_LOADED_S = 300.0
-"""A person looks at several messages of one configuration, and loading 500 routes takes half a second."""
+"""Seconds for which a loaded configuration is cached. An operator views several of its messages, and loading 500 routes
+takes half a second."""
 
 _decode_decisions = msgspec.msgpack.Decoder(DecisionLog).decode
 
@@ -73,7 +74,7 @@ class PastConfigs(Struct, frozen=True):
 
     @property
     def registry(self) -> Registry:
-        """The plugins of the running bus, or those beside the configuration."""
+        """The plugins of the running bus, or the plugins beside the configuration."""
         if self.bus is not None:
             return self.bus.registry
         folder = plugins_folder(self.config.file)

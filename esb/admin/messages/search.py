@@ -115,7 +115,7 @@ def _find_uid(query: str) -> str:
 
 
 async def _visible_keys(control: ControlBus, query: str, redactor: Redactor) -> tuple[KeyMatch, ...]:
-    """The business keys that `4711` or `order=4711` can mean, without those that are hidden."""
+    """The business keys that `4711` or `order=4711` can mean, without hidden ones."""
     name, _, value = (text.strip() for text in query.partition("="))
     keys = [(item, query) for item in await control.query(message_search.key_names, query)]
     if value and name in await control.query(message_search.key_names, value):

@@ -1,4 +1,4 @@
-"""The output of each step as people see it: masked, with the difference to the input of the step."""
+"""The output of each step for display: masked, with the difference to the input of the step."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ class ExplanationJson(TypedDict):
 
 async def explain_steps(replanner: Replanner, row: OpenMessage, redactor: Redactor) -> ExplanationJson:
     """The explanation of a message with `steps` and `outputs`, the bodies for its targets. `redactor` knows the hidden
-    values of the message as it came in. Nothing is stored or sent. Raises what `explain` raises."""
+    values of the message as it came in. Nothing is stored or sent. Raises the errors of `explain`."""
     collector = OutputCollector()
     explanation = await explain(replanner, row, clear=redactor.unmasked, hide=redactor.hidden_fields, outputs=collector)
     if redactor.hidden_fields:

@@ -1,4 +1,4 @@
-"""Explains why a delivery or a message waits: since when, until when, and what a person can do. Pure functions."""
+"""Explains why a delivery or a message waits: since when, until when, and the remedy. Pure functions."""
 
 from __future__ import annotations
 
@@ -35,14 +35,18 @@ class HaltJson(WaitJson):
 
 
 class WaitReason(Struct, frozen=True):
-    """`why` in words; `since` and `until` in seconds since the epoch, None when they are unknown or not set; `do` is
-    what a person can do, `command` the command that begins it."""
+    """The reason for a wait."""
 
     why: str
+    """The reason in words."""
     since: float | None
+    """The start in seconds since the epoch; None when it is unknown."""
     until: float | None
+    """The end in seconds since the epoch; None when it is unknown or not set."""
     do: str
+    """The advice for an operator."""
     command: str = "esb status"
+    """The command to begin with."""
 
     def to_json(self) -> WaitJson:
         """The reason as a part of a response."""

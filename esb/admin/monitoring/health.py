@@ -51,7 +51,7 @@ def _component_problems(control: ControlBus) -> list[ProblemJson]:
 
 
 async def list_problems(control: ControlBus) -> list[ProblemJson]:
-    """The problems of the status, without those of alerts."""
+    """The problems of the status, without alerts."""
     return [
         *(() if control.bus is None else [*_component_problems(control), *dead_node_problems(control.bus)]),
         *_maintenance_problems(control),

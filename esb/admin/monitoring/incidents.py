@@ -55,7 +55,7 @@ def find_incidents(status: Status) -> list[Incident]:
 
 
 def list_incidents(status: Status) -> list[Incident]:
-    """The incidents for the page: the worst first, and without those that repeat another one."""
+    """The incidents for the page: the worst first, and without repeats."""
     found = _of_targets_and_routes(status)
     first = {item.component: item for item in reversed(found) if item.severity == "failing"}
     found = [item for item in found if item.severity != "failing" or item is first[item.component]]
@@ -83,7 +83,7 @@ def _is_paused_by_bus(target: Status) -> bool:
 
 
 def component_name(component: str) -> str:
-    """The name of a health component for people. The API calls the configuration "table"."""
+    """The displayed name of a health component. The API calls the configuration "table"."""
     return "configuration" if component == "table" else component
 
 
@@ -110,7 +110,7 @@ def _of_problems(status: Status) -> Iterator[Incident]:
 
 
 def _of_alerts(status: Status, shown: Collection[tuple[str, str]] = ()) -> Iterator[Incident]:
-    """The open incidents of `[alert.*]`, except those whose cause is `shown` as a component with a severity."""
+    """The open incidents of `[alert.*]`, except incidents whose cause is `shown` as a component with a severity."""
     for item in status.get("alerts", ()):
         component = (
             item["subject"].replace("source.", "route.", 1) if item["severity"] == "failing" else item["subject"]

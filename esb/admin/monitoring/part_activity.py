@@ -20,7 +20,7 @@ _BOOKS: Final = {
     "route": ("messages", tuple(ORIGIN_ENTRIES.values()), ("quarantined", "unmatched", "dead", "expired")),
     "target": ("deliveries", PLANNED_ENTRIES[:1], ("dead", "expired")),
 }
-"""For each scope: its book, the entries of what came in, and those of what failed."""
+"""For each scope: its book, its entries for accepted items, and its entries for failed ones."""
 
 
 class HourCounts(TypedDict):
@@ -103,6 +103,6 @@ async def _target_activity(control: ControlBus, name: str, activity: Activity) -
 
 
 def _is_circuit_open(lane: Lane) -> bool:
-    """The default circuit breaker, or that of `open_after`."""
+    """Whether the default circuit breaker, or the one of `open_after`, is open."""
     pause = lane.flow.pause
     return lane.outcomes.outage.is_open or (pause is not None and pause.reason.startswith(OPEN_REASON))

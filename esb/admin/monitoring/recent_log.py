@@ -21,7 +21,7 @@ from esb.runtime.canary_trial import is_live_record
 LEVELS: Final = {"info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
 MAX_LINES: Final = 300
 """Lines of each level that are kept, so that many harmless lines do not displace an error."""
-MAX_KEPT_CHARS, MAX_SHOWN_CHARS = 4000, 1000
+MAX_STORED_CHARS, MAX_SHOWN_CHARS = 4000, 1000
 """A line is masked before it is cut to its shown length: the beginning of a secret would not be recognised."""
 
 
@@ -47,7 +47,7 @@ class RecentLog(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         with suppress(Exception):  # a line that cannot be formatted is counted by the handler that writes the log
             error = f": {record.exc_info[1]!r}" if record.exc_info and record.exc_info[1] else ""
-            text = f"{record.getMessage()}{error}"[:MAX_KEPT_CHARS]
+            text = f"{record.getMessage()}{error}"[:MAX_STORED_CHARS]
             if record.levelno not in self._lines:
                 self._lines[record.levelno] = deque(maxlen=MAX_LINES)
             self._lines[record.levelno].append(

@@ -1,5 +1,5 @@
-"""The traffic of routes and targets, and their connections. All figures are counts, so that those of several workers
-and nodes can be added."""
+"""The traffic of routes and targets, and their connections. All figures are counts, so that the figures of several
+workers and nodes can be added."""
 
 from __future__ import annotations
 

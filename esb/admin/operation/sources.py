@@ -81,7 +81,7 @@ def _with_position(config: Config) -> dict[str, SourceSpec]:
 
 
 def _shared_checkpoint(control: ControlBus, source: str) -> bytes | None:
-    """The checkpoint that the workers of a machine share. It is newer than those in their stores."""
+    """The checkpoint that the workers of a machine share. It is newer than the checkpoints in their stores."""
     if control.bus is not None:
         return control.bus.cluster.workers.read_checkpoint(source)
     data = bus_data_folder(control.config.data_folder)  # a stopped bus is asked store by store

@@ -35,7 +35,7 @@ def fold_repeats(actions: Sequence[Action]) -> list[dict[str, Any]]:
 
 
 def describe_object(text: str) -> tuple[str, str]:
-    """The object of an action for people, and the address of its page; "" where it has none."""
+    """The displayed object of an action, and the address of its page; "" where it has none."""
     kind, _, name = text.partition(" ")
     if kind == "plan":
         return f"plan {name[:12]}", "/ui/config"

@@ -31,8 +31,8 @@ class State(Struct, frozen=True):
 
 
 class Rates(Struct, frozen=True):
-    """`series` has the count of each minute and ends with that of the last 60 seconds. `error_rate` is the share of
-    failed attempts; None without any attempt."""
+    """`series` has the count of each minute and ends with the count of the last 60 seconds. `error_rate` is the share
+    of failed attempts; None without any attempt."""
 
     series: Sequence[int]
     attempts: int = 0
@@ -113,7 +113,7 @@ def _name_minutes_before(present: int) -> Sequence[str]:
 
 
 def _find_states(problems: Sequence[Problem]) -> dict[str, State]:
-    """The state of each component that a problem concerns: that of the worst one."""
+    """The state of each component that has problems, by its worst problem."""
     states: dict[str, State] = {}
     for problem in problems:
         states.setdefault(problem.component, State(problem.severity, problem.severity))
@@ -124,7 +124,7 @@ def _find_states(problems: Sequence[Problem]) -> dict[str, State]:
 
 
 def _count_held(held: Mapping[str, Sequence[Values]]) -> dict[str, Counter[str]]:
-    """The held items of each component by kind; "" has those of the whole bus."""
+    """The held items of each component by kind; "" stands for the whole bus."""
     counts: dict[str, Counter[str]] = {}
     for kind, groups in held.items():
         for group in groups:

@@ -16,7 +16,8 @@ _TIME_UNITS: Final = (("d", 86400), ("h", 3600), ("min", 60), ("s", 1))
 
 
 def format_number(value: float) -> str:
-    """With groups of thousands. A fraction keeps two significant digits, so that a small rate is not shown as 0."""
+    """Formats a number with groups of thousands. A fraction keeps two significant digits, so that a small rate is not
+    shown as 0."""
     if value == int(value) or abs(value) >= 10:
         return f"{value:,.0f}"
     return f"{value:.2g}" if abs(value) >= 0.01 else "< 0.01"
@@ -40,7 +41,7 @@ def format_size(size: float) -> str:
 
 
 def format_duration(seconds: float) -> str:
-    """In its largest unit; with the next unit for hours and days."""
+    """Formats a duration in its largest unit; with the next unit for hours and days."""
     if 0 < seconds < 1:
         return f"{seconds * 1000:.0f} ms"
     for (unit, length), (smaller, part) in pairwise(_TIME_UNITS):

@@ -49,7 +49,7 @@ class HeldSelection(Struct, frozen=True):
         return replace(self, fields={name: value for name, value in {**self.fields, **more}.items() if value})
 
     def up_to(self, newest: str | None) -> HeldSelection:
-        """Without the messages that are accepted after the newest one that the person has seen."""
+        """The selection without the messages that were accepted after the newest one that the user has seen."""
         if newest is None or "ids" in self.fields or "until" in self.fields:
             return self
         moment = datetime.fromisoformat(newest) + timedelta(milliseconds=2)  # the API cuts a time to milliseconds
@@ -69,7 +69,7 @@ def parse_held(kind: str, given: Mapping[str, Sequence[str]], zone: tzinfo = UTC
 
 
 async def read_selection(visit: Visit) -> HeldSelection:
-    """The selection of a request: that of the form, or else that of the address."""
+    """The selection of a request, from its form or else from its address."""
     query = visit.request.query
     is_form = visit.request.method == "POST"
     given = await visit.form_lists() if is_form else {name: query.getall(name) for name in query}

@@ -44,7 +44,7 @@ class Box(Struct, frozen=True):
 
 
 class Line(Struct, frozen=True):
-    """A path of SVG. `tone` is that of a state, or "flowing"."""
+    """A path of SVG. `tone` is the tone of a state, or "flowing"."""
 
     path: str
     tone: str

@@ -22,7 +22,7 @@ async def show_playground(visit: Visit) -> web.Response:
 
 
 async def try_message(visit: Visit) -> web.Response:
-    """The form as it was sent, and what the route would do with its message."""
+    """Shows the form as it was sent, and the route's result for its message."""
     form = await visit.form()
     try:
         headers = parse_header_lines(line for line in form.get("headers", "").splitlines() if line.strip())

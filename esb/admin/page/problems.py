@@ -1,4 +1,4 @@
-"""The problems of a bus for people, each with its cause, start, affected routes and remedy. Pure functions."""
+"""The problems of a bus for the page, each with its cause, start, affected routes and remedy. Pure functions."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _HELD: Final = {
 _RETRY_ADVICE: Final = "Check the target. Its deliveries are retried, and go out when it works again."
 _DRIFT_COMMAND: Final = "esb quality"
 _OF_ROUTE: Final = frozenset({"route", "source", "drift", "review", "subscription"})
-"""Kinds of components whose name begins with that of a route."""
+"""Kinds of components whose name begins with a route's name."""
 _PAGES: Final = {
     "table": ("Open the configuration", "/ui/config"),
     "canary": ("Open the configuration", "/ui/config"),

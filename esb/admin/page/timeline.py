@@ -28,7 +28,7 @@ class Event(Struct, frozen=True, kw_only=True):
 
 
 def list_events(journeys: Sequence[Mapping[str, Any]]) -> list[Event]:
-    """The events of these messages by time; those of one moment stay in the order of their causes."""
+    """The events of these messages by time; events of one moment stay in the order of their causes."""
     ordered = sorted(journeys, key=lambda item: item["made"] != "source")
     events = [event for item in ordered for event in _message_events(item)]
     return sorted(events, key=lambda event: (float("inf") if event.at is None else event.at, bool(event.target)))

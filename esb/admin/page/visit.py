@@ -1,4 +1,4 @@
-"""One request of a browser: who asks, the endpoints that this person may call, and the responses of a page."""
+"""One request of a browser: its user, the endpoints that this user may call, and the responses of a page."""
 
 from __future__ import annotations
 

@@ -43,7 +43,7 @@ STOP_POLL_S = 0.02
 
 
 class DeliveryConsumer:
-    """The `DeliveryQueue` of one lane, and its `Outcomes`: deliveries from the broker, and those of this node that are
+    """The `DeliveryQueue` of one lane, and its `Outcomes`: deliveries from the broker, and local deliveries that are
     too large for it. `wait_until_free` returns when no other consumer of this node uses a queue."""
 
     def __init__(

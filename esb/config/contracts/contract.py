@@ -31,18 +31,18 @@ class Checker(Protocol):
 
 
 class Contract:
-    """One contract. `files` are its file and all files that it refers to, `hash` is the SHA-256 (hex) of them.
-
-    `secret` are the names of the fields whose values must not be shown: those with `"writeOnly": true` or an `x-class`
-    in JSON Schema, those with a class in a field list.
-    """
+    """One contract."""
 
     def __init__(self, name: str, kind: Kind, files: Sequence[Path], checker: Checker) -> None:
         self.name = name
         self.kind = kind
         self.files = tuple(files)
+        """Its file and all files that it refers to."""
         self.hash = hash_files(files)
+        """The SHA-256 (hex) of `files`."""
         self.secret = checker.secret
+        """The names of the fields whose values must not be shown: fields with `"writeOnly": true` or an `x-class` in
+        JSON Schema, or with a class in a field list."""
         self._checker = checker
 
     def check(self, message: Message, formats: bool = False) -> list[Problem]:

@@ -11,7 +11,7 @@ from typing import Any, Final
 from esb.config.contracts import openapi
 from esb.config.contracts.avro import AvroSchema
 from esb.config.contracts.contract import Contract, hash_files
-from esb.config.contracts.field_table import Field, FieldTable, is_blocking, read_field_table
+from esb.config.contracts.field_list import Field, FieldList, is_blocking, read_field_list
 from esb.config.contracts.schema_bundle import SchemaBundle
 from esb.config.contracts.schema_files import SchemaFolder, read_json
 from esb.config.contracts.value_types import Kind
@@ -55,7 +55,7 @@ def _export_single(contract: Contract) -> tuple[Any, Schemas]:
     file, place = openapi.split_name(contract.name) or (contract.name, "")
     name = _INVALID_IN_NAME.sub(".", ".".join([file.partition(".openapi.")[0], *place.split("/")[-1:]]).strip("."))
     if contract.kind == "toml":
-        return {"$ref": f"{COMPONENTS}{name}"}, {name: _export_field_table(read_field_table(contract.files[0], None))}
+        return {"$ref": f"{COMPONENTS}{name}"}, {name: _export_field_list(read_field_list(contract.files[0], None))}
     read = _read_avro if contract.kind == "avsc" else openapi.read_document
     bundle = SchemaBundle(SchemaFolder(contract.files[0]), read, openapi.dialect_of, prefix=COMPONENTS, root=name)
     return {"$ref": bundle.add(contract.files[0], place, "json")}, bundle.schemas
@@ -65,9 +65,9 @@ def _read_avro(file: Path) -> Any:
     return AvroSchema(read_json(file)).to_json_schema()
 
 
-def _export_field_table(table: FieldTable) -> Any:
-    """The schema of a field list. Code tables are left out: they may be confidential, such as a list of customers."""
-    return _export_field(table.root, closed=not table.allows_others)
+def _export_field_list(field_list: FieldList) -> Any:
+    """The schema of a field list. Code lists are left out: they may be confidential, such as a list of customers."""
+    return _export_field(field_list.root, closed=not field_list.allows_others)
 
 
 def _export_field(field: Field, *, closed: bool) -> dict[str, Any]:

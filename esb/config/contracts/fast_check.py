@@ -8,7 +8,7 @@ from collections.abc import Callable
 from decimal import Decimal
 from typing import Any, Final
 
-from esb.config.contracts.field_table import Field
+from esb.config.contracts.field_list import Field
 from esb.config.contracts.value_types import NUMBER_PATTERN, Range
 from esb.expressions.program import load_function
 

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from esb.config.contracts.contract import field_path
 from esb.config.contracts.fast_check import IsValid, compile_check
-from esb.config.contracts.field_table import Field, FieldTable, Rule, Severity
+from esb.config.contracts.field_list import Field, FieldList, Rule, Severity
 from esb.config.contracts.value_types import READERS, from_text
 from esb.config.contracts.waivers import RULE_PREFIX
 from esb.errors import MessageError, MissingField, Problem
@@ -29,10 +29,10 @@ class FieldChecker:
     field is not `list`, each item of a list is checked.
     """
 
-    def __init__(self, table: FieldTable, environment: Environment) -> None:
-        self._table = table
+    def __init__(self, field_list: FieldList, environment: Environment) -> None:
+        self._field_list = field_list
         self._zone = environment.zone
-        self.secret = frozenset(table.data_classes)
+        self.secret = frozenset(field_list.data_classes)
         self._fast_checks: dict[bool, IsValid] = {}
 
     def check(self, message: Message, formats: bool, /) -> list[Problem]:
@@ -44,11 +44,11 @@ class FieldChecker:
         is_valid = self._fast_checks.get(typed)
         if is_valid is None:  # compiled on first use: `esb check` does not need it
             is_valid = self._fast_checks[typed] = compile_check(
-                self._table.root, _explain_invalid, typed=typed, closed=not self._table.allows_others
+                self._field_list.root, _explain_invalid, typed=typed, closed=not self._field_list.allows_others
             )
         if not is_valid(message.body):
-            self._check_fields(self._table.root, message.body, (), typed, problems)
-        if self._table.rules:
+            self._check_fields(self._field_list.root, message.body, (), typed, problems)
+        if self._field_list.rules:
             problems += self._check_rules(message)
         return sorted(problems, key=lambda problem: _SEVERITY_ORDER.index(problem.severity)) if problems else problems
 
@@ -69,7 +69,7 @@ class FieldChecker:
                     problems.append(self._problem("is missing", None, (*path, name), subfield.spec.severity))
             else:
                 self._check_field(subfield, item, (*path, name), typed, problems)
-        if not self._table.allows_others:
+        if not self._field_list.allows_others:
             unknown = [name for name in value if name not in field.subfields]
             problems += [self._problem("is not allowed", None, (*path, name), None) for name in unknown]
 
@@ -96,8 +96,8 @@ class FieldChecker:
 
     def _check_rules(self, message: Message) -> Iterator[Problem]:
         scope = MessageScope(message, {}, self._zone)  # type: ignore[arg-type]  # the time zone of a bus, or UTC
-        scope["body"], scope["codes"] = message.body, self._table.codes
-        for rule in self._table.rules:
+        scope["body"], scope["codes"] = message.body, self._field_list.codes
+        for rule in self._field_list.rules:
             text = self._check_rule(rule, scope)
             if text:
                 severity = rule.spec.severity or "error"

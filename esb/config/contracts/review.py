@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from esb.config.contracts.avro import AvroSchema, SchemaResolution
 from esb.config.contracts.compatibility import Incompatibility, SchemaComparison
 from esb.config.contracts.contract import Contract, field_path
-from esb.config.contracts.field_table import is_blocking
+from esb.config.contracts.field_list import is_blocking
 from esb.config.contracts.folder import ContractFolder
 from esb.config.contracts.schema_expander import SchemaExpander, find_schema
 from esb.config.contracts.schema_files import read_json

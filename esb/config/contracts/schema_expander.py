@@ -8,7 +8,7 @@ from typing import Any, Final
 from urllib.parse import urljoin
 
 from esb.config.contracts.avro import AvroSchema
-from esb.config.contracts.field_table import read_field_table
+from esb.config.contracts.field_list import read_field_list
 from esb.config.contracts.openapi import load_schema, split_name
 from esb.config.contracts.schema_files import BASE_URI, SchemaFolder, read_json
 
@@ -53,7 +53,7 @@ def read_schema(file: Path) -> Any:
             return XsdConverter(file).convert()
         case ".avsc":
             return AvroSchema(read_json(file)).to_json_schema()
-    return read_field_table(file, None).to_json_schema()
+    return read_field_list(file, None).to_json_schema()
 
 
 class SchemaExpander:

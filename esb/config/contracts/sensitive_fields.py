@@ -7,7 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from esb.config.contracts.field_table import read_field_table
+from esb.config.contracts.field_list import read_field_list
 from esb.config.contracts.openapi import read_document
 from esb.errors import ConfigError, EsbError
 
@@ -25,7 +25,7 @@ def sensitive_fields(folder: Path) -> Mapping[str, str]:
                 fields |= sensitive_properties(read_document(file))
     for file in sorted(folder.glob("*@*.toml")):
         with suppress(ConfigError, OSError):
-            fields |= read_field_table(file, None).data_classes
+            fields |= read_field_list(file, None).data_classes
     return fields
 
 

@@ -14,7 +14,7 @@ import msgspec
 from msgspec import Struct
 
 from esb.config.contracts.contract import Contract
-from esb.config.contracts.field_table import is_blocking
+from esb.config.contracts.field_list import is_blocking
 from esb.config.toml import structs as values
 from esb.config.toml import syntax
 from esb.config.toml.diagnostics import Diagnostics, SourceMap, TomlFile, suggest_name

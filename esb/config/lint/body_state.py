@@ -329,7 +329,7 @@ def _state_after(step: StepSpec, body: BodyState) -> BodyState:
 
 
 def option_place(spec: ComponentSpec, text: str) -> Place:
-    """The place of the option that has this text as its value or key; that of the component when none has."""
+    """The place of the option that has this text as its value or key; the place of the component when none has."""
     for path, value in leaves(spec.options, all_fields=True):
         if text == (path[-1] if isinstance(value, Template | Expression) else value):
             return _place_of(spec, path)

@@ -38,9 +38,9 @@ def _constants(config: Config, expressions: ExpressionChecker) -> Iterator[tuple
         yield ("var", *path), str(path[-1]), value
     for name, spec in config.maps.items():
         for path, value in leaves(dict(spec.fields)):
-            plain = len(path) > 1 and path[-1] == "text"
-            field = str(path[-2] if plain else path[-1])
-            yield ("map", name, *path), field, value if plain else _constant_value(value, expressions)
+            is_text = len(path) > 1 and path[-1] == "text"
+            field = str(path[-2] if is_text else path[-1])
+            yield ("map", name, *path), field, value if is_text else _constant_value(value, expressions)
     for route in config.routes.values():
         for step in steps_before_delivery(route, config.targets):
             fields = step.main_value if isinstance(step.main_value, dict) else {}

@@ -41,7 +41,7 @@ class ReplyRules:
             self._check_late_refusals()
         elif not self._route.sources and self._route.from_route:
             for place in self._refusals(self._route.do):
-                self._warn_unheard(place)
+                self._warn_of_late_refusal(place)
 
     def _check_sources_agree(self) -> None:
         """All sources of a route must have the same `once` and `reply`."""
@@ -176,15 +176,15 @@ class ReplyRules:
         """Whether the route only reads and splits the body first: then the body is stored before it is read."""
         route = self._route
         texts = [route.once or "", *route.keys.values()]
-        plain = len(route.do) > 1 and route.do[0].effect.body == "read" and route.do[0].condition is None
+        begins_with_read = len(route.do) > 1 and route.do[0].effect.body == "read" and route.do[0].condition is None
         return (
             self._first_stored == 1
             and self._splits_first
-            and plain
+            and begins_with_read
             and not any(_BODY_VARIABLES.search(text) for text in texts)
         )
 
-    def _warn_unheard(self, place: Place) -> None:
+    def _warn_of_late_refusal(self, place: Place) -> None:
         message = (
             f"{self._prefix}senders of messages from other routes already have their reply: such a "
             f"message is quarantined instead"

@@ -85,8 +85,8 @@ def describe_struct(value: Struct, excluded: Iterable[str] = ()) -> dict[str, Fa
     for field in _fields(type(value)):
         item = getattr(value, field.name)
         if field.name not in excluded:
-            plain = not isinstance(item, Struct) or isinstance(item, (OutcomeSpec, ReplySpec))
-            facts[field.encode_name] = describe_value(item, field.name) if plain else describe_struct(item)
+            is_single = not isinstance(item, Struct) or isinstance(item, (OutcomeSpec, ReplySpec))
+            facts[field.encode_name] = describe_value(item, field.name) if is_single else describe_struct(item)
     return facts
 
 

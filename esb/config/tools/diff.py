@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final, Literal
 
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from esb.config.model import Config, Listener, MapSpec
@@ -28,12 +28,12 @@ MAX_LOOKUP_ROWS: Final = 10
 
 
 class Change(Struct, frozen=True):
-    """One change of a route, target, map or other part. `kind` and `name` identify the part, `said` describes the
+    """One change of a route, target, map or other part. `kind` and `name` identify the part, `text` describes the
     change."""
 
     kind: str
     name: str
-    said: str
+    text: str = field(name="said")
     how: Effect
 
 
@@ -41,7 +41,7 @@ class Difference(Struct, frozen=True):
     """One fact that has changed, and its path."""
 
     path: tuple[str, ...]
-    said: str
+    text: str
 
 
 def compare_facts(
@@ -162,8 +162,8 @@ def _compare_kind(kind: str, before: Config, after: Config, mask: Mask) -> Itera
 def _format_difference(item: Difference, mask: Mask) -> str:
     if item.path and mask.hides(item.path[-1]):
         return f"{': '.join(item.path)}: {_HIDDEN}"
-    separator = " " if item.said.startswith("is ") else ": "
-    return mask.text(separator.join(filter(None, (": ".join(item.path), item.said))))
+    separator = " " if item.text.startswith("is ") else ": "
+    return mask.text(separator.join(filter(None, (": ".join(item.path), item.text))))
 
 
 def _is_own_listener(name: str, item: Listener, config: Config) -> bool:

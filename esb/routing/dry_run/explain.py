@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextvars import ContextVar
 from typing import Any
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from esb.config.contracts.waivers import Waiver
 from esb.config.model import Config
@@ -43,7 +43,7 @@ class Explanation(Struct, frozen=True):
     retries: tuple[tuple[str, str], ...] = ()
     code: str = ""
     """The code of the first error; "" when there is none."""
-    table: str = ""
+    config_hash: str = field(default="", name="table")
     """The hash of the configuration."""
     bare: bool = False
     """The body was pruned, and only the stored decisions are shown."""

@@ -161,12 +161,12 @@ class ExplainWriter(PlanListener):
         """A value as text, at most 40 characters. It is masked when its expression names a hidden field."""
         if isinstance(value, BaseException):
             return self._mask.text(describe(value))
-        plain = to_builtins(value, enc_hook=str)
+        builtin = to_builtins(value, enc_hook=str)
         hidden = self._mask.hidden_field_in(written)
         if hidden is not None and not isinstance(value, bool):
-            return self._mask.alias(hidden, plain)
-        plain = self._mask.tree(plain)
-        text = str(plain).lower() if isinstance(plain, bool) else str(plain)
+            return self._mask.alias(hidden, builtin)
+        builtin = self._mask.tree(builtin)
+        text = str(builtin).lower() if isinstance(builtin, bool) else str(builtin)
         text = f'"{text}"' if isinstance(value, str) else text
         return text if len(text) <= 40 else f"{text[:37]}..."
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from time import thread_time
 from typing import Final, Literal
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from esb.clock import SystemClock
 from esb.config.model import Config
@@ -72,7 +72,7 @@ class DifferenceGroup(Struct):
 class Impact(Struct):
     """The result of comparing messages under two configurations."""
 
-    looked: int = 0
+    examined: int = field(default=0, name="looked")
     """The number of messages that were examined."""
     same: int = 0
     """Messages without a difference."""
@@ -209,7 +209,7 @@ async def impact_on(
     total = sum(len(rows) for rows in chosen.values())
     unchanged = total - sum(len(rows) for rows in tried.values())
     if unchanged == total:
-        return Impact(looked=total, same=total)
+        return Impact(examined=total, same=total)
     watchdog, clock = Watchdog(float(after[0].bus.step_timeout)), SystemClock()
     async with AsyncExitStack() as stack:
         stack.enter_context(watchdog.watching())
@@ -217,7 +217,7 @@ async def impact_on(
         new = await stack.enter_async_context(open_replanner(*after, clock, watchdog, changed))
         comparison = ImpactComparison(old, new)
         await asyncio.to_thread(_compare, comparison, tried)
-    comparison.impact.looked = total
+    comparison.impact.examined = total
     comparison.impact.same += unchanged
     return comparison.impact
 

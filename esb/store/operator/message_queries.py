@@ -172,15 +172,15 @@ def messages(
     key: str | None = None,
     limit: int = 100,
     after: int | None = None,
-    table: str | None = None,
+    config_hash: str | None = None,
 ) -> list[MessageRow]:
-    """Messages, the newest first. `after` is the row of the last one of the page before. `table` is the beginning of
-    the hash of the configuration that planned them. `key` is a business key, as `order=4711` or its value alone, or a
-    message's id."""
+    """Messages, the newest first. `after` is the row of the last one of the page before. `config_hash` is the beginning
+    of the hash of the configuration that planned them. `key` is a business key, as `order=4711` or its value alone, or
+    a message's id."""
     name, _, value = (key or "").partition("=")
     given = {
         "route": route, "state": state, "since": since, "until": until, "after": after, "key": key, "name": name,
-        "value": value, "table": table,
+        "value": value, "table": config_hash,
     }  # fmt: skip
     terms = " AND ".join(text for term, text in _TERMS.items() if given[term] is not None) or "1"
     if state in HELD_STATES:

@@ -66,12 +66,12 @@ class Output(Struct, frozen=True):
 
 
 def read_delivered(
-    db: sqlite3.Connection, which: Selection, limit: int, *, first_time: bool = False, table: str | None = None
+    db: sqlite3.Connection, which: Selection, limit: int, *, first_time: bool = False, config_hash: str | None = None
 ) -> Sequence[int]:
     """Delivered deliveries, the oldest first: the last round of each, or only the deliveries with one round
-    (`first_time`). `table`: only deliveries that this configuration planned, by the beginning of its hash."""
+    (`first_time`). `config_hash`: only deliveries that this configuration planned, by the beginning of its hash."""
     given = {name: getattr(which, name) for name in ("route", "target", "since", "until")}
-    given |= {"limit": limit, "rounds": 0 if first_time else 1_000_000, "table": table}
+    given |= {"limit": limit, "rounds": 0 if first_time else 1_000_000, "table": config_hash}
     if not which.ids:
         return [row for (row,) in db.execute(_DELIVERED, given).fetchall()]
     named = {row.row for row in read_deliveries(db, which.ids)}

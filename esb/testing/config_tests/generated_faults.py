@@ -138,10 +138,10 @@ def _format_test(fault: Fault, start: TestSpec, outcome: MessageOutcome) -> toml
     test = tomlkit.table()
     test.add("name", f"{start.route}: {fault.name}")
     test.add("route", start.route)
-    test.add("given", _inline_table({"text": fault.body.decode(errors="ignore"), **given}))
+    test.add("given", _in_braces({"text": fault.body.decode(errors="ignore"), **given}))
     if fault.answers:
-        test.add("answers", _inline_table(fault.answers))
-    test.add("expect", _inline_table(_current_outcome(outcome)))
+        test.add("answers", _in_braces(fault.answers))
+    test.add("expect", _in_braces(_current_outcome(outcome)))
     return test
 
 
@@ -153,10 +153,10 @@ def _current_outcome(outcome: MessageOutcome) -> dict[str, Any]:
     return {**expect, "ends": ends} if ends else expect
 
 
-def _inline_table(value: Mapping[str, Any]) -> tomlkit.items.InlineTable:
+def _in_braces(value: Mapping[str, Any]) -> tomlkit.items.InlineTable:
     table = tomlkit.inline_table()
     for key, item in value.items():
-        table.append(key, _inline_table(item) if isinstance(item, Mapping) else _format_string(item))
+        table.append(key, _in_braces(item) if isinstance(item, Mapping) else _format_string(item))
     return table
 
 

@@ -101,15 +101,15 @@ def _parse_value(data: bytes, at: int, depth: int) -> tuple[Any, int]:
         return data[begin:end].decode("utf-8", "backslashreplace"), end
     if kind not in b"FA" or depth == MAX_DEPTH:
         raise ValueError(chr(kind))
-    return (_parse_table if kind == ord("F") else _parse_list)(data, begin, end, depth + 1), end
+    return (_parse_fields if kind == ord("F") else _parse_list)(data, begin, end, depth + 1), end
 
 
-def _parse_table(data: bytes, at: int, end: int, depth: int) -> dict[str, Any]:
-    table: dict[str, Any] = {}
+def _parse_fields(data: bytes, at: int, end: int, depth: int) -> dict[str, Any]:
+    fields: dict[str, Any] = {}
     while at < end:
         name, at = parse_short_string(data, at)
-        table[name], at = _parse_value(data, at, depth)
-    return table
+        fields[name], at = _parse_value(data, at, depth)
+    return fields
 
 
 def _parse_list(data: bytes, at: int, end: int, depth: int) -> list[Any]:

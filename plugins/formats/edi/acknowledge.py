@@ -1,7 +1,7 @@
 """The step `acknowledge`: answers an interchange with CONTRL, or with TA1 and 997 or 999.
 
 The acknowledgement matches a split of the same bytes: a faulty message is rejected alone, and a faulty group or
-interchange rejects the whole body. The codes are those of data element 0085 (EDIFACT) and of 716, 718 and I18 (X12).
+interchange rejects the whole body. The codes are from data elements 0085 (EDIFACT) and 716, 718 and I18 (X12).
 """
 
 from __future__ import annotations

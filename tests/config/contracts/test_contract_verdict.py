@@ -1,4 +1,4 @@
-"""The quick verdict of a field table is that of its findings, for every value and every format."""
+"""The quick verdict of a field list is that of its findings, for every value and every format."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from support.contract_messages import message
 
 from esb.config.contracts.fast_check import compile_simple_pattern
 from esb.config.contracts.field_checker import FieldChecker
-from esb.config.contracts.field_table import RULE_VARIABLES, read_field_table
+from esb.config.contracts.field_list import RULE_VARIABLES, read_field_list
 from esb.expressions import Environment
 from esb.expressions.text_functions import compile_pattern
 
@@ -55,7 +55,7 @@ TREES = st.recursive(
 def test_the_quick_verdict_is_that_of_the_findings(table: str, tmp_path: Path) -> None:
     (tmp_path / "a@1.toml").write_text(table)
     environment = Environment(variables=RULE_VARIABLES)
-    fields = read_field_table(tmp_path / "a@1.toml", environment)
+    fields = read_field_list(tmp_path / "a@1.toml", environment)
     quick, slow = FieldChecker(fields, environment), FieldChecker(fields, environment)
     slow._fast_checks = dict.fromkeys((True, False), lambda value: False)
     bodies = st.dictionaries(st.sampled_from("abcdefghi"), TREES, max_size=9) | TREES

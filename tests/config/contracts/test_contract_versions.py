@@ -81,7 +81,7 @@ def test_a_reference_to_another_file_is_followed(tmp_path: Path) -> None:
     ]
 
 
-def test_breaking_changes_of_a_field_table_are_reported_and_warnings_break_nothing(tmp_path: Path) -> None:
+def test_breaking_changes_of_a_field_list_are_reported_and_warnings_break_nothing(tmp_path: Path) -> None:
     old = '[field]\nid = { type = "text" }\nlines.qty = { type = "int" }\n'
     new = """[field]
 id = { type = "text", required = true, length = "..5" }

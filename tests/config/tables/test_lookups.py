@@ -123,7 +123,7 @@ def test_changed_rows_change_the_configuration_and_the_plan_names_them(tmp_path:
     assert config_of(tmp_path).hash == before.hash
     after = config_of(tmp_path, products=PRODUCTS.replace("1.10", "1.20").replace("7,Nut", "8,Nut"))
     assert after.hash != before.hash
-    assert [(item.name, item.said) for item in compare_configs(before, after)] == [
+    assert [(item.name, item.text) for item in compare_configs(before, after)] == [
         ("products", "rows: 1 new: 8"), ("products", "rows: 1 removed: 7"), ("products", "A-1: price: 1.20, was 1.10")
     ]  # fmt: skip
     assert affected_routes(before, after) == {"orders"}

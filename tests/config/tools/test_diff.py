@@ -102,7 +102,7 @@ def loaded(folder: Path, text: str) -> Config:
 def changes_of(folder: Path, old: str, new: str) -> tuple[list[str], frozenset[str]]:
     """The changes, and the routes that may plan otherwise."""
     configs = loaded(folder, CONFIG), loaded(folder, CONFIG.replace(old, new, 1))
-    return [f"{item.how} {item.kind} {item.name}: {item.said}" for item in compare_configs(*configs)], affected_routes(
+    return [f"{item.how} {item.kind} {item.name}: {item.text}" for item in compare_configs(*configs)], affected_routes(
         *configs
     )
 

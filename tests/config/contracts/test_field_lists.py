@@ -1,4 +1,4 @@
-"""Field tables: all findings of a message with their paths, and errors of the table with their lines."""
+"""Field lists: all findings of a message with their paths, and errors of the list with their lines."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ GOOD = {
 }
 
 
-def test_a_message_that_keeps_its_field_table_has_no_findings(folder: Path) -> None:
+def test_a_message_that_keeps_its_field_list_has_no_findings(folder: Path) -> None:
     assert output(folder, GOOD) == {}
 
 
@@ -163,7 +163,7 @@ def test_a_field_name_may_contain_any_character(tmp_path: Path) -> None:
     assert list(output(tmp_path, {"a": 1}).values()) == ["is missing"]
 
 
-def test_a_field_table_on_bytes_asks_for_a_read(folder: Path) -> None:
+def test_a_field_list_on_bytes_asks_for_a_read(folder: Path) -> None:
     with pytest.raises(MessageError, match="add a read before"):
         findings(folder, b"{}")
 
@@ -186,7 +186,7 @@ def test_classified_fields_are_hidden(folder: Path) -> None:
         ("[[rule]]\nname = 'x'", '2:1 E111 "holds" is missing; add holds = ...'),
     ],
 )  # fmt: skip
-def test_an_error_in_a_field_table_is_reported_at_its_line(tmp_path: Path, line: str, reported: str) -> None:
+def test_an_error_in_a_field_list_is_reported_at_its_line(tmp_path: Path, line: str, reported: str) -> None:
     (tmp_path / "order@1.toml").write_text(f"[field]\n{line}\n")
     with pytest.raises(ConfigError) as refused:
         ContractFolder(tmp_path).get("order@1")
@@ -194,7 +194,7 @@ def test_an_error_in_a_field_table_is_reported_at_its_line(tmp_path: Path, line:
     assert str(problem).removeprefix(f"{tmp_path}/order@1.toml:").startswith(reported)
 
 
-def test_expressions_see_the_fields_of_a_field_table(folder: Path) -> None:
+def test_expressions_see_the_fields_of_a_field_list(folder: Path) -> None:
     shape = read_shape(folder, "order@1")
     assert shape is not None
     assert shape.closed

@@ -79,7 +79,7 @@ class Rule(Struct, frozen=True):
     path: tuple[str, ...]
 
 
-class FieldTable(Struct, frozen=True):
+class FieldList(Struct, frozen=True):
     """The whole file. `root` has the fields, `allows_others` permits further fields in a message, `rule_specs` are the
     rules as written in the file."""
 
@@ -124,7 +124,7 @@ _JSON_TYPES: Final[Mapping[Kind, Sequence[str]]] = {
 
 
 def _field_schema(field: Field, *, closed: bool) -> dict[str, Any]:
-    """The JSON Schema of one field and those below it. For a list it describes the items, as a field list does."""
+    """The JSON Schema of one field and its subfields. For a list it describes the items, as a field list does."""
     spec = field.spec
     schema: dict[str, Any] = {}
     if is_blocking(spec.severity):
@@ -155,20 +155,20 @@ def _all_fields(parent: Field) -> Iterator[Field]:
         yield from _all_fields(subfield)
 
 
-def read_field_table(file: Path, environment: Environment | None) -> FieldTable:
+def read_field_list(file: Path, environment: Environment | None) -> FieldList:
     """Reads a file. Raises ConfigError with all errors at their lines. Without an environment the rules are left
     out."""
     text = syntax.decode(file.read_bytes(), str(file))
     content = syntax.parse(text, str(file))
     diagnostics = Diagnostics(SourceMap())
     diagnostics.source_map.main = TomlFile(str(file), file.parent, text)
-    table = FieldTableParser(content, diagnostics, environment).parse()
-    if table is None or diagnostics.problems:
+    field_list = FieldListParser(content, diagnostics, environment).parse()
+    if field_list is None or diagnostics.problems:
         raise ConfigError(diagnostics.sorted())
-    return table
+    return field_list
 
 
-class FieldTableParser:
+class FieldListParser:
     """Parses one file and collects its errors."""
 
     def __init__(self, content: Mapping[str, Any], diagnostics: Diagnostics, environment: Environment | None) -> None:
@@ -177,7 +177,7 @@ class FieldTableParser:
         self._environment = environment
         self._codes: Mapping[str, Any] = {}
 
-    def parse(self) -> FieldTable | None:
+    def parse(self) -> FieldList | None:
         """The field list; None when the settings beside the fields are invalid. All errors are collected."""
         rest = {key: value for key, value in self._content.items() if key != "field"}
         head = values.convert(rest, _Head, (), self._diagnostics, other_keys=("field",))
@@ -195,7 +195,7 @@ class FieldTableParser:
         for place, path, spec in self._flatten(fields, ("field",), ()):
             _insert(root, path, self._build_field(spec, place, path))
         rules = [] if self._environment is None else self._compile_rules(head.rule, self._environment)
-        return FieldTable(root, rules, head.codes, head.others, head.rule)
+        return FieldList(root, rules, head.codes, head.others, head.rule)
 
     def _compile_rules(self, specs: Sequence[RuleSpec], environment: Environment) -> list[Rule]:
         rules = [self._compile_rule(spec, ("rule", index), environment) for index, spec in enumerate(specs)]
