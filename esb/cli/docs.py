@@ -76,7 +76,7 @@ def topic_name(page: Path) -> str:
 
 
 def list_topics() -> dict[str, Path]:
-    """The pages by topic, without those of error codes. The index of a folder comes before its pages."""
+    """The pages by topic, without the error pages. The index of a folder comes before its pages."""
     pages = [page for page in MANUAL.glob("*/**/*.md") if page.parent.name != "errors"]
     parts = [Path(path).parent.name for _, path in _LINK.findall((MANUAL / _INDEX).read_text("utf-8"))]
     pages.sort(

@@ -201,7 +201,7 @@ class RouteSpec(Struct, frozen=True, kw_only=True):
 
     @property
     def recipients(self) -> tuple[RecipientSpec, ...]:
-        """The items of every `to` of the route, those of its cases included."""
+        """The items of every `to` of the route, including its cases."""
         return (*self.to, *(to for case in self.cases for to in case.to))
 
     @property
@@ -263,7 +263,7 @@ class TargetSpec(ComponentSpec, frozen=True, kw_only=True):
     id_header: str | None = None
     expires: Duration | None = None
     backlog: TargetBacklog | None = None
-    accepts: str | None = None  # the contract of what is sent: the last step of `do` checks it
+    accepts: str | None = None  # the contract of the sent body: the last step of `do` checks it
 
     @property
     def members(self) -> tuple[str, ...]:
@@ -422,7 +422,7 @@ class MapSpec(Struct, frozen=True):
 
 
 class ScenarioSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A message for a route and its expected result: what `[[test]]` and `[[probe]]` have in common."""
+    """A message for a route and its expected result: the common part of `[[test]]` and `[[probe]]`."""
 
     name: str
     place: Place
@@ -498,22 +498,17 @@ class Waiver(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class Config(Struct, frozen=True, kw_only=True):
-    """The whole configuration.
-
-    `hash` is the SHA-256 (hex) of every file that shapes it; `stable_hash` leaves out the rows that were read from
-    databases, which change without an edit. `file_texts` maps each file to its text. `raw_values` has the merged values
-    as the files have them, with those of the `environment` (the name of an overlay) applied. `snapshot_folder` is the
-    folder of a saved copy; contracts are then read from there.
-
-    `stopped_routes` are the routes that this machine cannot run (a plugin was left out, a package is not installed),
-    each with the reason. `absent_targets` are such targets; they have no spec. `field_classes` maps field names to
-    the class that a contract gives them. `contracts_hash` covers the files in `contracts`."""
+    """The whole configuration."""
 
     file: Path
     hash: str
+    """The SHA-256 (hex) of every file that shapes the configuration."""
     stable_hash: str = ""
+    """Like `hash`, without the rows that were read from databases, which change without an edit."""
     contracts_hash: str = ""
+    """The hash of the files in `contracts`."""
     snapshot_folder: Path | None = None
+    """The folder of a saved copy; contracts are then read from there."""
     bus: BusSettings
     defaults: Defaults
     secrets: Mapping[str, str] = {}
@@ -536,11 +531,17 @@ class Config(Struct, frozen=True, kw_only=True):
     waivers: tuple[Waiver, ...] = ()
     templates: Mapping[str, TemplateSpec] = {}
     stopped_routes: Mapping[str, str] = {}
+    """The routes that this machine cannot run (a plugin was left out, a package is missing), with the reasons."""
     absent_targets: Mapping[str, str] = {}
+    """The targets that this machine cannot run. They have no spec."""
     field_classes: Mapping[str, str] = {}
+    """The class that a contract gives each field name."""
     file_texts: Mapping[str, str] = {}
+    """The text of each file."""
     raw_values: Mapping[str, Any] = {}
+    """The merged values as the files have them, with the values of the environment applied."""
     environment: str = ""
+    """The name of the overlay."""
     source_map: Any = field(default=None)  # esb.config.toml.diagnostics.SourceMap
 
     def locate(self, place: Place, problem: Problem, offset: int | None = None) -> Problem:

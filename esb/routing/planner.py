@@ -310,7 +310,7 @@ class Planner:
         decisions: DecisionLog,
         listener: PlanListener | None = None,
     ) -> Message:
-        """The message after a staged step, with the replies worked in. Raises PlanEnded or Invalid."""
+        """The message after a staged step, with the replies added. Raises PlanEnded or Invalid."""
         context = PlanContext(decisions, message.raw, message.headers, listener)
         return self._steps.run([self._with_answers(stop, answers)], [message], context)[0]
 
@@ -329,7 +329,7 @@ class Planner:
     def message_before(
         self, stop: int, message: Message, begin: int = 0, answers: Mapping[int, Mapping[str, Answer]] = {}
     ) -> Message:
-        """The message in front of a staged step. The steps before it run again, since they are pure; those that send
+        """The message in front of a staged step. The steps before it run again, since they are pure; steps that send
         requests get their stored `answers`."""
         context = PlanContext(DecisionLog(), message.raw, message.headers)
         steps = [
@@ -543,5 +543,5 @@ class Planner:
             new,
             expires=None if lifetime_s is None else message.accepted_at + lifetime_s,
             answer=None if state in HELD_STATES else context.reply,
-            must_be_kept=self._stores_bodies,
+            must_be_stored=self._stores_bodies,
         )

@@ -73,27 +73,30 @@ class InnerStepEnded(Exception):
 
 
 class DecisionLog(Struct, omit_defaults=True):
-    """The decisions of planning, as they are stored with a message.
-
-    `cases`: the names of the true cases. `missing`: cases that were false because of a missing field, with that field.
-    `leaves`: a bit for each part of a condition, set when it was true, the lowest first. `notes`: findings that did not
-    end the message. `step`: where planning ended. `part`: the position of a part in its split message: index, count,
-    last, line. `carry`: the values that a part has from the whole. `raw_json`: the part is stored as JSON, and `format`
-    is the format that the whole was read as. `after`: the step that made an aggregated message. `marks`: the decimal
-    marks of the file that a body in JSON was made of."""
+    """The decisions of planning, as they are stored with a message."""
 
     cases: tuple[str, ...] = ()
+    """The names of the true cases."""
     missing: Mapping[str, str] = {}
+    """The cases that were false because of a missing field, with that field."""
     notes: tuple[str, ...] = ()
+    """Findings that did not end the message."""
     errors: tuple[Problem, ...] = ()
     step: str = ""
+    """The step where planning ended."""
     part: tuple[int, int | None, bool, int | None] | None = None
+    """The position of a part in its split message: index, count, last, line."""
     carry: bytes = b""
+    """The values that a part carries from its split message."""
     raw_json: bool = False
+    """The part is stored as JSON, and `format` is the format that the split message was read as."""
     format: str = ""
     leaves: bytes = b""
+    """A bit for each part of a condition, set when it was true, the lowest first."""
     after: str = ""
+    """The step that made an aggregated message."""
     marks: tuple[str, str] = NO_MARKS
+    """The decimal marks of the file that a body in JSON was made of."""
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -154,29 +157,32 @@ class RecipientFailure(Struct, frozen=True):
 
 
 class PlanContext(Struct):
-    """The state of planning one message.
-
-    `original`, `headers`: the body and headers as stored. `first_step`: where planning began, later than 0 for a
-    message that continues after a staged step. `can_reject`: the sender waits and gets an error; otherwise a rejected
-    message is quarantined. `handed_over`: messages made for other routes and topics. `copies`: messages that steps send
-    aside. `reply`: the reply of the first step that gives one. `encoded_bodies`: a cache, by the id of the body.
-    `counters`: the number of deliveries so far, by recipient. `failed_recipients`: recipients that get nothing, by
-    name."""
+    """The state of planning one message."""
 
     decisions: DecisionLog
     original: bytes
+    """The body as stored."""
     headers: Mapping[str, str]
+    """The headers as stored."""
     listener: PlanListener | None = None
     first_step: int = 0
+    """The step where planning began; later than 0 for a message that continues after a staged step."""
     can_reject: bool = False
+    """The sender waits and gets an error; otherwise a rejected message is quarantined."""
     deliveries: list[NewDelivery] = []
     handed_over: list[NewMessage] = []
+    """Messages made for other routes and topics."""
     copies: list[Message] = []
+    """Messages that steps send aside."""
     reply: Answer | None = None
+    """The reply of the first step that gives one."""
     encoded_bodies: dict[int, tuple[Any, NewBody | None, str]] = {}
+    """A cache, by the id of the body."""
     counters: dict[str, int] = {}
+    """The number of deliveries so far, by recipient."""
     routed: RoutingDecision | None = None
     failed_recipients: dict[str, RecipientFailure] = {}
+    """Recipients that get nothing, by name."""
 
 
 class StepCall(Generic[T]):

@@ -119,7 +119,7 @@ class NewMessage(Struct, frozen=True, kw_only=True):
     stage into "done". `parent` and `part` are the parent's uid and the index of this part (from 1); `part` of a "call"
     is the number of the request. `made_messages` are messages for other routes in the same commit, and tapped copies.
     `once` is the idempotency key of such a message, from which its uid comes, and `once_for` the seconds for which a
-    second one is a duplicate. `answer` is the reply of its steps to a waiting caller. `must_be_kept`: a reference to
+    second one is a duplicate. `answer` is the reply of its steps to a waiting caller. `must_be_stored`: a reference to
     its body may be sent, so that it is stored whatever `keep` says.
     """
 
@@ -148,7 +148,7 @@ class NewMessage(Struct, frozen=True, kw_only=True):
     once_for: float = 7 * 86400.0
     answer: Answer | None = None
     duplicate: DuplicatePolicy = "answer"
-    must_be_kept: bool = False
+    must_be_stored: bool = False
 
     def ended(self, state: MessageState, reason: str) -> NewMessage:
         """The message in this state, without anything that its plan causes."""

@@ -81,7 +81,7 @@ def _deliveries(message: NewMessage, numbers: RowNumbers, now: float) -> list[St
     """The deliveries of a message. It gets none here when something has to find it, to follow it or to wait for it."""
     if message.state != "open" or message.stage or message.made_messages:
         return []
-    if message.keys or message.part_key or message.answer or message.must_be_kept:
+    if message.keys or message.part_key or message.answer or message.must_be_stored:
         return []
     rows = []
     for new in message.deliveries:

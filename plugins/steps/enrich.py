@@ -74,7 +74,7 @@ class LookupEnrich:
 
 
 class RequestEnrich:
-    """From a target."""
+    """Adds the response of a target."""
 
     timeout = None
 

@@ -83,7 +83,7 @@ def _expand_use(
 
 
 def _read_common_keys(context: ParseContext, value: Mapping[str, Any], place: Place, outer: UseContext) -> UseContext:
-    """`if`, `bad` and `note` of a step, combined with those of the `use` around it."""
+    """`if`, `bad` and `note` of a step, combined with the enclosing `use`."""
     section = SectionReader(value, place, context.diagnostics)
     condition = context.add_expression(section.text("if", None), (*place, "if"))
     both = [part for part in (outer.condition, condition) if part is not None]

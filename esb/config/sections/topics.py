@@ -64,8 +64,8 @@ def publications(config: Config) -> Iterator[tuple[RouteSpec, RecipientSpec, str
 
 
 def next_routes(config: Config, route: RouteSpec) -> Iterator[str]:
-    """The routes that its messages reach: those that they enter, and the subscribers of the topics that it publishes
-    to."""
+    """The routes that its messages reach: the routes that they enter, and the subscribers of the topics that it
+    publishes to."""
     yield from route.next_routes
     topics = [to.topic for to in route.recipients if to.topic is not None]
     for other, source in local_subscriptions(config):

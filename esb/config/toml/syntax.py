@@ -1,4 +1,4 @@
-"""Parses TOML, and adds a hint to syntax errors for the mistakes that people often make."""
+"""Parses TOML, and adds a hint to syntax errors for common mistakes."""
 
 from __future__ import annotations
 
@@ -157,7 +157,7 @@ class SyntaxProblem:
         return "no comma or semicolon ends a line outside of [ ] and { }" if match else ""
 
     def _open_brackets(self) -> list[tuple[str, int]]:
-        """The brackets that are open at the error, with their offsets, without those of a header."""
+        """The brackets that are open at the error, with their offsets, without the brackets of a header."""
         brackets: list[tuple[str, int]] = []
         start = self._statement
         for match in _TOKEN.finditer(self._text, start, self._offset):

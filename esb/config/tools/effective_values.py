@@ -29,7 +29,8 @@ _CODEC_OPTIONS: Final = "codec_options"
 
 
 class Value(Struct, frozen=True):
-    """One value. `origin` is its place (`routes.toml:12`, or "default"), `over` that of the value it has replaced."""
+    """One value. `origin` is its place (`routes.toml:12`, or "default"), `over` the place of the value it
+    has replaced."""
 
     value: Any
     origin: str = DEFAULT
@@ -142,7 +143,7 @@ class EffectiveConfigBuilder:
         return nodes if route is None else self._add_shared_settings(nodes, route, _ROUTE_KEYS)
 
     def _default_options(self, spec: ComponentSpec, nodes: Mapping[str, Node]) -> dict[str, Node]:
-        """The default options of a component, and those of its format that the step uses."""
+        """The default options of a component, including the format options that the step uses."""
         component = spec.component
         components, hidden = [component], set(nodes)
         if _CODEC_OPTIONS in component.options.__struct_fields__:

@@ -1,0 +1,117 @@
+"""Docstrings, comments and names in esb/ and plugins/ are plain technical English."""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections import defaultdict
+from collections.abc import Iterator
+
+import pytest
+from support.paths import ROOT
+
+NO_SUBJECT = re.compile(r"(?:^|\.\s+)(?:What|Whatever|Who|Whoever|Whom|Whose|That of|Those)\b")
+"""A sentence that begins with a pronoun in the place of its noun."""
+COMMENT = re.compile(r"(?:^|  )# (.*)", re.MULTILINE)
+
+PRIVATE_WORDS = {
+    "look", "looks", "looked", "tell", "tells", "told", "untold", "say", "says", "said", "hear", "hears", "heard",
+    "unheard", "heed", "heeds", "mind", "minds", "kept", "house", "people", "crew", "whereabouts", "table", "tables",
+}  # fmt: skip
+USUAL_NAMES = {"tell", "look_up", "look_up_local"}
+"""Names with these words in their usual sense. `tell` is the method of a file."""
+ROWS_AND_COLUMNS = {"print_table", "table_options", "cursor_table", "DecisionTable", "_find_unused_tables"}
+"""Names of real tables that are used in many files."""
+FILES_WITH_TABLES = (
+    "esb/cli/top_view.py",
+    "esb/config/sections/case_file.py",
+    "esb/config/tables/",
+    "esb/config/tools/reference.py",
+    "esb/store/operator/message_search.py",
+    "esb/store/sqlite/",
+    "plugins/adapters/sql/",
+    "plugins/steps/decide.py",
+)
+"""Files in which "table" means rows and columns."""
+FIXED_NAMES = {
+    # Aliases of public names
+    "esb/__init__.py": {"Told"},
+    "esb/message/message.py": {"Told"},
+    "esb/plugin/context.py": {"whereabouts"},
+    "esb/plugin/steps.py": {"told"},
+    # The older key of [bus] canary
+    "esb/config/model.py": {"table"},
+    "esb/config/sections/settings.py": {"table"},
+    "esb/runtime/canary_candidate.py": {"table"},
+    # Keys in the JSON of the admin API
+    "esb/admin/alerts/api.py": {"said"},
+    "esb/admin/changes/canary.py": {"table", "tables"},
+    "esb/admin/changes/config_versions.py": {"table"},
+    "esb/admin/changes/config_view.py": {"table"},
+    "esb/admin/changes/impact_view.py": {"looked", "said"},
+    "esb/admin/held/dead_letter_details.py": {"table"},
+    "esb/admin/held/replays.py": {"not_kept"},
+    "esb/admin/messages/message_view.py": {"table"},
+    "esb/admin/messages/step_view.py": {"table"},
+    "esb/admin/monitoring/cluster_status.py": {"table"},
+    "esb/admin/monitoring/status.py": {"table"},
+    "esb/admin/operation/cluster_members.py": {"heard", "table"},
+    "esb/admin/operation/targets.py": {"said"},
+    "esb/admin/page/configuration.py": {"table"},
+    "esb/admin/request_types.py": {"table", "unheard"},
+    # Names of tomlkit
+    "esb/testing/config_tests/generated_faults.py": {"InlineTable", "Table", "inline_table", "table"},
+}
+"""Names that cannot change, because programs or libraries depend on them."""
+
+
+def find_riddles(source: str, *, has_tables: bool = False) -> Iterator[tuple[str, str]]:
+    """Yields ("sentence", text) for prose without a subject, and ("name", name) for a name with a private word."""
+    texts, names = COMMENT.findall(source), set()
+    for node in ast.walk(ast.parse(source)):
+        if isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant):
+            texts.append(str(node.value.value).strip())
+        elif not isinstance(node, ast.Constant):
+            names.update(getattr(node, field, None) for field in ("name", "id", "attr", "arg"))
+    yield from (("sentence", text) for text in texts if NO_SUBJECT.search(text))
+    private = PRIVATE_WORDS - {"table", "tables"} if has_tables else PRIVATE_WORDS
+    for name in names - USUAL_NAMES - ROWS_AND_COLUMNS:
+        if isinstance(name, str) and private & set(map(str.lower, re.findall(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])", name))):
+            yield "name", name
+
+
+@pytest.fixture(scope="module")
+def found() -> dict[str, dict[str, set[str]]]:
+    """The findings by kind and file."""
+    result: dict[str, dict[str, set[str]]] = defaultdict(lambda: defaultdict(set))
+    for path in [*(ROOT / "esb").rglob("*.py"), *(ROOT / "plugins").rglob("*.py")]:
+        file = path.relative_to(ROOT).as_posix()
+        for kind, text in find_riddles(path.read_text("utf-8"), has_tables=file.startswith(FILES_WITH_TABLES)):
+            result[kind][file].add(text)
+    return result
+
+
+def test_no_sentence_begins_with_what_who_those_or_that_of(found: dict[str, dict[str, set[str]]]) -> None:
+    assert dict(found["sentence"]) == {}
+
+
+def test_only_the_fixed_names_have_a_private_word(found: dict[str, dict[str, set[str]]]) -> None:
+    unlisted = {file: names - FIXED_NAMES.get(file, set()) for file, names in found["name"].items()}
+    assert {file: names for file, names in unlisted.items() if names} == {}
+
+
+@pytest.mark.parametrize(
+    ("source", "riddles"),
+    [
+        ('"""What a step makes."""', ["sentence"]),
+        ('size = 1\n"""Bytes.\n\nThose of the body."""', ["sentence"]),
+        ("size = 1  # That of the body", ["sentence"]),
+        ("def has_heard(): ...", ["name"]),
+        ("class ToldMark: ...", ["name"]),
+        ("MAX_KEPT = 1", ["name"]),
+        ("load(table=config)", ["name"]),
+        ('"""Whether it is whole, and what it lacks."""\nlookup = file.tell()\nprintable = {"said": 1}', []),
+    ],
+)
+def test_riddles_are_recognised(source: str, riddles: list[str]) -> None:
+    assert [kind for kind, _ in find_riddles(source)] == riddles
