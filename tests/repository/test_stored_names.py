@@ -1,0 +1,27 @@
+"""A field whose name in the code differs from its key keeps the key that stores and clients know."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec import Struct
+from msgspec.structs import fields
+
+from esb.cluster.nodes.member_list import Member
+from esb.config.tools.diff import Change
+from esb.routing.dry_run.explain import Explanation
+from esb.routing.dry_run.impact import Impact
+from esb.runtime.canary_evidence import TrialRecord
+
+
+@pytest.mark.parametrize(
+    ("struct", "keys"),
+    [
+        (Member, {"machine_id": "crew", "config_hash": "table", "last_seen_at": "heard"}),
+        (TrialRecord, {"timings": "looks", "others": "heard"}),
+        (Impact, {"examined": "looked"}),
+        (Change, {"text": "said"}),
+        (Explanation, {"config_hash": "table"}),
+    ],
+)
+def test_a_renamed_field_keeps_its_key(struct: type[Struct], keys: dict[str, str]) -> None:
+    assert {item.name: item.encode_name for item in fields(struct) if item.name != item.encode_name} == keys
