@@ -50,7 +50,7 @@ def test_the_installation_page_lists_every_extra_for_users() -> None:
 
 
 def test_no_page_calls_the_configuration_or_a_contract_a_table() -> None:
-    wrong = re.compile(r"\b(running|tried|new|old|changed|same|another|TOML|inline)\s+tables?\b|\btable's", re.I)
+    wrong = re.compile(r"\b(running|tried|new|old|changed|same|another|TOML|inline|field)\s+tables?\b|\btable's", re.I)
     pages = [ROOT / "README.md", *DOCS.rglob("*.md"), *(ROOT / "examples").glob("*/README.md")]
     found = [(page.name, use[0]) for page in pages if page.stem != "sql" for use in wrong.finditer(page.read_text())]
     assert found == [("glossary.md", "TOML table")]
