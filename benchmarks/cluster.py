@@ -30,8 +30,8 @@ from workloads import ORDER, ROUTE, TABLE
 import esb.cluster.nodes.consumer
 import esb.cluster.nodes.publisher
 import esb.cluster.nodes.receipts
+from esb import Delivery, Incoming
 from esb.config.loader import load
-from esb.plugin.interfaces import Delivery, Incoming
 from esb.plugin.registry import load_plugins
 from esb.runtime.bus import Bus, open_bus
 
