@@ -1,11 +1,14 @@
-"""The bus on one box against floors measured in the same run. Ratios are the bar, rates are aims.
+"""The bus on one machine, compared with bare loops or with another version in the same run.
 
     python benchmarks/onebox.py [--quick] [--only a,b,c,d,e]
+    python benchmarks/onebox.py [--quick] --beside CHECKOUT
 
 (a) XML in, content route, JSON out, durable, delivered to a memory target that gives a note, and settled; (b) HTTP
 in to HTTP out over 64 connections with nginx as the sink; (c) a backlog draining; (d) memory when idle, time to
 ready, `esb check` of 500 routes, cost by number of routes; (e) the cost of keeping what was sent, for the work of
-(a) and of (b). Each figure is taken in a process of its own; medians of interleaved runs."""
+(a) and of (b). Each figure is taken in a process of its own; medians of interleaved runs.
+
+`--beside` compares the rates of (a), (b) and (c) with those of another checkout of esb, which has its own `.venv`."""
 
 from __future__ import annotations
 
@@ -60,9 +63,9 @@ cases = [
 """
 
 
-def run(*words: str) -> dict[str, Any]:
+def run(*words: str, python: str = PYTHON) -> dict[str, Any]:
     """One workload in a process of its own; its last line is JSON."""
-    done = subprocess.run([PYTHON, *words], cwd=HERE, capture_output=True, text=True, check=False)
+    done = subprocess.run([python, *words], cwd=HERE, capture_output=True, text=True, check=False)
     if done.returncode != 0:
         raise SystemExit(f"{' '.join(words)} failed:\n{done.stdout}{done.stderr}")
     found: dict[str, Any] = json.loads(done.stdout.strip().splitlines()[-1])
@@ -89,7 +92,7 @@ def part_a(runs: int, count: int) -> None:
         bus=lambda: run(WORKLOADS, "bus", str(count)),
     )
     floor, bus = median(found["floor"], "rate"), median(found["bus"], "rate")
-    print(f"(a) floor {floor:,.0f}/s, bus {bus:,.0f}/s: {bus / floor:.2f} of the floor (bar 0.5, aim 7,000/s)")
+    print(f"(a) floor {floor:,.0f}/s, bus {bus:,.0f}/s: {bus / floor:.2f} of the floor")
     pruned, balanced = median(found["bus"], "pruned"), found["bus"][-1]["balanced"]
     print(f"    pruned while it ran: {pruned:,.0f} messages; balanced: {balanced}")
 
@@ -101,9 +104,9 @@ class Served:
         self._log = (folder / "log").open("wb")
         out = subprocess.PIPE if port is None else self._log
         self.process = subprocess.Popen(command, cwd=folder, stdout=out, stderr=self._log)
-        self.port = port or self._said()
+        self.port = port or self._printed_port()
 
-    def _said(self) -> int:
+    def _printed_port(self) -> int:
         assert self.process.stdout is not None
         return int(self.process.stdout.readline().split()[1])
 
@@ -121,7 +124,9 @@ def free_port() -> int:
         return int(probe.getsockname()[1])
 
 
-def http_run(kind: str, sink: str, seconds: float, rate: float | None = None, *, sent: bool = True) -> dict[str, Any]:
+def http_run(
+    kind: str, sink: str, seconds: float, rate: float | None = None, *, sent: bool = True, program: str = ESB
+) -> dict[str, Any]:
     """Accepted and settled a second over 64 connections, and the latency of the answers."""
     with tempfile.TemporaryDirectory(dir=HERE) as name:
         folder = Path(name)
@@ -130,7 +135,7 @@ def http_run(kind: str, sink: str, seconds: float, rate: float | None = None, *,
             text = HTTP_TABLE.format(port=port, sink=sink)
             off = text.replace("[defaults]", '[defaults]\nretain = { sent = "0" }')
             (folder / "routes.toml").write_text(text if sent else off)
-            served = Served([ESB, "run"], folder, port)
+            served = Served([program, "run"], folder, port)
             wait_ready(folder)
         else:
             served = Served([PYTHON, str(HERE / "bare_http.py"), "--sink", sink, "--client", kind], folder, None)
@@ -198,7 +203,7 @@ def part_b(runs: int, seconds: float) -> None:
         ours, other, bus = (median(found[name], "settled") for name in ("ours", "aiohttp", "bus"))
         half = [half_load(sink, seconds) for _ in range(runs + 2)]
     print(f"(b) bare loop {ours:,.0f}/s, bare loop on aiohttp's client {other:,.0f}/s, bus {bus:,.0f}/s settled")
-    print(f"    bus / bare loop {bus / ours:.2f} (bar 0.6), bus / aiohttp's {bus / other:.2f} (aim 1), aim 1,400/s")
+    print(f"    bus / bare loop {bus / ours:.2f} (bar 0.6), bus / aiohttp's {bus / other:.2f}")
     p50, p99, each = median(half, "p50"), median(half, "p99"), ", ".join(f"{item['p99']:.0f}" for item in half)
     print(f"    at half of that load p50 {p50:.1f} ms, p99 {p99:.1f} ms (bar 20 ms); p99 of each run: {each}")
 
@@ -259,7 +264,7 @@ def part_d(runs: int) -> None:
     found = interleaved(10 * runs, bus=first_start, floor=import_libraries, loop=count_up)
     ratio = median(found["bus"], "seconds") / median(found["floor"], "seconds")
     print(f"(d) idle {median(found['bus'], 'memory'):.0f} MB (bar 70)")
-    print(f"    with bytecode, ready after {spread(found['bus'])} (bar 0.5)")
+    print(f"    with bytecode, ready after {spread(found['bus'])}")
     print(f"    importing only the libraries takes {spread(found['floor'])}; the start is {ratio:.1f} times that")
     print(f"    a fixed loop takes {spread(found['loop'])}")
     with tempfile.TemporaryDirectory(dir=HERE) as name:
@@ -274,7 +279,7 @@ def part_d(runs: int) -> None:
     costs = interleaved(runs, **{count: partial(run, WORKLOADS, "routes", count) for count in ("10", "100", "1000")})
     by_routes = {int(count): median(each, "cost") for count, each in costs.items()}
     output = ", ".join(f"{count} routes {cost:.0f} us" for count, cost in by_routes.items())
-    print(f"    a message costs: {output}; {by_routes[1000] / by_routes[10]:.2f} times at 1,000 (flat is 1)")
+    print(f"    a message costs: {output}; {by_routes[1000] / by_routes[10]:.2f} times at 1,000")
 
 
 def part_e(runs: int, count: int, seconds: float) -> None:
@@ -290,15 +295,53 @@ def part_e(runs: int, count: int, seconds: float) -> None:
     print(f"    HTTP in, HTTP out: {median(found['on'], 'settled') / median(found['off'], 'settled'):.2f} (bar 0.9)")
 
 
+def compare(name: str, pairs: int, ours: Callable[[], float], other: Callable[[], float]) -> None:
+    """Prints the median of the ratios of pairs of runs. The two sides take turns in going first."""
+    rates: dict[Callable[[], float], list[float]] = {ours: [], other: []}
+    for number in range(pairs):
+        for side in (ours, other) if number % 2 else (other, ours):
+            rates[side].append(side())
+    ratios = [one / two for one, two in zip(rates[ours], rates[other], strict=True)]
+    low, middle, high = statistics.quantiles(ratios, n=4)
+    print(f"{name}: {statistics.median(rates[ours]):,.0f}/s, beside {statistics.median(rates[other]):,.0f}/s;", end=" ")
+    print(f"{middle:.2f} of its rate (half of {pairs} pairs within {low:.2f} to {high:.2f})")
+
+
+def beside(checkout: Path, pairs: int) -> None:
+    """Many short runs, because the speed of a machine changes within seconds."""
+    programs = checkout.resolve() / ".venv" / "bin"
+
+    def workload(*words: str) -> tuple[Callable[[], float], Callable[[], float]]:
+        other = str(checkout.resolve() / "benchmarks" / "workloads.py")
+        return (
+            lambda: run(WORKLOADS, *words)["rate"],
+            lambda: run(other, *words, python=str(programs / "python"))["rate"],
+        )
+
+    compare("(a) XML in, JSON out", pairs, *workload("bus", "10000"))
+    with nginx() as sink:
+        compare(
+            "(b) HTTP in, HTTP out",
+            pairs,
+            lambda: http_run("bus", sink, 2)["settled"],
+            lambda: http_run("bus", sink, 2, program=str(programs / "esb"))["settled"],
+        )
+    compare("(c) a backlog drains", pairs, *workload("backlog", "20000", "20000"))
+
+
 def main() -> None:
     options = argparse.ArgumentParser(description=__doc__)
     options.add_argument("--quick", action="store_true", help="shorter, fewer runs, a backlog of 100,000")
     options.add_argument("--only", default="a,b,c,d,e")
+    options.add_argument("--beside", type=Path, metavar="CHECKOUT", help="compare with another checkout of esb")
     given = options.parse_args()
     runs = 3 if given.quick else 5
     print(f"{os.cpu_count()} cores, Python {sys.version.split()[0]}")
     for package in (esb, esb_plugins):  # as pip does when it installs; a checkout may have no bytecode
         compileall.compile_dir(package.__path__[0], quiet=1)
+    if given.beside:
+        beside(given.beside, 8 if given.quick else 20)
+        return
     parts = given.only.split(",")
     if "a" in parts:
         part_a(runs, 20_000 if given.quick else 60_000)
