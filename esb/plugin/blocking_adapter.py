@@ -6,7 +6,7 @@ import asyncio
 import math
 import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from functools import partial
 from typing import Any, Final, TypeVar
 
@@ -21,10 +21,6 @@ from esb.plugin.stragglers import GIVE_UP_S
 
 REOPEN_AFTER_S: Final = 60.0
 """Time after a failed opening in which a target that is open already is not opened a further time."""
-STARVED_AFTER_S: Final = 2.0
-"""Age at which a delivery that many later ones have overtaken counts as starved. `sqlite3` gives up after 5 seconds."""
-GIVE_WAY_S: Final = 0.3
-"""Time without a returning delivery after which new ones no longer wait for a starved one."""
 
 R = TypeVar("R")
 
@@ -99,18 +95,12 @@ class BlockingTarget:
         self._growing: asyncio.Task[None] | None = None
         self._grow_at = 0.0
         self._is_closed = False
-        self._calls = 0
-        self._running: dict[ComponentThread, tuple[int, float]] = {}
-        """The number and the start time of each running call, the oldest first."""
-        self._gave_way_at = 0.0
 
     async def deliver(self, delivery: Delivery, /) -> Receipt | None:
         """Delivers in an idle thread. After a cancellation it waits until that thread has closed its opening."""
         with delivery.exchange.before_sending():
             with_body = replace(delivery, content=await delivery.body())
             thread = await self._acquire()
-        self._calls += 1
-        self._running[thread] = self._calls, time.monotonic()
         try:
             receipt: Receipt | None = await thread.call("deliver", with_body)
         except asyncio.CancelledError:
@@ -119,7 +109,6 @@ class BlockingTarget:
             await thread.close()
             raise
         finally:
-            del self._running[thread]
             if thread in self._threads:
                 self._idle.append(thread)
                 self._changed.set()
@@ -136,8 +125,6 @@ class BlockingTarget:
     async def _acquire(self) -> ComponentThread:
         """The next idle thread, in the order of the callers. Raises a DeliveryError when none is or can be opened."""
         async with self._turn:
-            if self._has_starved_call():
-                await self._give_way()
             while not self._is_closed:
                 if self._idle:
                     return self._idle.pop()
@@ -149,20 +136,6 @@ class BlockingTarget:
                 self._changed.clear()
                 await self._changed.wait()
         raise Unavailable("it was closed in the meantime")
-
-    def _has_starved_call(self) -> bool:
-        number, started = next(iter(self._running.values()), (self._calls, 0.0))
-        is_overtaken = self._calls - number >= 2 * max(2, len(self._threads))
-        return is_overtaken and time.monotonic() - max(started, self._gave_way_at) >= STARVED_AFTER_S
-
-    async def _give_way(self) -> None:
-        """Lets the running calls end. Openings that poll for one lock, as in SQLite, get it only in such a gap."""
-        with suppress(TimeoutError):
-            while self._running:
-                self._changed.clear()
-                async with asyncio.timeout(GIVE_WAY_S):
-                    await self._changed.wait()
-        self._gave_way_at = time.monotonic()
 
     async def _grow(self) -> None:
         try:

@@ -92,6 +92,9 @@ class Component(Struct, Generic[O], frozen=True, kw_only=True):
     blocking: bool = False
     """The component's code blocks. Each opening of a source or target has a thread of its own; a step runs in any
     thread."""
+    concurrency: int | None = None
+    """For a target: the default of its `concurrency`. Without it that is 8, or 1 when the target blocks: a blocking
+    target is opened once for each concurrent delivery, which is wrong for state that must exist only once."""
     trusted: bool = False
     """The code is known to behave. A step never changes a tree in place, and so gets no copy. A source or target never
     blocks the event loop, ends when it is cancelled, and reads no map, lookup, decision table or `var` when it is

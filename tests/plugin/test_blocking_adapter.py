@@ -179,23 +179,16 @@ async def test_a_target_that_opens_only_once_gets_all_deliveries_in_turn_and_the
     assert caplog.text.count("the device is busy") == 1
 
 
-@pytest.mark.parametrize("returns", [True, False])
-async def test_new_deliveries_give_way_to_one_that_is_overtaken_unless_it_hangs(tmp_path, monkeypatch, returns):
-    """Writers of one SQLite file poll for its lock: without a gap, one of them ends with "database is locked"."""
-    monkeypatch.setattr("esb.plugin.blocking_adapter.STARVED_AFTER_S", 0.0)
-    monkeypatch.setattr("esb.plugin.blocking_adapter.GIVE_WAY_S", 600.0 if returns else 0.01)
-    begun, released, last = threading.Event(), threading.Event(), delivery()
-    driver = Driver(lambda context, delivery: delivery.content and (begun.set(), released.wait(PATIENCE_S)))
-    async with driver.opened("target", tmp_path) as target:
-        overtaken = asyncio.create_task(target.deliver(delivery(b"slow")))
-        await until(begun.is_set)
-        for _ in range(4):
-            await target.deliver(delivery())
-        waiting = asyncio.create_task(target.deliver(last))
-        await until(lambda: last.exchange.is_unsent if returns else waiting.done())
-        assert not overtaken.done()
-        released.set()
-        await asyncio.gather(overtaken, waiting)
+async def test_a_blocking_target_is_opened_once_unless_a_concurrency_is_configured():
+    """Its state, such as a counter of its messages, may have to exist only once."""
+    driver = Driver(lambda context, delivery: block_thread(0.001))
+    async with open_harness(
+        CONFIG.format(options='order_by = "{message.id}"'), plugins=[driver], real=["out"]
+    ) as harness:
+        await asyncio.gather(*(harness.send("orders", "x") for _ in range(20)))
+        await harness.settled()
+        assert harness.bus.config.targets["out"].partitions == 8, "the queues of a group stay as they are"
+    assert driver.events() == [["open", *["returned"] * 20, "close"]]
 
 
 async def test_a_cancelled_delivery_sets_the_flag_of_its_own_opening_only(tmp_path, long_limit):

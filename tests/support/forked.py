@@ -17,6 +17,7 @@ import subprocess
 import sys
 import tempfile
 import threading
+import weakref
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import cache
@@ -73,6 +74,7 @@ class Fork:
         self.returncode: int | None = None
         self._reading = threading.Lock()
         self._server = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        weakref.finalize(self, self._server.close)  # the server then kills a process that nobody has waited for
         self._server.connect(str(bin_folder() / "socket"))
         socket.send_fds(self._server, [marshal.dumps((list(map(str, arguments)), str(folder), dict(env)))], files)
         self.pid: int = marshal.loads(self._server.recv(100))

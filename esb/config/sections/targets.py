@@ -20,6 +20,7 @@ from esb.config.toml import keys
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import message_prefix, suggest_word
 from esb.message.topic_names import TOPIC_PREFIX, is_topic_name
+from esb.plugin.component import Component
 from esb.plugin.option_types import Duration
 
 _RECIPIENT_KEYS = ("target", "do")
@@ -48,7 +49,7 @@ def read_target(context: ParseContext, name: str, value: Mapping[str, Any]) -> T
         *_read_contract_check(context, section, place, "accepts"),
     )
     auth, retry = context.read_auth(section, place), context.read_retry(section, place, context.defaults.retry)
-    concurrency = section.number("concurrency", DEFAULT_CONCURRENCY)
+    concurrency = section.number("concurrency", None)
     if found is None:
         return None
     return TargetSpec(
@@ -60,9 +61,9 @@ def read_target(context: ParseContext, name: str, value: Mapping[str, Any]) -> T
         auth=auth,
         limit=None if rate is None else rate[0],
         burst=None if rate is None else rate[1],
-        concurrency=concurrency,
+        concurrency=concurrency or _default_concurrency(found.component),
         order_by=context.read_template(section, place, "order_by"),
-        partitions=_read_partitions(context, value, section, place, concurrency),
+        partitions=_read_partitions(context, value, section, place, concurrency or DEFAULT_CONCURRENCY),
         when_stuck=section.choice("when_stuck", _WHEN_STUCK, "block"),
         retry=retry,
         timeout=section.quantity("timeout", Duration, Duration(30)),
@@ -80,6 +81,11 @@ def read_target(context: ParseContext, name: str, value: Mapping[str, Any]) -> T
         batch=read_batch(context, value, place),
         accepts=section.text("accepts", None),
     )
+
+
+def _default_concurrency(component: Component[Any]) -> int:
+    """It applies to each node, and does not change the queues of a group as a configured one does."""
+    return component.concurrency or (1 if component.blocking else DEFAULT_CONCURRENCY)
 
 
 def _read_contract_check(context: ParseContext, section: SectionReader, place: Place, key: str) -> tuple[StepSpec, ...]:

@@ -128,6 +128,7 @@ TARGET: Final = Component(
     trusted=True,
     check=check_options,
     blocking=True,
+    concurrency=8,
     sample=Sample(
         body=b'{"id":"A-1"}',
         other=b'{"id":"A-2"}',
