@@ -43,7 +43,7 @@ test-all: servers
 test-rest: $(BYTECODE)
 	$(PYTEST) $(SPREAD) --tier slow --tier server
 
-# The long crash tests run on RabbitMQ 4 in `make soak`. tests/cluster comes last: it leaves hundreds of queues.
+# The long crash tests run on RabbitMQ 4 in `make soak`.
 # These tests mostly wait, and one process needs the fewest brokers.
 test-rabbitmq-4: $(BYTECODE)
 	.ci/rabbitmq-4 $(PYTEST) -q -m rabbitmq tests/plugins tests/admin tests/cluster/rabbitmq tests/cluster/nodes \

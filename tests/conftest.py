@@ -74,10 +74,16 @@ def entry_points_read_once() -> Iterator[None]:
 
 
 @pytest.fixture(scope="session")
-def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Rabbit]:
-    """The RabbitMQ of this pytest process. A test that kills or stops it starts it again."""
+def shared_rabbit(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Rabbit]:
     with rabbit(tmp_path_factory.mktemp("broker")) as node:
         yield node
+
+
+@pytest.fixture(scope="module")
+def broker(shared_rabbit: Rabbit) -> Iterator[Rabbit]:
+    """The RabbitMQ of this pytest process. A test that kills or stops it starts it again."""
+    yield shared_rabbit
+    shared_rabbit.delete_queues()  # an idle quorum queue costs processor time for the rest of the run
 
 
 @pytest.fixture(scope="session")

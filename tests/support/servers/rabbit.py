@@ -66,7 +66,7 @@ class Rabbit:
         return {
             **os.environ,
             "HOME": str(self.folder / "home"),
-            "PATH": f"{HOME / 'bin'}{os.pathsep}{os.environ['PATH']}",  # a server may bring its own Erlang
+            "PATH": f"{HOME}/bin:{HOME}/lib/erlang/bin:{os.environ['PATH']}",  # a server may bring its own Erlang
             "ERL_EPMD_PORT": str(self.epmd),
             "ERL_EPMD_ADDRESS": "127.0.0.1",
             "RUNNING_UNDER_SYSTEMD": "true",  # the script then becomes the server, and is not its parent
@@ -122,6 +122,15 @@ class Rabbit:
             check=True, timeout=180,
         )  # fmt: skip
         return done.stdout
+
+    def delete_queues(self) -> None:
+        """Deletes all queues. `erl_call` starts no Erlang machine, as `rabbitmqctl` does."""
+        code = '[rabbit_amqqueue:delete(Q, false, false, <<"tests">>) || Q <- rabbit_amqqueue:list()], done.\n'
+        command = ["erl_call", "-address", f"127.0.0.1:{self._dist}", "-c", (self.folder.parent / "cookie").read_text()]
+        done = subprocess.run(
+            [*command, "-R", "-e"], input=code, env=self.environment, capture_output=True, text=True, timeout=180
+        )
+        assert "done" in done.stdout, done.stdout + done.stderr
 
     def stop(self) -> None:
         """A stop as an operator does it."""
