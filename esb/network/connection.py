@@ -216,7 +216,7 @@ class Connection(asyncio.Protocol):
         """Signals the end of sending to the peer. Without TLS its answer can still be received."""
         if self._transport.can_write_eof():
             self._transport.write_eof()
-        else:
+        elif not self._transport.is_closing():
             self._transport.close()
 
     def stop_reading(self) -> None:
@@ -229,7 +229,8 @@ class Connection(asyncio.Protocol):
     def close(self) -> None:
         """Closes the connection after the buffered bytes are written."""
         self._set_end(ConnectionAbortedError("the connection was closed"), is_cut_off=True)
-        self._transport.close()
+        if not self._transport.is_closing():  # in Python 3.11.2 a TLS transport that is closed twice cannot abort
+            self._transport.close()
 
     async def aclose(self, seconds: float = 1.0) -> None:
         """Closes the connection and waits for that. After `seconds` it is cut off."""

@@ -214,7 +214,7 @@ class Client(asyncio.Protocol):
             self._reply.set_exception(error)
         self._writable.set()
         self._flush()
-        if self._transport is not None:
+        if self._transport is not None and not self._transport.is_closing():
             self._transport.close()
 
     # Methods

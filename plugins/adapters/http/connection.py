@@ -149,7 +149,7 @@ class ClientConnection(asyncio.Protocol):
         return not self._is_sent or (self.transport is not None and self.transport.get_write_buffer_size() > 0)
 
     def close(self) -> None:
-        if self.transport is not None:
+        if self.transport is not None and not self.transport.is_closing():
             self.transport.close()
 
     def abort(self) -> None:
