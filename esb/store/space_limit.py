@@ -7,6 +7,7 @@ keys and unfinished messages are never deleted for space.
 from __future__ import annotations
 
 import asyncio
+import logging
 import sqlite3
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -20,6 +21,8 @@ from esb.store.outbox.transaction import RunTransaction, Transaction
 from esb.store.reader import Readers
 from esb.store.retention import FINISHED_WITH_BODY, FINISHED_WITHOUT_BODY, Pruned, WaitingParents
 
+log = logging.getLogger("esb.store")
+
 SHARE = 0.25
 """The part of the space that finished messages with a body keep, and the part that those without one keep."""
 PAGE_MESSAGES = 2000
@@ -29,7 +32,10 @@ MESSAGE_BYTES, DELIVERY_BYTES = 350, 150
 MEASURING_PAUSE_FACTOR = 20
 """After a measurement of more than `QUICK_S` the next one waits this many times as long."""
 QUICK_S = 0.25
+REPORT_S = 86400.0
+"""Seconds for which the status reports deleted journeys, and between two log lines about deleted bodies."""
 
+BODIES_CUT = "the store has reached `retain.space`, so the oldest bodies are deleted before `retain.body` has passed"
 JOURNEYS_CUT = (
     "the store is full, so the oldest journeys are deleted before `retain.journey` has passed:"
     " raise `retain.space` in [defaults], or shorten `retain.journey`"
@@ -55,15 +61,26 @@ _MEASURE = f"""WITH page AS MATERIALIZED (
 
 
 @dataclass
+class _Measurement:
+    """A measurement, which may take several runs: end and row of its last message. It ends with a `room` below 0."""
+
+    room: int
+    at: float = inf
+    row: int = 0
+    seconds: float = 0.0
+
+
+@dataclass
 class _Share:
     """One kind of finished messages. The messages that ended after `cutoff` filled `size` bytes at the last
-    measurement."""
+    measurement. `measurement` is dropped when the store fits: messages that arrive later make it outdated."""
 
     condition: str
     prune: Callable[[Transaction, str, float, WaitingParents], Pruned]
     size: int = 0
     cutoff: float = -inf
     measure_at: float = -inf
+    measurement: _Measurement | None = None
 
 
 @dataclass
@@ -90,48 +107,65 @@ class SpaceLimit:
         self._parents = parents
         self._bodies = _Share(FINISHED_WITH_BODY, retention.prune_bodies)
         self._journeys = _Share(FINISHED_WITHOUT_BODY, retention.prune_journeys)
+        self._is_overfull = False
+        self._journeys_cut_at = self._logged_at = -inf
         self.warning = ""
 
     async def enforce(self, run: SpaceRun, *, is_disk_full: bool) -> None:
         """Prunes until the store fits. On a full disk bodies have no share: new messages come before old ones."""
+        share, used = int(run.space * SHARE), await self._count_used(run)
+        if used > run.space and await self._shrink(self._bodies, 0 if is_disk_full else share, run):
+            self._is_overfull = await self._shrink(self._journeys, share, run) or self._is_overfull
+        if run.pruned.bodies and abs(run.now - self._logged_at) >= REPORT_S:
+            self._logged_at = run.now
+            log.info(BODIES_CUT)
+        if run.pruned.journeys:
+            self._journeys_cut_at = run.now
+        elif used <= 0.9 * run.space:  # close below the limit the next messages fill the store again
+            self._journeys_cut_at = -inf
+        is_cut = run.now - self._journeys_cut_at < REPORT_S
+        self.warning = OVERFULL if self._is_overfull else JOURNEYS_CUT if is_cut else ""
+
+    async def _count_used(self, run: SpaceRun) -> int:
+        """The bytes of the store. When it fits, its measurements end."""
         used = await self._readers.read(retention.count_used_bytes)
         if used <= run.space:
-            # Close below the limit the next messages fill the store again.
-            self.warning = self.warning if used > 0.9 * run.space else ""
-            return
-        share = int(run.space * SHARE)
-        if await self._shrink(self._bodies, 0 if is_disk_full else share, run):
-            if await self._shrink(self._journeys, share, run):
-                self.warning = OVERFULL
-            elif run.pruned.journeys:
-                self.warning = JOURNEYS_CUT
+            self._is_overfull = False
+            self._bodies.measurement = self._journeys.measurement = None
+        return used
 
     async def _shrink(self, share: _Share, size: int, run: SpaceRun) -> bool:
         """Prunes the oldest messages of one kind. True when that kind is down to `size`, and the store is too large."""
         if size != share.size:
-            share.size, share.cutoff, share.measure_at = size, -inf, -inf
-        if not await self._prune_to_cutoff(share, run) or run.now < share.measure_at:
+            share.size, share.cutoff, share.measure_at, share.measurement = size, -inf, -inf, None
+        if not await self._prune_to_cutoff(share, run):
             return False
-        loop = asyncio.get_running_loop()
-        begun = loop.time()
-        share.cutoff = await self._measure(share, run)
-        share.measure_at = run.now + MEASURING_PAUSE_FACTOR * (loop.time() - begun - QUICK_S)
+        if run.now < share.measure_at:
+            return share.measurement is not None
+        if share.measurement is None or share.measurement.room < 0:
+            share.measurement = _Measurement(size)
+        await self._measure(share, share.measurement, run)
         return await self._prune_to_cutoff(share, run)
 
-    async def _measure(self, share: _Share, run: SpaceRun) -> float:
-        """The end of the newest message that does not fit into the share, or of the last one that there was time to
-        measure."""
-        at, row, room = inf, 0, share.size
-        while found := await self._readers.read(_measure_page, share.condition, run.routes, (at, row), room):
-            at, row, room = found[0], found[1], room - found[2]
-            if room < 0 or not run.has_time:
-                return at
-        return -inf
+    async def _measure(self, share: _Share, state: _Measurement, run: SpaceRun) -> None:
+        """Moves the cutoff to the end of the newest message that does not fit into the share. A measurement for which
+        the run has no time changes nothing, and continues in the next run."""
+        loop = asyncio.get_running_loop()
+        while state.room >= 0:
+            if not run.has_time:
+                return
+            begun, behind = loop.time(), (state.at, state.row)
+            found = await self._readers.read(_measure_page, share.condition, run.routes, behind, state.room)
+            state.at, state.row, size = found or (-inf, 0, state.room + 1)
+            state.room -= size
+            state.seconds += loop.time() - begun
+        share.cutoff = state.at
+        share.measure_at = run.now + MEASURING_PAUSE_FACTOR * (state.seconds - QUICK_S)
 
     async def _prune_to_cutoff(self, share: _Share, run: SpaceRun) -> bool:
         """Prunes the oldest messages until the store fits. True when it does not, and the cutoff is reached."""
         routes = list(run.routes)
-        while run.has_time and await self._readers.read(retention.count_used_bytes) > run.space:
+        while run.has_time and await self._count_used(run) > run.space:
             oldest = await self._readers.read(retention.find_oldest, share.condition, routes)
             if oldest is None or oldest[0] > share.cutoff:
                 return True

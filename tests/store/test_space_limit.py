@@ -115,3 +115,46 @@ async def test_one_run_deletes_all_expired_keys(tmp_path: Path, monkeypatch: pyt
         clock.advance(7 * 24 * HOUR)
         await store.run_maintenance(ROUTES)
         assert rows_of(tmp_path, "SELECT count(*) FROM ledger") == [(0,)]
+
+
+async def test_runs_that_end_during_a_measurement_keep_the_share_of_bodies_and_reach_the_journeys(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    clock, measure, pages = VirtualClock(NOW), space_limit._measure_page, []
+    async with opened(tmp_path, clock) as store:
+        await run_hours(store, clock, 16)
+        monkeypatch.setattr(space_limit, "_measure_page", lambda *given: pages.append(given) or measure(*given))
+        monkeypatch.setattr(space_limit.SpaceRun, "has_time", property(lambda run: not pages))
+        monkeypatch.setattr(space_limit, "QUICK_S", -60.0)  # every measurement is followed by a pause
+        for _ in range(60):
+            pages.clear()
+            await store.run_maintenance(ROUTES, SPACE // 3)
+        [(messages, bodies)] = rows_of(tmp_path, "SELECT count(*), count(body) FROM message")
+        assert bodies + 50 >= SPACE / 3 / 4 / (len(BODY) + 400)
+        assert messages < 800
+        with pytest.raises(EsbError, match="raise `retain.space`"):
+            await store.check_space()
+
+
+async def test_the_report_ends_when_only_bodies_give_way_again(tmp_path: Path) -> None:
+    clock = VirtualClock(NOW)
+    async with opened(tmp_path, clock) as store:
+        await run_hours(store, clock, 10)
+        used = await store.query(retention.count_used_bytes)
+        await store.run_maintenance(ROUTES, used // 5)
+        with pytest.raises(EsbError, match="larger than it may be"):
+            await store.check_space()
+        clock.advance(25 * HOUR)
+        await asyncio.gather(*(accept(store, data=BODY * 10, accepted_at=clock.now()) for _ in range(20)))
+        await store.run_maintenance(ROUTES, await store.query(retention.count_used_bytes) - 1)
+        await store.check_space()
+
+
+async def test_the_log_says_once_a_day_that_bodies_are_deleted_early(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    clock = VirtualClock(NOW)
+    async with opened(tmp_path, clock) as store:
+        with caplog.at_level("INFO", "esb.store"):
+            await run_hours(store, clock, 18)
+    assert caplog.text.count("before `retain.body` has passed") == 1
