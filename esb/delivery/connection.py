@@ -40,6 +40,7 @@ class TargetConnection:
         self._name = f"target.{spec.name}"
         self._stragglers = stragglers
         self._is_trusted = spec.component.trusted
+        self._is_foreign = not self._is_trusted
         self._deadlines = Deadlines(float(spec.timeout))
         if spec.off is not None:
             self.was_opened.set()
@@ -59,6 +60,7 @@ class TargetConnection:
             finally:
                 self.was_opened.set()
             self.members = AdapterMembers.of(self.target)
+            self._is_foreign = self.members.foreign or not self._is_trusted
             try:
                 yield
             finally:
@@ -69,7 +71,7 @@ class TargetConnection:
         if self.target is None:
             raise Unavailable("it was closed in the meantime")
         calling = self.call(self.target.deliver(delivery), task, (delivery,))
-        return self._checked(calling) if self.members.foreign else calling
+        return self._checked(calling) if self._is_foreign else calling
 
     async def _checked(self, calling: Awaitable[Receipt | None]) -> Receipt | None:
         receipt = await calling
@@ -86,7 +88,7 @@ class TargetConnection:
         try:
             if not self._is_trusted:
                 return await self._call_apart(calling, deliveries)
-            return await (self._watchdog.guard_coroutine(self._owner, calling) if self.members.foreign else calling)
+            return await (self._watchdog.guard_coroutine(self._owner, calling) if self._is_foreign else calling)
         except asyncio.CancelledError as error:
             if deadline.end():
                 if all(delivery.exchange.is_unsent for delivery in deliveries):
