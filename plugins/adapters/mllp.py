@@ -66,15 +66,13 @@ async def open_target(options: SenderOptions, context: esb.Context) -> AsyncIter
 def esb_sources() -> list[esb.Component[Any]]:
     about = "Receives HL7 v2 messages over MLLP and acknowledges them"
     example = '[route.admissions]\nfrom = { mllp = "0.0.0.0:2575" }'
-    return [
-        esb.port_source("mllp", about, ReceiverOptions, open_source, example=example, sample=MLLP_SAMPLE, trusted=True)
-    ]
+    fields: dict[str, Any] = {"example": example, "sample": MLLP_SAMPLE, "trusted": True}
+    return [esb.port_source("mllp", about, ReceiverOptions, open_source, **fields)]
 
 
 @esb.hook
 def esb_targets() -> list[esb.Component[Any]]:
     about = "Sends HL7 v2 messages over MLLP and waits for their acknowledgements"
     example = '[target.lab]\nmllp = "lab.local:2575"'
-    return [
-        esb.pool_target("mllp", about, SenderOptions, open_target, example=example, sample=MLLP_SAMPLE, trusted=True)
-    ]
+    fields: dict[str, Any] = {"example": example, "sample": MLLP_SAMPLE, "trusted": True}
+    return [esb.pool_target("mllp", about, SenderOptions, open_target, **fields)]

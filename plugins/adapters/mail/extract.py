@@ -184,7 +184,7 @@ def _decoded(header: str) -> str:
 
 def _header_text(raw: bytes, charset: str) -> str:
     """Decodes a raw header. Old programs use windows-1252 without declaring it."""
-    try:
-        return raw.decode(charset)
-    except (ValueError, LookupError):
-        return raw.decode("windows-1252", "replace")
+    with suppress(ValueError, LookupError):
+        if charset.isascii():  # Python 3.15 warns of any other name
+            return raw.decode(charset)
+    return raw.decode("windows-1252", "replace")

@@ -213,7 +213,7 @@ async def test_an_operator_sees_the_position_and_resets_it(db: Server) -> None:
         for wrong, output in ((b'"id": "x"', "a value such as 10"), (b'"at": "3"', 'no "at"')):
             with pytest.raises(ValueError, match=output):
                 SOURCE.position(options, checkpoint, reset.replace(b'"id": "3"', wrong))
-        with pytest.raises(ValueError, match=r"that of t\.id"):
+        with pytest.raises(ValueError, match=r"belongs to t\.id"):
             SOURCE.position(options_of(SOURCE, **login(db, table="u", growing="id")), checkpoint, None)
         await store.write(lambda transaction: source_resets.save_reset(transaction, "route.rows", reset))
         await restart(bus)
