@@ -265,6 +265,16 @@ def _snapshot_name(name: str) -> str:
     return str(Path(_OUTSIDE_FOLDER, *path.parts[1:])) if path.is_absolute() else name
 
 
+def last_good_files(data: Path) -> list[str]:
+    """The name of the main file of the configuration that ran last with this data folder. No name when none has run,
+    several when the snapshot does not show which file it was."""
+    folder = data / _LAST_GOOD_FOLDER
+    files, environment = sorted(folder.glob("*.toml")), current_environment(folder)
+    parts = {part for file in files for part in _included_files(file) if part != file}
+    parts |= {overlay_path(file, environment) for file in files}
+    return [file.name for file in files if file not in parts]
+
+
 def read_last_good(file: Path) -> ConfigSnapshot | None:
     """The configuration that ran last from this file, or None. Load it with `load(file, registry,
     text_overrides=.texts, snapshot_folder=.folder)`."""

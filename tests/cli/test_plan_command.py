@@ -8,9 +8,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from click.testing import CliRunner
 from support.command_bus import CommandBus
 from support.waiting import block_until
 
+from esb.cli import esb
 from esb.store.operator.config_history import plan_hash
 
 pytestmark = pytest.mark.slow
@@ -204,6 +206,14 @@ def test_a_stopped_bus_is_compared_with_the_configuration_that_ran_last(tmp_path
         made.fill()
     answer = made.plan(("total >= 100", "total >= 50"))
     assert counts(answer) == {"elsewhere": 1}
+    other = tmp_path / "routes.next.toml"
+    other.write_text((tmp_path / "routes.toml").read_text())
+    output = CliRunner().invoke(esb, ["plan", "-f", str(other), "--json"])
+    assert output.exit_code == 0, output.output
+    assert counts(json.loads(output.stdout)) == {"elsewhere": 1}
+    (tmp_path / "var" / "last-good" / "routes.toml").write_text("esb = 1\n[unknown]")
+    output = made.call("plan")
+    assert (output.exit_code, "cannot be loaded" in output.output) == (1, True)
     made.change(('to = ["bank"]', 'to = ["banc"]'))
     output = made.call("plan")
     assert (output.exit_code, "E206" in output.output) == (2, True)

@@ -10,7 +10,7 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.config.locations import plugins_folder, restore_config
+from esb.config.locations import last_good_files, plugins_folder, restore_config
 from esb.config.model import Config
 from esb.config.with_plugins import load_config_plugins, load_last_good
 from esb.errors import ConfigError, EsbError, StoreError
@@ -22,7 +22,7 @@ from esb.store.sqlite.locations import find_stores
 
 
 class NothingToCompare(EsbError):
-    """No configuration has run with this store."""
+    """No configuration that has run with this store is available."""
 
     code = "C404"
 
@@ -53,18 +53,27 @@ def open_plan_basis(
             if running_hash is None
             else load_stored_config(running_hash, wanted, registry, Path(folder), running_file)
         )
-        loaded = loaded or load_last_good(file)
-        if loaded is None:
-            text = (
-                f"no configuration has run with the store in {wanted.data_folder} yet, so there is "
-                "nothing to compare with; esb run"
-            )
-            raise NothingToCompare(text)
-        config, plugins = loaded
+        config, plugins = loaded or load_last_good(file) or _load_from_other_file(wanted)
         exact = running_hash in (None, config.hash)
         if not exact:
             config = replace(config, hash=running_hash, stable_hash=running_hash)
         yield PlanBasis(config, plugins, running_hash is not None, exact, running_file)
+
+
+def _load_from_other_file(wanted: Config) -> tuple[Config, Registry]:
+    """The last configuration that ran with the same store, from a file beside the wanted one. Raises
+    NothingToCompare."""
+    data = wanted.data_folder
+    names = last_good_files(data)
+    loaded = load_last_good(wanted.file.with_name(names[0])) if len(names) == 1 else None
+    if loaded is not None and loaded[0].data_folder == data:
+        return loaded
+    reason = (
+        f"the last configuration that ran with the store in {data} cannot be loaded"
+        if names
+        else f"no configuration has run with the store in {data} yet"
+    )
+    raise NothingToCompare(f"{reason}, so there is nothing to compare with; esb run")
 
 
 def load_stored_config(
