@@ -58,3 +58,6 @@ ON_DEMAND: Final = {
 }
 """Plugins that are imported when one of their components is used. Any other is imported at every start, which a plugin
 with functions for expressions needs."""
+
+FILE_READERS: Final = {".yaml": "formats.yaml", ".yml": "formats.yaml"}
+"""Plugins whose `read_file` reads files of the configuration, such as contracts, before any component can be opened."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import cache
 from importlib import import_module
 from typing import Any, Final, cast
@@ -42,6 +42,13 @@ def listed_contributions() -> dict[str, Contributions]:
         keys = [cast("Key", tuple(component.split())) for component in components.split(",")]
         found[module] = Contributions(dict.fromkeys(keys, module), api=PLUGIN_API_VERSION)
     return found
+
+
+def file_reader(suffix: str) -> Callable[[bytes], Any] | None:
+    """The reader in `esb_plugins.FILE_READERS` for a file of the configuration; None when there is none. It raises
+    ImportError without its library, and DecodeError."""
+    name = import_module("esb_plugins").FILE_READERS.get(suffix)
+    return None if name is None else import_module(f"esb_plugins.{name}").read_file
 
 
 @cache

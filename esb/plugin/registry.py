@@ -105,13 +105,6 @@ def is_shipped_file(file: str) -> bool:
     return file.startswith("esb_plugins.")
 
 
-def read_yaml(document: bytes) -> Any:
-    """The tree of a YAML file of the configuration, which is read before any component can be opened. Raises
-    ImportError without the YAML library, and DecodeError."""
-    codec = importlib.import_module("esb_plugins.formats.yaml")
-    return codec.YamlCodec(codec.Options()).decode(document).tree
-
-
 class Candidate(Struct, frozen=True, kw_only=True):
     """A plugin before it is loaded. A fault in a `trusted` one (shipped, or passed by code) raises an error; any other
     is left out."""

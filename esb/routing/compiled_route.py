@@ -26,6 +26,7 @@ from esb.config.sections.unavailable import steps_before_delivery
 from esb.errors import ConfigError, OptionError, Problem
 from esb.expressions import Environment, Program, TemplateProgram
 from esb.message.topic_names import topic_matches
+from esb.plugin.component import Trait
 from esb.plugin.effects import StepEffect
 from esb.plugin.interfaces import Block, Fold, Step
 from esb.plugin.members import CodecMembers, FoldMembers, StepMembers, step_members
@@ -60,6 +61,7 @@ class CompiledStep(Struct, frozen=True, kw_only=True):
     serial: bool = False
     inner: tuple[tuple[CompiledStep, ...], ...] = ()
     effect: StepEffect
+    codec_traits: frozenset[Trait]
     members: StepMembers
     fold_members: FoldMembers
 
@@ -390,6 +392,7 @@ class RouteCompiler:
             condition=None if spec.condition is None else self._environment.compile(spec.condition),
             bad=spec.bad,
             effect=spec.effect,
+            codec_traits=spec.codec_traits,
             members=members,
             fold_members=fold_members,
             foreign=members.foreign,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import re
 from collections.abc import Iterator
 from functools import cache
 
@@ -14,12 +15,15 @@ from esb.plugin.registry import load_plugins
 LOADER = {"esb/plugin/registry.py", "esb/plugin/on_demand.py"}
 NAME_HOLDERS = ("component.name", "step.name", ".step")
 """The endings of expressions whose value is the name of a component."""
+BY_MEDIA_TYPE = {"esb/plugin/remote_steps.py", "esb/routing/shadow_comparison.py"}
+"""The modules that ask a media type for its format, such as XML. That is a standard's name, not a plugin's."""
 BY_FORMAT = {
-    "esb/config/contracts/field_checker.py", "esb/config/contracts/xsd_checker.py", "esb/message/message.py",
-    "esb/plugin/remote_steps.py", "esb/routing/shadow_comparison.py", "esb/routing/stateful/part_reader.py",
-    "esb/routing/stateful/resume.py",
+    "esb/config/contracts/field_checker.py", "esb/config/contracts/xsd_checker.py", "esb/expressions/tree_access.py",
+    "esb/message/message.py",
 }  # fmt: skip
-"""The modules that ask a message or a media type for its format, such as XML. The list must not grow."""
+"""The modules that ask each message for the name of its format. They have no registry, and `Message.codec` cannot
+answer: a step may set the format alone, and a stored part of a tree has the JSON codec. The list must not grow."""
+FORMAT_HOLDERS = (".format", "'format', '')", '"format", "")')
 
 
 @cache
@@ -92,11 +96,13 @@ def test_no_module_compares_a_component_with_the_name_of_a_shipped_one() -> None
 
 def test_no_further_module_asks_for_a_format_by_its_name() -> None:
     names = shipped_names("codec")
-    assert {file for file, text in sources().items() if any(name_tests(text, (".format",), names))} <= BY_FORMAT
+    found = {file for file, text in sources().items() if any(name_tests(text, FORMAT_HOLDERS, names))}
+    assert found == BY_FORMAT | BY_MEDIA_TYPE
 
 
 def test_only_the_loader_knows_the_package_of_the_shipped_plugins() -> None:
     assert {file for file, text in sources().items() if "esb_plugins" in text} == LOADER
+    assert not [file for file, text in sources().items() if re.search(r"esb_plugins\.[a-z]", text)]
     assert not [file for file, text in sources().items() if "__module__.startswith" in text]
 
 

@@ -11,7 +11,7 @@ from esb.config.contracts.schema_bundle import Dialect, SchemaBundle, resolve_po
 from esb.config.contracts.schema_files import SchemaFolder, read_json
 from esb.errors import MessageError, OptionError
 from esb.plugin.extras import install_hint
-from esb.plugin.registry import read_yaml
+from esb.plugin.on_demand import file_reader
 from esb.redaction import one_line
 
 FOLDER_PREFIX: Final = "contracts/"
@@ -28,10 +28,10 @@ def split_name(name: str) -> tuple[str, str] | None:
 
 def read_document(file: Path) -> Any:
     """Reads a JSON or YAML file, with exact numbers. Raises ValueError."""
-    if file.suffix not in (".yaml", ".yml"):
+    if (read := file_reader(file.suffix)) is None:
         return read_json(file)
     try:
-        return read_yaml(file.read_bytes())
+        return read(file.read_bytes())
     except ImportError:
         raise ValueError(f"YAML needs: {install_hint('yaml')}") from None
     except MessageError as error:

@@ -19,6 +19,7 @@ from esb.plugin.interfaces import Codec
 from esb.plugin.members import CodecMembers
 from esb.plugin.watchdog import Watchdog
 from esb.routing.absent_list import check_absent_list
+from esb.routing.compiled_route import all_steps
 from esb.routing.decimal_marks import marks_of
 from esb.routing.message_keys import content_digest
 from esb.routing.planner import Planner
@@ -139,8 +140,7 @@ class PartReader:
         """Raises MessageError when a body without parts has its list under another name. Before a `gather` it must
         have a list: it would pass as complete."""
         keys = list(filter(None, self._split.path.split(".")))
-        is_required = self._planner.route.rejoin_index() is not None and self._message.format != "xml"
-        is_required = is_required and keys != ["rows"]
+        is_required = self._planner.route.rejoin_index() is not None and keys != ["rows"] and not self._has_elements()
         try:
             tree = self._whole_tree()
         except MessageError:
@@ -156,6 +156,11 @@ class PartReader:
             place = f"body.{self._split.path}".rstrip(".")
             text = f"{place} is null or missing, and would be gathered as an empty message"
             raise MessageError(text, code="M283", place=place)
+
+    def _has_elements(self) -> bool:
+        """Whether the body was read in a format with elements, which cannot tell an empty list from a missing one."""
+        steps = all_steps(self._planner.route)
+        return any("elements" in step.codec_traits and step.step.format == self._message.format for step in steps)
 
     def _whole_tree(self) -> Any:
         if type(self._message.body) is not bytes:

@@ -16,7 +16,7 @@ import msgspec
 
 from esb.errors import DecodeError, MessageError
 from esb.message.message import Headers, Message, hops_of
-from esb.plugin.interfaces import Codec
+from esb.plugin.interfaces import Codec, HeadedCodec
 from esb.routing.compiled_route import CompiledStep
 from esb.routing.decimal_marks import with_marks
 from esb.routing.planner import Planner
@@ -145,7 +145,7 @@ def decode_part(
     try:
         decoded = codec.decode_part(message.raw)
     except DecodeError as error:
-        return message, _at_line_of_file(error, decisions) if format == "csv" else error
+        return message, _at_line_of_file(error, decisions) if isinstance(codec, HeadedCodec) else error
     carried = json.decode(decisions.carry).tree if decisions.carry else {}
     seen = with_marks(
         message.with_(body=decoded.tree, memory=decoded.memory, format=format, codec=codec), decisions.marks

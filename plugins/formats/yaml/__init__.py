@@ -149,6 +149,11 @@ class YamlCodec:
             reader.refuse('several documents; write many = true and split = "rows"')
 
 
+def read_file(content: bytes) -> Any:
+    """The tree of a file of the configuration."""
+    return YamlCodec(Options()).decode(content).tree
+
+
 def open_codec(options: Options, context: Context) -> AbstractAsyncContextManager[YamlCodec]:
     if not 1 <= options.depth <= MAX_DEPTH:
         raise OptionError("depth", f"{options.depth} is not between 1 and {MAX_DEPTH}")
