@@ -85,8 +85,7 @@ class Copy(Struct, frozen=True):
     """Marks an extra message from a step as a copy for `target`; with target "" the copy is only stored.
 
     `masked` hides the secret fields of the copy. `pair` and `beside` are set when the response is compared: the key
-    that
-    pairs the responses, and the target whose response it is compared with.
+    that pairs the responses, and the target whose response it is compared with.
     """
 
     target: str

@@ -143,7 +143,7 @@ class Component(Struct, Generic[O], frozen=True, kw_only=True):
     answers: bool = False
     """The sender gets the route's `reply`."""
     on_closed: Callable[[O, Context], Awaitable[None]] | None = None
-    """Tells senders that the route is paused or off."""
+    """Notifies senders that the route is paused or off."""
     on_removed: Callable[[O, Context], Awaitable[None]] | None = None
     """Undoes `on_closed` when a new configuration has no such source."""
     position: Callable[[O, bytes | None, bytes | None], Mapping[str, str]] | None = None

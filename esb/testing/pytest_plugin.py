@@ -1,6 +1,8 @@
 """Fixtures for pytest, available as soon as esb is installed: a whole bus in memory, for tests without asyncio.
 
-@pytest.mark.esb(CONFIG, plugins=[fax], real=["office"]) def test_a_letter_is_faxed(send, bus, targets): ...
+Example:
+    @pytest.mark.esb(CONFIG, plugins=[fax], real=["office"])
+    def test_a_letter_is_faxed(send, bus, targets): ...
 
 `bus` runs the configuration (its text or its Path), `send` hands a message to a route, `targets` has the doubles by
 name, `clock` is the virtual clock that `bus.advance(seconds)` moves, `peer` is an HTTP server with scripted statuses.
