@@ -2,26 +2,54 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Collection, Iterable, Mapping
+from functools import cache
 from typing import Any, ClassVar, Final, Self
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.errors import OptionError
+from esb.errors import OptionError, describe
 from esb.message.message import Message
 from esb.plugin.effects import StepEffect
 from esb.plugin.old_names import OLD_NAMES
 
-Rule = tuple[str, Callable[[Any], bool]]
-"""The type of a member in words, and the test for it."""
+log = logging.getLogger("esb.plugins")
 
-_TRUTH: Final[Rule] = "True or False", lambda value: isinstance(value, int)
-_NUMBER: Final[Rule] = "a number", lambda value: isinstance(value, int | float)
-_TEXT: Final[Rule] = "a text", lambda value: isinstance(value, str)
-_METHOD: Final[Rule] = "a method", callable
-_NAMES: Final[Rule] = "a list of names", lambda value: isinstance(value, Collection) and not isinstance(value, str)
-_CONTRACT: Final[Rule] = "a result of context.contract()", lambda value: hasattr(value, "secret")
+
+class Rule(Struct, frozen=True):
+    """The type of a member in words, the test for it, and the replacement for a value of another type (None: the
+    member's default)."""
+
+    wanted: str
+    is_right: Callable[[Any], bool]
+    convert: Callable[[Any], Any] = lambda value: None
+
+
+def _to_number(value: Any) -> int | None:
+    try:
+        return int(value)
+    except (TypeError, ValueError):
+        return None
+
+
+_TRUTH: Final = Rule("True or False", lambda value: isinstance(value, int), bool)
+_NUMBER: Final = Rule("a number", lambda value: isinstance(value, int | float), _to_number)
+_TEXT: Final = Rule("a text", lambda value: isinstance(value, str))
+_METHOD: Final = Rule("a method", callable)
+_KEEPS: Final = Rule("a method", callable, lambda value: lambda codec: False)  # encoding again is always right
+_NAMES: Final = Rule(
+    "a list of names",
+    lambda value: isinstance(value, Collection) and not isinstance(value, str),
+    lambda value: (value,) if isinstance(value, str) else None,
+)
+_CONTRACT: Final = Rule("a result of context.contract()", lambda value: hasattr(value, "secret"))
+
+
+@cache
+def _warn_once(kind: Any, name: str, fault: str) -> None:
+    log.warning("E135 %s.%s %s; correct the member in the plugin, or rename it", kind.__name__, name, fault)
 
 
 class _Members(Struct, frozen=True, kw_only=True):
@@ -29,15 +57,21 @@ class _Members(Struct, frozen=True, kw_only=True):
 
     @classmethod
     def of(cls, opened: object) -> Self:
-        """The members of an opened component; a missing one, or None, has its default. Raises OptionError for a member
-        of a wrong type."""
+        """The members of an opened component; a missing one, or None, has its default. One of a wrong type is logged,
+        and converted or ignored: the plugin may use the name for another purpose."""
         found = {}
+        kind: Any = type(opened)
         for name, field in (*OLD_NAMES.get(cls, {}).items(), *((field, field) for field in cls._rules)):
-            if (value := getattr(opened, name, None)) is not None:
-                wanted, is_right = cls._rules[field]
-                if not is_right(value):
-                    text = f"{type(opened).__name__}.{name} is of type {type(value).__name__}, and must be {wanted}"
-                    raise OptionError("", text, "correct the member in the plugin, or rename it", code="E135")
+            rule = cls._rules[field]
+            try:
+                value = getattr(opened, name, None)
+                if value is not None and not rule.is_right(value):
+                    _warn_once(kind, name, f"is of type {type(value).__name__}, and must be {rule.wanted}")
+                    value = rule.convert(value)
+            except Exception as error:
+                _warn_once(kind, name, f"cannot be read: {describe(error)}")
+                continue
+            if value is not None:
                 found[field] = value
         return cls(**found)
 
@@ -73,7 +107,7 @@ class CodecMembers(_Members, frozen=True, kw_only=True):
     """The encoding that the codec reads. A source gets it as `Context.encoding`."""
 
     _rules: ClassVar[Mapping[str, Rule]] = {
-        "keeps": _METHOD, "whole": _TRUTH, "personal": _NAMES, "encode_plain": _METHOD, "decimal_mark": _TEXT,
+        "keeps": _KEEPS, "whole": _TRUTH, "personal": _NAMES, "encode_plain": _METHOD, "decimal_mark": _TEXT,
         "columns": _NAMES, "encoding": _TEXT,
     }  # fmt: skip
 
@@ -124,8 +158,8 @@ _NEEDED_BY_BODY: Final = {
 
 
 def step_members(step: object, effect: StepEffect, *, trusted: bool) -> StepMembers:
-    """The members of a step, with the defaults that follow from its trust. Raises OptionError, also when the step lacks
-    a member that its effect needs."""
+    """The members of a step, with the defaults that follow from its trust. Raises OptionError when the step lacks a
+    member that its effect needs."""
     needed = ("contract",) if effect.is_check else _NEEDED_BY_BODY.get(effect.body, ())
     if missing := [name for name in needed if getattr(step, name, None) is None]:
         text = f"{type(step).__name__} lacks {', '.join(missing)}, which its declared effect needs"

@@ -271,7 +271,7 @@ class BusServices(Services):
         spec = ComponentSpec(component=component, options=decoded, place=())
         opened = component.open(decoded, self.context(spec, f"codec.{name}"))
         codec = _enter_codec(opened)
-        CodecMembers.of(codec)  # a wrong member fails here, not at a message
+        CodecMembers.of(codec)  # a wrong member is logged here, not at a message
         return codec
 
     def contract(self, name: str, /) -> Contract:

@@ -1,5 +1,5 @@
 """Lint, planning and trust follow from what a component declares: a copy of a shipped one under another name is treated
-like the original, and a wrong declaration or member is an error."""
+like the original, a wrong declaration is an error, and a wrong member a warning."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 from msgspec import Struct, defstruct
 from msgspec.structs import replace
+from support import held_items
 from support.small_configs import HEAD, found, loaded, registry
 
 from esb import (
@@ -23,7 +24,6 @@ from esb import (
     Delivery,
     FoldMembers,
     Message,
-    OptionError,
     StepEffect,
     StepMembers,
     hook,
@@ -222,46 +222,83 @@ def test_a_wrong_declaration_is_an_error(fields: dict[str, Any], fault: str) -> 
 
 
 MEMBERS = [
-    (StepMembers, "blocking", "blocking", True, "yes"),
-    (StepMembers, "foreign", "foreign", True, "yes"),
-    (StepMembers, "sets_aside", "stores_bodies", False, "no"),
-    (StepMembers, "contract", "contract", SimpleNamespace(secret=()), "order@1"),
-    (StepMembers, "tells", "explain_result", str, "a text"),
-    (StepMembers, "reads", "fields_read", list, ["body.id"]),
-    (FoldMembers, "needs_only_last", "needs_only_last", True, "yes"),
-    (FoldMembers, "max_size", "max_size", 10, "10MB"),
-    (CodecMembers, "keeps", "keeps", bool, False),
-    (CodecMembers, "whole", "whole", True, bool),
-    (CodecMembers, "personal", "personal", ("PID",), "PID"),
-    (CodecMembers, "encode_plain", "encode_plain", bytes, True),
-    (CodecMembers, "decimal_mark", "decimal_mark", ",", b","),
-    (CodecMembers, "columns", "columns", ["id"], "id"),
-    (CodecMembers, "encoding", "encoding", "cp037", 37),
-    (AdapterMembers, "takers", "receiving_members", ["erp"], "erp"),
+    (StepMembers, "blocking", "blocking", True, "yes", True),
+    (StepMembers, "foreign", "foreign", True, "yes", True),
+    (StepMembers, "sets_aside", "stores_bodies", False, [], False),
+    (StepMembers, "contract", "contract", SimpleNamespace(secret=()), "order@1", None),
+    (StepMembers, "tells", "explain_result", str, "a text", None),
+    (StepMembers, "reads", "fields_read", list, ["body.id"], None),
+    (FoldMembers, "needs_only_last", "needs_only_last", True, "yes", True),
+    (FoldMembers, "max_size", "max_size", 10, "10MB", 64_000_000),
+    (FoldMembers, "max_size", "max_size", 10, "1000", 1000),
+    (CodecMembers, "whole", "whole", True, bool, True),
+    (CodecMembers, "personal", "personal", ("PID",), "PID", ("PID",)),
+    (CodecMembers, "encode_plain", "encode_plain", bytes, True, None),
+    (CodecMembers, "decimal_mark", "decimal_mark", ",", b",", ""),
+    (CodecMembers, "columns", "columns", ["id"], 3, ()),
+    (CodecMembers, "encoding", "encoding", "cp037", 37, None),
+    (AdapterMembers, "takers", "receiving_members", ["erp"], "erp", ("erp",)),
 ]
 
 
-@pytest.mark.parametrize(("kind", "old", "new", "right", "wrong"), MEMBERS, ids=[member[1] for member in MEMBERS])
-def test_a_member_is_read_under_both_names_and_checked(kind: Any, old: str, new: str, right: Any, wrong: Any) -> None:
+def with_members(**members: Any) -> object:
+    """An object of a new class, because a wrong member is logged once for each class."""
+    return type("Own", (), {name: staticmethod(value) for name, value in members.items()})()
+
+
+@pytest.mark.parametrize(("kind", "old", "new", "right", "wrong", "used"), MEMBERS, ids=[one[1] for one in MEMBERS])
+def test_a_member_is_read_under_both_names_and_a_wrong_one_is_logged_once(
+    kind: Any, old: str, new: str, right: Any, wrong: Any, used: Any, caplog: pytest.LogCaptureFixture
+) -> None:
     assert kind.of(object()) == kind.of(SimpleNamespace(**{old: None})) == kind()
     for name in (old, new):
+        caplog.clear()
         assert kind.of(SimpleNamespace(**{name: right})) == kind(**{new: right})
-        with pytest.raises(OptionError, match=rf"SimpleNamespace\.{name} is of type"):
-            kind.of(SimpleNamespace(**{name: wrong}))
+        opened = with_members(**{name: wrong})
+        assert kind.of(opened) == kind.of(opened) == kind(**{new: used})
+        (line,) = caplog.messages
+        assert f"Own.{name} is of type {type(wrong).__name__}" in line
 
 
-@pytest.mark.parametrize(
-    ("component", "steps", "fault"),
-    [
-        (own(Watch(tells="a text")), '{own=""}', "Watch.tells is of type str"),
-        (own(Watch(whole="yes"), kind="codec"), '{read="own"}', "Watch.whole is of type str"),
-        (own(Watch(), effect=lambda options: StepEffect(body="same", contract="a")), '{own=""}', "lacks contract"),
-    ],
-)
-async def test_a_bus_does_not_start_with_a_wrong_member(component: Component[Any], steps: str, fault: str) -> None:
-    with pytest.raises(ConfigError, match=fault):
-        async with open_harness(route(steps), plugins=[Plugin(component)]):
+def test_a_codec_with_a_wrong_keeps_never_sends_the_original_bytes(caplog: pytest.LogCaptureFixture) -> None:
+    assert CodecMembers.of(SimpleNamespace(keeps=bool)).keeps is bool
+    assert CodecMembers.of(with_members(keeps=False)).keeps(object()) is False
+    assert "Own.keeps is of type bool" in caplog.text
+
+
+def test_a_member_that_cannot_be_read_at_the_opening_has_its_default(caplog: pytest.LogCaptureFixture) -> None:
+    class Late:
+        @property
+        def columns(self) -> list[str]:
+            raise RuntimeError("nothing was read yet")
+
+    assert CodecMembers.of(Late()) == CodecMembers()
+    assert "Late.columns" in caplog.text and "nothing was read yet" in caplog.text
+
+
+async def test_a_step_that_uses_the_name_of_a_member_for_another_purpose_runs(caplog: pytest.LogCaptureFixture) -> None:
+    step = Watch(reads=0, contract="C-17")
+    async with open_harness(route('{own=""}'), plugins=[Plugin(own(step))]) as bus:
+        await bus.send("r", "order")
+        await bus.settled()
+        assert len(bus.targets["out"].received) == 1
+    assert "Watch.reads is of type int" in caplog.text and "Watch.contract is of type str" in caplog.text
+
+
+async def test_a_bus_does_not_start_when_a_step_lacks_a_member_of_its_effect() -> None:
+    component = own(Watch(), effect=lambda options: StepEffect(body="same", contract="a"))
+    with pytest.raises(ConfigError, match="lacks contract"):
+        async with open_harness(route('{own=""}'), plugins=[Plugin(component)]):
             pass
+
+
+@pytest.mark.parametrize(("format", "body", "held"), [("XML", "<a/>", 0), ("json", '{"a": {}}', 1)])
+async def test_only_a_format_with_elements_may_lack_the_list_of_a_gather(format: str, body: str, held: int) -> None:
+    text = route(f'{{read="{format}"}}, {{split="body.a.b"}}, {{gather="split"}}, {{write="json"}}')
+    async with open_harness(text, plugins=[copies()]) as bus:
+        await bus.send("r", body)
+        await bus.settled()
+        assert len(await held_items.groups(bus.bus.store, "quarantine")) == held
 
 
 class Pipelined:
