@@ -8,22 +8,18 @@ from pathlib import Path
 import msgspec
 import pytest
 from support import held_items
+from support.small_configs import BEGIN, loaded
 from support.store_builders import NOW, accept, attempt, check_books, delivery, opened, rows_of, settle, state_of
 
-from esb.admin.access.redactor import Redactor
-from esb.admin.held.dead_letter_commands import DeadLetterCommands
-from esb.admin.held.dead_letter_details import DeadLetterDetails
+from esb.admin.control_bus import ControlBus
+from esb.admin.held.dead_letter_commands import release_held
 from esb.admin.store_access import StoreAccess
 from esb.clock import VirtualClock
 from esb.errors import StoreError
-from esb.store import DeadLetterRecord, OperatorAction, Selection, Store
+from esb.store import OperatorAction, Selection, Store
 
 RELEASE = OperatorAction(what="release", actor="ann", why="the target is mended")
 DISCARD = OperatorAction(what="discard", actor="ann", why="a test order")
-
-
-async def never(letter: DeadLetterRecord, body: bytes) -> None:
-    """Nothing is planned again here."""
 
 
 async def dead(
@@ -224,18 +220,13 @@ async def test_a_discarded_message_ends_as_dropped(tmp_path: Path) -> None:
         await check_books(store)
 
 
-async def nothing_shown(ask: object, thing: str) -> Redactor:
-    raise AssertionError(thing)
-
-
 async def test_a_thousand_are_released_in_small_transactions_and_the_later_ones_paced(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         stored = await accept(store, *[delivery("erp", nr=number) for number in range(1, 1001)])
         await asyncio.gather(*(settle(store, row, "dead", reason="no") for row in stored.deliveries))
         access = StoreAccess(node=store.node, query=store.query, act=store.write, bodies=store.bodies)
-        letters = DeadLetterDetails(access, never)
-        boxes = DeadLetterCommands(access, letters, lambda targets: None, nothing_shown)
-        reported = await boxes.release({"kind": "dead", "all": True, "reason": "the target is mended"})
+        control = ControlBus(loaded(BEGIN), access, None)
+        reported = await release_held(control, {"kind": "dead", "all": True, "reason": "the target is mended"})
         assert reported["released"] == 1000
         assert (await store.read_backlog())["erp"][0] == 1000
         rows, more = await store.read_due("erp", NOW, 1000)

@@ -33,7 +33,7 @@ QUERIES: dict[str, str] = {
     "what stands in front of a step": engine_queries._STAGED,
     "messages that go on": continuation._PARENTS,
     "whom they still ask": continuation._ASKED,
-    "what they were answered": step_requests._HEARD,
+    "what they were answered": step_requests._READ_ANSWERS,
     "what they have asked": step_requests._SENT,
     "what they ask no more": step_requests._LEFT,
     "the round of a key": aggregates._FIND,
