@@ -16,7 +16,7 @@ EXTRAS: Final = {
     "mariadb": ("asyncmy>=0.3",),
     "odbc": ("pyodbc>=5.2",),
     "otel": (
-        "opentelemetry-exporter-otlp-proto-http>=1.38", "opentelemetry-sdk>=1.38", "requests>=2.32.2", "urllib3>=2",
+        "opentelemetry-exporter-otlp-proto-http>=1.38", "opentelemetry-sdk>=1.38", "requests>=2.32.5", "urllib3>=2",
     ),
     "postgres": ("asyncpg>=0.30",),
     "serial": ("pyserial-asyncio-fast>=0.16",),

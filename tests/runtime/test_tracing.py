@@ -284,6 +284,6 @@ def test_check_names_the_missing_extra(tmp_path: Path, receiver: Receiver, monke
     output = command_bus.CommandBus(tmp_path, config_text(receiver, TO_FILES)).call("check")
     assert output.exit_code == 2
     assert (
-        "E204 tracing needs a package that is not installed; pip install 'opentelemetry-exporter-otlp-proto-http>=1.38' 'opentelemetry-sdk>=1.38' 'requests>=2.32.2' 'urllib3>=2'"
+        "E204 tracing needs a package that is not installed; pip install 'opentelemetry-exporter-otlp-proto-http>=1.38' 'opentelemetry-sdk>=1.38' 'requests>=2.32.5' 'urllib3>=2'"
         in output.output
     )
