@@ -5,7 +5,7 @@ from __future__ import annotations
 import difflib
 import re
 import sys
-from collections import defaultdict
+from collections import Counter, defaultdict
 from pathlib import Path
 from typing import Final
 
@@ -34,9 +34,7 @@ def docs(words: tuple[str, ...]) -> None:
     name = "-".join(words).lower().replace(" ", "-")
     text = find_text(name) if name else format_topics()
     if text is None:
-        similar = ", ".join(similar_topics(name))
-        hint = f"did you mean {similar}? " if similar else ""
-        raise CommandError(f'no topic "{" ".join(words)}"; {hint}esb docs lists the topics', 2)
+        raise CommandError(f'no topic "{" ".join(words)}"; {format_suggestions(name)}', 2)
     if sys.stdout.isatty():
         click.echo_via_pager(text)
     else:
@@ -50,7 +48,8 @@ def find_text(name: str) -> str | None:
     if page := list_topics().get(name) or list_components().get(name):
         return format_page(page.read_text("utf-8"), page.parent)
     text = list_sections().get(name)
-    return text and format_page(text, _REFERENCE)
+    related = ", ".join(f"esb docs {topic}" for topic in list_topics() if f"-{name}-" in f"-{topic}-")
+    return text and format_page(text, _REFERENCE) + (f"\n\nSee also: {related}" if related else "")
 
 
 def format_error_page(code: str) -> str | None:
@@ -117,12 +116,20 @@ def format_topics() -> str:
     return "\n".join(lines)
 
 
-def similar_topics(name: str) -> list[str]:
-    """Topics whose name or a heading contains the name, then those with a similar spelling."""
+def format_suggestions(name: str) -> str:
+    """The topics whose name or a heading contains the name, and the pages that mention it most. A name that no page
+    mentions is taken for a typing error."""
     topics = list_topics()
     found = [key for key, page in topics.items() if name in "-".join([key, *_headings(page)]).lower().replace(" ", "-")]
-    names = {*topics, *list_components(), *list_sections()}
-    return list(dict.fromkeys([*found, *difflib.get_close_matches(name, names, cutoff=0.7)]))[:5]
+    counts = Counter(
+        {key: "-".join(page.read_text("utf-8").lower().split()).count(name) for key, page in topics.items()}
+    )
+    pages = [f"\n  {key:<30}{_headings(topics[key])[0]}" for key, count in counts.most_common(10) if count]
+    if not pages:
+        found += difflib.get_close_matches(name, {*topics, *list_components(), *list_sections()}, cutoff=0.7)
+    similar = ", ".join(list(dict.fromkeys(found))[:5])
+    hint = f"did you mean {similar}? " if similar else ""
+    return hint + ("these topics mention it most:" + "".join(pages) if pages else "esb docs lists the topics")
 
 
 def _headings(page: Path) -> list[str]:

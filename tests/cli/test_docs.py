@@ -64,6 +64,20 @@ def test_an_unknown_topic_ends_with_2_and_names_similar_ones(topic: str, suggest
     assert re.match(rf'no topic "{topic}"; did you mean [^?]*{suggested}', output)
 
 
+@pytest.mark.parametrize(("word", "topic"), [("SQLite", "sql"), ("ssh", "sftp"), ("blocking", "write-a-plugin")])
+def test_a_word_that_is_no_topic_lists_the_pages_that_mention_it(word: str, topic: str) -> None:
+    code, output = run_command("docs", word)
+    first, *pages = output.splitlines()
+    assert (code, "split" in first) == (2, False)
+    assert topic in [line.split()[0] for line in pages]
+
+
+def test_a_command_points_to_the_pages_that_have_its_name_in_theirs() -> None:
+    code, output = run_command("docs", "plugin")
+    assert code == 0
+    assert "esb docs write-a-plugin" in output.splitlines()[-1]
+
+
 @pytest.mark.parametrize("topic", ["E999", "../README", "/etc", "*", "("])
 def test_an_unknown_code_a_path_or_a_pattern_is_no_topic(topic: str) -> None:
     code, output = run_command("docs", topic)
