@@ -82,8 +82,8 @@ class BlockingAccept:
 
 
 class BlockingTarget:
-    """A pool of openings of one target, each with its thread and one delivery at a time. It grows while all are busy,
-    so the number of concurrent deliveries bounds it. An opening whose delivery is cancelled leaves the pool."""
+    """A pool of instances of one target, each with its thread and one delivery at a time. It grows while all are busy,
+    so the number of concurrent deliveries bounds it. An instance whose delivery is cancelled leaves the pool."""
 
     def __init__(self, first: ComponentThread, new_thread: Callable[[], ComponentThread], context: Context) -> None:
         self._new_thread = new_thread
@@ -115,7 +115,7 @@ class BlockingTarget:
         return receipt
 
     async def close(self) -> None:
-        """Returns when all openings of the pool are closed."""
+        """Returns when all instances of the pool are closed."""
         if self._growing is not None:
             self._growing.cancel()
         self._is_closed = True

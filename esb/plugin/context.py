@@ -174,8 +174,8 @@ class Context(Struct, frozen=True, kw_only=True):
     is_traced: bool = False
     """The bus sends spans, so a trace context is worth reading."""
     stopping: StopFlag = field(default_factory=StopFlag)
-    """Set when this opening of the component must end: at a stop, a reload, a pause of its source, or the cancellation
-    of a blocking call. Blocking code tests it, or sleeps in `stopping.wait(seconds)`."""
+    """Set when this instance of the component must end: at a stop, a reload, a pause of its source, or the
+    cancellation of a blocking call. Blocking code tests it, or sleeps in `stopping.wait(seconds)`."""
 
     taken: Callable[[], AcceptedFormat] | UnsetType = UNSET
 

@@ -4,15 +4,17 @@ describes, ends as the page implies and prints what the page shows."""
 from __future__ import annotations
 
 import json
+import sqlite3
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
 import pytest
 from support.documents import Neighbour, Reader, blocks, commands, reading, shows
 from support.paths import ROOT
 from support.ports import free_port
+from support.waiting import block_until
 
 pytestmark = pytest.mark.slow
 
@@ -220,16 +222,28 @@ def test_the_page_of_tests(reader: Reader) -> None:
     walk(DOCS / "tasks" / "testing.md", reader, {})
 
 
-@pytest.mark.parametrize(
-    "page", [DOCS / "tasks" / "write-a-plugin.md", DOCS / "tasks" / "write-an-adapter.md"], ids=lambda page: page.name
-)
-def test_the_plugins_page(reader: Reader, page: Path) -> None:
+def walk_in_the_shop(page: Path, reader: Reader) -> None:
     reader.ports = {"8080": free_port(), "9100": free_port()}
     first, *rest = blocks(page)
     reader.follow(first)
     reader.folder = reader.folder / "shop"
     for block in rest:
         reader.follow(block)
+
+
+def test_the_plugins_page(reader: Reader) -> None:
+    walk_in_the_shop(DOCS / "tasks" / "write-a-plugin.md", reader)
+
+    def archived() -> list[tuple[bytes]]:
+        with closing(sqlite3.connect(reader.folder / "archive.db")) as database, suppress(sqlite3.OperationalError):
+            return database.execute("SELECT body FROM message").fetchall()
+        return []
+
+    assert block_until(archived) == [(SAMPLE.encode(),)]
+
+
+def test_the_adapters_page(reader: Reader) -> None:
+    walk_in_the_shop(DOCS / "tasks" / "write-an-adapter.md", reader)
 
 
 def test_the_admin_page(reader: Reader) -> None:
