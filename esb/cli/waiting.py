@@ -52,10 +52,10 @@ def _print_waiting(response: Any) -> None:
     )
     print_line()
     rows = [
-        [item["id"], item.get("attempts", 0), *(item["waits"][name] for name in ("since", "until", "why", "do"))]
+        [item["id"], item.get("attempts", 0), *(item["waits"][name] for name in ("until", "since", "why", "do"))]
         for item in [*response["messages"], *response["deliveries"]]
     ]
-    print_table(rows, ["id", "attempts", "since", "until", "why", "what to do"])
+    print_table(rows, ["id", "attempts", "next try", "since", "why", "what to do"])
     print_open_groups(response)
 
 
