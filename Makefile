@@ -113,11 +113,13 @@ lock: $(DEV)
 	.ci/lock
 
 $(RUN): pyproject.toml .ci/requirements.lock
-	.ci/venv $(VENV) .ci/requirements.lock
+	@echo "Installing esb into $(VENV). This takes about a minute."
+	@.ci/venv $(VENV) .ci/requirements.lock
 	@touch $@
 
 $(DEV): pyproject.toml .ci/requirements-dev.lock
-	.ci/venv $(VENV) .ci/requirements-dev.lock
+	@echo "Installing esb and the tools for its development into $(VENV)."
+	@.ci/venv $(VENV) .ci/requirements-dev.lock
 	@touch $(RUN) $@
 
 # Compiles the tests once. Otherwise each process of pytest would, at the same time.
