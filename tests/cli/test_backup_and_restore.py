@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import aiohttp
+import pytest
 from support.bus_process import BusProcess, Peer, typed
 from support.faulty_bus import drained
 from support.ports import free_port
@@ -55,6 +56,7 @@ async def send(port: int, stop: asyncio.Event, acknowledged: list[str]) -> None:
             await pace(0.02)
 
 
+@pytest.mark.slow
 async def test_a_bus_restored_from_a_backup_starts_paused_and_then_delivers_all_with_the_same_ids_r29(
     tmp_path: Path,
 ) -> None:

@@ -91,6 +91,7 @@ def test_the_list_of_commands_is_shown_without_loading_what_a_bus_needs() -> Non
     assert output.stdout.strip() == "[]"
 
 
+@pytest.mark.slow
 def test_the_commands_for_messages_and_held_items_do_not_load_the_engine() -> None:
     look = "import sys, esb.cli.messages, esb.cli.dead_letters; print('esb.runtime.bus' in sys.modules)"
     output = subprocess.run([sys.executable, "-c", look], capture_output=True, text=True, check=True)
@@ -122,6 +123,7 @@ def test_an_invalid_configuration_exits_with_2_and_has_every_error_at_its_place(
 
 
 @pytest.mark.parametrize("workers", ["1", "2"])
+@pytest.mark.slow
 def test_a_folder_too_deep_for_the_sockets_exits_with_3_and_says_so(tmp_path: Path, workers: str) -> None:
     deep = tmp_path / ("d" * (100 - len(str(tmp_path))))
     assert call("init", str(deep)).exit_code == 0
@@ -197,6 +199,7 @@ def test_explain_reports_the_case_its_leaves_the_retries_and_the_once_key(shop: 
     assert call("explain", "ordres", "--input", "-", "-f", shop, text="x").exit_code == 2
 
 
+@pytest.mark.slow
 def test_explain_plans_every_part_of_a_split_and_shows_the_first(shop: str) -> None:
     Path(shop).write_text(
         Path(shop).read_text()
@@ -244,6 +247,7 @@ def test_a_faulty_expression_in_a_map_is_reported_once_and_at_its_place(shop: st
     assert (problem["code"], problem["line"]) == (code, len(Path(shop).read_text().splitlines()))
 
 
+@pytest.mark.slow
 def test_a_plugin_file_with_a_mistake_is_reported_in_one_line(tmp_path: Path) -> None:
     for name, text in (("slip", "def x(:\n"), ("gone", "import nothing_of_that_name\n")):
         path = tmp_path / f"{name}.py"
@@ -374,6 +378,7 @@ def shown_in(room: int, rows: list[list[Any]], heads: list[str]) -> list[str]:
         (12, ["count", "2", "    reason: answered 422", "    id: A-1", "1", "    reason: late"]),
     ],
 )
+@pytest.mark.slow
 def test_a_cell_too_wide_for_the_terminal_is_printed_below_its_row(room: int, expected: list[str]) -> None:
     rows = [[2, "answered 422", "A-1"], [1, "late", None]]
     assert shown_in(room, rows, ["count", "reason", "id"]) == expected

@@ -63,6 +63,7 @@ def look(message):
 """
 
 
+@pytest.mark.slow
 async def test_a_small_bus_loads_no_large_library_and_its_plugins_still_check_certificates(tmp_path: Path) -> None:
     trusted, unknown, port = Authority(tmp_path / "trusted"), Authority(tmp_path / "unknown"), free_port()
     (tmp_path / "routes.toml").write_text(CONFIG.format(port=port))

@@ -13,6 +13,8 @@ from support.small_configs import registry
 from esb.cli.check import check_config
 from esb.errors import ConfigError, Problem
 
+pytestmark = pytest.mark.slow
+
 TOKEN = re.compile(r'"[^"\n]*"|\'[^\'\n]*\'|[\w.-]+|\s+|.')
 STRANGE = ['{', '}', '[', ']', '=', ',', 'true', '5', '-1', '1.5', 'nan', 'inf', '2020-01-01', '00:00:00', '""', '"x"', "'body.x'", '{}', '[]', '[[', '.', '"\\u0000"', '[{}]', '[[1]]', '{a=1}']  # fmt: skip
 

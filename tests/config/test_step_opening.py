@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 from support.small_configs import BEGIN, registry, written
 
 from esb.clock import SystemClock
@@ -69,6 +70,7 @@ async def test_a_stylesheet_is_looked_for_beside_the_file_that_names_it(tmp_path
     assert line.startswith('routes.toml:9:34 E121 route "a": file not found: "maps/x.xsl"')
 
 
+@pytest.mark.slow
 async def test_five_hundred_routes_are_checked_without_a_problem(tmp_path: Path) -> None:
     route = """
 [route.r{n}]

@@ -77,6 +77,7 @@ SPLITS = (
 )
 
 
+@pytest.mark.slow
 async def test_splits_that_wait_for_room_at_one_target_hold_up_no_split_for_another(monkeypatch) -> None:
     monkeypatch.setattr("esb.routing.stateful.part_reader.MAX_CHUNK_PARTS", 200)
     async with open_harness(SPLITS) as bus:

@@ -44,6 +44,7 @@ async def send(bus: Harness, count: int, body: str = "order") -> None:
 
 
 @pytest.mark.parametrize("answer", ["down", "500", "503", "timeout"])
+@pytest.mark.slow
 async def test_a_target_that_is_down_is_only_probed_and_gets_everything_when_it_is_back(answer: str) -> None:
     async with open_harness(config_text()) as bus:
         erp = bus.targets["erp"]

@@ -150,6 +150,7 @@ WINDOWS = ["before the confirms", "before the commit of the outcomes"]
 
 @pytest.mark.parametrize("window", WINDOWS)
 @pytest.mark.parametrize("way", WAYS)
+@pytest.mark.slow
 async def test_a_delivery_under_way_at_a_crash_is_repeated_with_its_id_and_marked_r16(
     way: str, window: str, tmp_path: Path, attempts: list[Delivery]
 ) -> None:
@@ -280,6 +281,7 @@ async def outcomes_in_groups(folder: Path, size: int) -> tuple[list[Settlement],
     return written, traffic, counted, len(writes)
 
 
+@pytest.mark.slow
 async def test_deliveries_that_are_answered_together_have_the_outcomes_that_they_have_alone(tmp_path: Path) -> None:
     *alone, many_writes = await outcomes_in_groups(tmp_path / "alone", 1)
     *together, few_writes = await outcomes_in_groups(tmp_path / "together", 50)

@@ -114,6 +114,7 @@ def test_the_files_that_the_image_copies_exist_and_are_in_the_build_context() ->
     assert [name for name in copied if not (ROOT / name).exists()] == []
 
 
+@pytest.mark.slow
 def test_every_step_of_the_image_runs(tmp_path: Path) -> None:
     """In a copy of what COPY takes, in a venv with links to the packages of the tests instead of installing the locked ones;
     and what is left is a bus that runs."""
@@ -368,6 +369,7 @@ async def ordered(running_bus: BusProcess, port: int, peer: Peer) -> None:
         await until(lambda: peer.taken)
 
 
+@pytest.mark.rabbitmq
 async def test_the_configuration_of_the_compose_file_delivers_without_a_broker_and_its_password(tmp_path: Path) -> None:
     port, peer = free_port(), Peer()
     moved(tmp_path, port, peer.address)
@@ -376,6 +378,7 @@ async def test_the_configuration_of_the_compose_file_delivers_without_a_broker_a
     await ordered(BusProcess(tmp_path, [*ESB, *words]), port, peer)
 
 
+@pytest.mark.rabbitmq
 async def test_the_configuration_of_the_compose_file_delivers_over_rabbitmq_with_the_password_of_the_file(
     tmp_path: Path,
 ) -> None:
@@ -393,6 +396,7 @@ async def test_the_configuration_of_the_compose_file_delivers_over_rabbitmq_with
     assert "compose.target.shop" in queues
 
 
+@pytest.mark.slow
 def test_the_demos_targets_take_orders_at_the_host_that_is_named() -> None:
     port = free_port()
     script = ROOT / "examples" / "demo" / "targets.py"
@@ -540,6 +544,7 @@ def test_the_unit_has_no_fault_that_systemd_sees(tmp_path: Path, has_serial: boo
 PR_SET_MDWE = 65
 
 
+@pytest.mark.slow
 async def test_the_bus_runs_where_memory_is_never_both_written_and_executed_with_a_credential(tmp_path: Path) -> None:
     """As MemoryDenyWriteExecute and LoadCredential have it: the kernel's own switch, which children inherit."""
     port = free_port()

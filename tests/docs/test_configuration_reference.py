@@ -172,6 +172,7 @@ STEPS = {
 }
 
 
+@pytest.mark.slow
 def test_the_page_is_fresh() -> None:
     """`make docs` writes it anew."""
     assert (ROOT / "docs" / "reference" / "configuration.md").read_text() == build_page(REGISTRY)
@@ -328,6 +329,7 @@ EXAMPLES = [(section, key, word["example"]) for section, known in WORDS.items() 
 
 
 @pytest.mark.parametrize(("section", "key", "example"), EXAMPLES, ids=[f"{name} {key}" for name, key, _ in EXAMPLES])
+@pytest.mark.slow
 def test_an_example_of_the_page_is_accepted(section: str, key: str, example: str, tmp_path: Path) -> None:
     text = shown(section, key, example)
     tomli.loads(text)
@@ -340,6 +342,7 @@ def test_an_example_of_the_page_is_accepted(section: str, key: str, example: str
     assert [str(problem) for problem in problems if problem.severity == "error"] == [], text
 
 
+@pytest.mark.slow
 def test_every_example_fits_the_schema_of_editors() -> None:
     assert [(section, key) for section, key, example in EXAMPLES if not fits(shown(section, key, example))] == []
 

@@ -16,6 +16,8 @@ import pytest
 from support.paths import ROOT
 from support.waiting import block_until
 
+pytestmark = pytest.mark.slow
+
 ROOM = ROOT / ".build"
 VENV = Path(sys.executable).parents[1]
 

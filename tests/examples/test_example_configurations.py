@@ -10,6 +10,8 @@ from support.paths import ROOT
 
 from esb.cli import esb
 
+pytestmark = pytest.mark.slow
+
 TABLES = [table for table in sorted((ROOT / "examples").glob("*/routes.toml")) if "[[test]]" in table.read_text()]
 
 

@@ -5,7 +5,10 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
 from support.paths import ROOT
+
+pytestmark = pytest.mark.slow
 
 SCRIPT = ROOT / "examples" / "factory" / "run.py"
 

@@ -14,6 +14,8 @@ from esb.errors import ExpressionError
 from esb.expressions import Environment, ExpressionProblems
 from esb.expressions.values import type_name
 
+pytestmark = pytest.mark.slow
+
 FAILED = "an error"
 ENVIRONMENT = Environment(variables=frozenset({"body"}), checked=False)
 SCOPE = {"body": BODY}

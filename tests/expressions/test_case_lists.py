@@ -104,6 +104,7 @@ def test_a_lookup_finds_what_the_comparisons_would(code: Any, first: int | None,
     st.sampled_from(["A", "B", "C", "E", 1, 7, 8.0, Decimal(9), True, None, [], "x"]),
     st.booleans(),
 )
+@pytest.mark.slow
 def test_a_case_list_chooses_what_its_expressions_say_one_by_one(
     texts: list[str | None], code: Any, there: bool
 ) -> None:

@@ -29,6 +29,7 @@ REASONS = {
 }
 
 
+@pytest.mark.slow
 def test_the_suites_that_are_offered_go_as_stated(corpora: Path) -> None:
     outcomes = [outcome for outcome in corpus_cel.outcomes(corpora) if outcome.state != "protobuf"]
     failed = {f"{outcome.suite}/{outcome.name}": outcome.reason for outcome in outcomes if outcome.state == "failed"}

@@ -66,6 +66,7 @@ def test_an_absorbed_error_does_not_decide() -> None:
 
 @given(st.integers(0, 2**32))
 @settings(max_examples=150, deadline=None)
+@pytest.mark.slow
 def test_a_trace_gives_the_value_that_evaluating_gives_and_some_leaf_decided(seed: int) -> None:
     program = Environment(checked=False).compile(expression(seed, 3))
     scope = {"body": BODY}
@@ -80,6 +81,7 @@ def test_a_trace_gives_the_value_that_evaluating_gives_and_some_leaf_decided(see
 
 @given(st.integers(0, 2**32))
 @settings(max_examples=150, deadline=None)
+@pytest.mark.slow
 def test_the_bits_of_a_decision_name_the_leaves_that_decided(seed: int) -> None:
     program = Environment(checked=False).compile(expression(seed, 4))
     scope = {"body": BODY}

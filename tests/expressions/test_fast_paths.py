@@ -32,6 +32,7 @@ def outcome(text: str, scope: Scope) -> str:
 
 @pytest.mark.parametrize("mark", ["", ".", ",", "?"])
 @pytest.mark.parametrize("name", ["int", "decimal"])
+@pytest.mark.slow
 def test_a_text_is_converted_like_the_text_of_an_element_with_attributes(name: str, mark: str) -> None:
     for item in VALUES:
         bare, element = Scope(body=item), Scope(body=item if type(item) is dict else {"@a": "", "#text": item})

@@ -27,6 +27,7 @@ LONG = {"items": list(range(1000)), "text": "x" * 10_000}
         "body.items.map(a, body.text.split(''))",
     ],
 )
+@pytest.mark.slow
 def test_the_budget_stops_a_runaway_expression_and_nothing_absorbs_that(text: str) -> None:
     failed = error(text, body=LONG)
     assert isinstance(failed, BudgetExceeded)
@@ -138,6 +139,7 @@ def test_a_step_that_was_stopped_is_not_absorbed() -> None:
         "body.n > 'x'",
     ],
 )
+@pytest.mark.slow
 def test_an_error_leaves_no_garbage_behind(text: str) -> None:
     program = ENVIRONMENT.compile(text)
     scope = {"body": {"lines": [{}, {}], "s": "y", "n": 1}}

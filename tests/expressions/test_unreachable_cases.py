@@ -102,6 +102,7 @@ def test_a_condition_whose_parts_exclude_each_other_is_found(text: str, never: b
 
 @settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])  # the machine may be busy
 @given(CONDITIONS)
+@pytest.mark.slow
 def test_no_message_makes_a_condition_true_that_is_reported_as_never_true(text: str) -> None:
     program = ENVIRONMENT.compile(text)
     if not is_never_true(program.tree):
@@ -115,6 +116,7 @@ def test_no_message_makes_a_condition_true_that_is_reported_as_never_true(text: 
 
 @settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])  # the machine may be busy
 @given(st.lists(CONDITIONS, min_size=2, max_size=4))
+@pytest.mark.slow
 def test_no_message_reaches_a_case_that_is_reported_as_shadowed(texts: list[str]) -> None:
     if not taken(*texts):
         return

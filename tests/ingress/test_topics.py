@@ -96,6 +96,7 @@ async def test_an_event_that_a_subscriber_refuses_is_quarantined() -> None:
         assert (await bus.bus.store.check_accounting()).balanced
 
 
+@pytest.mark.slow
 async def test_whenever_the_process_is_killed_every_subscriber_has_each_event_once_r2(tmp_path: Path) -> None:
     async with open_harness(BEGIN + ORDERS + BILLING + SHIPPING) as bus:
         sending = asyncio.ensure_future(send_all(bus))
@@ -294,6 +295,7 @@ async def test_a_route_that_gets_what_it_publishes_itself_comes_to_an_end() -> N
         assert len(ends) == 17
 
 
+@pytest.mark.slow
 async def test_a_subscriber_of_many_topics_misses_no_event_that_arrives_while_it_reads() -> None:
     many = ", ".join(f'"topic:order.m{number}"' for number in range(300))
     before = f'[route.before]\nfrom = {{ memory = "before" }}\nto = [{many}]\n'

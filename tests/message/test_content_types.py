@@ -60,6 +60,7 @@ async def sent(steps: str, media: str, body: bytes) -> Received:
 
 @pytest.mark.parametrize("is_split", [False, True])
 @pytest.mark.parametrize("case", BODIES)
+@pytest.mark.slow
 async def test_a_message_is_read_in_its_charset(case: str, is_split: bool) -> None:
     format, media, body = BODIES[case]
     split = f'{{ split = "{SPLITS[format]}" }},' * is_split

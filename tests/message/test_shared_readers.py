@@ -27,6 +27,7 @@ from esb.redaction import Mask
 @example("5-", "")
 @example("1,5E3", ",")
 @example("1_000", ".")
+@pytest.mark.slow
 def test_decimal_reads_each_number_as_types_does(text: str, mark: Any) -> None:
     try:
         number = cell_value(text, "decimal", mark, ";")

@@ -145,6 +145,7 @@ RUN = [
 
 
 @pytest.mark.parametrize(("steps", "body", "sent"), RUN, ids=["map", "gather", "reference"])
+@pytest.mark.slow
 async def test_copies_of_shipped_steps_are_planned_and_run_alike(steps: str, body: str, sent: list[bytes]) -> None:
     plans = []
     for text in (with_originals(route(steps)), route(steps)):

@@ -74,6 +74,7 @@ class Plugin:
         ]  # fmt: skip
 
 
+@pytest.mark.slow
 async def test_a_target_that_returns_an_invalid_value_is_tried_three_times_then_parked() -> None:
     Wrong.calls = 0
     text = with_three_targets("[target.w]\nwrong = 'w'\n[route.r]\nfrom = { memory = 'r' }\nto = ['w']\n")

@@ -161,6 +161,7 @@ async def state_of(bus: Harness, uid: str) -> Any:
     return found
 
 
+@pytest.mark.slow
 async def test_a_step_that_spins_on_the_loop_is_stopped_and_only_its_message_fails_r18() -> None:
     async with open_harness(CONFIG, plugins=[Plugin()]) as bus:
         bad = await bus.send("r", '{"id": 1, "spin": true}')
@@ -171,6 +172,7 @@ async def test_a_step_that_spins_on_the_loop_is_stopped_and_only_its_message_fai
         assert len(bus.targets["erp"].taken) == 1
 
 
+@pytest.mark.slow
 async def test_a_step_that_spins_in_a_thread_over_a_large_body_is_stopped_r18() -> None:
     async with open_harness(CONFIG, plugins=[Plugin()]) as bus:
         bad = await bus.send("r", '{"id": 1, "spin": "' + "x" * 300_000 + '"}')
@@ -179,6 +181,7 @@ async def test_a_step_that_spins_in_a_thread_over_a_large_body_is_stopped_r18() 
         assert (found.state, "step spin" in found.reason, "computed" in found.reason) == ("quarantined", True, True)
 
 
+@pytest.mark.slow
 async def test_a_part_that_spins_is_quarantined_by_itself_r18() -> None:
     async with open_harness(CONFIG, plugins=[Plugin()]) as bus:
         sent = await bus.send("parts", '{"items": [{"id": 1}, {"id": 2, "spin": true}, {"id": 3}]}')
@@ -190,6 +193,7 @@ async def test_a_part_that_spins_is_quarantined_by_itself_r18() -> None:
         assert "computed" in str(rejected)
 
 
+@pytest.mark.slow
 async def test_a_target_that_spins_is_stopped_tried_three_times_and_parked_r18() -> None:
     async with open_harness(CONFIG, plugins=[Plugin()], real=["spins"]) as bus:
         await bus.send("spun", "{}")

@@ -42,6 +42,7 @@ def readings(kind: Any, text: str) -> list[Any]:
 @SEEDED
 @given(st.lists(st.sampled_from([*"0017.,-+e_", "234", "9" * 19, "NaN"]), min_size=1, max_size=5).map("".join))
 @example("-12")
+@pytest.mark.slow
 def test_all_readers_give_the_number_that_is_written(kind: str, text: str) -> None:
     found = readings(kind, text)
     meant = text[-1] + text[:-1] if text[-1] in "+-" else text  # exports of accounting have the sign at the end

@@ -31,6 +31,7 @@ def texts() -> dict[str, str]:
     return {str(path.relative_to(ROOT)): path.read_text("latin-1").replace("\\\n", " ") for path in files}
 
 
+@pytest.mark.slow
 def test_no_page_hint_template_or_script_installs_esb_by_its_name() -> None:
     assert {"Dockerfile", "README.md", "esb/cli/plugin_templates/target.txt"} <= texts().keys()
     assert [(name, found[0]) for name, text in texts().items() for found in BY_NAME.finditer(text)] == []

@@ -88,12 +88,14 @@ def test_the_scan_finds_each_way_of_knowing_a_name(code: str) -> None:
     assert list(name_tests(code, NAME_HOLDERS, frozenset({"map"})))
 
 
+@pytest.mark.slow
 def test_no_module_compares_a_component_with_the_name_of_a_shipped_one() -> None:
     names = shipped_names("source", "target", "step", "codec") - {"cases"}  # also the key of a route's own cases
     found = [f"{file}:{line}" for file, text in sources().items() for line in name_tests(text, NAME_HOLDERS, names)]
     assert not found, "declare it in the Component: effect, traits or trusted"
 
 
+@pytest.mark.slow
 def test_no_further_module_asks_for_a_format_by_its_name() -> None:
     names = shipped_names("codec")
     found = {file for file, text in sources().items() if any(name_tests(text, FORMAT_HOLDERS, names))}

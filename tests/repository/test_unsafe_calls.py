@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 from support.paths import ROOT
 
+pytestmark = pytest.mark.slow
+
 BUILDERS = {"pickle", "cPickle", "dill", "marshal", "shelve", "yaml", "jsonpickle"}
 RUNNERS = {"eval", "exec", "compile", "__import__"}
 ALLOWED = {

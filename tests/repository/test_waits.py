@@ -40,6 +40,7 @@ def fixed_waits(node: ast.AST) -> Iterator[int]:
             yield from fixed_waits(child)
 
 
+@pytest.mark.slow
 def test_no_test_sleeps_for_a_fixed_time() -> None:
     texts = {path.relative_to(TESTS).as_posix(): path.read_text() for path in TESTS.rglob("*.py")}
     found = [

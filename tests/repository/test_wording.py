@@ -91,6 +91,7 @@ def found() -> dict[str, dict[str, set[str]]]:
     return result
 
 
+@pytest.mark.slow
 def test_no_sentence_begins_with_what_who_those_or_that_of(found: dict[str, dict[str, set[str]]]) -> None:
     assert dict(found["sentence"]) == {}
 

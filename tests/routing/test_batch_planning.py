@@ -147,6 +147,7 @@ async def test_a_message_that_has_killed_the_process_is_refused_and_its_batch_go
     assert set(seen) == {0, 2}
 
 
+@pytest.mark.slow
 async def test_a_step_that_spins_is_stopped_for_its_message_and_the_batch_goes_on_r18() -> None:
     def spin(message: Message) -> None:
         while message.body["n"] == 1:

@@ -11,6 +11,8 @@ from support.faulty_bus import running
 from support.ports import free_port
 from support.waiting import until
 
+pytestmark = pytest.mark.slow
+
 CONFIG = """
 esb = 1
 [bus]

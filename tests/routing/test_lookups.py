@@ -74,6 +74,7 @@ async def test_every_row_that_fits_is_given_where_all_count() -> None:
 @pytest.mark.parametrize(
     ("miss", "state"), [("", "quarantined"), (', miss = "park"', "unmatched"), (', miss = "null"', "done")]
 )
+@pytest.mark.slow
 async def test_a_message_without_a_row_has_a_configured_outcome(miss: str, state: str) -> None:
     text = config_text(enrich=miss).replace("'body.product.price'", "'1'")
     found, reason, _ = await sent(text, sku="C-3", country="DE")

@@ -108,6 +108,7 @@ async def test_the_answer_comes_back_through_parts_that_come_together() -> None:
 
 @pytest.mark.parametrize("steps", ["", ASKS])
 @pytest.mark.parametrize("wanted", ["erp", "route:erp"])
+@pytest.mark.slow
 async def test_a_sender_learns_at_once_that_its_message_was_set_aside_on_its_way(wanted: str, steps: str) -> None:
     async with open_harness(config_text(HOPS, FROM=wanted, STEPS=steps)) as bus:
         bus.targets["crm"].answer(Reply(status=200, body=b"{}"))
@@ -185,6 +186,7 @@ async def test_after_a_restart_a_repeat_of_the_request_gets_the_answer_that_came
 
 @pytest.mark.parametrize(("late", "taken"), [("expire", 0), ("deliver", 1)])
 @pytest.mark.parametrize("steps", ["", ASKS])
+@pytest.mark.slow
 async def test_a_message_whose_sender_no_longer_waits_is_not_sent_over_other_routes_either_r6(
     steps: str, late: str, taken: int
 ) -> None:
@@ -283,6 +285,7 @@ ITEMS = [{"v": "a"}, {"v": "b"}]
         ("route:parts", TOGETHER + AFTER + '{ reply = "{body}" },'),
     ],
 )
+@pytest.mark.slow
 async def test_a_sender_and_a_repeat_learn_at_once_that_all_parts_of_the_message_were_set_aside_r6(
     wanted: str, steps: str
 ) -> None:

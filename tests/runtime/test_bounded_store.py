@@ -104,6 +104,7 @@ async def send_round(bus: Harness, name: str) -> None:
     await store.write(partial(write_side_records, name=name))
 
 
+@pytest.mark.slow
 async def test_every_table_is_bounded_over_five_years(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(broker_sent, "RETAINED_BUNDLES", 3)
     monkeypatch.setattr(old_records, "MIN_RETAINED_ACTIONS", 10)

@@ -157,6 +157,7 @@ async def test_deliveries_that_fail_only_under_the_canary_undo_it(tmp_path: Path
         assert trial.why == "errors > 1%: 2 of the 10 messages it sent failed"
 
 
+@pytest.mark.slow
 async def test_the_bus_promotes_a_canary_after_its_time_and_never_without_evidence(tmp_path: Path) -> None:
     text = config_text(
         'share = "50%", sticky_by = "{body.n}", undo_if = ["errors > 1%"], for = "10s", promote = "auto"'

@@ -134,6 +134,7 @@ async def test_parts_that_ask_are_compared_each_by_its_answer() -> None:
         assert bus.bus.canary.trial.evidence.impact.counts == {"body": 2}
 
 
+@pytest.mark.slow
 async def test_the_messages_of_one_group_are_planned_by_one_configuration_r11() -> None:
     steps = f"""{{ set = {{ "body.by" = "'ONE'" }} }}, {GATHER}"""
     async with trying(steps, 'share = "50%", undo_if = []') as bus:

@@ -9,6 +9,8 @@ import pytest
 
 from esb.runtime.gc_tuning import building_config, tune_gc
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def settled() -> Iterator[None]:

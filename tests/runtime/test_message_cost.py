@@ -16,6 +16,8 @@ import pytest
 import esb
 from esb.testing.harness import Harness, open_harness
 
+pytestmark = pytest.mark.slow
+
 PACKAGE = str(Path(esb.__file__).parent)
 HEAD = 'esb = 1\n[defaults]\nowner = "tests@example.org"\n[target.away]\nmemory = "away"\npaused = "for the test"\n'
 ROUTE = """

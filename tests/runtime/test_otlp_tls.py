@@ -15,6 +15,8 @@ from esb.runtime import otlp_tracer
 from esb.runtime.bus import open_bus
 from esb.testing.harness import write_config
 
+pytestmark = pytest.mark.slow
+
 CONFIG = """esb = 1
 [bus]
 tracing = { otlp = "URL", ca = "CA" }

@@ -9,9 +9,12 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+import pytest
 from support.command_bus import CommandBus
 from support.ports import free_port
 from support.waiting import block_until
+
+pytestmark = pytest.mark.slow
 
 CONFIG = """
 esb = 1

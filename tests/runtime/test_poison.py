@@ -5,10 +5,13 @@ from __future__ import annotations
 from pathlib import Path
 from uuid import uuid4
 
+import pytest
 from support.bus_process import BusProcess
 from support.faulty_bus import comes_to, ended, sums
 from support.servers.rabbit import Rabbit
 from support.waiting import until
+
+pytestmark = pytest.mark.slow
 
 PLUGIN = '''
 """A step that ends the process without a word, as a crash in a library or the kernel out of memory does."""

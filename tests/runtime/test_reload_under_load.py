@@ -21,6 +21,8 @@ from esb.plugin.registry import load_plugins
 from esb.runtime.bus import Bus, open_bus
 from esb.runtime.reload import switch_config
 
+pytestmark = pytest.mark.slow
+
 HEAD = """
 esb = 1
 [bus]

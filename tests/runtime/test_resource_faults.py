@@ -35,6 +35,8 @@ from support.ports import free_port
 from support.servers.rabbit import Rabbit
 from support.waiting import measure_for, pace, prolong_fault, until
 
+pytestmark = pytest.mark.slow
+
 PEER = """
 [target.peer]
 http = "POST {address}/in"

@@ -102,6 +102,7 @@ def test_a_lookup_without_rows_stops_only_the_routes_that_use_it(folder: Path) -
     assert "has not been read" in table.stopped_routes["told"]
 
 
+@pytest.mark.slow
 async def test_rows_are_read_applied_and_stored_with_their_configuration_r11(folder: Path) -> None:
     async with running(folder) as bus:
         await until(lambda: not bus.config.stopped_routes)
@@ -199,6 +200,7 @@ def test_an_invalid_lookup_option_is_reported(folder: Path, line: str, instead: 
     assert found in [problem.code for problem in problems]
 
 
+@pytest.mark.slow
 async def test_another_query_is_asked_at_once_and_old_rows_are_no_fault_of_the_configuration(folder: Path) -> None:
     async with running(folder) as bus:
         await until(lambda: not bus.config.stopped_routes)

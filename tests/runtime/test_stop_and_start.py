@@ -56,6 +56,7 @@ async def state(bus: Harness, uid: str) -> str:
 
 
 @pytest.mark.parametrize("back", [1800.0, DAY])
+@pytest.mark.slow
 async def test_due_times_follow_a_clock_that_is_set_back_r12(tmp_path: Path, back: float) -> None:
     clock = VirtualClock()
     async with start(tmp_path, PLAIN, clock) as bus:

@@ -165,6 +165,7 @@ async def test_the_message_of_a_cancelled_caller_is_stored_and_goes_on(tmp_path:
 
 
 @pytest.mark.parametrize("turns", range(8))
+@pytest.mark.slow
 async def test_a_caller_cancelled_at_any_await_never_mixes_with_another(tmp_path: Path, turns: int) -> None:
     async with opened(tmp_path) as store:
         uids = [message("erp").uid for _ in range(4)]

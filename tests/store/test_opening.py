@@ -96,6 +96,7 @@ async def test_a_second_opener_is_refused_with_the_holders_number(tmp_path: Path
         pass
 
 
+@pytest.mark.slow
 async def test_a_second_process_is_refused(tmp_path: Path) -> None:
     script = f"""
 import asyncio, pathlib
@@ -162,6 +163,7 @@ def spoil(file: Path, how: str) -> None:
 
 
 @pytest.mark.parametrize("how", ["empty", "text", "short", "truncated", "flipped", "other"])
+@pytest.mark.slow
 async def test_a_damaged_file_is_refused_and_kept(tmp_path: Path, how: str) -> None:
     folder, copy = tmp_path / "var", tmp_path / "copy"
     async with opened(folder) as store:

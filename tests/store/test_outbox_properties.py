@@ -11,6 +11,7 @@ from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Any, TypeVar
 
+import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
@@ -21,6 +22,8 @@ from esb.clock import VirtualClock
 from esb.errors import Conflict
 from esb.store import OperatorAction, Selection, Store
 from esb.store.records import Acceptance, Progress, Settlement, Stored, StoredDelivery
+
+pytestmark = pytest.mark.slow
 
 T = TypeVar("T")
 

@@ -25,6 +25,8 @@ from esb.plugin.registry import load_plugins
 from esb.store import reader
 from esb.testing.harness import Harness, open_config_harness
 
+pytestmark = pytest.mark.slow
+
 CONFIG = """
 esb = 1
 [defaults]

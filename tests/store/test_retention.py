@@ -222,6 +222,7 @@ async def test_pruning_goes_in_chunks_until_it_has_caught_up(tmp_path: Path, mon
         await check_books(store)
 
 
+@pytest.mark.slow
 async def test_the_file_does_not_grow_when_as_much_goes_as_comes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -55,6 +55,7 @@ async def test_outcomes_of_one_batch_close_their_messages_together(tmp_path: Pat
         (("expired", "dead", "delivered"), "dead"),
     ],
 )
+@pytest.mark.slow
 async def test_the_gravest_end_of_its_deliveries_names_the_end_of_a_message(
     tmp_path: Path, ends: tuple[str, ...], state: str
 ) -> None:

@@ -56,6 +56,7 @@ async def test_only_a_source_that_declares_a_lifetime_loses_ids_before_ninety_da
 
 @pytest.mark.usefixtures("small_pages")
 @pytest.mark.parametrize("is_running", [False, True], ids=["bus stopped", "source cut off"])
+@pytest.mark.slow
 async def test_a_repeat_is_recognised_after_weeks_without_the_source(tmp_path: Path, is_running: bool) -> None:
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:

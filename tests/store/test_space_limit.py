@@ -43,6 +43,7 @@ def assert_newest_bodies_have_their_share(folder: Path, clock: VirtualClock) -> 
     assert newest == clock.now() - HOUR
 
 
+@pytest.mark.slow
 async def test_journeys_that_would_fill_the_space_give_way_to_bodies_and_that_is_reported(tmp_path: Path) -> None:
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:
@@ -60,6 +61,7 @@ async def test_journeys_that_would_fill_the_space_give_way_to_bodies_and_that_is
 
 
 @pytest.mark.parametrize("field", ["source_id", "key"])
+@pytest.mark.slow
 async def test_ids_or_keys_that_fill_the_space_stay_beside_the_bodies_and_that_is_reported(
     tmp_path: Path, field: str
 ) -> None:
@@ -73,6 +75,7 @@ async def test_ids_or_keys_that_fill_the_space_stay_beside_the_bodies_and_that_i
             await store.check_space()
 
 
+@pytest.mark.slow
 async def test_a_store_that_is_full_of_ids_recovers_when_their_source_declares_a_lifetime(tmp_path: Path) -> None:
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:

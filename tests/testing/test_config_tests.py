@@ -73,6 +73,7 @@ expect = { reply = { status = 200, body = { left = 7 } }, delivered = { bank = 1
 }
 
 
+@pytest.mark.slow
 async def test_a_test_passes_when_the_expected_outcome_comes_r20(tmp_path: Path) -> None:
     found = await results(tmp_path, *PASS.values())
     assert {name: found[str(number)].failures for number, name in enumerate(PASS)} == dict.fromkeys(PASS, ())
@@ -85,6 +86,7 @@ CRASHES = {
 }
 
 
+@pytest.mark.slow
 async def test_a_bus_that_dies_loses_nothing_and_repeats_with_the_same_id_r13(tmp_path: Path) -> None:
     """After the commit the sender knows nothing: it sends again, and only a once-key tells that it is the same."""
     once = (

@@ -65,6 +65,7 @@ async def test_parts_that_no_test_exercises_are_named(config_text: Path) -> None
     assert coverage.percent == pytest.approx(100 * (len(coverage.items) - 7) / len(coverage.items))
 
 
+@pytest.mark.slow
 async def test_generated_tests_cover_the_failures_and_pass(config_text: Path) -> None:
     text, count = await generate_fault_tests(load(config_text, registry()), registry(), "orders", None)
     found = {test["name"].removeprefix("orders: "): test["expect"] for test in tomllib.loads(text)["test"]}

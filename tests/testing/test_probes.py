@@ -80,6 +80,7 @@ async def test_a_probe_goes_the_real_way_again_and_again_to_stand_ins_and_no_fur
         assert {item.headers["esb-probe"] for item in harness.targets["sandbox"].taken} == {"alive"}
 
 
+@pytest.mark.slow
 async def test_a_failed_probe_is_reported_once_and_leaves_no_held_item(caplog: pytest.LogCaptureFixture) -> None:
     wrong = 'to = { erp = "erp" }\nexpect = { delivered = { erp = 3, archive = 1 }, within = "10s" }\n'
     async with probed(wrong) as harness:

@@ -105,6 +105,7 @@ def test_recordings_have_no_personal_data_and_still_fit_together(run, tmp_path):
     ]  # fmt: skip
 
 
+@pytest.mark.slow
 def test_a_recorded_http_target_answers_on_its_port(run, tmp_path):
     record_two_orders(run)
     first, second = read_recording(tmp_path / "fixtures" / "erp").messages
@@ -120,6 +121,7 @@ def test_a_recorded_http_target_answers_on_its_port(run, tmp_path):
     assert asyncio.run(ask()) == [(201, {"booked": f"for {name}"}), (422, {"error": "no stock"})]
 
 
+@pytest.mark.slow
 def test_a_body_without_fields_is_recorded_only_on_request_and_served_in_its_frames(run, tmp_path):
     target = 'tcp = "127.0.0.1:1"\nframe = "stx-etx"\nanswer = true'
     run(target, "", [b"PRICE 17 jq@home.example"], [Reply(body=b"17 12.50")])
@@ -168,6 +170,7 @@ def test_values_keep_their_type_and_form():
     ],
     ids=["hl7", "edifact"],
 )  # fmt: skip
+@pytest.mark.slow
 def test_the_segments_about_persons_are_replaced(run, tmp_path, name, body, kept):
     run(HTTP, f'{{ read = "{name}" }}', [body])
     assert typed("record", "orders")[0] == 0
@@ -177,6 +180,7 @@ def test_the_segments_about_persons_are_replaced(run, tmp_path, name, body, kept
     assert "=> done" in typed("mock", "fixtures/orders")[1]
 
 
+@pytest.mark.slow
 def test_a_recorded_mllp_target_answers_each_message_with_its_control_id(run, tmp_path):
     head = "MSH|^~\\&|A|B|C|D|20260301||"
     found = f"{head}RSP^K22|9|P|2.5\rMSA|AA|1\rPID|1||778899||Quandt^Jo\r"

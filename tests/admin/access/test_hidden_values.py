@@ -124,6 +124,7 @@ def asked_for(door: str, ids: Mapping[str, str]) -> list[dict[str, Any]]:
     return [{"ids": [f"{ids['dead']}.erp"], "name": "erp" if "target" in door else "orders"}]
 
 
+@pytest.mark.slow
 async def test_no_answer_page_or_log_line_has_a_hidden_value(
     filled: tuple[Harness, dict[str, str]], caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -158,6 +159,7 @@ async def stopped(tmp_path: Path) -> dict[str, str]:
         return ids
 
 
+@pytest.mark.slow
 def test_no_command_shows_a_hidden_value(stopped: dict[str, str], tmp_path: Path) -> None:
     (tmp_path / "order.json").write_text(json.dumps(ORDER))
     (tmp_path / "tests").mkdir()

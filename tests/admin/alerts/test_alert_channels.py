@@ -76,6 +76,7 @@ async def send(config: Config, event: Event = "opened") -> None:
     await send_notification(item, config.channels["ops"], Secrets(config.secrets, config.folder), config.folder, 0)
 
 
+@pytest.mark.slow
 async def test_a_webhook_gets_its_login_over_tls_with_its_own_authority(tmp_path: Path) -> None:
     async with peer(tls=Authority(tmp_path).issue("hook").server()) as hook:
         channel = f'webhook = "{hook.url(scheme="https")}"\nheaders = {{ Authorization = "secret:key" }}\n'

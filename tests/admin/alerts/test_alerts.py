@@ -115,6 +115,7 @@ async def watched(alert: str, start: str = "2025-06-16T10:00+02:00", **options: 
             yield Watched(harness, hook)
 
 
+@pytest.mark.slow
 async def test_a_target_that_is_down_is_one_incident_with_owner_next_step_and_link_and_resolves_itself() -> None:
     async with watched('down = true\nage = "5m"\nerrors = "10%"\nminimum = 1\nover = "2m"') as bus:
         assert await bus.check() == []

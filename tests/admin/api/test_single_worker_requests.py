@@ -8,6 +8,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
 
+import pytest
 from aiohttp.test_utils import TestClient, TestServer
 from lxml import html
 from support.nodes import BEGIN, Node
@@ -53,6 +54,7 @@ async def is_settled(node: Node) -> bool:
     return await node.unsettled() == 0
 
 
+@pytest.mark.slow
 async def test_the_page_of_the_supervisor_adds_up_all_workers_also_in_its_stream(tmp_path: Path) -> None:
     write_config(tmp_path, CONFIG, {})
     async with AsyncExitStack() as stack:

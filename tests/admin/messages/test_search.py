@@ -46,6 +46,7 @@ async def find(bus: Harness, **request: Any) -> list[str]:
 
 
 @pytest.mark.parametrize(("newest", "listed"), [(0, 0), (1, 1), (0, 100), (100, 100)])
+@pytest.mark.slow
 async def test_each_criterion_finds_its_messages_however_common_it_is(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, newest: int, listed: int
 ) -> None:

@@ -163,6 +163,7 @@ async def test_an_equal_body_for_two_targets_is_stored_once(tmp_path: Path, size
         assert (await delivery_of(bus, uid, body="1"))["sent"]["body"]["text"] == SENT.replace("Huber", "x " * size)
 
 
+@pytest.mark.slow
 async def test_an_older_store_is_read_while_stopped_and_migrated_at_the_start(tmp_path: Path) -> None:
     async def read_all() -> list[Any]:
         status = json.loads((await command(tmp_path, "status", "--json")).rpartition("}")[0] + "}")

@@ -168,6 +168,7 @@ async def test_items_are_waived_and_discarded_without_javascript(browser: Browse
         await expect(tab.locator("#items tbody tr")).to_have_text([re.compile(unmatched[0][24:])])
 
 
+@pytest.mark.slow
 async def test_a_time_range_is_that_of_the_zone_of_the_bus(tmp_path: Path) -> None:
     async with open_plant(tmp_path) as bus:  # its clock begins at 17:06:40 in Berlin
         names = [await order(bus, number, answer="422") for number in range(3)]

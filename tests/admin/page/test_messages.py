@@ -145,6 +145,7 @@ async def test_the_playground_shows_the_chosen_case_and_why_the_others_failed(br
         assert len(await bus.harness.bus.store.messages()) == 5
 
 
+@pytest.mark.slow
 async def test_payloads_are_neither_shown_nor_found_without_the_right(tmp_path: Path) -> None:
     async with open_shop(tmp_path, USERS) as (bus, ids):
 

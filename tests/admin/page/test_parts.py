@@ -34,6 +34,7 @@ async def post(bus: PageBus, path: str, status: int = 200, **form: Any) -> str:
     return words(await response.text())
 
 
+@pytest.mark.slow
 async def test_the_rate_of_a_backlog_begins_when_it_shrinks(tmp_path: Path) -> None:
     async with open_page_bus(tmp_path, PLANT, FILES) as bus:
         await post(bus, "/ui/targets/erp/pause", reason="maintenance")
@@ -83,6 +84,7 @@ async def test_a_probe_shows_its_result_and_an_unknown_name_suggests_the_similar
         assert "review" in await bus.text("/ui/targets/reveiw", 404)
 
 
+@pytest.mark.slow
 async def test_no_page_shows_a_login_and_the_plan_no_payload_without_the_right(tmp_path: Path) -> None:
     headers = 'headers = { Ocp-Apim-Subscription-Key = "literal-1", X-Team = "sales" }\ntimeout ='
     text = PLANT.replace("timeout =", headers).replace("[map.order]", '[var]\napi_token = "literal-2"\n[map.order]')
@@ -116,6 +118,7 @@ async def test_each_role_gets_only_its_pages_and_actions(tmp_path: Path) -> None
             assert await status("paula", "POST", f"/ui/{path}") == 403
 
 
+@pytest.mark.slow
 async def test_broken_files_give_no_plan_and_an_outdated_plan_is_not_applied(tmp_path: Path) -> None:
     async with open_page_bus(tmp_path, PLANT, FILES) as bus:
         before = bus.harness.bus.config.hash
@@ -129,6 +132,7 @@ async def test_broken_files_give_no_plan_and_an_outdated_plan_is_not_applied(tmp
     assert re.search(r"There is no plan: 1 problem.*routes.toml:\d+.*reveiw", page)
 
 
+@pytest.mark.slow
 async def test_a_change_that_needs_a_restart_has_no_button_also_where_files_are_watched(tmp_path: Path) -> None:
     async with open_page_bus(tmp_path, PLANT.replace("[defaults]", 'reload = "watch"\n[defaults]'), FILES) as bus:
         change_file(tmp_path, 'name = "plant"', 'name = "works"')
@@ -138,6 +142,7 @@ async def test_a_change_that_needs_a_restart_has_no_button_also_where_files_are_
     assert "/ui/config/apply" not in page
 
 
+@pytest.mark.slow
 async def test_the_deliveries_of_a_removed_target_are_moved_as_the_plan_says(tmp_path: Path) -> None:
     async with open_page_bus(tmp_path, PLANT, FILES) as bus:
         await post(bus, "/ui/targets/review/pause", reason="closed")
@@ -175,6 +180,7 @@ def test_one_action_that_each_worker_has_recorded_is_one_row() -> None:
     assert [row["records"] for row in rows] == [3, 1]
 
 
+@pytest.mark.slow
 async def test_a_changed_contract_beside_an_included_file_differs_from_what_runs(tmp_path: Path) -> None:
     (tmp_path / "team" / "contracts").mkdir(parents=True)
     (tmp_path / "team" / "more.toml").write_text("")
@@ -196,6 +202,7 @@ async def test_the_pages_of_all_values_add_up_to_the_whole_text(tmp_path: Path) 
     assert "?sections=2" in pages[0]
 
 
+@pytest.mark.slow
 async def test_an_earlier_configuration_is_loaded_once_for_its_pages(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -133,6 +133,7 @@ async def test_every_form_needs_the_token_and_a_viewer_changes_nothing(bus: Page
     assert await read(bus, "vera", "/actions") == before
 
 
+@pytest.mark.slow
 async def test_no_endpoint_and_no_page_gives_payloads_without_the_right_or_without_a_record(bus: PageBus) -> None:
     ids = await list_ids(bus)
     deliveries = [row["id"] for uid in ids for row in (await read(bus, "vera", f"/messages/{uid}"))["deliveries"]]
@@ -189,6 +190,7 @@ async def test_a_view_is_recorded_once_and_is_refused_when_it_cannot_be(
     assert await list_views(bus, "paula") == [path]
 
 
+@pytest.mark.slow
 async def test_a_plan_shows_how_messages_would_change_only_with_the_right(bus: PageBus) -> None:
     file = bus.harness.bus.config.file
     running = file.read_text()

@@ -17,6 +17,8 @@ from support.plant import FILES, PLANT, send_orders
 from esb.admin.access.redactor import WITHHELD
 from esb.cli import esb
 
+pytestmark = pytest.mark.slow
+
 TYPED = {"--until": "2099-01-01T00:00Z", "--rate": "5/s", "--wait": "5s"}
 
 

@@ -63,6 +63,7 @@ async def test_the_form_returns_to_the_page_that_was_asked_for_and_never_to_anot
         assert response.headers["Location"] == opened
 
 
+@pytest.mark.slow
 async def test_a_refused_login_is_counted_and_logged_without_what_was_typed(
     bus: PageBus, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -164,6 +164,7 @@ async def test_a_frame_that_the_broker_gave_up_becomes_dead_letters_also_when_th
         assert failed
 
 
+@pytest.mark.slow
 async def test_a_delivery_settled_before_its_resend_is_not_forwarded_again_r23(
     cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -22,6 +22,8 @@ from esb.store.operator import dead_letters
 from esb.store.startup import StartReport
 from esb.testing.harness import Double
 
+pytestmark = pytest.mark.slow
+
 FAST = '[retry.patient]\ntransient = {{ first = "5ms", cap = "20ms", jitter = "50%" }}\n'
 SEEDS = range(int(os.environ.get("ESB_SEEDS", "4")))
 """More of them find rarer faults: `ESB_SEEDS=200`, a second each."""

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
+import pytest
 from support.waiting import until
 
 from esb.admin.api.http_api import serve_api
@@ -129,6 +130,7 @@ async def test_a_worker_that_missed_a_promotion_catches_up_r27(tmp_path: Path) -
         assert two.config.hash == one.config.hash
 
 
+@pytest.mark.slow
 async def test_a_canary_is_promoted_in_all_workers_only_when_it_has_enough_evidence_r27(tmp_path: Path) -> None:
     auto = CANARY.replace("undo_if", 'for = "1ms", promote = "auto", undo_if').replace("5%", "100%")
     write_config(tmp_path, HEAD % (auto, "ONE"), {"next.toml": HEAD % ("", "TWO")})

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from pathlib import Path
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as some
 
@@ -14,6 +15,7 @@ from esb.cluster.workers.worker_group import WorkerGroup
 
 
 @given(some.text(max_size=50), some.integers(2, 12))
+@pytest.mark.slow
 def test_the_owner_of_a_key_is_the_same_for_every_worker_r27(key: str, count: int) -> None:
     owners = {WorkerGroup(number, count, Path()).key_owner(key) for number in range(1, count + 1)}
     assert len(owners) == 1

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 import aiohttp
+import pytest
 from aiohttp import web
 from support.bus_process import ESB, BusProcess, Peer, typed
 from support.ports import free_port
@@ -22,6 +23,8 @@ from support.waiting import be_slow, delay_fault, pace, until
 
 from esb.errors import StoreLocked
 from esb.store.sqlite.open_checks import lock_folder
+
+pytestmark = pytest.mark.slow
 
 CONFIG = """
 esb = 1

@@ -11,6 +11,8 @@ from support.contract_messages import message
 
 from esb.config.contracts import ContractFolder
 
+pytestmark = pytest.mark.slow
+
 XSD = """<xs:schema xmlns:xs="http://www.w3.org/2001/XMLSchema"{space}>
 <xs:element name="{name}"><xs:complexType><xs:sequence>
 <xs:any namespace="##any" processContents="skip" minOccurs="0" maxOccurs="unbounded"/>

@@ -232,6 +232,7 @@ def test_a_finding_in_xml_with_prefixes_has_its_place(tmp_path: Path) -> None:
 
 
 @pytest.mark.corpus
+@pytest.mark.slow
 def test_the_verdicts_of_the_json_schema_suite_are_those_of_the_step_check(corpora: Path, tmp_path: Path) -> None:
     """All that the 2020-12 draft requires; of what it leaves open, what needs no schema from elsewhere."""
     put_into(tmp_path)

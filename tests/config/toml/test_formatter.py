@@ -145,6 +145,7 @@ VALUES = st.recursive(
 
 @settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])  # the machine may be busy
 @given(st.lists(st.tuples(VALUES, BLANKS, st.sampled_from(["", "# why", "\n# above", "\n\n\n"])), max_size=6))
+@pytest.mark.slow
 def test_any_configuration_keeps_its_values_and_comments(lines: list[tuple[str, str, str]]) -> None:
     text = "".join(
         f"{gap}[t{index}]{gap}{rest}\n{gap}key{gap}={gap}{value}{gap}{rest}\n"

@@ -28,6 +28,7 @@ def test_a_shipped_configuration_fits(name: str) -> None:
     assert fits((ROOT / name).read_text())
 
 
+@pytest.mark.slow
 def test_a_plugin_of_the_configuration_is_known_to_its_editor(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 

@@ -131,6 +131,7 @@ def canonical(document: bytes) -> bytes:
 
 
 @pytest.mark.parametrize("corpus", ["ubl", "iso20022", "camt"])
+@pytest.mark.slow
 def test_business_documents_are_canonically_equal_after_passing_through(corpus: str) -> None:
     for case in cases(corpus):
         data = body(case)
@@ -148,6 +149,7 @@ def test_business_documents_keep_every_value_when_written_again(corpus: str) -> 
 
 
 @pytest.mark.parametrize("corpus", ["ubl", "iso20022", "camt"])
+@pytest.mark.slow
 def test_business_documents_cross_into_json_and_back(corpus: str) -> None:
     for case in cases(corpus):
         xml, over = xml_codec(), json_codec()
@@ -158,6 +160,7 @@ def test_business_documents_cross_into_json_and_back(corpus: str) -> None:
 
 
 @pytest.mark.parametrize("corpus", ["ubl", "iso20022", "camt"])
+@pytest.mark.slow
 def test_business_documents_in_jsonml_lose_nothing_but_what_the_step_allows(corpus: str) -> None:
     for case in cases(corpus):
         codec = xml_codec(mode="jsonml", lossy=["comments", "pi"])

@@ -18,6 +18,8 @@ from esb import EncodeError
 from esb.expressions.time_functions import read_duration, read_timestamp
 from esb.expressions.values import duration_from_ns, timestamp_from_ns
 
+pytestmark = pytest.mark.slow
+
 WORDS = st.sampled_from([*"<&\"',;\t\r\n\\ #ä€\x85\xa0\u2028\x1a", "007", "1e5", "1E-7,", "no", "null", "a"])
 OFFSETS = st.integers(-720, 840).map(lambda minutes: timezone(timedelta(minutes=minutes)))
 VALUES: dict[str, tuple[Any, st.SearchStrategy[Any]]] = {

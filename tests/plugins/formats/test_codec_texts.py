@@ -30,6 +30,7 @@ texts = st.lists(MEANINGFUL | st.text(st.characters(exclude_categories=["Cs"]), 
 
 
 @given(texts, texts)
+@pytest.mark.slow
 def test_a_text_comes_through_unchanged_or_is_refused(one, other):
     rows, doc = {"rows": [{"a": one, "b": other}, {"a": other, "b": one}]}, {"doc": {"@a": one, "b": other}}
     for codec, tree, unknown in ((json_codec(), rows, None), (csv_codec(), rows, "\0"), (xml_codec(), doc, NO_XML)):

@@ -18,6 +18,8 @@ from support.ports import free_port
 from support.servers.rabbit import Rabbit
 from support.waiting import delay_fault, pace, until
 
+pytestmark = pytest.mark.slow
+
 CONFIG = """
 esb = 1
 [bus]

@@ -89,6 +89,7 @@ async def test_a_route_answers_another_one_and_is_in_the_accounts() -> None:
         ('do = [{ reply = "{raw}" }, { read = "xml" }]', "quarantined: "),
     ],
 )
+@pytest.mark.slow
 async def test_a_route_that_ends_without_a_reply_says_so_at_once(called: str, why: str) -> None:
     async with open_harness(config_text(called)) as bus:
         uid = await sent(bus, customer=7)
@@ -199,6 +200,7 @@ async def test_a_called_route_is_part_of_the_test_of_its_callers(tmp_path: Path)
 
 
 @pytest.mark.parametrize("hop", ["", "route:last"])
+@pytest.mark.slow
 async def test_a_called_route_may_answer_with_what_a_target_says_to_it(hop: str) -> None:
     called = f"""to = ["{hop or "crm"}"]
 [route.last]
@@ -222,6 +224,7 @@ to = ["crm"]"""
         assert (await bus.bus.store.check_accounting()).balanced
 
 
+@pytest.mark.slow
 async def test_the_answer_to_a_called_route_may_come_later_and_by_itself(tmp_path: Path) -> None:
     called = """to = ["log"]
 [route.told]

@@ -138,6 +138,7 @@ async def test_parts_that_wait_for_a_slow_target_are_stored(monkeypatch):
         ('memory = "erp"', 'any_of = ["crm", "other"]\n[target.other]\nmemory = "other"'),
     ],
 )
+@pytest.mark.slow
 async def test_parts_that_need_their_rows_are_stored(old, new):
     async with open_harness(CONFIG.replace(old, new)) as bus:
         journey = await drop(bus)
@@ -178,6 +179,7 @@ async def restarted(bus, folder):
 
 
 @pytest.mark.parametrize("deliveries", [1, CHUNK, CHUNK + 3, len(IDS)])
+@pytest.mark.slow
 async def test_after_a_crash_the_chunk_under_way_is_sent_again_with_its_ids(deliveries, tmp_path):
     """The files are copied as a killed process leaves them, when the target has taken so many parts."""
     async with open_harness(CONFIG.replace('memory = "erp"', 'memory = "erp"\nconcurrency = 1')) as bus:

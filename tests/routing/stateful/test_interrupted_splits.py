@@ -15,6 +15,8 @@ from esb.store import OperatorAction, Selection
 from esb.store.sqlite.inflight_journal import MAX_CRASHES
 from esb.testing.harness import Harness, open_harness
 
+pytestmark = pytest.mark.slow
+
 CONFIG = """
 esb = 1
 [defaults]

@@ -16,6 +16,8 @@ from esb.message.message import Delivery
 from esb.plugin.interfaces import Reply
 from esb.testing.harness import Answer, Harness, open_config_harness, open_harness
 
+pytestmark = pytest.mark.slow
+
 NAMES = ("x", "y", "stock", "unstock", "bank", "crm")
 HEAD = 'esb = 1\n[bus]\nname = "deaths"\n[defaults]\nowner = "tests@example.org"\n' + "".join(
     f'[target.{name}]\nhttp = "POST http://127.0.0.1:1/{name}"\n' for name in NAMES

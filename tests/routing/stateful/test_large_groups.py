@@ -49,6 +49,7 @@ async def release(bus: Harness, reason: str) -> list[Any]:
 
 @pytest.mark.parametrize("until", [IDLE, 'until = { count = "5" }'])
 @pytest.mark.parametrize("into", ["list", "merge"])
+@pytest.mark.slow
 async def test_a_group_over_max_size_is_sent_whole_with_a_higher_limit(
     until: str, into: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -109,6 +109,7 @@ async def test_a_system_that_is_down_is_asked_again_by_its_retry_policy() -> Non
         (["down"] * 3, ", miss = { name = 7 }", "done", [{"sku": "A-1", "product": {"name": 7}}]),
     ],
 )
+@pytest.mark.slow
 async def test_a_failed_request_ends_and_leaves_nothing_waiting(
     answers: list[Any], more: str, state: str, bodies: list[Any]
 ) -> None:
@@ -305,6 +306,7 @@ async def test_a_sender_gets_the_outcome_of_its_message_after_the_requests_r6(
         assert body is None or json.loads(reply.body) == body
 
 
+@pytest.mark.slow
 async def test_a_message_with_its_answer_goes_on_though_new_ones_keep_coming() -> None:
     async with open_harness(config_text(ENRICH)) as bus:
         bus.targets["catalogue"].answer(*[output(name="Bolt")] * MANY)

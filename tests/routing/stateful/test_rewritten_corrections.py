@@ -63,6 +63,7 @@ async def parked(bus: Harness) -> list[str]:
         ("+4930#", "4930#"),
     ],
 )
+@pytest.mark.slow
 async def test_rewritten_rows_are_recognised_by_their_values(before: str, after: str) -> None:
     async with open_harness(CONFIG) as bus:
         await drop(bus, rows(before, "many"))
@@ -99,6 +100,7 @@ async def test_rewritten_rows_of_a_file_that_was_cut_off_are_not_sent_again() ->
         assert sent(bus) == "abcd"
 
 
+@pytest.mark.slow
 async def test_a_correction_is_recognised_by_its_name_among_many_faulty_files() -> None:
     async with open_harness(CONFIG) as bus:
         await drop(bus, rows("400638133393#", "many"))
@@ -121,6 +123,7 @@ async def test_a_correction_is_recognised_by_its_name_among_many_faulty_files() 
     ],
     ids=["long number", "date", "three places", "letters", "edited", "edited and moved"],
 )
+@pytest.mark.slow
 async def test_an_unclear_correction_is_parked_until_it_is_released(before: str, again: str, policy: str) -> None:
     async with open_harness(CONFIG + policy) as bus:
         await drop(bus, rows(before, "many"))
@@ -158,6 +161,7 @@ async def test_rows_that_were_parked_as_unclear_are_not_dropped_as_repeats() -> 
     ],
     ids=["other rows", "other day", "other prices", "tenfold", "one in common", "same fault"],
 )
+@pytest.mark.slow
 async def test_the_next_daily_file_of_the_same_name_is_sent(before: str, today: str) -> None:
     async with open_harness(CONFIG) as bus:
         await drop(bus, rows(before, "many"))

@@ -79,6 +79,7 @@ async def release(bus: Harness, text: str = "", box: HeldQueue = "quarantine") -
     ],
     ids=["route", "lines", "types", "brackets", "split", "array", "list", "xml"],
 )
+@pytest.mark.slow
 async def test_good_and_bad_rows_are_found_by_their_keys(text: str, body: str) -> None:
     async with open_harness(text) as bus:
         await drop(bus, body)
@@ -182,6 +183,7 @@ async def test_one_worker_gets_all_files_of_a_route_with_once_for_rows() -> None
     ],
     ids=["whole file", "returned rows", "unreadable row", "wrong byte", "cut off"],
 )
+@pytest.mark.slow
 async def test_no_row_is_sent_twice_when_sender_and_operator_both_correct_a_file(
     *, route: str, operator_first: bool, faulty: str, edited: str, again: str, name: str
 ) -> None:
@@ -244,6 +246,7 @@ async def discard_and_prune(bus: Harness) -> None:
 
 @pytest.mark.parametrize("is_pruned", [False, True])
 @pytest.mark.parametrize("name", ["orders.csv", ""], ids=["file", "request"])
+@pytest.mark.slow
 async def test_rows_of_a_broken_message_that_were_never_gathered_are_no_duplicates(name: str, is_pruned: bool) -> None:
     async with open_harness(config(f"{ONCE}\n{BRIEF}", after=GATHER)) as bus:
         await drop(bus, CUT_OFF, name)

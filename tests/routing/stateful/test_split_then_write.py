@@ -6,6 +6,8 @@ import pytest
 
 from esb.testing.harness import open_harness
 
+pytestmark = pytest.mark.slow
+
 CONFIG = """esb = 1
 [defaults]
 owner = "a@example.org"

@@ -7,10 +7,13 @@ from collections.abc import Iterator
 from contextlib import nullcontext
 from typing import Any
 
+import pytest
 from msgspec import Struct
 
 from esb import Component, Decoded, Part, hook
 from esb.testing.harness import open_harness
+
+pytestmark = pytest.mark.slow
 
 CONFIG = """
 esb = 1

@@ -8,6 +8,8 @@ import socket
 import pytest
 from support.dry_runs import run_command
 
+pytestmark = pytest.mark.slow
+
 PLUGIN = """
 import asyncio
 from contextlib import nullcontext

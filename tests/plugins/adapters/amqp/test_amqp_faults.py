@@ -17,6 +17,8 @@ from support.waiting import until
 from esb.plugin.interfaces import Incoming
 from esb.runtime.bus import Bus
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def queue() -> str:

@@ -60,6 +60,7 @@ def test_a_header_that_cannot_be_read_is_named_and_costs_no_other_where_its_leng
 
 
 @given(st.dictionaries(st.text(max_size=60), st.text(max_size=300)), st.text(max_size=60), st.integers(0, 255))
+@pytest.mark.slow
 def test_written_properties_are_read_back_unchanged(headers: dict[str, str], text: str, priority: int) -> None:
     sent = Properties(
         content_type="text/plain", headers=headers, delivery_mode=2, priority=priority, message_id=text, timestamp=7

@@ -47,6 +47,7 @@ async def test_a_body_goes_through_a_program_that_may_take_longer_than_a_step_co
         assert bus.targets["erp"].bodies == [b'{"ID": "Q"}q']
 
 
+@pytest.mark.slow
 async def test_the_clock_of_a_test_stands_still_while_a_program_runs() -> None:
     """Else its days go by before there is anything to deliver."""
     async with open_harness(route('{ run = ["/bin/sleep", "0.3"] }')) as bus:

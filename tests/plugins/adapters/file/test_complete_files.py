@@ -69,6 +69,7 @@ async def test_status_names_an_incomplete_file_until_somebody_moves_it(tmp_path:
         ('write = "json", encoding = "utf-8-sig"', "utf-8-sig"),
     ],
 )
+@pytest.mark.slow
 async def test_a_file_of_appended_lines_has_one_byte_order_mark(tmp_path: Path, write: str, encoding: str) -> None:
     route = f"""name = "all.txt"
 append = true

@@ -81,6 +81,7 @@ to = ["out"]
 
 
 @pytest.mark.parametrize("match", ["*.xml", "*"])
+@pytest.mark.slow
 async def test_several_routes_share_a_folder_and_each_file_is_taken_by_one_of_them(tmp_path: Path, match: str) -> None:
     """A file that one route has claimed and not moved yet is no leftover for the others."""
     names = [f"{number}.csv" for number in range(5)]
@@ -269,6 +270,7 @@ async def test_one_file_that_cannot_be_read_stops_no_other_and_is_taken_when_it_
 
 
 @pytest.mark.parametrize("done", ["drop/done", "done", "drop/{today}/done"])
+@pytest.mark.slow
 async def test_a_recursive_source_takes_what_lies_below_and_never_its_own_output(tmp_path: Path, done: str) -> None:
     text = CONFIG.replace('done = "drop/done", bad = "drop/bad"', f'recursive = true, done = "{done}", bad = "bad"')
     (tmp_path / "drop" / "branch").mkdir(parents=True)
@@ -293,6 +295,7 @@ def test_a_source_knows_its_own_folders_however_they_are_written(
         assert not shelf.matches(Path("drop", "new"), Path("drop")), named
 
 
+@pytest.mark.slow
 async def test_files_are_accepted_in_the_order_of_their_names(tmp_path: Path) -> None:
     (tmp_path / "drop").mkdir()
     for number in range(40):
@@ -305,6 +308,7 @@ async def test_files_are_accepted_in_the_order_of_their_names(tmp_path: Path) ->
         assert [row.keys["file"] for row in reversed(rows)] == [f"{number:03}.csv" for number in range(40)]
 
 
+@pytest.mark.slow
 async def test_a_busy_folder_is_looked_at_once_a_round(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     looks, look = 0, claimed_files.scan_folder
 

@@ -82,6 +82,7 @@ MEMBERS = {"b.txt": b"second by name", "sub/a.txt": b"a" * 70_000, "empty": b""}
 
 
 @pytest.mark.parametrize("ending", ["zip", "tar", "tar.gz", "tgz", "ZIP"])
+@pytest.mark.slow
 async def test_each_member_is_a_message_in_the_archives_order_and_the_archive_goes_to_done(
     tmp_path: Path, ending: str
 ) -> None:
@@ -252,6 +253,7 @@ REFUSED = {
 
 
 @pytest.mark.parametrize("name", REFUSED)
+@pytest.mark.slow
 async def test_an_archive_that_is_not_wholly_sound_is_bad_as_a_whole_with_its_reason(tmp_path: Path, name: str) -> None:
     made, why = REFUSED[name]
     data = made()

@@ -80,6 +80,7 @@ async def test_a_full_done_folder_holds_the_file_back_and_accepts_it_once(tmp_pa
             assert await accepted(bus) == 1
 
 
+@pytest.mark.slow
 async def test_a_special_file_is_never_opened(tmp_path: Path) -> None:
     drop = tmp_path / "drop"
     drop.mkdir()
@@ -157,6 +158,7 @@ async def test_files_that_vanish_and_folders_that_come_again_stop_nothing(tmp_pa
 
 
 @pytest.mark.parametrize("many", [15_000, pytest.param(100_000, marks=pytest.mark.soak)])
+@pytest.mark.slow
 async def test_a_folder_of_very_many_files_costs_little_memory_and_does_not_hold_the_loop(
     tmp_path: Path, many: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -118,6 +118,7 @@ def test_what_another_program_appended_stays(tmp_path: Path) -> None:
 
 @settings(max_examples=60, deadline=None)
 @given(st.lists(st.tuples(st.sampled_from("abcdef"), st.sampled_from(["whole", "torn", "restart"])), max_size=12))
+@pytest.mark.slow
 def test_in_any_order_of_failures_and_restarts_each_answered_line_is_there_once(
     tmp_path_factory: pytest.TempPathFactory, events: list[tuple[str, str]]
 ) -> None:

@@ -173,6 +173,7 @@ EVENTS = st.tuples(st.sampled_from("abcdefgh"), st.sampled_from(["whole", "torn"
 
 @settings(max_examples=100, deadline=None)
 @given(st.lists(EVENTS, max_size=25), st.integers(0, 9))
+@pytest.mark.slow
 def test_in_any_order_of_crashes_rolls_and_readers_each_answered_line_is_in_one_file_once(
     tmp_path_factory: pytest.TempPathFactory, events: list[tuple[str, str]], cut: int
 ) -> None:
@@ -239,6 +240,7 @@ for number in range(int(sys.argv[2]), 100_000):
 """
 
 
+@pytest.mark.slow
 def test_a_writer_that_is_killed_again_and_again_writes_each_line_once_across_its_files(tmp_path: Path) -> None:
     """SIGKILL at random instants; each start repeats what was not answered for, and what was."""
     answered, chance = -1, random.Random(7)

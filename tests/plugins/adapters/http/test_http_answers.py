@@ -55,6 +55,7 @@ TEXT = ["text/plain; charset=utf-8", "text/html", "application/octet-stream", ""
 
 
 @pytest.mark.parametrize("media", TEXT)
+@pytest.mark.slow
 async def test_json_that_is_called_text_is_json_for_enrich(media: str, tmp_path: Path) -> None:
     output = answer(200, '{"price": 12}', **({"Content_Type": media} if media else {}))
     assert await comes_out(tmp_path, ENRICHED, output) == {"sku": "A", "product": {"price": 12}}

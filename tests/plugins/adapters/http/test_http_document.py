@@ -120,6 +120,7 @@ def _listens(port: int) -> bool:
         return tried.connect_ex(("127.0.0.1", port)) == 0
 
 
+@pytest.mark.slow
 async def test_a_caller_without_a_key_sees_only_the_open_routes(tmp_path: Path, registry: Registry) -> None:
     async with opened(tmp_path, registry) as door:
         status, document = await door.ask()
@@ -158,6 +159,7 @@ def before_call(context, case, kwargs):
 """A schema cannot say that a key is used for one body only."""
 
 
+@pytest.mark.slow
 async def test_a_request_that_the_document_allows_is_accepted_and_answered_as_documented(
     tmp_path: Path, registry: Registry
 ) -> None:

@@ -82,6 +82,7 @@ CURL = "application/x-www-form-urlencoded"
         ("/sheet", SHEET.replace(b"\r\n", b""), CURL),  # as `curl --data @FILE` sends it
     ],
 )
+@pytest.mark.slow
 async def test_a_form_is_refused_where_another_format_is_read(path: str, data: Any, media: str, tmp_path: Path) -> None:
     status, detail, out = await posted(tmp_path, path, data() if callable(data) else data, media)
     assert (status, out) == (415, [])
@@ -98,6 +99,7 @@ async def test_a_form_is_refused_where_another_format_is_read(path: str, data: A
         ("/any", b"From=%2B49301234", 1),
     ],
 )
+@pytest.mark.slow
 async def test_a_body_that_curl_labels_as_a_form_but_is_none_is_accepted(
     path: str, data: bytes, files: int, tmp_path: Path
 ) -> None:

@@ -122,6 +122,7 @@ async def test_the_validator_of_a_page_counts_only_for_that_page_and_only_after_
         (answer(401), "D430"),
     ],
 )
+@pytest.mark.slow
 async def test_a_page_that_cannot_be_taken_is_reported_and_taken_when_it_can_be(
     output: bytes, reason: str, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

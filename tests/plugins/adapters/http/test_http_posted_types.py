@@ -39,6 +39,7 @@ PARTS = 'do = [{ read = "json" }, { split = "body" }]'
         (b'{"no": 1}', "", 'headers = { Content-Type = "text/x-order" }', "text/x-order"),
     ],
 )
+@pytest.mark.slow
 async def test_a_posted_file_has_its_type(
     body: bytes, steps: str, more: str, media: str | None, tmp_path: Path
 ) -> None:

@@ -419,6 +419,7 @@ async def test_a_cut_off_answer_that_ok_needs_is_unknown() -> None:
         assert (type(error), error.code) == (MaybeSent, "D454")
 
 
+@pytest.mark.slow
 async def test_an_answer_that_stops_in_the_middle_counts_by_its_status() -> None:
     async def dribble(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b"HTTP/1.1 422 No\r\nContent-Length: 100\r\n\r\nwhy")

@@ -129,6 +129,7 @@ async def test_a_sender_outside_of_allow_is_refused() -> None:
 
 @pytest.mark.parametrize("implicit", [False, True])
 @pytest.mark.parametrize("loop", [asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
+@pytest.mark.slow
 def test_a_sender_needs_tls_and_the_login(implicit: bool, loop: Any, tmp_path: Path) -> None:
     authority, accept = Authority(tmp_path), FakeAccept()
     authority.issue("esb")

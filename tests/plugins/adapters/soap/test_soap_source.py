@@ -241,6 +241,7 @@ async def test_a_username_token_names_the_caller_and_is_not_stored():
         assert not any(b"s3cret-of-shop" in file.read_bytes() for file in store.rglob("*") if file.is_file())
 
 
+@pytest.mark.slow
 async def test_only_the_signed_body_is_routed(tmp_path: Path):
     ours, shop, stranger = (rsa_pair(tmp_path, name) for name in ("esb", "shop", "stranger"))
     good = signed(envelope(ORDER, header='<Tenant xmlns="urn:orders">north</Tenant>'), signer(shop))

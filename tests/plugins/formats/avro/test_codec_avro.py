@@ -76,6 +76,7 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @given(
     rows=st.lists(orders, max_size=4), packing=st.sampled_from(["null", "deflate", "snappy"]), size=st.integers(1, 99)
 )
+@pytest.mark.slow
 def test_what_is_written_is_read_as_the_same_rows(folder: Path, rows: list[Any], packing: str, size: int) -> None:
     codec = opened(AVRO, folder, schema="order.avsc", packing=packing)
     body = codec.encode({"rows": rows})
@@ -88,6 +89,7 @@ def test_what_is_written_is_read_as_the_same_rows(folder: Path, rows: list[Any],
 
 @settings(deadline=None)
 @given(row=orders, framing=st.sampled_from(["record", "object"]))
+@pytest.mark.slow
 def test_a_single_record_is_read_by_the_schema_of_the_step(folder: Path, row: Any, framing: str) -> None:
     codec = opened(AVRO, folder, schema="order.avsc", framing=framing)
     assert codec.decode(codec.encode(row)).tree == row
@@ -199,6 +201,7 @@ def test_a_schema_is_needed_to_write_and_for_a_single_record(tmp_path: Path) -> 
         assert refused.value.problems[0].code == "E386"
 
 
+@pytest.mark.slow
 def test_a_large_file_is_read_in_constant_memory(folder: Path) -> None:
     codec = opened(AVRO, folder, schema="order.avsc", packing="null")
     body = codec.encode([{**ROW, "first": "x" * 1000}] * 2000)

@@ -91,6 +91,7 @@ def test_line_ends_behind_the_last_record_are_no_record(size: int, tmp_path: Pat
     order=st.sampled_from(["big", "little"]),
     size=st.integers(1, 99),
 )
+@pytest.mark.slow
 def test_what_is_written_is_read_as_the_same_records(
     folder: Path, rows: list[dict[str, Any]], encoding: str, ends: str, order: str, size: int
 ) -> None:
@@ -191,6 +192,7 @@ def test_a_condition_for_fields_that_redefine_nothing_is_refused(folder: Path) -
         opened(COPYBOOK, folder, layout="order.cpy", when={"PAY": "true"})
 
 
+@pytest.mark.slow
 def test_a_large_file_is_read_in_constant_memory(folder: Path) -> None:
     codec = opened(COPYBOOK, folder, layout="short.cpy")
     record = codec.encode({"ID": 1, "T": ["a", "b"], "P": 1})

@@ -41,6 +41,7 @@ dialects = st.fixed_dictionaries(
 
 
 @given(tables(), dialects)
+@pytest.mark.slow
 def test_what_is_written_is_read_as_the_same_rows(rows: list[dict[str, str]], dialect: dict[str, str]) -> None:
     codec = csv_codec(**dialect)
     written = codec.encode({"rows": rows})
@@ -49,6 +50,7 @@ def test_what_is_written_is_read_as_the_same_rows(rows: list[dict[str, str]], di
 
 
 @given(tables(st.none() | cells), st.sampled_from(["NULL", "", "-"]))
+@pytest.mark.slow
 def test_with_the_option_null_a_null_and_the_same_text_stay_apart(rows: list[dict[str, Any]], null: str) -> None:
     assume(null != "" or all(set(row.values()) != {None} for row in rows))
     codec = csv_codec(null=null)
@@ -56,6 +58,7 @@ def test_with_the_option_null_a_null_and_the_same_text_stay_apart(rows: list[dic
 
 
 @given(tables(), st.sampled_from([",", ";"]))
+@pytest.mark.slow
 def test_without_quotes_a_table_is_the_same_or_refused(rows: list[dict[str, str]], delimiter: str) -> None:
     codec = csv_codec(quote="", escape="\\", delimiter=delimiter)
     try:
@@ -74,6 +77,7 @@ def test_crossing_into_json_and_back_keeps_every_cell(rows: list[dict[str, str]]
 
 
 @given(tables(), dialects, st.integers(1, 30))
+@pytest.mark.slow
 def test_rows_are_streamed_as_they_are_read_whole(
     rows: list[dict[str, str]], dialect: dict[str, str], size: int
 ) -> None:
@@ -143,6 +147,7 @@ def test_declared_columns_are_what_the_header_must_say_in_any_order() -> None:
         ("a,b\n1,2\n".encode("utf-16-le"), "M213", 1),
     ],
 )
+@pytest.mark.slow
 def test_a_fault_is_refused_with_its_line(body: bytes, code: str, line: int) -> None:
     with pytest.raises(DecodeError) as caught:
         csv_codec().decode(body)

@@ -40,6 +40,7 @@ def outcome(options: ReadOptions, chunks: list[bytes], *, by_line: bool) -> list
     return [*found, reader.row_count, reader.sums, reader.foot, str(reader.first_fault)]
 
 
+@pytest.mark.slow
 def test_blocks_give_the_rows_and_faults_of_single_lines(monkeypatch: pytest.MonkeyPatch) -> None:
     dice = random.Random(19)
     monkeypatch.setattr(csv_reader, "BLOCK_LINES", 4)

@@ -45,6 +45,7 @@ cases = [
     ],
 )
 @pytest.mark.parametrize("call", ["decimal", "double"])
+@pytest.mark.slow
 async def test_thousands_are_never_taken_for_a_fraction(
     options: str, total: str, target: str | None, call: str
 ) -> None:
@@ -112,6 +113,7 @@ BY_KEY = '{ gather = "all", until = { count = "1" }, into = "last" }'
         (COMMA, [SPLIT, """{ set = { "body.total" = 'body.total.replace(",", ".")' } }""", GATHER], "1,25", "1.25"),
     ],
 )
+@pytest.mark.slow
 async def test_a_gathered_number_is_right_or_refused_also_after_a_release(
     options: str, steps: list[str], total: str, expected: str | None
 ) -> None:

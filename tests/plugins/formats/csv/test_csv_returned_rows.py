@@ -89,6 +89,7 @@ def rows_of_parts(body: bytes, **options: Any) -> list[Any]:
 
 @settings(derandomize=True, deadline=None, max_examples=150)
 @given(st.lists(st.text("=+-@' ,;\"\n\tA1", max_size=5), min_size=2, max_size=2))
+@pytest.mark.slow
 def test_a_returned_file_has_no_formula_and_comes_back_with_its_true_values(values: list[str]) -> None:
     body = csv_codec().encode({"=a": values[0], "b": values[1], "c": "-1.5"})
     bad = all_returned(body)

@@ -47,6 +47,7 @@ def trimmed(value: Any) -> Any:
 @pytest.mark.parametrize(
     ("name", "kind", "count"), [("edifact-pydifact", EdifactOptions, 14), ("x12-imsweb", X12Options, 18)]
 )
+@pytest.mark.slow
 def test_each_file_is_read_without_loss_or_its_fault_is_named(corpora: Path, name: str, kind: Any, count: int) -> None:
     strict, lenient, files = EdiCodec(kind()), EdiCodec(kind(tolerate=ALL)), cases(corpora, name)
     assert len(files) == count

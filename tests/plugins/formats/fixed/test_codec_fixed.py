@@ -79,6 +79,7 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     lines=st.booleans(),
     size=st.integers(1, 40),
 )
+@pytest.mark.slow
 def test_what_is_written_is_read_as_the_same_rows(
     folder: Path, rows: list[dict[str, Any]], encoding: str, lines: bool, size: int
 ) -> None:

@@ -151,6 +151,7 @@ def test_a_line_feed_in_a_field_is_text_where_segments_end_with_a_carriage_retur
     assert rewritten(body) == body
 
 
+@pytest.mark.slow
 def test_damaged_bytes_are_refused_or_come_back_unchanged() -> None:
     chance, read = random.Random(2), 0
     for _ in range(1500):
@@ -275,6 +276,7 @@ batch = { as = "hl7", count = 3 }
 
 
 @pytest.mark.corpus
+@pytest.mark.slow
 def test_the_messages_of_the_corpus_come_back_byte_for_byte() -> None:
     bodies = corpus_files()
     messages = [body for body in bodies if body.startswith(b"MSH")]

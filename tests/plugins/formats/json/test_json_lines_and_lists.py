@@ -101,6 +101,7 @@ def test_decimals_are_written_with_their_digits() -> None:
 
 @IN_MEMORY
 @pytest.mark.parametrize("format", CODECS)
+@pytest.mark.slow
 async def test_null_and_nothing_are_an_empty_list(format: str, between: str, caplog: pytest.LogCaptureFixture) -> None:
     bodies = [CODECS[format].encode(tree) for tree in ({"items": None, "z": 1}, {"id": 1}, {"items": {"n": 1}})]
     sent, held = await run(f'{{ read = "{format}" }}, {between} {{ split = "body.items" }}', *bodies)
@@ -146,6 +147,7 @@ async def test_the_bad_line_of_a_file_comes_back_as_it_was(tmp_path: Path) -> No
 @IN_MEMORY
 @pytest.mark.parametrize("name", ["Items", "item", "itmes"])
 @pytest.mark.parametrize("format", [*CODECS, "xml"])
+@pytest.mark.slow
 async def test_a_list_with_a_similar_name_is_not_an_absent_one(format: str, name: str, between: str) -> None:
     body = {**CODECS, "xml": xml_codec()}[format].encode({"cart": {name: [{"n": 1}]}})
     sent, [reason] = await run(f'{{ read = "{format}" }}, {between} {{ split = "body.cart.items" }}', body)

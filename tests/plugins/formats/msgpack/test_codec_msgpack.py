@@ -25,6 +25,7 @@ documents = trees.filter(lambda tree: not isinstance(tree, bytes))
 
 @settings(deadline=None)
 @given(documents)
+@pytest.mark.slow
 def test_what_is_written_is_read_as_the_same_tree(tree: Any) -> None:
     codec = opened(MSGPACK)
     written = codec.encode(tree)
@@ -34,6 +35,7 @@ def test_what_is_written_is_read_as_the_same_tree(tree: Any) -> None:
 
 @settings(deadline=None)
 @given(st.lists(documents, max_size=4), st.integers(1, 30))
+@pytest.mark.slow
 def test_items_and_documents_are_streamed_as_they_are_read_whole(items: list[Any], size: int) -> None:
     codec, many = opened(MSGPACK), opened(MSGPACK, many=True)
     body = codec.encode({"head": {"id": 7}, "data": {"items": items}, "end": 1})
@@ -105,6 +107,7 @@ def test_an_item_that_cannot_be_read_is_bad_alone() -> None:
     assert parts[1].raw == bad
 
 
+@pytest.mark.slow
 def test_a_large_list_is_read_in_constant_memory() -> None:
     codec = opened(MSGPACK)
     feed = Feed(codec.encode([{"text": "x" * 1000}] * 3000))

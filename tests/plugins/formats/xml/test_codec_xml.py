@@ -33,6 +33,7 @@ ORDER = b"""<?xml version="1.0" encoding="UTF-8"?>
 
 
 @given(documents)
+@pytest.mark.slow
 def test_what_is_written_is_read_as_the_same_tree(tree: Any) -> None:
     codec = xml_codec(nulls="nil")
     written = codec.encode(tree)
@@ -41,6 +42,7 @@ def test_what_is_written_is_read_as_the_same_tree(tree: Any) -> None:
 
 
 @given(documents, st.sampled_from(["utf-16", "windows-1252", "utf-8"]), st.integers(0, 3), st.booleans())
+@pytest.mark.slow
 def test_encodings_and_forms_keep_the_tree(tree: Any, encoding: str, indent: int, long: bool) -> None:
     writer = xml_codec(nulls="nil", encoding=encoding, indent=indent, empty="long" if long else "short")
     written = writer.encode(tree)
@@ -49,6 +51,7 @@ def test_encodings_and_forms_keep_the_tree(tree: Any, encoding: str, indent: int
 
 
 @given(documents)
+@pytest.mark.slow
 def test_crossing_into_json_and_back_keeps_every_value(tree: Any) -> None:
     codec, over = xml_codec(nulls="nil"), json_codec()
     body = codec.encode(tree)
@@ -56,6 +59,7 @@ def test_crossing_into_json_and_back_keeps_every_value(tree: Any) -> None:
 
 
 @given(documents)
+@pytest.mark.slow
 def test_jsonml_is_written_as_the_very_same_elements(tree: Any) -> None:
     body = xml_codec(nulls="nil").encode(tree)
     codec = xml_codec(mode="jsonml")
@@ -65,6 +69,7 @@ def test_jsonml_is_written_as_the_very_same_elements(tree: Any) -> None:
 
 
 @given(st.lists(contents, max_size=5), st.integers(1, 60))
+@pytest.mark.slow
 def test_elements_are_streamed_as_they_are_read_whole(items: list[Any], size: int) -> None:
     codec = xml_codec(nulls="nil", arrays=["all.list.item"])
     tree = {"all": {"@a": "1", "before": "x", "list": {"@b": "2", "item": items}, "after": {"list": "y"}}}
@@ -435,6 +440,7 @@ def test_options_for_a_path_apply_to_a_part_of_that_name() -> None:
         assert part.tree == codec.decode_part(part.raw).tree == {"c": ["1"]}
 
 
+@pytest.mark.slow
 def test_too_much_content_before_the_first_part_is_refused() -> None:
     body = b"<a>" + b"<x>1</x>" * 600_000 + b"<b/></a>"
     with pytest.raises(DecodeError, match="over 4 MB before the first element") as caught:
@@ -442,6 +448,7 @@ def test_too_much_content_before_the_first_part_is_refused() -> None:
     assert caught.value.code == "M215"
 
 
+@pytest.mark.slow
 def test_elements_of_a_stream_are_freed_after_they_are_read() -> None:
     codec = xml_codec()
     walk = ElementStream(

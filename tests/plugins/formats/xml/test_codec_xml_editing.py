@@ -232,6 +232,7 @@ ALL = ["comments", "pi", "order", "mixed", "namespaces"]
 
 
 @given(documents, contents, st.lists(st.integers(0, 20), max_size=3), st.sampled_from([0, 2]))
+@pytest.mark.slow
 def test_after_any_change_the_new_document_reads_as_the_new_tree(
     tree: dict[str, Any], content: Any, places: list[int], indent: int
 ) -> None:
@@ -268,6 +269,7 @@ def changes(draw: st.DrawFn) -> tuple[dict[str, Any], dict[str, Any]]:
 
 
 @given(changes(), st.lists(st.integers(0, 20), max_size=3))
+@pytest.mark.slow
 def test_after_a_small_change_the_document_says_the_new_tree(
     change: tuple[dict[str, Any], dict[str, Any]], places: list[int]
 ) -> None:

@@ -118,6 +118,7 @@ def test_the_fast_path_reads_a_simple_document_as_the_same_tree(body: bytes) -> 
     assert short == whole
 
 
+@pytest.mark.slow
 def test_no_changed_document_is_read_differently_or_passes_although_it_is_broken() -> None:
     dice, taken = random.Random(19), 0
     for _ in range(10_000):
@@ -129,6 +130,7 @@ def test_no_changed_document_is_read_differently_or_passes_although_it_is_broken
 
 
 @pytest.mark.parametrize("seed", range(4))
+@pytest.mark.slow
 def test_a_learned_pattern_gives_the_tree_of_the_parser_and_passes_no_broken_document(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

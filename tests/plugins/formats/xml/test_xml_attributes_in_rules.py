@@ -178,6 +178,7 @@ CASES = ", ".join(f"""{{ name = "k{n}", when = 'body.C.Who == "K{n}"', to = ["ou
         ', { decide = "terms", into = "body.C.T" }, { write = "json" }]\nto = ["out"]',
     ],
 )
+@pytest.mark.slow
 async def test_a_repeated_element_is_not_compared_with_one_value(rules: str) -> None:
     [reason] = await reasons("xml", rules, TWICE)
     assert "a list of 2 XML elements" in reason

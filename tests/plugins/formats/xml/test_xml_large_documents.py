@@ -18,6 +18,7 @@ from esb import DecodeError
 FILLING = f"<f>{'x' * 1000}</f>" * 1100
 
 
+@pytest.mark.slow
 def test_the_tree_is_the_same_wherever_the_chunks_end() -> None:
     body = '<a xmlns="u" n="1">\n<h><a>ä&amp;<!-- c -->b</a></h> <l><i k="1"><q>2</q></i>\n<i/><j/><i>t</i></l><h/></a>'
     reader = Reader(path_tree=build_path_tree(["a.l"], {"a.@n": "int", "a.l.i.q": "int"}))
@@ -61,6 +62,7 @@ print((resident_bytes() - before) // len(body))
 """
 
 
+@pytest.mark.slow
 def test_the_memory_of_a_large_document_is_limited_and_given_back() -> None:
     output = subprocess.check_output([sys.executable, "-c", MEASURE], cwd=ROOT / "tests")
     peak, kept = map(int, output.split())

@@ -57,6 +57,7 @@ def test_a_change_elsewhere_leaves_the_text_and_its_elements_as_they_are() -> No
     assert codec.encode(tree, decoded.memory) == expected
 
 
+@pytest.mark.slow
 def test_texts_that_are_nested_again_and_again_are_refused() -> None:
     deep = b"<a>" * 60 + b"x" * 5_000_000 + b"<b/>y</a>" * 60
     with pytest.raises(Exception, match='write mode = "jsonml"'):

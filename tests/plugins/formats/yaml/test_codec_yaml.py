@@ -25,6 +25,7 @@ trees = st.recursive(leaves, lambda inner: st.lists(inner, max_size=4) | st.dict
 
 @settings(deadline=None)
 @given(trees)
+@pytest.mark.slow
 def test_what_is_written_is_read_as_the_same_tree(tree: Any) -> None:
     codec = opened(YAML)
     written = codec.encode(tree)
@@ -34,12 +35,14 @@ def test_what_is_written_is_read_as_the_same_tree(tree: Any) -> None:
 
 @settings(deadline=None)
 @given(st.dictionaries(texts, texts | st.booleans() | st.none() | st.integers(), max_size=4))
+@pytest.mark.slow
 def test_a_reader_of_yaml_1_1_reads_what_is_written_alike(tree: dict[str, Any]) -> None:
     assert yaml.safe_load(opened(YAML).encode(tree)) == tree
 
 
 @settings(deadline=None)
 @given(st.lists(trees, min_size=1, max_size=4), st.integers(1, 30))
+@pytest.mark.slow
 def test_items_and_documents_are_streamed_as_they_are_read_whole(items: list[Any], size: int) -> None:
     codec, many = opened(YAML), opened(YAML, many=True)
     body = codec.encode({"head": {"id": 7}, "data": {"items": items}, "end": 1})
