@@ -329,7 +329,6 @@ EXAMPLES = [(section, key, word["example"]) for section, known in WORDS.items() 
 
 
 @pytest.mark.parametrize(("section", "key", "example"), EXAMPLES, ids=[f"{name} {key}" for name, key, _ in EXAMPLES])
-@pytest.mark.slow
 def test_an_example_of_the_page_is_accepted(section: str, key: str, example: str, tmp_path: Path) -> None:
     text = shown(section, key, example)
     tomli.loads(text)

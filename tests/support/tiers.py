@@ -14,7 +14,7 @@ from support.servers.catalog import SERVERS
 
 TIERS = {
     "quick": "needs Python alone: `make test`. A test without the mark of another tier is in this one",
-    "slow": "needs Python alone, but starts processes or takes seconds: `make test-slow`",
+    "slow": "needs Python alone, but starts processes or takes half a second: `make test-slow`",
     "server": "needs a server or a system program: `make test-servers`. The mark of any server gives this one",
     "soak": "takes minutes or hours: `make soak`",
 }
