@@ -27,8 +27,10 @@ settings.load_profile("seeded")
 
 def pytest_configure(config: pytest.Config) -> None:
     os.environ.setdefault("ESB_CORPORA", str(CORPORA))
-    # With one scheduler and small tables RabbitMQ starts with a fifth less processor time.
-    erlang = "+S 1:1 +SDcpu 1:1 +SDio 2 +sbwt none +sbwtdcpu none +sbwtdio none +P 65536 +Q 8192 +t 262144 +stbt u"
+    # With one scheduler, small limits and the system's allocator RabbitMQ starts with a third less processor time.
+    erlang = (
+        "+S 1:1 +SDcpu 1:1 +SDio 2 +sbwt none +sbwtdcpu none +sbwtdio none +P 65536 +Q 8192 +t 262144 +stbt u +Mea min"
+    )
     os.environ["RABBITMQ_SERVER_START_ARGS"] = os.environ["RABBITMQ_CTL_ERL_ARGS"] = erlang
     # The file of all authorities takes 0.1 s to read, for each TLS context, and aiohttp makes two when it is imported.
     # OpenSSL finds the same authorities in their folder when it needs one.

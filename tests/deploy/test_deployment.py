@@ -562,7 +562,7 @@ async def test_the_bus_runs_where_memory_is_never_both_written_and_executed_with
         "from esb.cli import main; sys.argv = ['esb', 'run', '-f', 'routes.toml']; main()"
     )
     env = {"CREDENTIALS_DIRECTORY": str(tmp_path / "credentials")}
-    running_bus = BusProcess(tmp_path, [sys.executable, "-c", script], env=env)
+    running_bus = BusProcess(tmp_path, [sys.executable, "-c", script], env=env, fork=False)
     running_bus.start()
     try:
         typed = [str(Path(sys.executable).parent / "esb")]

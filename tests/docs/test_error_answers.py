@@ -47,6 +47,7 @@ def port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
 
 
 @pytest.mark.parametrize("page", PAGES, ids=[page.stem for page in PAGES])
+@pytest.mark.curl
 def test_a_call_gets_the_answer_that_its_page_shows(page: Path, port: int) -> None:
     (command,) = [item for block in blocks(page) if block.kind == "console" for item in commands(block)]
     line = re.sub(r":8080\b", f":{port}", command.text)

@@ -124,6 +124,7 @@ def test_the_job_file_to_file_json(reader: Reader) -> None:
     job(reader, "file-to-file-json")
 
 
+@pytest.mark.curl
 def test_the_job_http_request_reply(reader: Reader) -> None:
     with ExitStack() as stack:
         stock = neighbour(reader, stack, "9003")
@@ -139,6 +140,7 @@ def test_the_job_nightly_timer(reader: Reader) -> None:
         assert posted(report, 1)[0][0].startswith("/report/20")
 
 
+@pytest.mark.curl
 def test_the_job_partner_keys_and_dedupe(reader: Reader) -> None:
     job(reader, "partner-keys-and-dedupe")
     assert len(list((reader.folder / "out").iterdir())) == 1
@@ -246,12 +248,14 @@ def test_the_adapters_page(reader: Reader) -> None:
     walk_in_the_shop(DOCS / "tasks" / "write-an-adapter.md", reader)
 
 
+@pytest.mark.curl
 def test_the_admin_page(reader: Reader) -> None:
     for line in ("esb init shop", "cd shop", "esb run &"):
         assert reader.terminal.type(line).code == 0
     walk(DOCS / "reference" / "admin-api.md", reader, {})
 
 
+@pytest.mark.curl
 def test_the_page_of_backups(reader: Reader) -> None:
     reader.ports = {"8080": free_port()}
 

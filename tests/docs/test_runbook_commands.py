@@ -182,6 +182,7 @@ def test_the_commands_of_the_troubleshooting_page_run(incident: Incident, monkey
     assert "not XML" in (incident.folder / "drop" / "bad" / "away.xml.reason.txt").read_text()
 
 
+@pytest.mark.curl
 def test_the_troubleshooting_page_recovers_from_a_broken_configuration(tmp_path: Path) -> None:
     """`esb check` says 2, and `esb run --last-good` runs the last one that ran, loudly."""
     terminal = Terminal(tmp_path)

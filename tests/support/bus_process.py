@@ -95,8 +95,8 @@ class BusProcess:
     def __init__(
         self, folder: Path, command: list[str] | None = None, env: Mapping[str, str] | None = None, *, fork: bool = True
     ) -> None:
-        """Without `fork`, and with `env`, which Python or a library may read as it starts, each start is a new Python."""
-        self._fork = fork and not env
+        """Without `fork` each start is a new Python. So it is with a variable that is read while modules are imported."""
+        self._fork = fork and not any(name.startswith(("PYTHON", "SSL_")) for name in env or ())
         self.folder = folder
         self.table = folder / "routes.toml"
         self.log = folder / "run.log"

@@ -25,6 +25,8 @@ from pathlib import Path
 from support import forked
 from support.paths import ROOT
 from support.ports import free_port
+from support.tiers import check_servers
+from support.waiting import block_until
 
 ID = r"[0-9a-f]{8}-[0-9a-f-]{27}(?:\.[a-z][\w-]*)?"
 PLACEHOLDERS = {
@@ -142,6 +144,7 @@ class Terminal:
     def type(self, line: str) -> CommandOutput:
         """Types one line and waits for its end; what a background command says meanwhile is in the text too."""
         assert self._shell.stdin is not None
+        check_servers(line)
         if made := re.fullmatch(r"esb init (\S+)", line):  # another test may have the port that every new table names
             line += f" && sed -i 's/127.0.0.1:8080/127.0.0.1:{free_port()}/' {made[1]}/routes.toml"
         self._shell.stdin.write(f"{{ {line}\n}} </dev/null; printf '{_END}%d{_END}' $?\n".encode())
@@ -209,6 +212,9 @@ class Reader:
         """Types one command. One that only looks, and whose page shows something else than it printed, is typed again,
         as a reader does who waits for it."""
         line = self.filled(re.sub(r"\s+# .*", "", command.text))
+        if "$(date" in line:  # it cuts the time to seconds, and must not name one before the last command
+            second = int(time.time())
+            block_until(lambda: int(time.time()) > second)
         deadline = time.monotonic() + PATIENCE
         while True:
             output = self.terminal.type(line)

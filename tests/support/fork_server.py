@@ -20,6 +20,7 @@ import sys
 import tempfile
 import time
 from contextlib import suppress
+from pathlib import Path
 
 MAX_REQUEST_BYTES = 1 << 18
 SYS_PIDFD_OPEN = 434
@@ -55,7 +56,7 @@ def serve(listener: socket.socket) -> tuple[list[str], str, dict[str, str], list
             if key.fd == 0:
                 selector.unregister(0)
                 for pid in clients:
-                    os.kill(pid, signal.SIGKILL)
+                    os.killpg(pid, signal.SIGKILL)
             elif key.fileobj is listener:
                 client = listener.accept()[0]
                 request, files, _, _ = socket.recv_fds(client, MAX_REQUEST_BYTES, 3)
@@ -77,7 +78,7 @@ def serve(listener: socket.socket) -> tuple[list[str], str, dict[str, str], list
                 selector.register(_open_pidfd(pid), selectors.EVENT_READ, pid)
             elif isinstance(key.fileobj, socket.socket):
                 selector.unregister(key.fileobj)
-                os.kill(key.data, signal.SIGKILL)
+                os.killpg(key.data, signal.SIGKILL)
             else:
                 _, status, usage = os.wait4(key.data, 0)
                 os.close(selector.unregister(key.fd).fd)
@@ -130,5 +131,6 @@ def become(arguments: list[str], folder: str, environment: dict[str, str], files
 
 if __name__ == "__main__":
     server = socket.socket(fileno=int(sys.argv[1]))
+    sys.executable = str(Path(server.getsockname()).with_name("forked-python"))  # for workers and `esb plan`
     preload()
     become(*serve(server))

@@ -51,11 +51,13 @@ def bin_folder() -> Path:
 def _start_server() -> Path:
     folder = Path(tempfile.mkdtemp(prefix="esb-forks-"))
     client = (SUPPORT / "forked_esb.py").read_text()
-    (folder / "esb").write_text(f"#!{sys.executable} -IS\n{client}\nmain({str(folder / 'socket')!r}, {ESB[0]!r})\n")
-    (folder / "esb").chmod(0o755)
+    address = str(folder / "socket")
+    for name, call in {"esb": f"run({address!r}, {ESB[0]!r})", "forked-python": f"python({address!r})"}.items():
+        (folder / name).write_text(f"#!{sys.executable} -IS\n{client}\n{call}\n")
+        (folder / name).chmod(0o755)
     environment = {name: value for name, value in os.environ.items() if name != "PYTHONUNBUFFERED"}
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
-        listener.bind(str(folder / "socket"))
+        listener.bind(address)
         listener.listen()
         command = [sys.executable, "-m", "support.fork_server", str(listener.fileno())]
         server = subprocess.Popen(
@@ -120,6 +122,11 @@ def start(
     with Path(os.devnull).open("rb") as nothing:
         arguments = command[1:] if command[0] == sys.executable else command
         return Fork(arguments, folder, env, [nothing.fileno(), log.fileno(), log.fileno()])
+
+
+def python() -> str:
+    """A Python that runs `-m esb...` as a fork."""
+    return str(bin_folder() / "forked-python") if is_enabled() else sys.executable
 
 
 def esb() -> list[str]:

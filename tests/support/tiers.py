@@ -22,6 +22,7 @@ COLLECTED = pytest.StashKey[list[pytest.Item]]()
 """The tests of all tiers."""
 _SERVER_OF_PROGRAM = {program: name for name, server in SERVERS.items() for program in server.programs}
 _SERVER_OF_FIXTURE = {fixture: name for name, server in SERVERS.items() for fixture in server.fixtures}
+_running: list[pytest.Item] = []
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -80,15 +81,22 @@ def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
     start = subprocess.Popen.__init__
 
     def checked(self: Any, args: Any, *more: Any, **options: Any) -> None:
-        for name in servers_in(args) - set(servers_of(item)):
-            pytest.fail(f"this test starts {name}: give it a fixture of that server, or @pytest.mark.{name}")
+        check_servers(args)
         start(self, args, *more, **options)
 
     subprocess.Popen.__init__ = checked
+    _running[:] = [item]
     try:
         return (yield)
     finally:
         subprocess.Popen.__init__ = start
+
+
+def check_servers(command: Any) -> None:
+    """Fails the running test when the command starts a server whose mark the test lacks."""
+    for item in _running:
+        for name in servers_in(command) - set(servers_of(item)):
+            pytest.fail(f"this test starts {name}: give it a fixture of that server, or @pytest.mark.{name}")
 
 
 def servers_in(command: Any) -> set[str]:

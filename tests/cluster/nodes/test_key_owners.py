@@ -30,7 +30,7 @@ def together(monkeypatch: pytest.MonkeyPatch) -> Together:
     """Returns when these nodes know each other, and each has its part of the keys, however slowly they start. Nodes have
     the same ids in each run: of eight partitions one of two nodes may get none."""
     numbers = count(1)
-    for place in ("esb.store.sqlite.migrations.uuid4", "nodes.uuid4"):
+    for place in ("esb.store.sqlite.migrations.uuid4", "support.nodes.uuid4"):
         monkeypatch.setattr(place, lambda: UUID(int=next(numbers) << 96))
     monkeypatch.setattr("esb.cluster.nodes.key_partitions.START_DELAY_S", 1e9)
     monkeypatch.setattr("esb.cluster.nodes.key_partitions.UNOWNED_TIMEOUT_S", 1e9)

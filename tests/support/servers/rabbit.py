@@ -28,6 +28,17 @@ def program(name: str) -> str:
     raise FileNotFoundError(f"{name}: no RabbitMQ in {HOME} (.ci/packages rabbitmq-server, or set ESB_RABBITMQ_HOME)")
 
 
+def _without_plugins(folder: Path) -> Path | None:
+    """Links to the server's libraries. Its 40 plugins lie beside them, and reading them takes a third of a start."""
+    libraries = list(HOME.glob("lib/rabbitmq*/plugins/*"))
+    folder.mkdir(exist_ok=True)
+    for library in libraries:
+        is_plugin = library.name.startswith("rabbitmq_") and not library.name.startswith("rabbitmq_prelaunch")
+        if not is_plugin and not (folder / library.name).exists():
+            (folder / library.name).symlink_to(library)
+    return folder if libraries else None
+
+
 class Rabbit:
     """One node. `url` is where clients connect; `start`, `stop`, `kill` and `ctl` act on it."""
 
@@ -50,6 +61,7 @@ class Rabbit:
             f"disk_free_limit.absolute = 10MB\n{config}\n"
         )
         (folder / "plugins").write_text("[].")
+        self._libraries = _without_plugins(folder / "libraries")
 
     @property
     def url(self) -> str:
@@ -75,6 +87,7 @@ class Rabbit:
             "RABBITMQ_DIST_PORT": str(self._dist),
             "RABBITMQ_CONFIG_FILE": str(self.folder / "rabbitmq"),
             "RABBITMQ_ENABLED_PLUGINS_FILE": str(self.folder / "plugins"),
+            **({"RABBITMQ_PLUGINS_DIR": str(self._libraries)} if self._libraries else {}),
             "RABBITMQ_MNESIA_BASE": str(self.folder / "data"),
             "RABBITMQ_LOG_BASE": str(self.folder / "log"),
             "RABBITMQ_PID_FILE": str(self.folder / "pid"),
