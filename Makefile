@@ -7,6 +7,7 @@ TYPES   := .build/types/esb_plugins
 BYTECODE := $(VENV)/.bytecode
 PYTEST  := $(PY) -m pytest
 SPREAD  := -q -n 3 --dist loadfile --no-loadscope-reorder
+COLLECT := $(PYTEST) --collect-only -qq >/dev/null
 PACKAGES := $(or $(PYTHON),python3) tests/support/servers/catalog.py
 
 # Without bytecode every process of the tests would compile esb and its libraries again.
@@ -122,9 +123,10 @@ $(DEV): pyproject.toml .ci/requirements-dev.lock
 	@.ci/venv $(VENV) .ci/requirements-dev.lock
 	@touch $(RUN) $@
 
-# Compiles the tests once. Otherwise each process of pytest would, at the same time.
+# Compiles the tests once, in two halves side by side. Otherwise each process of pytest would compile all of them.
 $(BYTECODE): $(DEV)
-	@output=$$($(PYTEST) --collect-only -qq) || { echo "$$output"; exit 1; }
+	@$(COLLECT) tests/plugins tests/config tests/store tests/routing & \
+		$(COLLECT) --ignore tests/plugins --ignore tests/config --ignore tests/store --ignore tests/routing; wait
 	@touch $@
 
 # mypy sees the folder `plugins` under the name it is installed by.

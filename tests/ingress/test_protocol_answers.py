@@ -106,7 +106,7 @@ async def test_a_timeout_is_maybe_sent_only_after_the_target_has_connected(tmp_p
         await asyncio.Event().wait()
 
     caplog.set_level("INFO", "esb.delivery.attempts")
-    async with bus_with(tmp_path, deliver, timeout="50ms") as (_, accept):
+    async with bus_with(tmp_path, deliver, timeout="1s") as (_, accept):  # it includes the opening of the target
         await accept(Incoming(body=b"a"))
         await until(lambda: "target lab: " in caplog.text)
     assert code in caplog.text

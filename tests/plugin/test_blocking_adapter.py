@@ -222,15 +222,22 @@ async def test_a_delivery_that_knows_no_flag_is_interrupted_and_the_target_is_op
 
 
 async def test_a_delivery_that_hangs_is_given_up_and_named_and_the_next_one_is_sent(short_limit):
-    released, bodies = threading.Event(), []
-    driver = Driver(
-        lambda _, item: released.wait(PATIENCE_S) if item.content == b"hang" else bodies.append(item.content)
-    )
+    begun, released, bodies = threading.Event(), threading.Event(), []
+
+    def work(context, item):
+        if item.content == b"hang":
+            begun.set()
+            released.wait(PATIENCE_S)
+        else:
+            bodies.append(item.content)
+
+    driver = Driver(work)
     config = CONFIG.format(options='concurrency = 1\ntimeout = "1s"\nretry = "r"\n[retry.r]\nunknown = { as = "park" }')
     async with open_harness(config, plugins=[driver], real=["out"]) as harness:
         healths = harness.bus.services.healths
         harness.bus.services.stragglers.patience = 0.1
         await harness.send("orders", "hang")
+        await until(begun.is_set)
         await harness.send("orders", "next")
         await until(lambda: bodies == [b"next"])
         assert "deliver went on after its cancellation" in healths["plugin.target.out"].reason

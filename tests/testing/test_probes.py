@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 import pytest
+from support.waiting import until
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.run_test import InvalidStandIn, run_test
@@ -68,7 +69,14 @@ async def run_of(harness: Harness) -> ProbeResult:
     before = harness.bus.probes.get("alive")
     while harness.bus.probes.get("alive") is before:
         await harness.advance(5)
+        await until(lambda: not is_reading_its_body())  # meanwhile the clock would reach the run after this one
     return harness.bus.probes["alive"]
+
+
+def is_reading_its_body() -> bool:
+    """Whether a probe waits for the thread that reads its body. The harness does not know that thread."""
+    waits = [task.get_coro().cr_await for task in asyncio.all_tasks() if task.get_name() == "probe alive"]
+    return any(getattr(wait, "__name__", "") == "to_thread" for wait in waits)
 
 
 async def test_a_probe_goes_the_real_way_again_and_again_to_stand_ins_and_no_further() -> None:
