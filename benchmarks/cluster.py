@@ -154,7 +154,7 @@ def main(runs: int, count: int) -> None:
         one = statistics.median(item["rate"] for item in singles)
         half = pair(broker.url, "frames", int(rate * 5), rate / 2)
         last = frames[-1]
-        print(f"frames {rate:,.0f}/s, one delivery a frame {one:,.0f}/s: {rate / one:.1f} times (bar 3, aim 4,500/s)")
+        print(f"frames {rate:,.0f}/s, one delivery a frame {one:,.0f}/s: {rate / one:.1f} times (bar 3)")
         print(f"    accepted {last['accepted']:,.0f}/s; balanced: {all(item['balanced'] for item in frames)}")
         print(f"    CPU a message: accepting {last['cpu'] / count * 1e6:.0f} us, delivering "
               f"{last['taker']['cpu'] / count * 1e6:.0f} us (start of the process included)")  # fmt: skip
