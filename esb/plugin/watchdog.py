@@ -13,7 +13,7 @@ import time
 import traceback
 import types
 from collections.abc import Callable, Coroutine, Generator, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any, ParamSpec, TypeVar
 
 from esb.errors import StepTimeout
@@ -54,7 +54,19 @@ def allow_waiting(seconds: float) -> Iterator[None]:
 
 def raise_in_thread(thread: int, error: type[BaseException] | None) -> None:
     """Raises the error in a thread when that next runs Python code. None withdraws an error that has not arrived."""
-    ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), error and ctypes.py_object(error))
+    set_error = ctypes.pythonapi.PyThreadState_SetAsyncExc
+    if error is None and thread == threading.get_ident():
+        # Python 3.11 keeps a flag for the whole process until some thread gets an error, and traced code spins on it.
+        with suppress(_Withdrawn):
+            set_error(ctypes.c_ulong(thread), ctypes.py_object(_Withdrawn))
+            while True:
+                pass
+    else:
+        set_error(ctypes.c_ulong(thread), error and ctypes.py_object(error))
+
+
+class _Withdrawn(BaseException):
+    """Takes the place of an error that has not arrived in its thread."""
 
 
 class StepStopped(StepTimeout):

@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import sqlite3
 import sys
+import threading
 from collections import Counter
 from pathlib import Path
 from types import FrameType
@@ -14,6 +15,7 @@ from typing import Any
 import pytest
 
 import esb
+from esb.plugin.watchdog import raise_in_thread
 from esb.testing.harness import Harness, open_harness
 
 pytestmark = pytest.mark.slow
@@ -80,6 +82,7 @@ async def cost_of_a_message(meter: Meter, routes: int, backlog: int) -> dict[str
 
 async def test_more_routes_and_more_backlog_add_no_work_to_a_message(monkeypatch: pytest.MonkeyPatch) -> None:
     meter = Meter(monkeypatch)
+    raise_in_thread(threading.get_ident(), None)  # an earlier test may have left an error for a thread that hangs
     small, large = await cost_of_a_message(meter, 3, 30), await cost_of_a_message(meter, 200, 1000)
     assert min(small.values()) > 100
     assert {kind: (small[kind], cost) for kind, cost in large.items() if cost > small[kind] + 150} == {}

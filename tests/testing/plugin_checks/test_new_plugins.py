@@ -43,8 +43,9 @@ def test_a_new_plugin_keeps_every_rule(tmp_path: Path, kind: str) -> None:
     assert [item["said"] for item in findings if not item["tried"]] == expected.get(kind, [])
 
 
-def test_the_tests_of_new_plugins_pass(tmp_path: Path) -> None:
+def test_the_tests_of_new_plugins_pass(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The test of the source rotates and replaces its file."""
+    monkeypatch.delenv("PYTEST_ADDOPTS", raising=False)
     for kind in PLUGIN_KINDS:
         create(tmp_path, kind, f"my_{kind}")
     result = subprocess.run([sys.executable, "-m", "pytest", "-q"], cwd=tmp_path, capture_output=True, text=True)
