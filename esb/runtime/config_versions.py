@@ -142,8 +142,8 @@ async def apply(
     plan can be applied. Raises PlanOutdated, NotApproved, ConfigError and TargetsUnreachable."""
     with _noting_errors(bus):
         config, registry = await load_planned(bus, name, moved)
+        plan = actual_plan(bus.config, config, moved)  # before anything waits: another change may come between
         await check_approved(bus, requested_plan(bus.config, config, moved), act)
-        plan = actual_plan(bus.config, config, moved)
         if probe:
             await probe_new_targets(bus, config, registry)
         await _apply(bus, config, registry, plan, act, dry=dry)
@@ -254,8 +254,7 @@ async def _apply(
     trial: CanaryTrial | None = None,
 ) -> None:  # fmt: skip
     """Switches to a configuration and writes it to the history. `notice` is the notice for a configuration that does
-    not
-    come from the files on disk; such a one starts no canary. `trial` is the canary that it comes from."""
+    not come from the files on disk; such a one starts no canary. `trial` is the canary that it comes from."""
     if dry:
         await build_config(bus, config, registry, plan.moved, with_canary=not notice)
         return

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
 
 import pytest
@@ -36,15 +35,21 @@ async def made(bus: Harness) -> list[tuple[str, str, str]]:
     return [(item.what, item.plan.before, item.plan.after) for item in reversed(found)]
 
 
-async def test_a_plan_is_refused_when_another_change_came_between_and_the_history_has_no_gap() -> None:
+async def test_a_plan_is_refused_when_another_change_came_between_and_the_history_has_no_gap(monkeypatch) -> None:
     async with open_harness(HEAD + ERP + ROUTE.format("erp")) as bus:
         await history.begin(bus.bus)
         await history.apply(bus.bus, write(bus, HEAD + ERP + ROUTE.format("erp") + "# two\n"), {}, APPLY)
         plan = write(bus, HEAD + ERP + ROUTE.format("erp") + "# three\n")
-        answers = await asyncio.gather(
-            history.roll_back(bus.bus, "", BACK), history.apply(bus.bus, plan, {}, APPLY), return_exceptions=True
-        )
-        assert sorted(type(answer) for answer in answers if isinstance(answer, Exception)) == [PlanOutdated]
+        check_approved = history.check_approved
+
+        async def roll_back_meanwhile(running, requested, action):
+            if action is APPLY:
+                await history.roll_back(running, "", BACK)
+            await check_approved(running, requested, action)
+
+        monkeypatch.setattr(history, "check_approved", roll_back_meanwhile)
+        with pytest.raises(PlanOutdated):
+            await history.apply(bus.bus, plan, {}, APPLY)
         steps = await made(bus)
         assert [before for _, before, _ in steps[1:]] == [after for _, _, after in steps[:-1]]
         assert steps[-1][2] == bus.bus.config.hash
