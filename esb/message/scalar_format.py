@@ -16,8 +16,7 @@ _MISREAD_TIME: Final = re.compile(r"\d{4}-?\d\d-?\d\d([+-]\d\d:?\d\d$|.\d\d(:?\d
 
 def spell_number(value: int | float | Decimal) -> str:
     """The exact digits with trailing zeros: `1.50`, never `1.5E0`. Raises ValueError for NaN, infinity, and numbers
-    that
-    need too many zeros."""
+    that need too many zeros."""
     if isinstance(value, Decimal):
         if not value.is_finite():
             raise ValueError(f"{value} is no number")

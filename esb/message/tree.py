@@ -40,8 +40,7 @@ def levels_of(tree: Any) -> int:
     """An upper limit for the levels of a plain tree; 0 for a tree that is not plain.
 
     A plain tree has only dicts with text keys, lists, texts, whole numbers, decimals, booleans and null. The tree is
-    not
-    changed or copied.
+    not changed or copied.
     """
     try:
         if type(tree) is dict and _ALL_PLAIN(map(type, tree.values())):  # a row

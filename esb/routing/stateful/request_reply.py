@@ -109,13 +109,14 @@ class RequestReply:
         a page of each in turn, since new messages may come without end. Returns the time of the next run."""
         after, seen = 0, set[int]()
         while True:
-            now = self._context.clock.now()
+            # Read once: an operator may confirm the clock during the queries below.
+            now, is_unconfirmed = self._context.clock.now(), self._store.is_clock_unconfirmed
             answered = sorted(self._answered_rows)[:PAGE_MESSAGES]
             self._answered_rows.difference_update(answered)
-            overdue = await self._read_overdue(now, seen)
+            overdue = set() if is_unconfirmed else await self._read_overdue(now, seen)
             ready = await self._store.read(step_requests.read_ready, after, PAGE_MESSAGES)
             if not (answered or overdue or ready):
-                if self._store.is_clock_unconfirmed:
+                if is_unconfirmed:
                     return now + CLOCK_CHECK_S
                 return await self._store.read(step_requests.next_overdue, now)
             after = ready[-1] if ready else after
@@ -123,9 +124,7 @@ class RequestReply:
             await self._process_rows([*{*answered, *overdue, *ready}])
 
     async def _read_overdue(self, now: float, seen: set[int]) -> set[int]:
-        """The messages whose time is over. After a jump of the clock there are none until an operator agrees."""
-        if self._store.is_clock_unconfirmed:
-            return set()
+        """The messages whose time is over."""
         return {*await self._store.read(step_requests.read_overdue, now, PAGE_MESSAGES + len(seen))} - seen
 
     async def _process_rows(self, numbers: Sequence[int]) -> None:
