@@ -100,6 +100,8 @@ async def measure(rate: int, routes: int) -> None:
         registry = load_plugins()
         async with open_bus(load(file, registry), registry) as bus:
             tune_gc()
+            while "r0" not in acceptors:  # sources open after the bus has started
+                await asyncio.sleep(0.01)
             await sent(rate)
             calm: list[float] = []
             busy: list[float] = []

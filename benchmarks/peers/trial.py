@@ -167,7 +167,7 @@ async def trial(job: Job, product: Product, folder: Path, node: Rabbit) -> Async
     async with Peer().serving() as sink, connected(node.url) as queues:
         await queues.fresh("orders", *job.queues)
         place = Place(folder, node.url, free_port(), f"{sink.address}/orders")
-        running_bus = BusProcess(folder, product.command(job.name, place), place.environment)
+        running_bus = BusProcess(folder, product.command(job.name, place), place.environment, fork=False)
         try:
             yield Trial(job, place, running_bus, queues, sink, node)
         finally:
