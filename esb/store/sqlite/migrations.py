@@ -93,6 +93,7 @@ MIGRATIONS: tuple[str | Callable[[sqlite3.Connection], None], ...] = (
     SCHEMA_FILE.with_name("state_indexes.sql").read_text(),
     SCHEMA_FILE.with_name("counters.sql").read_text(),
     SCHEMA_FILE.with_name("tables.sql").read_text(),
+    SCHEMA_FILE.with_name("governance.sql").read_text(),
 )
 """MIGRATIONS[0] makes version 2 of version 1, and so on: SQL, or a function on the connection."""
 

@@ -64,6 +64,7 @@ SERVERS = {
     "redis": Server("redis-server", "usr/bin/redis-server", ("redis-server",), ("redis_server",)),
     "samba": Server("samba", "usr/sbin/smbd", ("smbd", "pdbedit", "smbpasswd"), ("samba",)),
     "seaweedfs": Server("", "usr", ("weed",), ("seaweedfs",), "seaweedfs"),
+    "slapd": Server("slapd", "usr/sbin/slapd", ("slapd", "slapadd"), ("slapd",)),
     "socat": Server("socat", "usr/bin/socat", ("socat",)),
     "sshd": Server("openssh-server", "usr/sbin/sshd", ("sshd", "ssh-keygen"), ("sshd",)),
     "strace": Server("strace procps", "usr/bin/strace", ("strace", "pgrep")),

@@ -1,0 +1,7 @@
+-- Encryption
+
+-- Legal holds
+
+-- The journal's chain
+
+-- Callers and their quotas
