@@ -32,6 +32,7 @@ from esb.config.sections.tests import read_probes, read_tests
 from esb.config.sections.topics import read_topics
 from esb.config.sections.unavailable import find_stopped_routes
 from esb.config.sections.waivers import read_waiver
+from esb.config.store_key import note_store_key
 from esb.config.stored_tables import read_stored_tables
 from esb.config.toml import keys, syntax
 from esb.config.toml import structs as values
@@ -113,6 +114,7 @@ def _load(
         file, registry, apply_policies(templates.expand_routes(), diagnostics), files, diagnostics
     ).build()
     config = replace(config, snapshot_folder=snapshot_folder, templates=templates.specs)
+    note_store_key(config, is_on_disk=snapshot_folder is None and not text_overrides)
     return config, diagnostics.sorted(), diagnostics.errors
 
 

@@ -377,6 +377,7 @@ class BusSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
 
     name: str = "esb"
     data: str = "var"
+    encrypt: str | None = None
     broker: str = "embedded"
     broker_user: str = ""
     broker_password: str | None = None

@@ -24,6 +24,7 @@ from esb.config.locations import FilesNotice
 from esb.config.model import Config
 from esb.config.pseudonyms import build_mask, load_key
 from esb.config.sections.topics import retention_by_name
+from esb.config.store_key import store_cipher
 from esb.delivery.hidden_values import HiddenValues
 from esb.delivery.lane import Lane
 from esb.delivery.lane_context import LaneContext, LocalOutcomes, keeps_sent, policies_of, replies_of
@@ -346,8 +347,11 @@ async def open_bus(
     clock = clock or SystemClock()
     async with AsyncExitStack() as stack:
         store = await stack.enter_async_context(
-            open_store(config.data_folder, clock=clock, limits=config.bus.outbox, durable=durable, node=config.bus.name)
-        )
+            open_store(
+                config.data_folder, clock=clock, limits=config.bus.outbox, durable=durable, node=config.bus.name,
+                cipher=store_cipher(config),
+            )
+        )  # fmt: skip
         config = add_owner_targets(config, store.has_waiting)
         limit_backlogs(store, config)
         known = store if workers is None else AllWorkers(store, workers)

@@ -13,7 +13,9 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from pathlib import Path
 
+from esb.cipher import Cipher
 from esb.clock import Clock
+from esb.config.store_key import find_cipher, running_with
 from esb.errors import StoreCorrupt, StoreError, StoreFull
 from esb.store.backlog import Backlog, BacklogLimits, Limits
 from esb.store.backup import Restored, disk_errors, restore
@@ -58,16 +60,20 @@ async def open_store(
     node: str = "node",
     durable: bool = True,
     reserve: int | None = None,
+    cipher: Cipher | None = None,
 ) -> AsyncIterator[Store]:
     """Opens the store of this folder for this process alone; creates one where there is none.
 
     `durable=False` is for tests: nothing is fsynced and no space is reserved. `reserve` is the number of bytes that are
-    reserved for a full disk. Raises StoreLocked, StoreCorrupt, StoreError; a file is never replaced.
+    reserved for a full disk. Without `cipher` it is the one of the folder's configuration. Raises StoreLocked,
+    StoreCorrupt, StoreError, SecretMissing; a file is never replaced.
     """
     reserve_bytes = (RESERVE_BYTES if durable else 0) if reserve is None else reserve
+    cipher = cipher or find_cipher(folder)
     async with AsyncExitStack() as stack:
         space = DiskReserve(folder, reserve_bytes)
         stack.enter_context(lock_folder(folder, space.make_room))
+        stack.enter_context(running_with(folder, cipher))
         check_local_disk(folder)
         await asyncio.to_thread(create_database, folder, node)
         with disk_errors(folder):
@@ -87,7 +93,7 @@ async def open_store(
         backlog.reset(start.waiting)
         writer = Writer(connection, clock, space, start.node)
         parts = StoreParts(folder, clock, writer, readers, backlog, space)
-        parts.numbers = connection.numbers
+        parts.numbers, parts.cipher = connection.numbers, cipher
         parts.inflight = journal
         parts.bodies = BodyFiles(folder / "bodies", connection.numbers.next_body, durable=durable)
         parts.bodies.delete_unreferenced(start.files)

@@ -13,6 +13,7 @@ from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from msgspec.structs import replace
 
+from esb.cipher import Cipher
 from esb.clock import Clock
 from esb.errors import Closing, EsbError, OutcomeUnknown, StoreError
 from esb.plugin.remote_steps import requested_route
@@ -84,7 +85,7 @@ def body_files(message: NewMessage) -> list[str]:
 class StoreParts:
     """The parts of a store, as `open_store` puts them together."""
 
-    __slots__ = ("backlog", "bodies", "clock", "folder", "inflight", "numbers", "readers", "space", "writer")
+    __slots__ = ("backlog", "bodies", "cipher", "clock", "folder", "inflight", "numbers", "readers", "space", "writer")
 
     def __init__(
         self, folder: Path, clock: Clock, writer: Writer, readers: Readers, backlog: Backlog, space: DiskReserve
@@ -97,6 +98,7 @@ class StoreParts:
         self.space = space
         self.numbers: RowNumbers
         self.bodies: BodyFiles
+        self.cipher: Cipher
         self.inflight: InflightJournal
 
 
@@ -117,6 +119,7 @@ class Store:
         self.clock = parts.clock
         self.inflight = parts.inflight
         self.bodies = parts.bodies
+        self.cipher = parts.cipher
         self.clock_jump = start.clock_jump
         self.clean_start = start.clean
         self.poisoned = start.poisoned

@@ -13,7 +13,7 @@ import pytest
 from support.paths import ROOT
 
 LAYERS = (
-    "errors clock redaction keys",
+    "errors clock redaction keys cipher",
     "message expressions",
     "plugin",
     "network",

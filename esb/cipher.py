@@ -1,0 +1,157 @@
+"""Encrypts single values for `[bus] encrypt`. A sealed value begins with a mark and the id of its key, so that plain
+values and the values of several keys can be in one place while they are converted.
+
+`seal` uses AES-256-GCM. `index` uses AES-SIV: equal texts give equal values, which a database can compare.
+"""
+
+from __future__ import annotations
+
+import os
+from binascii import a2b_base64, b2a_base64
+from collections.abc import Iterator
+from itertools import count
+from typing import Final, TypeVar
+
+from esb.errors import StoreCorrupt
+from esb.keys import Key, Keys
+
+BYTES_MARK: Final = b"\xc1esb"
+"""Neither UTF-8 nor MessagePack has the first byte."""
+TEXT_MARK: Final = "\x1eesb"
+BYTES_PREFIX: Final = len(BYTES_MARK) + 4
+TEXT_PREFIX: Final = len(TEXT_MARK) + 8
+"""The lengths of the mark with the key's id."""
+NONCE_BYTES: Final = 12
+OVERHEAD_BYTES: Final = BYTES_PREFIX + NONCE_BYTES + 16
+"""`seal` makes a value longer by this."""
+
+B = TypeVar("B", bytes, bytes | None)
+S = TypeVar("S", str, str | None)
+
+
+class _Nonces:
+    """Counts up from a random number. Random nonces would limit a key to 2^32 values, which is days for a busy bus."""
+
+    def __init__(self) -> None:
+        self.restart()
+        os.register_at_fork(after_in_child=self.restart)
+
+    def restart(self) -> None:
+        self.numbers: Iterator[int] = count(int.from_bytes(os.urandom(NONCE_BYTES)) >> 1)
+
+
+_NONCES: Final = _Nonces()
+
+
+class Cipher:
+    """The cipher of a bus without `[bus] encrypt`: every value stays as it is. `KeyedCipher` is the other one.
+
+    None and empty values are never changed. Opening returns a value unchanged that none of the keys has sealed.
+    """
+
+    is_on = False
+    keys = Keys(())
+    key_id = ""
+    """The id of the key that seals."""
+
+    def seal(self, value: B, /) -> B:
+        return value
+
+    def open(self, value: B, /) -> B:
+        """Raises StoreCorrupt for a sealed value that was changed."""
+        return value
+
+    def seal_text(self, text: S, /) -> S:
+        return text
+
+    def index(self, text: S, /) -> S:
+        """Seals a text so that equal texts stay equal."""
+        return text
+
+    def open_text(self, text: S, /) -> S:
+        """Opens the result of `seal_text` or `index`. Raises StoreCorrupt for one that was changed."""
+        return text
+
+    def index_forms(self, text: str, /) -> list[str]:
+        """All values that `index` has made of a text: with each key, the current one first, and without a key."""
+        return [text]
+
+
+NO_CIPHER: Final = Cipher()
+
+
+class _KeyCipher:
+    """The algorithms with one key."""
+
+    def __init__(self, key: Key) -> None:
+        from cryptography.hazmat.primitives.ciphers.aead import AESGCM, AESSIV
+
+        self.bytes_prefix = BYTES_MARK + bytes.fromhex(key.id)
+        self.text_prefix = TEXT_MARK + key.id
+        self.gcm = AESGCM(key.derive("store values"))
+        self.siv = AESSIV(key.derive("store index", 64))
+
+    def index(self, text: str) -> str:
+        return f"{self.text_prefix}={b2a_base64(self.siv.encrypt(text.encode(), None), newline=False).decode()}"
+
+
+class KeyedCipher(Cipher):
+    """Seals with the first of the keys, and opens with each. Threads can share it."""
+
+    is_on = True
+
+    def __init__(self, keys: Keys) -> None:
+        from cryptography.exceptions import InvalidTag
+
+        self.keys = keys
+        self.key_id = keys.current.id
+        self._all = [_KeyCipher(key) for key in keys.all]
+        self._current = self._all[0]
+        self._for_bytes = {item.bytes_prefix: item for item in self._all}
+        self._for_texts = {item.text_prefix: item for item in self._all}
+        self._faults = (InvalidTag, ValueError)
+
+    def seal(self, value: B, /) -> B:
+        if not value:
+            return value
+        key, nonce = self._current, next(_NONCES.numbers).to_bytes(NONCE_BYTES)
+        return b"".join((key.bytes_prefix, nonce, key.gcm.encrypt(nonce, value, None)))
+
+    def open(self, value: B, /) -> B:
+        if not value or (key := self._for_bytes.get(value[:BYTES_PREFIX])) is None:
+            return value
+        try:
+            return key.gcm.decrypt(value[BYTES_PREFIX:_DATA_AT], value[_DATA_AT:], None)
+        except self._faults:
+            raise _changed() from None
+
+    def seal_text(self, text: S, /) -> S:
+        if not text:
+            return text
+        key, nonce = self._current, next(_NONCES.numbers).to_bytes(NONCE_BYTES)
+        sealed = nonce + key.gcm.encrypt(nonce, text.encode(), None)
+        return f"{key.text_prefix}:{b2a_base64(sealed, newline=False).decode()}"
+
+    def index(self, text: S, /) -> S:
+        return self._current.index(text) if text else text
+
+    def open_text(self, text: S, /) -> S:
+        if not text or (key := self._for_texts.get(text[:TEXT_PREFIX])) is None:
+            return text
+        try:
+            sealed = a2b_base64(text[TEXT_PREFIX + 1 :])
+            if text[TEXT_PREFIX : TEXT_PREFIX + 1] == "=":
+                return key.siv.decrypt(sealed, None).decode()
+            return key.gcm.decrypt(sealed[:NONCE_BYTES], sealed[NONCE_BYTES:], None).decode()
+        except self._faults:
+            raise _changed() from None
+
+    def index_forms(self, text: str, /) -> list[str]:
+        return [*(key.index(text) for key in self._all), text] if text else [text]
+
+
+_DATA_AT: Final = BYTES_PREFIX + NONCE_BYTES
+
+
+def _changed() -> StoreCorrupt:
+    return StoreCorrupt("an encrypted value is not as it was written: the store is damaged, or somebody has changed it")
