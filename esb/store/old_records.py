@@ -8,13 +8,15 @@ from collections.abc import Sequence
 import msgspec
 
 from esb.store.operator.config_history import LOOKUP_CHANGE
+from esb.store.operator.journal_chain import REDACT_ACTION, read_records
+from esb.store.operator.journal_gaps import MIN_AGE_S, remove_records
 from esb.store.operator.old_configs import RETAINED_CHANGES
 from esb.store.outbox.accounting import hour_of
 from esb.store.outbox.transaction import Transaction
 
 HOURLY_HOURS = 100 * 24
 """Hours after which the accounting is kept by day."""
-HISTORY_S = 730 * 86400.0
+HISTORY_S = MIN_AGE_S
 """Seconds after which the accounting keeps only sums, and actions may be deleted."""
 MIN_RETAINED_ACTIONS = 10_000
 """The newest actions stay, whatever their age."""
@@ -32,13 +34,13 @@ _MERGE = f"""INSERT INTO account SELECT book, name, {_MERGED_HOUR}, entry, sum(n
 ON CONFLICT DO UPDATE SET n = n + excluded.n"""
 
 _IS_PLAN = "object LIKE 'plan %'"
-_DELETE_ACTIONS = f"""DELETE FROM action WHERE rowid IN (SELECT rowid FROM action WHERE rowid < min(
-    (SELECT max(rowid) + 1 - :kept FROM action),
-    coalesce((SELECT rowid FROM action WHERE at >= :before ORDER BY rowid LIMIT 1), 1 << 62)
-) AND (NOT {_IS_PLAN} OR (what = '{LOOKUP_CHANGE}' AND rowid < (
+_IS_OLD = f"""rowid < min(
+    (SELECT max(rowid) + 1 - ? FROM action),
+    coalesce((SELECT rowid FROM action WHERE at >= ? ORDER BY rowid LIMIT 1), 1 << 62)
+) AND what <> '{REDACT_ACTION}' AND (NOT {_IS_PLAN} OR (what = '{LOOKUP_CHANGE}' AND rowid < (
     SELECT rowid FROM action WHERE {_IS_PLAN} AND what <> 'approve'
     ORDER BY rowid DESC LIMIT 1 OFFSET {RETAINED_CHANGES}
-))) LIMIT :limit) RETURNING object"""
+)))"""
 _DELETE_PLANS = f"""DELETE FROM definition WHERE kind = 'plan' AND hash IN
 (SELECT substr(value, 6) FROM json_each(?) EXCEPT SELECT substr(object, 6) FROM action WHERE {_IS_PLAN})"""
 
@@ -60,9 +62,9 @@ def merge_accounting(transaction: Transaction, accounts: Sequence[tuple[str, str
 
 def delete_actions(transaction: Transaction, before: float) -> bool:
     """Deletes a chunk of the actions before this time; True when more may be left. Changes of the configuration and
-    their signatures stay, except those that only brought other rows of a lookup database."""
-    given = {"kept": MIN_RETAINED_ACTIONS, "before": before, "limit": CHUNK_ACTIONS}
-    objects = [name for (name,) in transaction.db.execute(_DELETE_ACTIONS, given)]
+    their signatures stay, except those that only brought other rows of a lookup database. Redactions stay too."""
+    old = list(read_records(transaction.db, _IS_OLD, MIN_RETAINED_ACTIONS, before, limit=CHUNK_ACTIONS))
+    objects = [record.object for record in remove_records(transaction, old)] if old else []
     if plans := [name for name in objects if name.startswith("plan ")]:
         transaction.db.execute(_DELETE_PLANS, (msgspec.json.encode(plans).decode(),))
-    return len(objects) == CHUNK_ACTIONS
+    return len(old) == CHUNK_ACTIONS and bool(objects)

@@ -284,7 +284,7 @@ async def test_a_failing_job_fails_only_its_caller(tmp_path: Path) -> None:
         transaction.db.execute("INSERT INTO paint VALUES (1)")
 
     def broken(transaction: Any) -> None:
-        transaction.db.execute("INSERT INTO action VALUES (1, 'a', 'b', 'c', 'd')")
+        transaction.db.execute("INSERT INTO action (at, actor, what, object, why) VALUES (1, 'a', 'b', 'c', 'd')")
         raise KeyError("broken")
 
     async with opened(tmp_path) as store:

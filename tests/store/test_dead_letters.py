@@ -78,7 +78,7 @@ async def test_a_dead_letter_keeps_its_id_when_it_is_released_r13(tmp_path: Path
         await check_books(store)
         assert (await settle(store, row)).state == "done"
         await check_books(store)
-        ((at, actor, what, thing, why),) = rows_of(tmp_path, "SELECT * FROM action")
+        ((at, actor, what, thing, why),) = rows_of(tmp_path, "SELECT at, actor, what, object, why FROM action")
         assert (at, actor, what, why) == (NOW + 100, "ann", "release", "the target is mended")
         assert thing == f"delivery {row.id}"
 

@@ -43,7 +43,7 @@ async def test_old_actions_are_deleted_except_the_newest_and_the_changes_by_peop
     monkeypatch.setattr(old_records, "MIN_RETAINED_ACTIONS", 3)
     monkeypatch.setattr(old_records, "CHUNK_ACTIONS", 4)
     clock = VirtualClock(NOW)
-    counts = "SELECT what, count(*) FROM action GROUP BY 1 ORDER BY 1"
+    counts = "SELECT what, count(*) FROM action WHERE what <> 'retention' GROUP BY 1 ORDER BY 1"
     async with opened(tmp_path, clock) as store:
         for number, what in enumerate(["approve", "apply", *["lookup"] * 30]):
             plan = Plan(str(number), str(number + 1))
@@ -55,6 +55,6 @@ async def test_old_actions_are_deleted_except_the_newest_and_the_changes_by_peop
         assert rows_of(tmp_path, counts) == [("apply", 1), ("approve", 1), ("lookup", 30), ("view", 10)]
         clock.advance(70 * DAY)
         await store.run_maintenance({})
-        assert rows_of(tmp_path, counts) == [("apply", 1), ("approve", 1), ("lookup", 21), ("view", 3)]
+        assert rows_of(tmp_path, counts) == [("apply", 1), ("approve", 1), ("lookup", 21)]
         assert rows_of(tmp_path, "SELECT count(*) FROM definition") == [(23,)]
         assert len(await store.query(config_history.history)) == 22

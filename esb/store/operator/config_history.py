@@ -14,6 +14,7 @@ from msgspec import Struct
 
 from esb.config.model import Config
 from esb.store.operator.dead_letters import OperatorAction, log_action
+from esb.store.operator.journal_chain import append_record
 from esb.store.outbox.transaction import Transaction
 from esb.store.sqlite import cursor_table
 
@@ -72,8 +73,7 @@ _SIGNED = """SELECT d.hash, a.actor, d.body FROM action a JOIN definition d ON d
 WHERE a.what = 'approve' AND a.object LIKE 'plan %'"""
 _SIGNATURES = """SELECT a.at, a.actor, a.what, a.object, a.why, d.hash, d.kind, d.body, d.at FROM action a
 JOIN definition d ON d.hash = substr(a.object, 6) WHERE a.what = 'approve' AND a.object LIKE 'plan %'"""
-_COPY_ACTION = """INSERT INTO action (at, actor, what, object, why) SELECT ?1, ?2, ?3, ?4, ?5
-WHERE NOT EXISTS (SELECT 1 FROM action WHERE (at, actor, what, object) = (?1, ?2, ?3, ?4))"""
+_HAS_ACTION = "SELECT 1 FROM action WHERE (at, actor, what, object) = (?, ?, ?, ?)"
 _SAVE_PLAN = "INSERT OR IGNORE INTO definition (hash, kind, body, at) VALUES (?, 'plan', ?, ?)"
 _CHANGES_SINCE = """SELECT a.at, a.actor, a.what, a.object, a.why FROM action a
 JOIN definition d ON d.hash = substr(a.object, 6)
@@ -168,7 +168,9 @@ def import_changes(transaction: Transaction, found: ChangeRecords) -> None:
     transaction.db.executemany(
         "INSERT OR IGNORE INTO definition (hash, kind, body, at) VALUES (?, ?, ?, ?)", found.definitions
     )
-    transaction.db.executemany(_COPY_ACTION, found.actions)
+    for action in found.actions:
+        if transaction.db.execute(_HAS_ACTION, action[:4]).fetchone() is None:
+            append_record(transaction, *action)
 
 
 def read_moved_targets(db: sqlite3.Connection) -> Mapping[str, str]:

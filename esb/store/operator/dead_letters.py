@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 from msgspec import Struct
 
 from esb.errors import StoreError
+from esb.store.operator.journal_chain import append_record
 from esb.store.operator.message_queries import delivery_id
 from esb.store.outbox import lifecycle, ordering
 from esb.store.outbox.accounting import WAITING_STATES
@@ -73,10 +74,7 @@ def _paced_due(now: float, place: int) -> float:
 
 def log_action(transaction: Transaction, act: OperatorAction, thing: str) -> None:
     """Writes an entry into the log of actions."""
-    transaction.db.execute(
-        "INSERT INTO action (at, actor, what, object, why) VALUES (?, ?, ?, ?, ?)",
-        (transaction.now, act.actor, act.what, thing, act.why),
-    )
+    append_record(transaction, transaction.now, act.actor, act.what, thing, act.why)
 
 
 def _delivery_id(found: Row) -> str:

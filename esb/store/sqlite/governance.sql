@@ -3,5 +3,15 @@
 -- Legal holds
 
 -- The journal's chain
+ALTER TABLE action ADD COLUMN number INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE action ADD COLUMN salt BLOB NOT NULL DEFAULT x'';
+ALTER TABLE action ADD COLUMN digest BLOB NOT NULL DEFAULT x'';
+ALTER TABLE action ADD COLUMN hash BLOB NOT NULL DEFAULT x'';
+CREATE INDEX action_chain ON action (what) WHERE what IN ('redact', 'retention');
+CREATE TABLE action_head (number INTEGER NOT NULL, hash BLOB NOT NULL) STRICT;
+CREATE TABLE action_gap (
+    first INTEGER PRIMARY KEY, last INTEGER NOT NULL, before BLOB NOT NULL, before_last BLOB NOT NULL, at REAL NOT NULL,
+    actor TEXT NOT NULL, what TEXT NOT NULL, digest BLOB NOT NULL
+) STRICT;
 
 -- Callers and their quotas

@@ -9,6 +9,7 @@ from pathlib import Path
 from uuid import uuid4
 
 from esb.errors import StoreCorrupt, StoreError
+from esb.store.operator.journal_chain import chain_older_records
 from esb.store.outbox.accounting import IS_PROBE
 from esb.store.outbox.file_names import fold_text, received_name
 from esb.store.outbox.rows import unpack_values
@@ -16,6 +17,14 @@ from esb.store.outbox.rows import unpack_values
 APPLICATION_ID = 0x45534231
 """The id of esb's files in SQLite's header ("ESB1")."""
 SCHEMA_FILE = Path(__file__).with_name("schema.sql")
+
+
+def _add_governance(db: sqlite3.Connection) -> None:
+    for statement in split_statements(SCHEMA_FILE.with_name("governance.sql").read_text()):
+        db.execute(statement)
+    chain_older_records(db)
+
+
 MIGRATIONS: tuple[str | Callable[[sqlite3.Connection], None], ...] = (
     """CREATE TABLE receipt (
         id INTEGER PRIMARY KEY, node TEXT NOT NULL, data BLOB NOT NULL, at REAL NOT NULL,
@@ -93,7 +102,7 @@ MIGRATIONS: tuple[str | Callable[[sqlite3.Connection], None], ...] = (
     SCHEMA_FILE.with_name("state_indexes.sql").read_text(),
     SCHEMA_FILE.with_name("counters.sql").read_text(),
     SCHEMA_FILE.with_name("tables.sql").read_text(),
-    SCHEMA_FILE.with_name("governance.sql").read_text(),
+    _add_governance,
 )
 """MIGRATIONS[0] makes version 2 of version 1, and so on: SQL, or a function on the connection."""
 
