@@ -19,6 +19,7 @@ from esb.plugin.interfaces import Accepted, Incoming, PlanResult, Reply
 from esb.store.outbox import unsaved_counts
 from esb.store.outbox.idempotency import behind_refused
 from esb.store.records import SAVED_ELSEWHERE, Acceptance, NewMessage, Stored
+from esb.store.sqlite.body_file import StoredBody
 from esb.store.store import body_files, has_large_bodies
 
 _OPEN, _DONE = KnownOutcome(PlanResult(state="open")), KnownOutcome(PlanResult(state="done"))
@@ -321,7 +322,7 @@ class Committer:
         """Sends the received message to the worker that owns its key, which plans and commits it. The body that was
         stored here is removed."""
         bodies, body = self._store.bodies, acceptance.message.body
-        received = bodies.path(body.file) if body.data is None and body.file is not None else body.data or b""
+        received = StoredBody(bodies.file(body.file)) if body.data is None and body.file else body.data or b""
         try:
             return await self.forward_one(worker, replace(message, body=received))
         finally:

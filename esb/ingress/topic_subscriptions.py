@@ -18,6 +18,7 @@ from esb.plugin.interfaces import Events, Incoming
 from esb.store import Store
 from esb.store.outbox import topic_events
 from esb.store.outbox.topic_events import Event, SubscriptionSpec, SubscriptionState
+from esb.store.sqlite.body_file import BodyFile, StoredBody
 
 log = logging.getLogger("esb.sources")
 
@@ -56,7 +57,7 @@ class SubscriptionReader(Events):
             self._state = await self._store.read(topic_events.read_subscription, self._name)
             if self._state is None:
                 raise EsbError(f"there is no subscription {self._name}")
-            found = await self._store.read(topic_events.read_next_events, self._state, self._store.bodies.folder)
+            found = await self._store.read(topic_events.read_next_events, self._state, self._store.bodies.file)
             if found:
                 self._page = found
                 return found
@@ -83,7 +84,7 @@ def incoming_event(event: Event, state: SubscriptionState) -> Incoming:
     """The event as the subscriber's message. Its source message id makes it one message, however often it is read; a
     subscription that was set back gets a new id."""
     return Incoming(
-        body=event.body,
+        body=StoredBody(event.body) if isinstance(event.body, BodyFile) else event.body,
         headers=event.headers,
         about={
             **event.source,

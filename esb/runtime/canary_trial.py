@@ -210,7 +210,7 @@ class CanaryTrial:
 
     async def _read_message(self, uid: str) -> OpenMessage | None:
         """The stored message. None when it was compared at its arrival, or is too large."""
-        row = await self._store.read(engine_queries.message_with_answers, uid, self._store.bodies.path)
+        row = await self._store.read(engine_queries.message_with_answers, uid, self._store.bodies.file)
         return (
             row if row is not None and row.size <= MAX_BODY_BYTES and (row.answers or row.made == "gathered") else None
         )

@@ -73,7 +73,7 @@ class DriftDetector:
         rested_s = 0.0
         while rows and size < MAX_CHECK_BYTES and rested_s < MAX_REST_S:
             page, rows = rows[:PAGE_MESSAGES], rows[PAGE_MESSAGES:]
-            messages = await self._store.query(engine_queries.stored_messages, page, self._store.bodies.path)
+            messages = await self._store.query(engine_queries.stored_messages, page, self._store.bodies.file)
             for message in reversed(messages):
                 baseline = changed[message.route] = known.setdefault(message.route, field_profile.Baseline())
                 baseline.row = max(baseline.row, message.row)

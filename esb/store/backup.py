@@ -17,7 +17,7 @@ from esb.store.operator import restored_copy
 from esb.store.operator.restored_copy import CopyMark
 from esb.store.outbox import accounting
 from esb.store.sqlite import migrations, open_checks
-from esb.store.sqlite.body_files import PIECE_BYTES
+from esb.store.sqlite.body_file import PIECE_BYTES
 from esb.store.sqlite.open_checks import DATABASE_NAME, as_disk_error, as_store_error, connect_read_only, fsync_folder
 
 _BODIES = "SELECT file, sha256 FROM body WHERE file IS NOT NULL"

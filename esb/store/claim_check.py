@@ -9,8 +9,7 @@ import threading
 from collections.abc import Iterator
 from pathlib import Path
 
-from esb.errors import StoreError
-from esb.store.sqlite.body_files import BodyFiles
+from esb.store.sqlite.body_file import body_file_of
 from esb.store.sqlite.locations import find_stores
 from esb.store.sqlite.open_checks import DATABASE_NAME, connect_read_only
 
@@ -59,8 +58,8 @@ class ClaimCheckReader:
             found = self._open[folder].execute(_FOUND, (uid, size)).fetchall()
         for data, file, media in found:
             try:
-                yield data if file is None else BodyFiles(folder / "bodies", durable=False).read(file), media
-            except StoreError:
+                yield data if file is None else body_file_of(folder, file).read(), media
+            except OSError:
                 continue  # it was pruned just now
 
     def close(self) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from pathlib import Path
 from typing import Any, Literal
 
 from msgspec import Struct
@@ -12,6 +11,7 @@ from msgspec.structs import replace
 from esb.message.exchange import Exchange
 from esb.plugin.remote_steps import Answer
 from esb.plugin.sources import Position
+from esb.store.sqlite.body_file import BodyFile
 
 MessageOrigin = Literal["source", "part", "gathered", "replay", "route", "call", "tap", "event"]
 SUCCESSOR_ORIGINS = ("part", "gathered", "route")
@@ -397,7 +397,7 @@ class OpenMessage(Struct, frozen=True, kw_only=True):
     source: Mapping[str, Any]
     config_hash: str
     body: bytes | None
-    body_file: Path | None
+    body_file: BodyFile | None
     media: str
     size: int
     parts_done: int = 0

@@ -488,7 +488,7 @@ class Store:
 
     async def open_messages(self, limit: int, after: int = 0) -> list[OpenMessage]:
         """Messages whose planning is not finished, in order."""
-        return await self._readers.read(engine_queries.open_messages, limit, after, self.bodies.path)
+        return await self._readers.read(engine_queries.open_messages, limit, after, self.bodies.file)
 
     async def message_state(self, uid: str) -> MessageStatus | None:
         """The state of a message; None when it is not known (any more)."""

@@ -89,7 +89,7 @@ async def test_a_part_keeps_its_variables_through_a_restart_a_release_and_a_dry_
         await bus.settled()
         assert (len(bus.targets["crm"].taken), bus.targets["out"].bodies) == (2, [SHOWN])
         rows = await store.query(lambda db: db.execute("SELECT id FROM message WHERE made = 'part'").fetchone())
-        (part,) = await store.read(stored_messages, rows, store.bodies.path)
+        (part,) = await store.read(stored_messages, rows, store.bodies.file)
         async with open_replanner(bus.bus.config, bus.bus.registry, bus.clock, bus.bus.watchdog) as rerun:
             assert rerun.plan(part).deliveries[0].body.data == SHOWN
         assert VARIABLES_KEY in part.source and VARIABLES_KEY not in Redactor(loaded).redact_source(part.source)

@@ -19,7 +19,7 @@ NAME = GroupKey("orders", "gather", "a", 1)
 async def staged(store: Store, count: int) -> list[OpenMessage]:
     for _ in range(count):
         await accept(store, stage="fold:1")
-    return await store.read(engine_queries.read_staged, "fold", 10, 0, store.bodies.path)
+    return await store.read(engine_queries.read_staged, "fold", 10, 0, store.bodies.file)
 
 
 def taken(row: OpenMessage) -> Progress:
@@ -70,10 +70,10 @@ async def test_the_parts_of_a_whole_are_waited_for_until_none_is_on_its_way(tmp_
             message(made="part", part=2, parent=whole.uid, route=whole.route, state="quarantined", reason="bad"),
         ]
         await store.save_progress(Progress(message=whole, made=parts, stage="parts:2", next_index=2))
-        assert await store.read(aggregates.read_split_messages, 10, 0, store.bodies.path) == (None, [])
-        [part] = await store.read(engine_queries.read_staged, "fold", 10, 0, store.bodies.path)
+        assert await store.read(aggregates.read_split_messages, 10, 0, store.bodies.file) == (None, [])
+        [part] = await store.read(engine_queries.read_staged, "fold", 10, 0, store.bodies.file)
         await store.save_progress(taken(part))
-        _, [ready] = await store.read(aggregates.read_split_messages, 10, 0, store.bodies.path)
+        _, [ready] = await store.read(aggregates.read_split_messages, 10, 0, store.bodies.file)
         assert ready.uid == whole.uid
         error, [lost] = await store.read(aggregates.read_lost_parts, whole.row)
         assert (error, lost.part, lost.state, lost.reason) == ("", 2, "quarantined", "bad")

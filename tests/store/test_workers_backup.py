@@ -85,8 +85,8 @@ async def test_a_body_that_is_deleted_during_a_backup_stays_until_the_copy_is_wh
         name = str(kept.file)
         with one.bodies.locked():
             one.bodies.remove([name])
-            assert one.bodies.path(name).exists()
-        assert not one.bodies.path(name).exists()
+            assert (one.bodies.folder / name).exists()
+        assert not (one.bodies.folder / name).exists()
 
 
 async def test_a_restore_that_was_broken_off_between_two_stores_is_not_started(tmp_path: Path) -> None:

@@ -48,7 +48,7 @@ async def replay_to_failure(bus: Bus, record: DeadLetterRecord, data: bytes) -> 
     json = bus.services.codec("json", {})
     message, row = _initial_message(record, data), None
     if journey.message.made in ("part", "gathered"):
-        row = await bus.store.query(message_with_answers, message.uid, bus.store.bodies.path)
+        row = await bus.store.query(message_with_answers, message.uid, bus.store.bodies.file)
     try:
         return await bus.watchdog.run_in_thread(
             f"route {message.route}", len(data), _plan_to_failure, planner, message, row, json

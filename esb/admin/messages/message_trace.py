@@ -188,7 +188,7 @@ async def _explain(
     control: ControlBus, journey: Journey, config: Config, registry: Registry | None, redactor: Redactor, *, steps: bool
 ) -> Explanation | ExplanationJson:
     [row] = await control.access.query(
-        engine_queries.messages_with_answers, [journey.message.row], control.access.bodies.path
+        engine_queries.messages_with_answers, [journey.message.row], control.access.bodies.file
     )
     if (row.body is None and row.body_file is None) or isinstance(redactor, WithholdingRedactor):
         return _explain_without_body(journey, await control.past_configs.recall_cases(journey))

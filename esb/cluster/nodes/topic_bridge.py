@@ -9,7 +9,6 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from datetime import UTC, datetime
 from functools import partial
 from itertools import count
-from pathlib import Path
 from random import randrange
 
 from msgspec import Struct, field
@@ -30,6 +29,7 @@ from esb.plugin.interfaces import Events, Incoming
 from esb.store import Store
 from esb.store.cluster import refused_events
 from esb.store.outbox.topic_events import Event, SubscriptionSpec, read_event
+from esb.store.sqlite.body_file import BodyFile
 
 log = logging.getLogger("esb.cluster")
 
@@ -114,7 +114,7 @@ class TopicBridge(Struct, frozen=True):
             await asyncio.sleep(REFUSED_DELAY_S)
 
     async def _retry_event(self, exchange: TopicExchange, seq: int, reason: str) -> None:
-        event = await self.store.read(read_event, seq, self.store.bodies.folder)
+        event = await self.store.read(read_event, seq, self.store.bodies.file)
         if event is None:
             log.error("%s; the topic no longer keeps it", reason)
         elif await _publish(exchange, [event]):
@@ -172,7 +172,7 @@ async def _publish(exchange: TopicExchange, events: Sequence[Event]) -> dict[int
     refused = {
         event.uid: f"it has more than {MAX_EVENT_BYTES} bytes, the limit of esb"
         for event in events
-        if isinstance(event.body, Path) and event.body.stat().st_size > MAX_EVENT_BYTES
+        if event.size > MAX_EVENT_BYTES
     }
     refused |= await exchange.publish([await _to_broker_event(event) for event in events if event.uid not in refused])
     return {
@@ -183,7 +183,7 @@ async def _publish(exchange: TopicExchange, events: Sequence[Event]) -> dict[int
 
 
 async def _to_broker_event(event: Event) -> BrokerEvent:
-    body = await asyncio.to_thread(event.body.read_bytes) if isinstance(event.body, Path) else event.body
+    body = await asyncio.to_thread(event.body.read) if isinstance(event.body, BodyFile) else event.body
     return BrokerEvent(
         id=event.uid, topic=event.topic, body=body, media=event.media, headers=event.headers,
         published=event.published, key=event.source.get("key"),

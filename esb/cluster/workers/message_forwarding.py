@@ -17,6 +17,7 @@ from esb.errors import Busy, Closing, Conflict, EsbError, Invalid, MessageError,
 from esb.ingress.forwarding import KnownOutcome
 from esb.plugin.interfaces import Accepted, Incoming, PlanResult, Position, Reply
 from esb.store import Store
+from esb.store.sqlite.body_file import BodyFile, StoredBody
 from esb.store.sqlite.body_files import MAX_INLINE_BYTES
 
 
@@ -25,6 +26,8 @@ class ForwardedMessage(Struct, frozen=True, kw_only=True):
 
     body: bytes = b""
     file: str = ""
+    is_stored: bool = False
+    """Whether `file` is a body of a store, and not the file of a source."""
     headers: Mapping[str, str] = {}
     about: Mapping[str, Any] = {}
     once: str | None = None
@@ -136,6 +139,8 @@ class MessageForwarding:
         body, file = b"", ""
         if isinstance(message.body, Path):
             file = str(message.body.absolute())
+        elif isinstance(message.body, StoredBody):
+            file = str(message.body.file.folder.absolute() / message.body.file.name)
         elif isinstance(message.body, bytes) and len(message.body) <= MAX_INLINE_BYTES:
             body = message.body
         else:
@@ -143,10 +148,11 @@ class MessageForwarding:
             body = stored.data or b""
             if stored.file is not None:
                 files.append(stored.file)
-                file = str(self._store.bodies.path(stored.file).absolute())
+                file = str(self._store.bodies.folder.absolute() / stored.file)
         return ForwardedMessage(
             body=body,
             file=file,
+            is_stored=bool(file) and not isinstance(message.body, Path),
             headers=dict(message.headers),
             about=message.about,
             once=message.once,
@@ -172,8 +178,9 @@ class MessageForwarding:
 
 def to_incoming(item: ForwardedMessage) -> Incoming:
     """The message as it was received by the other worker."""
+    file = Path(item.file)
     return Incoming(
-        body=Path(item.file) if item.file else item.body,
+        body=StoredBody(BodyFile(file.parent, file.name)) if item.is_stored else file if item.file else item.body,
         headers=item.headers,
         about=item.about,
         once=item.once,

@@ -26,7 +26,7 @@ from esb.store.outbox.engine_queries import body_sha256, messages_with_answers
 from esb.store.outbox.rows import DeliveryParams
 from esb.store.outbox.transaction import read_deliveries
 from esb.store.records import NewDelivery, OpenMessage, StoredDelivery
-from esb.store.sqlite.body_files import read_checked
+from esb.store.sqlite.body_file import body_file_of
 
 Verdict = Literal["changes", "same", "elsewhere", "passes", "fails", "untried"]
 """changes: the target gets other content. same: it gets the same again. elsewhere: other targets get the message, or
@@ -75,7 +75,7 @@ def read_stored(db: sqlite3.Connection, store: Path, rows: Sequence[tuple[int, b
         letter = read_by_row(db, "message" if is_message else "delivery", row)
         if letter is not None:
             sent = None if is_message else read_deliveries(db, (row,))[0]
-            (message,) = messages_with_answers(db, [sent.message if sent else row], partial(Path, store, "bodies"))
+            (message,) = messages_with_answers(db, [sent.message if sent else row], partial(body_file_of, store))
             sha256 = body_sha256(db, sent.body_file) if sent and sent.body_file else None
             found.append(StoredItem(letter, message, sent, store, sent_sha256=sha256))
     edits = last_action_times(db, "edit", [f"delivery {item.letter.id}" for item in found if item.letter.edited])
@@ -207,4 +207,4 @@ def _sent_body(sent: StoredDelivery, item: StoredItem) -> bytes:
         return sent.content
     if sent.body_file is None:
         raise FileNotFoundError("the sent body is deleted")
-    return read_checked(item.store / "bodies" / sent.body_file, item.sent_sha256)
+    return body_file_of(item.store, sent.body_file).read(item.sent_sha256)

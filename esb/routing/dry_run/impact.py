@@ -32,6 +32,7 @@ from esb.store import open_reader
 from esb.store.outbox.engine_queries import messages_with_answers, read_newest
 from esb.store.outbox.rows import fingerprint
 from esb.store.records import NewDelivery, OpenMessage
+from esb.store.sqlite.body_file import body_file_of
 
 DifferenceKind = Literal["fails", "passes", "elsewhere", "body", "otherwise"]
 """The kind of a difference; the first one that is true counts. fails: the message fails now. passes: it failed before.
@@ -262,10 +263,10 @@ def _newest_messages(stores: Sequence[Path], last: int) -> Mapping[Path, Sequenc
 
 def _compare(comparison: ImpactComparison, rows: Mapping[Path, Sequence[int]]) -> None:
     for store, numbers in rows.items():
-        path = partial(Path, store, "bodies")
+        file = partial(body_file_of, store)
         with open_reader(store, seconds=READ_TIMEOUT_S) as reader:
             for at in range(0, len(numbers), PAGE_MESSAGES):
-                comparison.add(reader.query(messages_with_answers, numbers[at : at + PAGE_MESSAGES], path))
+                comparison.add(reader.query(messages_with_answers, numbers[at : at + PAGE_MESSAGES], file))
 
 
 _METADATA: Final = {

@@ -275,7 +275,7 @@ class Aggregator:
         after: int | None = 0
         while after is not None:
             after, ready = await self._store.read(
-                aggregates.read_split_messages, PAGE_MESSAGES, after, self._store.bodies.path
+                aggregates.read_split_messages, PAGE_MESSAGES, after, self._store.bodies.file
             )
             for row in ready:
                 await self._process_isolated([row], self._end_split_group, self._on_message_failure)
@@ -367,7 +367,7 @@ class Aggregator:
         if is_removed and len(waiting) < PAGE_MESSAGES:
             batch.end_unchanged(group, planner, stop)
         for item in waiting:
-            [row] = await self._store.read(engine_queries.stored_messages, [item.message], self._store.bodies.path)
+            [row] = await self._store.read(engine_queries.stored_messages, [item.message], self._store.bodies.file)
             batch.release_message(group, item, await self._release(row, group.name.step))
 
     async def _release(self, row: OpenMessage, step: str) -> Progress:
@@ -397,7 +397,7 @@ class Aggregator:
         batch.park_group(group, items)
         for item in items:
             if item.value is None:
-                [row] = await self._store.read(engine_queries.stored_messages, [item.message], self._store.bodies.path)
+                [row] = await self._store.read(engine_queries.stored_messages, [item.message], self._store.bodies.file)
                 batch.progress.append(config_lost(row))
 
 

@@ -6,7 +6,6 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from itertools import islice
-from pathlib import Path
 from typing import Any
 
 from msgspec.structs import replace
@@ -245,7 +244,7 @@ class PartReader:
             parts: Iterable[Part | BadPart] = read.codec.parts(chunks, self._split.path)
             return parts
         if self._row.body is None and self._row.body_file is not None:
-            data = self._row.body_file.read_bytes()
+            data = self._row.body_file.read()
             self._message = self._message.with_(body=data, raw=data)
         before = message_at_stage(self._planner, self._row, self._message.raw, self._json)
         self._message = _without_charset(before)
@@ -401,6 +400,4 @@ def _chunks(row: OpenMessage) -> Iterator[bytes]:
         yield row.body
         return
     assert row.body_file is not None
-    with Path(row.body_file).open("rb") as file:
-        while chunk := file.read(READ_BYTES):
-            yield chunk
+    yield from row.body_file.pieces(READ_BYTES)

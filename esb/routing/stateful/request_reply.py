@@ -128,7 +128,7 @@ class RequestReply:
         return {*await self._store.read(step_requests.read_overdue, now, PAGE_MESSAGES + len(seen))} - seen
 
     async def _process_rows(self, numbers: Sequence[int]) -> None:
-        rows = await self._store.read(engine_queries.stored_messages, numbers, self._store.bodies.path)
+        rows = await self._store.read(engine_queries.stored_messages, numbers, self._store.bodies.file)
         await self._process_page([row for row in reversed(rows) if Stage.parse(row.stage).kind == "remote"])
 
     async def _process_page(self, rows: Sequence[OpenMessage]) -> None:

@@ -23,7 +23,6 @@ from esb.routing.planner import Planner
 from esb.routing.step_runner import DecisionLog, PlanListener
 from esb.routing.stored_variables import stored_variables
 from esb.store.records import NewBody, NewMessage, OpenMessage, Progress
-from esb.store.sqlite.body_files import read_checked
 from esb.store.stages import Stage
 
 OWNED_FOLD = "fold-here"
@@ -133,7 +132,7 @@ def read_body(row: OpenMessage) -> bytes:
     BodyDamaged."""
     if row.body is not None:
         return row.body
-    return b"" if row.body_file is None else read_checked(row.body_file, row.body_sha256)
+    return b"" if row.body_file is None else row.body_file.read(row.body_sha256)
 
 
 def decode_part(

@@ -35,7 +35,6 @@ from esb.store.records import (
     SplitFile,
     file_name,
 )
-from esb.store.sqlite.body_files import check_body
 from esb.store.stages import Stage, stages_of
 
 log = logging.getLogger("esb.routing")
@@ -151,7 +150,7 @@ class Splitter:
             if is_poison(crashes):
                 return await self._quarantine(row, await self._context.forget_crashes(row, crashes, row.parts_done))
             if row.body_file is not None:
-                await asyncio.to_thread(check_body, row.body_file, row.body_sha256)
+                await asyncio.to_thread(row.body_file.check, row.body_sha256)
             await self._continue(row)
         except BodyDamaged as error:
             return await self._quarantine(row, failure_reason(error))
@@ -243,7 +242,7 @@ class Splitter:
         if row.body is not None:
             return row.body
         assert row.body_file is not None
-        return await asyncio.to_thread(row.body_file.read_bytes)
+        return await asyncio.to_thread(row.body_file.read)
 
     async def _split(self, planner: Planner, row: OpenMessage) -> None:
         """Splits a message. Each chunk of parts is committed with the number of parts so far, so that a later run

@@ -103,7 +103,7 @@ class StageContext(Struct, frozen=True, kw_only=True):
         arrive meanwhile may come without end; they are left for the next run."""
         after = 0
         while after < last and (
-            rows := await self.store.read(engine_queries.read_staged, kind, page_size, after, self.store.bodies.path)
+            rows := await self.store.read(engine_queries.read_staged, kind, page_size, after, self.store.bodies.file)
         ):
             after = rows[-1].row
             await process(rows)

@@ -6,7 +6,6 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Callable, Sequence
 from contextlib import closing
-from pathlib import Path
 from typing import NamedTuple
 
 from msgspec import Struct
@@ -17,6 +16,7 @@ from esb.store.outbox.engine_queries import read_staged
 from esb.store.outbox.rows import unpack_values
 from esb.store.outbox.transaction import Transaction
 from esb.store.records import NewMessage, OpenMessage, Progress, StoredDelivery
+from esb.store.sqlite.body_file import BodyFile
 
 MAX_LOST_PARTS = 1000
 """Parts that never reached their group and are reported one by one."""
@@ -252,11 +252,11 @@ def end_step_groups(transaction: Transaction, route: str, step: str, version: in
 
 
 def read_split_messages(
-    db: sqlite3.Connection, limit: int, after: int, path: Callable[[str], Path]
+    db: sqlite3.Connection, limit: int, after: int, file: Callable[[str], BodyFile]
 ) -> tuple[int | None, list[OpenMessage]]:
     """Split messages that wait for their parts and have none left to plan; and the row after which to go on reading
     (None: that were all)."""
-    found = read_staged(db, "parts", limit, after, path)
+    found = read_staged(db, "parts", limit, after, file)
     ready = [row for row in found if db.execute(_UNPLANNED_PART, (row.row,)).fetchone() is None]
     return (found[-1].row if len(found) == limit else None), ready
 

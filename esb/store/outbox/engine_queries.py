@@ -5,7 +5,6 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Callable, Container, Mapping, Sequence, Sized
 from contextlib import closing
-from pathlib import Path
 from typing import Protocol
 
 import msgspec
@@ -17,6 +16,7 @@ from esb.store.outbox.rows import HAS_RECIPIENTS, Row, unpack_texts, unpack_valu
 from esb.store.outbox.step_requests import read_answers, read_recorded_answers, read_sender_answer
 from esb.store.outbox.transaction import iter_deliveries
 from esb.store.records import MessageStatus, OpenMessage, SenderStatus, StoredDelivery, StoredPause
+from esb.store.sqlite.body_file import BodyFile
 from esb.store.sqlite.bulk_select import select_rows
 
 _DUE = """SELECT row_number() OVER (ORDER BY due, id) AS place, id FROM (SELECT id, due FROM delivery WHERE target = ?
@@ -84,16 +84,16 @@ def oldest_accepted(db: sqlite3.Connection, target: str) -> float | None:
     return found
 
 
-def open_messages(db: sqlite3.Connection, limit: int, after: int, path: Callable[[str], Path]) -> list[OpenMessage]:
+def open_messages(db: sqlite3.Connection, limit: int, after: int, file: Callable[[str], BodyFile]) -> list[OpenMessage]:
     """Messages whose planning is not finished, in order. A released one is planned with the current configuration."""
-    return _open_messages(db, db.execute(_OPEN, (after, limit)).fetchall(), path)
+    return _open_messages(db, db.execute(_OPEN, (after, limit)).fetchall(), file)
 
 
 def read_staged(
-    db: sqlite3.Connection, kind: str, limit: int, after: int, path: Callable[[str], Path]
+    db: sqlite3.Connection, kind: str, limit: int, after: int, file: Callable[[str], BodyFile]
 ) -> list[OpenMessage]:
     """Messages that wait before a step of this kind, in order."""
-    return _open_messages(db, db.execute(_STAGED, (f"{kind}:*", after, limit)).fetchall(), path)
+    return _open_messages(db, db.execute(_STAGED, (f"{kind}:*", after, limit)).fetchall(), file)
 
 
 def read_newest(db: sqlite3.Connection, limit: int, after: int = 0) -> list[tuple[int, str, float]]:
@@ -101,32 +101,34 @@ def read_newest(db: sqlite3.Connection, limit: int, after: int = 0) -> list[tupl
     return db.execute(_NEWEST, (after, limit)).fetchall()
 
 
-def stored_messages(db: sqlite3.Connection, rows: Sequence[int], path: Callable[[str], Path]) -> list[OpenMessage]:
+def stored_messages(db: sqlite3.Connection, rows: Sequence[int], file: Callable[[str], BodyFile]) -> list[OpenMessage]:
     """Messages with their bytes, ready to be planned, the newest first."""
-    return _open_messages(db, db.execute(_BY_ROWS, (msgspec.json.encode(rows).decode(),)).fetchall(), path)
+    return _open_messages(db, db.execute(_BY_ROWS, (msgspec.json.encode(rows).decode(),)).fetchall(), file)
 
 
 def messages_with_answers(
-    db: sqlite3.Connection, rows: Sequence[int], path: Callable[[str], Path], parts: int = 200
+    db: sqlite3.Connection, rows: Sequence[int], file: Callable[[str], BodyFile], parts: int = 200
 ) -> list[OpenMessage]:
     """Stored messages with all answers that they and their first parts have had, to be planned once more by any
     configuration."""
-    found = stored_messages(db, rows, path)
+    found = stored_messages(db, rows, file)
     return [replace(message, recorded=read_recorded_answers(db, message.row, parts)) for message in found]
 
 
-def message_with_answers(db: sqlite3.Connection, uid: str, path: Callable[[str], Path]) -> OpenMessage | None:
+def message_with_answers(db: sqlite3.Connection, uid: str, file: Callable[[str], BodyFile]) -> OpenMessage | None:
     """One such message by its uid; None when it is not known (any more)."""
     found = db.execute("SELECT id FROM message WHERE uid = ?", (uid,)).fetchone()
-    return None if found is None else messages_with_answers(db, found, path)[0]
+    return None if found is None else messages_with_answers(db, found, file)[0]
 
 
-def _open_messages(db: sqlite3.Connection, rows: Sequence[Row], path: Callable[[str], Path]) -> list[OpenMessage]:
+def _open_messages(db: sqlite3.Connection, rows: Sequence[Row], file: Callable[[str], BodyFile]) -> list[OpenMessage]:
     answers = read_answers(db, [row[0] for row in rows])
-    return [_open_message(row, answers.get(row[0], {}), path) for row in rows]
+    return [_open_message(row, answers.get(row[0], {}), file) for row in rows]
 
 
-def _open_message(row: Row, answers: Mapping[int, Mapping[str, Answer]], path: Callable[[str], Path]) -> OpenMessage:
+def _open_message(
+    row: Row, answers: Mapping[int, Mapping[str, Answer]], file: Callable[[str], BodyFile]
+) -> OpenMessage:
     return OpenMessage(
         row=row[0],
         uid=row[1],
@@ -139,7 +141,7 @@ def _open_message(row: Row, answers: Mapping[int, Mapping[str, Answer]], path: C
         source=unpack_values(row[8]),
         config_hash=row[9],
         body=row[10],
-        body_file=None if row[11] is None else path(row[11]),
+        body_file=None if row[11] is None else file(row[11]),
         media=row[12] or "",
         size=row[13] or 0,
         parts_done=row[14],

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from esb.store.records import NewBody
+from esb.store.sqlite.body_file import body_file_of
 
 MAX_COMPARED_BYTES: Final = 1_000_000
 """Larger bodies count as different: they are compared within a transaction, for which all senders wait."""
@@ -36,7 +37,7 @@ def _read(db: sqlite3.Connection, body: NewBody) -> bytes:
     if body.file is None:
         return body.data or b""
     database = Path(db.execute("PRAGMA database_list").fetchone()[2])
-    return (database.parent / "bodies" / body.file).read_bytes()
+    return body_file_of(database.parent, body.file).read()
 
 
 def _values(body: bytes) -> Any:

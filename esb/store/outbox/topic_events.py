@@ -8,9 +8,8 @@ from __future__ import annotations
 
 import heapq
 import sqlite3
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from pathlib import Path
 from typing import Any
 
 from msgspec import Struct
@@ -20,7 +19,7 @@ from esb.message.topic_names import TOPIC_PREFIX, topic_matches
 from esb.store.outbox.idempotency import SOURCE_ID_SCOPE
 from esb.store.outbox.rows import unpack_texts, unpack_values
 from esb.store.outbox.transaction import Transaction
-from esb.store.sqlite.body_files import check_body
+from esb.store.sqlite.body_file import BodyFile
 
 PAGE_EVENTS = 200
 """Events that a subscriber gets at once, at most."""
@@ -45,7 +44,8 @@ class Event(Struct, frozen=True, kw_only=True):
     uid: str
     topic: str
     published: float
-    body: bytes | Path
+    body: bytes | BodyFile
+    size: int
     media: str
     headers: Mapping[str, str]
     source: Mapping[str, Any]
@@ -171,8 +171,10 @@ def read_topics(db: sqlite3.Connection) -> list[str]:
     return [name for (name,) in db.execute(_TOPICS)]
 
 
-def read_next_events(db: sqlite3.Connection, state: SubscriptionState, bodies: Path) -> list[Event]:
-    """The next events of a subscription, in the order of their commits. `bodies` is the folder of large ones.
+def read_next_events(
+    db: sqlite3.Connection, state: SubscriptionState, bodies: Callable[[str], BodyFile]
+) -> list[Event]:
+    """The next events of a subscription, in the order of their commits. `bodies` gives the files of large ones.
     Raises BodyDamaged when the next one is damaged."""
     pending = [
         [(seq, message, topic) for seq, message in db.execute(_AFTER, (topic, state.position, PAGE_EVENTS))]
@@ -197,21 +199,21 @@ def read_next_events(db: sqlite3.Connection, state: SubscriptionState, bodies: P
     return made
 
 
-def read_event(db: sqlite3.Connection, seq: int, bodies: Path) -> Event | None:
+def read_event(db: sqlite3.Connection, seq: int, bodies: Callable[[str], BodyFile]) -> Event | None:
     """The event of this number; None when it is no longer kept."""
     found = db.execute("SELECT topic, message FROM event WHERE seq = ?", (seq,)).fetchone()
     row = None if found is None else db.execute(_EVENT, (found[1],)).fetchone()
     return None if row is None else _to_event(seq, found[0], row, bodies)
 
 
-def _to_event(seq: int, topic: str, row: Sequence[Any], bodies: Path) -> Event:
-    uid, headers, source, at, media, _, data, file, sha256 = row
+def _to_event(seq: int, topic: str, row: Sequence[Any], bodies: Callable[[str], BodyFile]) -> Event:
+    uid, headers, source, at, media, size, data, file, sha256 = row
     if file is not None:
         with suppress(OSError):  # the reader of the event meets that error too
-            check_body(bodies / file, sha256)
+            bodies(file).check(sha256)
     return Event(
-        seq=seq, uid=uid, topic=topic, published=at, body=data if file is None else bodies / file, media=media,
-        headers=unpack_texts(headers), source=unpack_values(source),
+        seq=seq, uid=uid, topic=topic, published=at, body=data if file is None else bodies(file), size=size,
+        media=media, headers=unpack_texts(headers), source=unpack_values(source),
     )  # fmt: skip
 
 

@@ -8,12 +8,13 @@ import hashlib
 import logging
 import os
 import time
-from collections.abc import AsyncIterator, Callable, Collection, Iterator
+from collections.abc import AsyncIterator, Callable, Collection, Generator, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from esb.errors import BodyDamaged, Invalid, StoreError
+from esb.errors import Invalid, StoreError
 from esb.store.records import NewBody
+from esb.store.sqlite.body_file import PIECE_BYTES, BodyFile, StoredBody
 from esb.store.sqlite.locations import are_bodies_locked, lock_bodies
 from esb.store.sqlite.open_checks import as_disk_error, fsync_folder
 
@@ -21,31 +22,9 @@ log = logging.getLogger("esb.store")
 
 MAX_INLINE_BYTES = 65_536
 """Bodies up to this many bytes are stored in the row."""
-PIECE_BYTES = 262_144
-"""Bytes that are read or written at a time."""
 ORPHAN_AGE_S = 3600.0
 """Seconds after which a body file that no row names is removed: the message it was written for has failed or was
 refused."""
-
-
-def check_body(path: Path, sha256: bytes | None) -> None:
-    """Raises BodyDamaged unless the file has this SHA-256, and OSError. Reads it in pieces."""
-    with path.open("rb") as file:
-        _compare(path, hashlib.file_digest(file, "sha256").digest(), sha256)
-
-
-def read_checked(path: Path, sha256: bytes | None) -> bytes:
-    """The bytes of a file that has this SHA-256. Raises BodyDamaged and OSError."""
-    data = path.read_bytes()
-    _compare(path, hashlib.sha256(data).digest(), sha256)
-    return data
-
-
-def _compare(path: Path, found: bytes, sha256: bytes | None) -> None:
-    if sha256 is not None and found != sha256:
-        raise BodyDamaged(
-            f"damaged body: {path.parent.name}/{path.name} has changed since it was accepted; restore it from a backup"
-        )
 
 
 @contextmanager
@@ -54,6 +33,23 @@ def _reading(name: str) -> Iterator[None]:
         yield
     except OSError as error:
         raise StoreError(f"body {name} cannot be read: {error.strerror}") from error
+
+
+def _pieces_of(file: BodyFile) -> Generator[bytes, None, None]:
+    with _reading(file.name):
+        yield from file.pieces()
+
+
+def _pieces_of_source(path: Path) -> Generator[bytes, None, None]:
+    """Reads a source's file. Links are not followed."""
+    try:
+        descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
+    except OSError as error:
+        raise StoreError(f"{path.name!r} cannot be read: {error.strerror}") from error
+    with os.fdopen(descriptor, "rb") as file:
+        yield file.read(MAX_INLINE_BYTES + 1)
+        while piece := file.read(PIECE_BYTES):
+            yield piece
 
 
 def _refuse_write() -> int:
@@ -83,7 +79,9 @@ class BodyFiles:
                 _inline_body(body) if len(body) <= MAX_INLINE_BYTES else await self._in_thread(self._write_bytes, body)
             )
         if isinstance(body, Path):
-            return await self._in_thread(self._copy_file, body, limit)
+            return await self._in_thread(self._write_pieces, _pieces_of_source(body), limit)
+        if isinstance(body, StoredBody):
+            return await self._in_thread(self._write_pieces, _pieces_of(body.file), limit)
         return await self._write_stream(body, limit)
 
     async def _in_thread(self, call: Callable[..., NewBody], *arguments: object) -> NewBody:
@@ -114,23 +112,17 @@ class BodyFiles:
             sheet.write(body)
             return self._track(sheet.finish())
 
-    def _copy_file(self, path: Path, limit: int | None) -> NewBody:
-        """Copies a source's file. Links are not followed."""
-        try:
-            descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
-        except OSError as error:
-            raise StoreError(f"{path.name!r} cannot be read: {error.strerror}") from error
-        with os.fdopen(descriptor, "rb") as file:
-            head = file.read(MAX_INLINE_BYTES + 1)
-            if len(head) <= MAX_INLINE_BYTES:
-                return _inline_body(head)
+    def _write_pieces(self, pieces: Generator[bytes, None, None], limit: int | None) -> NewBody:
+        with contextlib.closing(pieces):
+            piece = next(pieces, b"")
+            if len(piece) <= MAX_INLINE_BYTES:
+                return _inline_body(piece)
             with self._open_writer() as sheet:
-                piece = head
                 while piece:
                     if limit is not None and sheet.size + len(piece) > limit:
                         raise _too_large(limit)
                     sheet.write(piece)
-                    piece = file.read(PIECE_BYTES)
+                    piece = next(pieces, b"")
                 return self._track(sheet.finish())
 
     @contextmanager
@@ -149,40 +141,30 @@ class BodyFiles:
         self._unreferenced[body.file] = time.monotonic()
         return body
 
-    def path(self, name: str) -> Path:
-        """The path of a body file."""
-        return self.folder / name
+    def file(self, name: str) -> BodyFile:
+        return BodyFile(self.folder, name)
 
     def read(self, name: str, sha256: bytes | None = None) -> bytes:
         """The whole body. Raises StoreError when it is gone, and BodyDamaged when it has not the given SHA-256."""
         with _reading(name):
-            return self.path(name).read_bytes() if sha256 is None else read_checked(self.path(name), sha256)
+            return self.file(name).read(sha256)
 
     def check(self, name: str, sha256: bytes | None) -> None:
         """Raises the errors of `read`, in constant memory."""
         with _reading(name):
-            check_body(self.path(name), sha256)
+            self.file(name).check(sha256)
 
     def read_beginning(self, name: str, most: int) -> bytes:
         """The first bytes of a body. Raises StoreError when it is gone."""
-        with _reading(name), self.path(name).open("rb") as file:
-            return file.read(most)
+        with _reading(name):
+            return self.file(name).read_beginning(most)
 
     async def stream(self, name: str, sha256: bytes | None = None) -> AsyncIterator[bytes]:
         """The body in pieces. Raises the errors of `read`, before the last piece."""
-        digest = hashlib.sha256()
-
-        def read_piece() -> bytes:
-            digest.update(piece := file.read(PIECE_BYTES))
-            return piece
-
-        with _reading(name), self.path(name).open("rb") as file:
-            piece = await asyncio.to_thread(read_piece)
-            while following := await asyncio.to_thread(read_piece):
-                yield piece
-                piece = following
-        _compare(self.path(name), digest.digest(), sha256)
-        yield piece
+        with _reading(name):
+            async with contextlib.aclosing(self.file(name).stream(sha256)) as pieces:
+                async for piece in pieces:
+                    yield piece
 
     def mark_referenced(self, names: Collection[str]) -> None:
         """Notes that rows name these files now."""
@@ -205,10 +187,10 @@ class BodyFiles:
         loose, self._to_remove = self._to_remove, []
         for name in loose:
             try:
-                self.path(name).unlink(missing_ok=True)
+                (self.folder / name).unlink(missing_ok=True)
             except OSError as error:
                 # Its row is gone: the next start deletes the file.
-                log.warning("the body %s cannot be removed: %s", self.path(name), error)
+                log.warning("the body %s cannot be removed: %s", self.folder / name, error)
 
     @contextmanager
     def locked(self) -> Iterator[None]:

@@ -235,7 +235,7 @@ async def test_a_message_whose_body_is_gone_holds_up_no_other_r4(caplog: pytest.
 
         def lost(message: NewMessage, outcome: Stored) -> None:
             if message.body.file is not None:
-                store.bodies.path(message.body.file).unlink()
+                (store.bodies.folder / message.body.file).unlink()
             stored(message, outcome)
 
         store.on_stored = lost

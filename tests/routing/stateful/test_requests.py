@@ -279,7 +279,7 @@ async def test_explain_goes_by_the_answers_that_a_message_has_had_and_says_where
         uid = await sent(bus, sku="A-1")
         store = bus.bus.store
         row = await store.query(lambda db: db.execute("SELECT id FROM message WHERE uid = ?", (uid,)).fetchone()[0])
-        [message] = await store.read(stored_messages, [row], store.bodies.path)
+        [message] = await store.read(stored_messages, [row], store.bodies.file)
         async with open_replanner(bus.bus.config, bus.bus.registry, bus.clock, bus.bus.watchdog) as rerun:
             reported = await explain(rerun, message)
             assert ("enrich", "catalogue answered") in [(line.name, line.text) for line in reported.lines]

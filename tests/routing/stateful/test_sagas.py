@@ -249,7 +249,7 @@ async def test_explain_shows_a_saga_by_its_stored_answers_r20() -> None:
         uid = await sent(bus)
         store = bus.bus.store
         row = await store.query(lambda db: db.execute("SELECT id FROM message WHERE uid = ?", (uid,)).fetchone()[0])
-        [message] = await store.read(stored_messages, [row], store.bodies.path)
+        [message] = await store.read(stored_messages, [row], store.bodies.file)
         async with open_replanner(bus.bus.config, bus.bus.registry, bus.clock, bus.bus.watchdog) as rerun:
             reported = await explain(rerun, message)
             assert (reported.state, reported.code, reported.reason) == (

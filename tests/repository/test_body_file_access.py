@@ -1,0 +1,28 @@
+"""Bodies are read through `BodyFile`, which decrypts them. Code that opened their files itself would pass on the
+encrypted bytes, or miss a file that is being converted."""
+
+from __future__ import annotations
+
+import re
+
+from support.paths import ROOT
+
+_FOLDER = re.compile(r"""/ ["']bodies["']|Path, \w+, "bodies"|BODIES_FOLDER|bodies\.folder|body_file\.folder""")
+MAY_NAME_THE_FOLDER = {
+    "esb/admin/store_access.py",
+    "esb/cluster/workers/backup.py",
+    "esb/cluster/workers/message_forwarding.py",
+    "esb/store/__init__.py",
+    "esb/store/backup.py",
+    "esb/store/reader.py",
+    "esb/store/sqlite/body_file.py",
+    "esb/testing/recordings/capture.py",
+}
+"""They lock or move the folder, or hand it to `BodyFile` and `BodyFiles`."""
+
+
+def test_only_the_store_knows_where_the_files_of_bodies_are() -> None:
+    sources = [path for folder in ("esb", "plugins") for path in (ROOT / folder).rglob("*.py")]
+    naming = {path.relative_to(ROOT).as_posix() for path in sources if _FOLDER.search(path.read_text())}
+    assert "esb/store/sqlite/body_file.py" in naming
+    assert naming - MAY_NAME_THE_FOLDER == set()
