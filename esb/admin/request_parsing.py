@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 from datetime import UTC
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
@@ -17,6 +17,8 @@ from esb.store import HeldQueue, OperatorAction, Selection
 from esb.store.operator.message_queries import QUEUE_STATES
 
 KINDS: tuple[HeldQueue, ...] = tuple(QUEUE_STATES)
+ONLY_ROUTES: Final = "only_routes"
+"""The field of a request with the names of the routes that it is limited to. No caller can send it."""
 
 _EPOCH_SECONDS = re.compile(r"0(\.0)?|\d{9,11}(\.\d*)?", re.ASCII)
 _TIME = re.compile(
@@ -89,12 +91,18 @@ def check_name(kind: str, name: Any, known: Iterable[str]) -> str:
     return str(name)
 
 
+def parse_only_routes(request: Mapping[str, Any]) -> tuple[str, ...] | None:
+    """The routes that a request is limited to; None without a limit."""
+    return tuple(request[ONLY_ROUTES]) if ONLY_ROUTES in request else None
+
+
 def parse_selection(request: Mapping[str, Any]) -> Selection:
     """The selected dead letters by ids, group, time range, route and target; without any of these all are selected."""
     return Selection(
         ids=tuple(sorted({str(item) for item in request.get("ids") or ()})),
         fingerprint=request.get("group") or None,
         route=request.get("route") or None,
+        routes=parse_only_routes(request),
         target=request.get("target"),
         since=parse_time(request.get("since")),
         until=parse_time(request.get("until")),

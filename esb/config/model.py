@@ -347,6 +347,7 @@ class Canary(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 Role = Literal["editor", "viewer", "operator", "admin"]
+Right = Literal["see", "payloads", "replay", "edit", "pause", "apply", "approve"]
 
 
 class UserSpec(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -355,6 +356,7 @@ class UserSpec(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     about: str = ""
     role: Role = "viewer"
     payloads: bool = False
+    rights: dict[str, tuple[Right, ...]] = {}
     password_hash: str = ""
     key_hash: str = ""
 

@@ -39,3 +39,9 @@ async def sign_in(session: Any, url: str, name: str) -> str:
         found = re.search(r'name="csrf" value="([^"]+)"', await response.text())
     assert found is not None
     return found[1]
+
+
+def limited_user(name: str, rights: str, role: str = "") -> str:
+    """A `[user.NAME]` with rights by route, which are the inside of the table `rights`."""
+    section = user_section(name, role) + f"rights = {{ {rights} }}\n"
+    return section.replace('role = ""\n', "")

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, get_args
 
 from aiohttp import web
 from msgspec import Struct
+from msgspec.structs import replace
 
+from esb.admin.access.route_scope import ALL_ROUTES, PAYLOADS_WITHIN, WITHHELD, WITHIN, matches
 from esb.admin.endpoints import Endpoint
 from esb.admin.request_parsing import Forbidden
-from esb.config.model import Role
+from esb.config.model import Right, Role, UserSpec
 from esb.errors import Unauthorized
 
 ROLES: Final[tuple[Role, ...]] = get_args(Role)
@@ -22,7 +24,8 @@ CSRF_FIELD: Final = "csrf"
 class Principal(Struct, frozen=True, kw_only=True):
     """The caller of a request. `name` is empty for the socket and the admin key, which stand for no person.
     `csrf_token` is empty without a browser session. `is_remote` is false for the socket, whose owner can read the store
-    anyway. `account` is the account of the operating system that has signed in by a link."""
+    anyway. `account` is the account of the operating system that has signed in by a link. `rights` has the rights
+    beside the role, each with the pattern of its routes."""
 
     name: str = ""
     role: Role
@@ -31,6 +34,7 @@ class Principal(Struct, frozen=True, kw_only=True):
     may_unmask: bool = True
     is_remote: bool = False
     account: str = ""
+    rights: frozenset[tuple[str, Right]] = frozenset()
 
     @property
     def actor(self) -> str:
@@ -40,6 +44,34 @@ class Principal(Struct, frozen=True, kw_only=True):
     def has_role(self, role: Role) -> bool:
         """Whether the caller has this role or a higher one."""
         return ROLES.index(self.role) >= ROLES.index(role)
+
+    def list_patterns(self, *rights: Right) -> list[str]:
+        """The patterns of the routes for which the caller has one of these rights. Each right includes "see"."""
+        return sorted({pattern for pattern, right in self.rights if right in rights or "see" in rights})
+
+    @property
+    def sees_routes(self) -> bool:
+        """Whether the caller sees any route."""
+        return self.has_role("viewer") or bool(self.rights)
+
+    def sees_payloads_of(self, *routes: str) -> bool:
+        """Whether the caller sees the payloads of these routes; without names, of any route."""
+        patterns = self.list_patterns("payloads")
+        return self.sees_payloads or (bool(patterns) and all(matches(route, patterns) for route in routes))
+
+
+def with_grants(principal: Principal, sections: Sequence[UserSpec]) -> Principal:
+    """A caller with all that these sections grant. The `payloads` of a section that is limited to routes holds for its
+    routes only, also when another section shows more routes."""
+    rights = {(pattern, right) for item in sections for pattern, listed in item.rights.items() for right in listed}
+    limited = [item for item in sections if item.rights and item.role == "editor"]
+    rights |= {(pattern, "payloads") for item in limited if item.payloads for pattern in item.rights}
+    return replace(
+        principal,
+        role=max((item.role for item in sections), key=ROLES.index),
+        sees_payloads=any(item.payloads for item in sections if item not in limited),
+        rights=frozenset(rights),
+    )
 
 
 SOCKET_OWNER: Final = Principal(role="admin", sees_payloads=True)
@@ -65,7 +97,42 @@ def require_role(principal: Principal, role: Role) -> None:
 def require_payloads(principal: Principal) -> None:
     """Raises Forbidden for a caller who may not see the content of messages."""
     if not principal.sees_payloads:
-        raise Forbidden(f"this needs the right to see payloads: payloads = true in [user.{principal.name}]")
+        where = "" if "@" in principal.name else f": payloads = true in [user.{principal.name}]"
+        raise Forbidden(f"this needs the right to see payloads{where}")
+
+
+def require_access(principal: Principal, endpoint: Endpoint, route: str = "") -> None:
+    """Raises Forbidden for a caller who has neither the role of an endpoint, nor its right for the route. Without
+    `route` the right for any route is enough."""
+    role, rights = endpoint.needed_role, endpoint.scope.rights if endpoint.scope else ()
+    if principal.has_role(role) or not principal.rights:
+        require_role(principal, role)
+        return
+    if not rights:
+        raise Forbidden(f"this concerns the whole bus, and needs the role {role}")
+    patterns = principal.list_patterns(*rights)
+    if not (matches(route, patterns) if route else patterns):
+        raise Forbidden(f'this needs the role {role}, or the right "{rights[0]}" for the route {route}'.rstrip())
+
+
+def _limit_to_routes(principal: Principal, endpoint: Endpoint) -> dict[str, str]:
+    """The parameters that limit a request to routes; none where the role and the right to see payloads decide."""
+    scope = endpoint.scope
+    payloads = ALL_ROUTES if principal.sees_payloads else ",".join(principal.list_patterns("payloads"))
+    if scope is None:
+        return {}
+    if not principal.has_role(endpoint.needed_role):
+        return {WITHIN: ",".join(principal.list_patterns(*scope.rights)), PAYLOADS_WITHIN: payloads}
+    if principal.sees_payloads or not payloads or endpoint.payloads == "never" or "apply" in scope.rights:
+        return {}
+    return {WITHIN: ALL_ROUTES, PAYLOADS_WITHIN: payloads}
+
+
+def shows_payloads(principal: Principal, parameters: Mapping[str, Any], response: Any) -> bool:
+    """Whether a response may have payloads. For a request within routes the stores have decided that."""
+    if WITHIN in parameters and WITHHELD in response:
+        return not response[WITHHELD]
+    return principal.sees_payloads
 
 
 def is_from_other_site(request: web.Request) -> bool:
@@ -76,20 +143,22 @@ def is_from_other_site(request: web.Request) -> bool:
 def authorize(principal: Principal, endpoint: Endpoint, parameters: Mapping[str, Any]) -> dict[str, Any]:
     """The parameters with which the caller may use an endpoint: a user is the actor of the action, and payloads are
     withheld from a user without the right. Raises Forbidden."""
-    require_role(principal, endpoint.needed_role)
+    require_access(principal, endpoint)
     if endpoint.is_internal and principal.is_remote:
         raise Forbidden("only the workers and nodes of the bus make this request")
     if parameters.get("disk") or str(parameters.get("through", "")).startswith("plan:"):
         require_role(principal, "admin")  # the bus would load files and plugins that were never applied
-    if endpoint.payloads == "always" or "unmask" in parameters:
+    limits = _limit_to_routes(principal, endpoint)
+    if (endpoint.payloads == "always" or "unmask" in parameters) and not limits.get(PAYLOADS_WITHIN):
         require_payloads(principal)
     if "unmask" in parameters and not principal.may_unmask:
         raise Unauthorized("over TCP hidden values are shown only for keys of [bus] unmask", code="C710")
-    allowed = dict(parameters)
+    dropped = (WITHIN, PAYLOADS_WITHIN) if principal.is_remote else ()  # a supervisor passes them on over the socket
+    allowed = {name: value for name, value in parameters.items() if name not in dropped} | limits
     if (principal.name or principal.csrf_token) and any(item.name == "actor" for item in endpoint.parameters):
         allowed["actor"] = principal.actor
     if (principal.name or principal.is_remote) and any(item.name == "user_role" for item in endpoint.parameters):
         allowed |= {"user": principal.name, "user_role": principal.role}
-    if endpoint.payloads == "partly" and not principal.sees_payloads:
+    if endpoint.payloads == "partly" and not (principal.sees_payloads or limits.get(PAYLOADS_WITHIN)):
         allowed["withhold"] = "1"
     return allowed

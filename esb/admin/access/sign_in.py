@@ -15,7 +15,7 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from esb.admin.access.logins import Login, LoginCheck
-from esb.admin.access.rights import CSRF_FIELD, FIND_PRINCIPAL, Principal, is_from_other_site
+from esb.admin.access.rights import CSRF_FIELD, FIND_PRINCIPAL, Principal, is_from_other_site, with_grants
 from esb.admin.access.sessions import Sessions
 from esb.admin.access.sign_in_links import LINKS, TOKEN_FIELD
 from esb.admin.page.rendering import render
@@ -84,7 +84,7 @@ class SignIn:
         user = self._logins.users().get(login.user)
         if user is None or login.credential_hash not in (user.key_hash, user.password_hash):
             return None
-        return caller(role=user.role, sees_payloads=user.payloads)
+        return with_grants(caller(role="editor"), [user])
 
     async def _serve_form(self, request: web.Request) -> web.Response:
         """Shows the form, or signs in by a link."""

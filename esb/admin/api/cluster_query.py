@@ -10,6 +10,7 @@ from typing import Any, Final
 
 import msgspec
 
+from esb.admin.access.route_scope import WITHIN
 from esb.admin.api.merge_responses import AbsentMember, MemberResponse, merge_responses
 from esb.admin.api.problem_responses import error_response, problem
 from esb.admin.control_bus import ControlBus
@@ -27,6 +28,9 @@ log = logging.getLogger("esb.admin")
 SCOPE_HEADER: Final = "Esb-Ask"
 """The header that says which nodes are asked: "here" only this one, "others" all but the workers of this machine.
 Without it the whole group is asked."""
+_LIMITED: Final = f"?{WITHIN}"
+"""Ends the path of a request that is limited to routes. A node of an earlier version would ignore the parameter, and
+refuses this path."""
 
 
 class ClusterQuery:
@@ -47,7 +51,7 @@ class ClusterQuery:
             others = await self._query_others(peers, endpoint, request, workers=False)
             return 200, {"found": _member_responses(others), "absent": _absent_members(others), "alone": others.away}
         if not self._has_nodes or endpoint.is_local or scope == "here":
-            return 200, await endpoint.handler(self._control, request)
+            return 200, await endpoint.run(self._control, request)
         own, others = await asyncio.gather(
             self._query_local(endpoint, request), self._query_others(peers, endpoint, request)
         )
@@ -57,20 +61,21 @@ class ClusterQuery:
     async def _query_others(
         self, peers: AnyMembership, endpoint: Endpoint, request: Mapping[str, Any], *, workers: bool = True
     ) -> NodeReplies:
+        path = endpoint.path + (_LIMITED if WITHIN in request else "")
         return await peers.request(
-            endpoint.method, endpoint.path, msgspec.json.encode(request, enc_hook=str), include_workers=workers
+            endpoint.method, path, msgspec.json.encode(request, enc_hook=str), include_workers=workers
         )
 
     async def _query_local(self, endpoint: Endpoint, request: Mapping[str, Any]) -> tuple[int, Any]:
         try:
-            return 200, await endpoint.handler(self._control, request)
+            return 200, await endpoint.run(self._control, request)
         except EsbError as error:
             return error_response(error)
 
     async def _answer_node(self, method: str, path: str, request: bytes) -> tuple[int, bytes]:
         """The response to a request of another node, which is checked like a request over HTTP."""
         try:
-            endpoint = find_endpoint(method, path)
+            endpoint = find_endpoint(method, path.removesuffix(_LIMITED))
             fields = json.loads(request)
             status, response = await self._query_local(
                 endpoint, endpoint.parse({"path": fields, "query": fields, "body": fields})

@@ -22,7 +22,16 @@ from prometheus_client import Counter
 from esb.admin.access.logins import LoginCheck, Users
 from esb.admin.access.payload_audit import VIEW_ACTION, PayloadAudit
 from esb.admin.access.quoted_values import hide_in_reasons
-from esb.admin.access.rights import FIND_PRINCIPAL, SOCKET_OWNER, Principal, authorize, principal_of, require_role
+from esb.admin.access.rights import (
+    FIND_PRINCIPAL,
+    SOCKET_OWNER,
+    Principal,
+    authorize,
+    principal_of,
+    require_access,
+    require_role,
+    shows_payloads,
+)
 from esb.admin.access.sign_in import FORM_PATHS, SignIn
 from esb.admin.access.sign_in_links import LINKS, SignInLinks, refuse_link
 from esb.admin.alerts.gauges import read_details
@@ -156,7 +165,7 @@ class AdminApi:
     def _handler(self, endpoint: Endpoint) -> Any:
         async def handle(request: web.Request) -> web.Response:
             caller = principal_of(request)
-            require_role(caller, endpoint.needed_role)
+            require_access(caller, endpoint)
             fields = await parse_request(endpoint, request)
             status, response = await self._answer(caller, endpoint, fields, request.headers.get(SCOPE_HEADER, ""))
             if endpoint.path == "/ready" and status == 200 and response["state"] != "ready":
@@ -171,9 +180,10 @@ class AdminApi:
         """Status and response of the whole group, with the rights of the caller. Raises EsbError."""
         allowed = authorize(caller, endpoint, fields)
         status, response = await self._query(endpoint, allowed, scope)
-        if status == 200:
+        is_shown = shows_payloads(caller, allowed, response)
+        if status == 200 and is_shown:
             await self._audit.record(caller, endpoint, allowed, response)
-        return status, response if caller.sees_payloads else hide_in_reasons(to_plain(response))
+        return status, response if is_shown else hide_in_reasons(to_plain(response))
 
     async def _query(self, endpoint: Endpoint, fields: Mapping[str, Any], scope: str) -> tuple[int, Any]:
         return await self._cluster.query(endpoint, fields, scope)

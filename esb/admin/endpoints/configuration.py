@@ -17,6 +17,7 @@ from esb.admin.changes.config_versions import (
 from esb.admin.changes.config_view import compare_earlier, show_config, show_config_text, show_route, show_target
 from esb.admin.changes.plan_process import show_plan
 from esb.admin.changes.shadow_comparison import list_comparisons, reset_comparison
+from esb.admin.endpoints import scopes
 from esb.admin.endpoints.endpoint import Endpoint
 
 CONFIGURATION_ENDPOINTS: Final = (
@@ -25,6 +26,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         path="/config",
         about="The running configuration: its hash, its files, and the rules for changing it",
         handler=show_config,
+        scope=scopes.SEE_VERSIONS,
         is_local=True,
     ),
     Endpoint(
@@ -41,6 +43,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         path="/config/route",
         about="Sources, steps, cases and settings of a running route",
         handler=show_route,
+        scope=scopes.SEE_ROUTE,
         request=requests.Named,
         is_local=True,
     ),
@@ -49,6 +52,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         path="/config/target",
         about="Address, steps, routes and settings of a running target",
         handler=show_target,
+        scope=scopes.SEE_TARGET,
         request=requests.Named,
         is_local=True,
     ),
@@ -69,6 +73,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         payload_field="details",
         about="What the configuration on disk would change; move is OLD=NEW, several with commas between them",
         handler=show_plan,
+        scope=scopes.SEE_CHANGE,
         request=requests.PlanRequest,
         is_local=True,
     ),
@@ -85,6 +90,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         path="/history",
         about="The configurations that have run: who applied them, when and why",
         handler=list_versions,
+        scope=scopes.SEE_VERSIONS,
         request=requests.Limited,
         is_local=True,
     ),
@@ -94,6 +100,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         role="admin",
         about="Applies the configuration on disk to the running bus, if it is the one that was planned",
         handler=apply_plan,
+        scope=scopes.APPLY_CHANGE,
         request=requests.ApplyRequest,
         is_local=True,
     ),
@@ -103,6 +110,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         role="admin",
         about="Signs a plan with a key of [bus] approvers",
         handler=approve_plan,
+        scope=scopes.APPROVE_CHANGE,
         request=requests.ApproveRequest,
         is_local=True,
     ),

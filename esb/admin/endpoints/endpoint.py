@@ -9,6 +9,7 @@ from typing import Annotated, Any, Literal, NotRequired, Required, get_args, get
 from msgspec import Struct
 from msgspec.structs import force_setattr
 
+from esb.admin.access.route_scope import PAYLOADS_WITHIN, WITHIN, RouteScope
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, NotFound, check_unicode
 from esb.admin.request_types import NoParameters
@@ -46,11 +47,15 @@ class Endpoint(Struct, frozen=True, kw_only=True):
     role: Role | None = None
     payloads: Literal["never", "partly", "always"] = "never"
     payload_field: str = ""
+    scope: RouteScope | None = None
+    """How it is limited to routes. Without it rights by route do not count: the role is needed."""
     parameters: tuple[Parameter, ...] = ()
     """Derived from the fields of `request`."""
 
     def __post_init__(self) -> None:
-        force_setattr(self, "parameters", tuple(_derive_parameters(self.request, self.method, self.path)))
+        place = "query" if self.method == "GET" else "body"
+        limits = [Parameter(name, place, {"type": "string"}) for name in (WITHIN, PAYLOADS_WITHIN) if self.scope]
+        force_setattr(self, "parameters", (*_derive_parameters(self.request, self.method, self.path), *limits))
         if (self.payloads == "partly") != ("withhold" in self.request.__annotations__):
             raise TypeError(f'{self.path}: payloads="partly" and a request with `withhold` belong together')
 
@@ -58,6 +63,12 @@ class Endpoint(Struct, frozen=True, kw_only=True):
     def needed_role(self) -> Role:
         """The lowest role that may call it: `role`, or else viewer to read and operator to act."""
         return self.role or ("viewer" if self.method == "GET" else "operator")
+
+    async def run(self, control: ControlBus, request: Mapping[str, Any]) -> Mapping[str, object]:
+        """The response of this store, within the routes that the request is limited to."""
+        if self.scope is None or WITHIN not in request:
+            return await self.handler(control, request)
+        return await self.scope.run(control, self.handler, request, self.payloads)
 
     def parse(self, places: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
         """The parameters of a request by name, from path, query and body. Raises BadRequest for a value that does not

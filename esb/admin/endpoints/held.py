@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from esb.admin import request_types as requests
+from esb.admin.endpoints import scopes
 from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.held.dead_letter_commands import (
     discard_held,
@@ -28,6 +29,7 @@ HELD_ENDPOINTS: Final = (
         payload_field="answer",
         about="Dead, parked or quarantined items by reason",
         handler=list_held,
+        scope=scopes.SEE_SELECTION,
         request=requests.HeldListRequest,
     ),
     Endpoint(
@@ -36,6 +38,7 @@ HELD_ENDPOINTS: Final = (
         payloads="partly",
         about="Dead, parked or quarantined items with all details, one page at a time",
         handler=show_held,
+        scope=scopes.SEE_SELECTION,
         request=requests.HeldDetailsRequest,
     ),
     Endpoint(
@@ -43,6 +46,7 @@ HELD_ENDPOINTS: Final = (
         path="/held/{kind}/release",
         about="Releases dead, parked or quarantined items",
         handler=release_held,
+        scope=scopes.REPLAY_SELECTION,
         request=requests.ReleaseRequest,
     ),
     Endpoint(
@@ -50,6 +54,7 @@ HELD_ENDPOINTS: Final = (
         path="/waive",
         about="Releases quarantined messages although they break one rule of their contract, with the reason",
         handler=waive_rule,
+        scope=scopes.EDIT_SELECTION,
         request=requests.WaiveRequest,
     ),
     Endpoint(
@@ -57,6 +62,7 @@ HELD_ENDPOINTS: Final = (
         path="/held/{kind}/discard",
         about="Discards dead, parked or quarantined items, with the reason",
         handler=discard_held,
+        scope=scopes.EDIT_SELECTION,
         request=requests.DiscardRequest,
     ),
     Endpoint(
@@ -64,6 +70,7 @@ HELD_ENDPOINTS: Final = (
         path="/held/{kind}/edit",
         about="Replaces the body (base64) of a dead, parked or quarantined item; the original is kept",
         handler=edit_held,
+        scope=scopes.EDIT_MESSAGE,
         request=requests.EditRequest,
     ),
     Endpoint(
@@ -71,6 +78,7 @@ HELD_ENDPOINTS: Final = (
         path="/held/{kind}/fix",
         about="Puts the changed lines of a text into the body of an item; base is the SHA-256 of the body before",
         handler=fix_held,
+        scope=scopes.EDIT_MESSAGE,
         request=requests.FixRequest,
         payloads="always",
     ),
@@ -79,6 +87,7 @@ HELD_ENDPOINTS: Final = (
         path="/held/{kind}/preview",
         about="What a replay would send now; nothing is changed",
         handler=preview_replay,
+        scope=scopes.SEE_SELECTION,
         request=requests.PreviewRequest,
         payloads="partly",
     ),
@@ -87,6 +96,7 @@ HELD_ENDPOINTS: Final = (
         path="/replays",
         about="Starts a replay at a rate, slowly at first; the same name starts it only once",
         handler=start_replay,
+        scope=scopes.REPLAY_RUN,
         request=requests.StartReplayRequest,
     ),
     Endpoint(
@@ -94,12 +104,14 @@ HELD_ENDPOINTS: Final = (
         path="/replays",
         about="The replays with their progress",
         handler=list_replays,
+        scope=scopes.SEE_REPLAYS,
     ),
     Endpoint(
         method="GET",
         path="/replays/{name}",
         about="The progress of one replay",
         handler=show_replay,
+        scope=scopes.SEE_REPLAY,
         request=requests.Named,
     ),
     Endpoint(
@@ -107,6 +119,7 @@ HELD_ENDPOINTS: Final = (
         path="/replays/{name}/stop",
         about="Stops a replay; what was sent is still delivered",
         handler=stop_replay,
+        scope=scopes.REPLAY_RUN,
         request=requests.StopReplayRequest,
     ),
     Endpoint(
@@ -115,6 +128,7 @@ HELD_ENDPOINTS: Final = (
         payloads="partly",
         about="Sends one delivered delivery again, or plans one dropped message again; each id only once",
         handler=send_message_again,
+        scope=scopes.REPLAY_MESSAGE,
         request=requests.SendAgainRequest,
     ),
     Endpoint(
@@ -130,6 +144,7 @@ HELD_ENDPOINTS: Final = (
         payloads="partly",
         about="The state of deliveries, by their IDs",
         handler=list_delivery_states,
+        scope=scopes.SEE_SELECTION,
         request=requests.DeliveriesRequest,
     ),
 )

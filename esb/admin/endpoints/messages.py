@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from esb.admin import request_types as requests
+from esb.admin.endpoints import scopes
 from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.messages.inject import inject_message
 from esb.admin.messages.message_names import list_names
@@ -20,6 +21,7 @@ MESSAGES_ENDPOINTS: Final = (
         path="/messages",
         about="The newest messages",
         handler=list_messages,
+        scope=scopes.SEE_SELECTION,
         request=requests.MessagesRequest,
     ),
     Endpoint(
@@ -29,6 +31,7 @@ MESSAGES_ENDPOINTS: Final = (
         payload_field="match",
         about="Finds messages by id, business key, file name, reason, words in the body, route, target, state and time",
         handler=search_messages,
+        scope=scopes.SEE_SELECTION,
         request=requests.SearchRequest,
     ),
     Endpoint(
@@ -36,6 +39,7 @@ MESSAGES_ENDPOINTS: Final = (
         path="/names",
         about="The names of messages by their ids: their business keys, without hidden ones",
         handler=list_names,
+        scope=scopes.SEE_NAMES,
         request=requests.NamesRequest,
     ),
     Endpoint(
@@ -44,6 +48,7 @@ MESSAGES_ENDPOINTS: Final = (
         about="Explains how a route would treat a message (base64), with the output of each step; nothing is stored "
         "or sent",
         handler=explain_pasted,
+        scope=scopes.EDIT_ROUTE,
         request=requests.PastedMessage,
         is_local=True,
     ),
@@ -53,6 +58,7 @@ MESSAGES_ENDPOINTS: Final = (
         payloads="partly",
         about="One message with its decisions, deliveries and attempts",
         handler=show_message,
+        scope=scopes.SEE_MESSAGE,
         request=requests.MessageRequest,
     ),
     Endpoint(
@@ -62,6 +68,7 @@ MESSAGES_ENDPOINTS: Final = (
         about="Explains the route of a message, with the configuration that accepted it, the one on "
         "disk, or that of a time",
         handler=explain_message,
+        scope=scopes.SEE_EXPLANATION,
         request=requests.ExplainRequest,
     ),
     Endpoint(
@@ -70,6 +77,7 @@ MESSAGES_ENDPOINTS: Final = (
         payloads="partly",
         about="The way of one message over all workers and nodes",
         handler=trace_message,
+        scope=scopes.SEE_TRACE,
         request=requests.TraceRequest,
     ),
     Endpoint(
@@ -79,6 +87,7 @@ MESSAGES_ENDPOINTS: Final = (
         payload_field="evidence",
         about="Waiting deliveries, with the reasons",
         handler=list_waiting,
+        scope=scopes.SEE_WAITING,
         request=requests.WaitingRequest,
     ),
     Endpoint(
@@ -88,6 +97,7 @@ MESSAGES_ENDPOINTS: Final = (
         payload_field="reply",
         about="Sends a message (base64) to a route",
         handler=inject_message,
+        scope=scopes.EDIT_ROUTE,
         request=requests.InjectRequest,
         is_local=True,
         rejection="the route refuses the message",

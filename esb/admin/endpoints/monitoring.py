@@ -7,6 +7,7 @@ from typing import Final
 from esb.admin import request_types as requests
 from esb.admin.alerts.api import list_alerts, send_test
 from esb.admin.alerts.figures import read_figures
+from esb.admin.endpoints import scopes
 from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.monitoring.accounting import check_accounting
 from esb.admin.monitoring.data_quality import accept_drift, score_routes
@@ -26,6 +27,7 @@ MONITORING_ENDPOINTS: Final = (
         path="/health",
         about="Whether the process is alive",
         handler=read_health,
+        scope=scopes.SEE_HEALTH,
         is_local=True,
     ),
     Endpoint(
@@ -40,18 +42,21 @@ MONITORING_ENDPOINTS: Final = (
         path="/status",
         about="Routes, targets, waiting deliveries and problems",
         handler=read_status,
+        scope=scopes.SEE_STATUS,
     ),
     Endpoint(
         method="GET",
         path="/traffic",
         about="Messages of today and of each of the last 30 minutes, failed attempts, and the oldest open messages",
         handler=read_traffic,
+        scope=scopes.SEE_TRAFFIC,
     ),
     Endpoint(
         method="GET",
         path="/summary",
         about="The names of routes, targets, tables and open incidents, and the numbers of held items",
         handler=read_summary,
+        scope=scopes.SEE_SUMMARY,
     ),
     Endpoint(method="GET", path="/graph", about="Which systems the routes connect", handler=read_graph, is_local=True),
     Endpoint(method="GET", path="/account", about="Checks the accounting", handler=check_accounting),
@@ -60,6 +65,7 @@ MONITORING_ENDPOINTS: Final = (
         path="/quality",
         about="The data quality of each route, by rule and by day",
         handler=score_routes,
+        scope=scopes.SEE_QUALITY,
         request=requests.QualityRequest,
     ),
     Endpoint(
@@ -74,6 +80,7 @@ MONITORING_ENDPOINTS: Final = (
         path="/quality/agree",
         about="Accepts the reported changes in the messages of a route as normal",
         handler=accept_drift,
+        scope=scopes.EDIT_ROUTE,
         request=requests.AcceptDriftRequest,
     ),
     Endpoint(
@@ -81,6 +88,7 @@ MONITORING_ENDPOINTS: Final = (
         path="/alerts",
         about="The open incidents of the alerts; with all the resolved ones too",
         handler=list_alerts,
+        scope=scopes.SEE_ALERTS,
         request=requests.AlertsRequest,
     ),
     Endpoint(method="GET", path="/alerts/figures", about="The figures that alerts check", handler=read_figures),
@@ -104,6 +112,7 @@ MONITORING_ENDPOINTS: Final = (
         path="/activity/{scope}",
         about="One route or target: its figures by hour and its pause; of a target also failed attempts and circuit",
         handler=show_activity,
+        scope=scopes.SEE_ACTIVITY,
         request=requests.ActivityRequest,
     ),
     Endpoint(
@@ -113,6 +122,7 @@ MONITORING_ENDPOINTS: Final = (
         payload_field="answer",
         about="The response of a target to its newest failed attempt",
         handler=show_last_answer,
+        scope=scopes.SEE_LAST_ANSWER,
         request=requests.LastAnswerRequest,
     ),
     Endpoint(

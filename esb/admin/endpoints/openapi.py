@@ -57,6 +57,7 @@ def _operation(endpoint: Endpoint) -> dict[str, Any]:
     operation: dict[str, Any] = {
         "summary": endpoint.about,
         "x-role": endpoint.needed_role,
+        "x-rights": list(endpoint.scope.rights if endpoint.scope else ()),
         "x-payloads": endpoint.payloads,
         "operationId": "_".join([endpoint.method.lower(), *re.findall(r"\w+", endpoint.path)]),
         "parameters": [

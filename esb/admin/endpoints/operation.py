@@ -6,6 +6,7 @@ from typing import Final
 
 from esb.admin import request_types as requests
 from esb.admin.changes.waiting_update import compare_waiting, update_waiting
+from esb.admin.endpoints import scopes
 from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.operation.acknowledgements import close_acknowledgements, list_acknowledgements
 from esb.admin.operation.backup import back_up_store
@@ -93,6 +94,7 @@ OPERATION_ENDPOINTS: Final = (
         path="/now",
         about="Retries all waiting deliveries of a target now",
         handler=retry_now,
+        scope=scopes.REPLAY_TARGET,
         request=requests.TargetAction,
     ),
     Endpoint(
@@ -100,6 +102,7 @@ OPERATION_ENDPOINTS: Final = (
         path="/waiting/outdated",
         about="The waiting deliveries that the running configuration would make differently; repeat it with `after`",
         handler=compare_waiting,
+        scope=scopes.SEE_OWN_TARGET,
         request=requests.OutdatedRequest,
     ),
     Endpoint(
@@ -107,6 +110,7 @@ OPERATION_ENDPOINTS: Final = (
         path="/waiting/update",
         about="Updates the waiting deliveries of a target to the running configuration; repeat it with `after`",
         handler=update_waiting,
+        scope=scopes.REPLAY_TARGET,
         request=requests.UpdateWaitingRequest,
     ),
     Endpoint(
@@ -121,6 +125,7 @@ OPERATION_ENDPOINTS: Final = (
         path="/pause",
         about="Pauses a target or a route, with the reason",
         handler=pause,
+        scope=scopes.PAUSE_PART,
         request=requests.PauseRequest,
     ),
     Endpoint(
@@ -128,6 +133,7 @@ OPERATION_ENDPOINTS: Final = (
         path="/resume",
         about="Ends a pause",
         handler=resume,
+        scope=scopes.PAUSE_PART,
         request=requests.ResumeRequest,
     ),
     Endpoint(
@@ -144,6 +150,7 @@ OPERATION_ENDPOINTS: Final = (
         path="/probe",
         about="Connects to a target and logs in, without sending a message",
         handler=probe_target,
+        scope=scopes.PAUSE_TARGET,
         request=requests.TargetRequest,
         is_local=True,
     ),
@@ -156,7 +163,14 @@ OPERATION_ENDPOINTS: Final = (
         request=requests.Action,
         is_local=True,
     ),
-    Endpoint(method="GET", path="/nodes", about="The nodes of the group", handler=list_nodes, is_local=True),
+    Endpoint(
+        method="GET",
+        path="/nodes",
+        about="The nodes of the group",
+        handler=list_nodes,
+        scope=scopes.SEE_VERSIONS,
+        is_local=True,
+    ),
     Endpoint(
         method="POST",
         path="/nodes/forget",

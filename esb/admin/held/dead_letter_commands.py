@@ -364,7 +364,7 @@ def _matches(selection: Selection, row: message_queries.DeliveryRow) -> bool:
     """Whether a delivery that needs no attention belongs to the selection."""
     if selection.ids and row.id not in selection.ids and row.uid not in selection.ids:
         return False
-    if selection.route not in (None, row.route):
+    if not selection.has_route(row.route):
         return False
     if selection.fingerprint and row.fingerprint != selection.fingerprint:
         return False

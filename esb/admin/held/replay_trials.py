@@ -73,7 +73,10 @@ def count_unstored(db: sqlite3.Connection, request: Mapping[str, Any]) -> int:
     selection = parse_selection(request)
     if request["kind"] != "delivered" or selection.ids:
         return 0
-    return unsaved_counts.read_count(db, selection.route, selection.target, selection.since, selection.until)
+    routes = [selection.route] if selection.routes is None else selection.routes
+    return sum(
+        unsaved_counts.read_count(db, name, selection.target, selection.since, selection.until) for name in routes
+    )
 
 
 def check_through(through: str) -> str:

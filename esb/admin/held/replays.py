@@ -32,6 +32,7 @@ from esb.admin.held.replay_trials import (
 from esb.admin.messages.step_view import OutputJson
 from esb.admin.messages.waiting_reasons import HaltJson
 from esb.admin.request_parsing import (
+    ONLY_ROUTES,
     BadRequest,
     NotFound,
     parse_action,
@@ -226,7 +227,7 @@ def parse_option(kind: type[U], option: str, text: str) -> U:
 
 
 def _recorded_selection(request: Mapping[str, Any]) -> dict[str, Any]:
-    selection = {name: request[name] for name in SELECTION_OPTIONS if request.get(name)}
+    selection = {name: request[name] for name in (*SELECTION_OPTIONS, ONLY_ROUTES) if request.get(name)}
     ids = request.get("ids") or ()
     return selection | ({"ids": list(ids[:MAX_RECORDED_IDS])} if ids and not request.get("all") else {})
 
@@ -265,8 +266,9 @@ async def _find_run(control: ControlBus, request: Named) -> ReplayRun:
 
 def _run_json(control: ControlBus, run: ReplayRun, redactor: Redactor) -> ReplayJson:
     is_orphan = run.phase == "running" and (control.bus is None or control.bus.started != run.bus_started)
+    selection = {name: value for name, value in run.selection.items() if name != ONLY_ROUTES}
     return {
-        "name": run.name, "kind": run.kind, "selection": dict(run.selection), "through": run.through, "rate": run.rate,
+        "name": run.name, "kind": run.kind, "selection": selection, "through": run.through, "rate": run.rate,
         "actor": run.actor, "why": run.why, "started": format_time(run.started), "last": format_time(run.last),
         "selected": run.selected, "phase": "interrupted" if is_orphan else run.phase,
         "note": redactor.redact_text(run.note),

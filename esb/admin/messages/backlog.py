@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from esb.admin.access.redactor import Redactor, masking_redactor
 from esb.admin.messages.waiting_reasons import Halt, WaitJson, WaitReason, explain_delivery, explain_unplanned
-from esb.admin.request_parsing import parse_limit
+from esb.admin.request_parsing import parse_limit, parse_only_routes
 from esb.admin.request_types import WaitingRequest
 from esb.admin.serializers import DeliveryJson, MessageJson, WithNext, delivery_json, format_time, message_json
 from esb.admin.store_access import StoreAccess
@@ -77,8 +77,9 @@ class Backlog:
         """The backlog by target, then each item, the oldest first."""
         target, route, limit = request.get("target"), request.get("route"), parse_limit(request, 100)
         halts, redactor = await self.read_halts(), masking_redactor(self._config, request)
-        rows = await self._query(waiting_queries.open_deliveries, target=target, route=route, limit=limit)
-        unplanned = [] if target else await self._query(waiting_queries.unplanned_messages, route=route, limit=limit)
+        which = {"route": route, "routes": parse_only_routes(request), "limit": limit}
+        rows = await self._query(waiting_queries.open_deliveries, target=target, **which)
+        unplanned = [] if target else await self._query(waiting_queries.unplanned_messages, **which)
         figures = [item for item in await self._query(message_queries.targets) if target in (None, item.target)]
         groups = [await self._summarize_target(item, halts, redactor) for item in figures if item.waiting]
         messages: list[WaitingMessage] = [

@@ -9,7 +9,7 @@ from esb.admin.access.redactor import Redactor, WithholdingRedactor
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.message_view import DeliveryDetails, MessageDetails, findable_by, show_message
 from esb.admin.messages.step_view import ExplanationJson, explain_steps
-from esb.admin.request_parsing import Forbidden, NotFound, parse_time
+from esb.admin.request_parsing import Forbidden, NotFound, parse_only_routes, parse_time
 from esb.admin.request_types import ExplainRequest, TraceRequest
 from esb.admin.serializers import AttemptJson, WithNext, format_time, to_plain
 from esb.cluster.nodes.key_routing import forwarded_ids
@@ -65,7 +65,10 @@ async def trace_message(control: ControlBus, request: TraceRequest) -> Trace:
         descendants = await _collect_descendants(control, show, message, MAX_MESSAGES - len(found))
         for item in (*origins, message, *descendants):
             found.setdefault(item["id"], item)
-    journeys = list(found.values())
+    routes = parse_only_routes(request)
+    journeys = [item for item in found.values() if routes is None or item["route"] in routes]
+    if not journeys:
+        raise NotFound(f"there is no message with the id or the key {request['id']!r:.60}, or it was not kept")
     return {"journeys": [_add_node_names(control, item) for item in journeys], "next": _next_command(journeys)}
 
 
@@ -80,7 +83,9 @@ async def _resolve_ids(control: ControlBus, request: TraceRequest) -> list[str]:
     ]
     if uids_here:
         return uids_here
-    keyed = await control.access.query(message_queries.messages, key=name, limit=MAX_KEYED)
+    keyed = await control.access.query(
+        message_queries.messages, key=name, routes=parse_only_routes(request), limit=MAX_KEYED
+    )
     keyed = findable_by(control, keyed, name, request.get("actor", ""))
     if not keyed:
         raise NotFound(f"there is no message with the id or the key {name!r:.60}, or it was not kept")

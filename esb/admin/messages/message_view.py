@@ -10,7 +10,7 @@ from esb.admin.held.dead_letter_details import PREVIEW_BYTES
 from esb.admin.messages.backlog import WaitingDelivery, WaitingList, WaitingMessage
 from esb.admin.messages.next_steps import journey_next_step
 from esb.admin.messages.sent_view import SentJson, describe_sent
-from esb.admin.request_parsing import BadRequest, check_name, parse_limit, parse_time
+from esb.admin.request_parsing import BadRequest, check_name, parse_limit, parse_only_routes, parse_time
 from esb.admin.request_types import MessageRequest, MessagesRequest, WaitingRequest
 from esb.admin.serializers import (
     BodyJson,
@@ -72,6 +72,7 @@ async def list_messages(control: ControlBus, request: MessagesRequest) -> Messag
     rows = await control.query(
         message_queries.messages,
         route=request.get("route"),
+        routes=parse_only_routes(request),
         state=request.get("state"),
         since=parse_time(request.get("since")),
         key=request.get("key") or None,

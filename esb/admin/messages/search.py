@@ -14,7 +14,7 @@ from esb.admin.access.redactor import Received, Redactor
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.body_search import BodyScanner, cut_excerpt
 from esb.admin.messages.search_terms import find_key_starts, name_in_search, shows_key_start
-from esb.admin.request_parsing import BadRequest, Forbidden, check_name, parse_limit, parse_time
+from esb.admin.request_parsing import BadRequest, Forbidden, check_name, parse_limit, parse_only_routes, parse_time
 from esb.admin.request_types import SearchRequest
 from esb.admin.serializers import MessageJson, message_json
 from esb.store.operator import message_search
@@ -100,7 +100,8 @@ async def _parse_filters(control: ControlBus, request: SearchRequest) -> Search:
     if since is not None and until is not None and since >= until:
         raise BadRequest("since must be before until; a date means the beginning of that day")
     before = _parse_position(request.get("before", ""))
-    return Search(route=route, target=target, state=state, since=since, until=until, before=before)
+    routes = parse_only_routes(request)
+    return Search(route=route, routes=routes, target=target, state=state, since=since, until=until, before=before)
 
 
 def _parse_query(request: SearchRequest) -> str:

@@ -48,6 +48,7 @@ async def _render(visit: Visit, unmask: Mapping[str, str | None]) -> web.Respons
         return visit.render("no_message.html", http_status=404, name=name)
     if message["id"] != name:
         return visit.redirect(url("/ui/messages", message["id"]))
+    visit.route = message["route"]
     journeys = (await visit.get("/trace/{id}", id=name))["journeys"]
     explained, why_not, may_rerun = await _explain(visit, message, unmask)
     states = [message["state"], *(item["state"] for item in message["deliveries"])]
@@ -74,7 +75,7 @@ async def _render(visit: Visit, unmask: Mapping[str, str | None]) -> web.Respons
 
 async def _explain(visit: Visit, message: Any, unmask: Mapping[str, str | None]) -> tuple[Any, str, bool]:
     """The explanation with the output of each step. Else None, the reason, and whether the person can ask for it."""
-    if not visit.principal.sees_payloads:
+    if not visit.principal.sees_payloads_of(message["route"]):
         return None, "The output of the steps needs the right to see payloads.", False
     if message.get("body") is None:
         return None, "The body is deleted, so the steps cannot run again.", False

@@ -69,7 +69,7 @@ def has_held(status: Mapping[str, Any], kind: str) -> bool:
 
 
 async def show_overview(visit: Visit) -> web.Response:
-    if not visit.principal.has_role("viewer"):
+    if not visit.principal.sees_routes:
         return visit.redirect("/ui/tables")
     overview, query = await read_overview(visit), visit.request.query
     text = query.get("filter", "")

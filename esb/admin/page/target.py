@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from aiohttp import web
 
+from esb.admin.access.route_scope import WITHHELD
 from esb.admin.page.backlog_chart import RANGES, draw_backlog
 from esb.admin.page.formats import format_count, format_duration, format_number
 from esb.admin.page.parts import done, part_url, pause_part, read_part
@@ -58,10 +59,11 @@ async def show_target(visit: Visit, **more: Any) -> web.Response:
 async def _read_last_answer(visit: Visit, name: str) -> Any:
     """None when the newest failed attempt had no response, or its view cannot be recorded."""
     try:
-        attempts = (await visit.get("/last-answer", target=name))["failed_attempts"]
+        response = await visit.get("/last-answer", target=name)
     except Refused:
         return None
-    return attempts[0] if attempts and attempts[0]["answer"] else None
+    attempts, shown = response["failed_attempts"], response.get(WITHHELD) is False
+    return {**attempts[0], "shown": shown} if attempts and attempts[0]["answer"] else None
 
 
 async def pause(visit: Visit) -> web.Response:

@@ -10,7 +10,7 @@ from typing import Any, Final, Literal
 from aiohttp import web
 from msgspec import Struct
 
-from esb.admin.access.rights import Principal, authorize, principal_of
+from esb.admin.access.rights import Principal, authorize, principal_of, require_access
 from esb.admin.api.problem_responses import error_response
 from esb.admin.endpoints import ENDPOINTS, Endpoint
 from esb.admin.page.rendering import render
@@ -60,6 +60,8 @@ class Visit:
         self.request = request
         self.principal = principal_of(request)
         self.is_live = is_live
+        self.route = ""
+        """The route that the page is about, if it has one."""
         self.csrf_token = self.principal.csrf_token
         self.is_signed_in = bool(self.csrf_token)
 
@@ -88,6 +90,7 @@ class Visit:
     def refusal(self, method: str, path: str) -> str:
         """The reason why this person may not call an endpoint; "" when it is allowed."""
         try:
+            require_access(self.principal, _ENDPOINTS[method, path], self.route)
             authorize(self.principal, _ENDPOINTS[method, path], {})
         except EsbError as error:
             return str(error)[:1].upper() + str(error)[1:]

@@ -18,7 +18,7 @@ from esb.config.policies.retry import RetryPolicy
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.logins import check_reference
 from esb.config.sections.tracing import check_tracing
-from esb.config.sections.users import check_users
+from esb.config.sections.users import check_rights, check_users
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
 
@@ -76,6 +76,7 @@ class SettingsChecker:
         """Reports every impossible value. `listeners` are the names that have a section of their own."""
         self._check_bus()
         check_users(self._config.users, self._diagnostics)
+        check_rights(self._config, self._diagnostics)
         self._check_address(self._config.bus.http, ("bus", "http"))
         for name in listeners:
             self._check_listener(self._config.listeners[name], ("listener", name))

@@ -40,6 +40,34 @@ def routes_reaching(config: Config, target: str) -> set[str]:
     return {name for name in config.routes if ("target", target) in _reachable_places(config, name, set())}
 
 
+def routes_by_target(config: Config) -> dict[str, frozenset[str]]:
+    """For each target the routes whose messages can reach it, also through other routes."""
+    found: dict[str, set[str]] = {}
+    for name in config.routes:
+        for place in _reachable_places(config, name, set()):
+            if place[0] == "target":
+                found.setdefault(str(place[1]), set()).add(name)
+    return {target: frozenset(names) for target, names in found.items()}
+
+
+def changed_routes(before: Config, after: Config) -> set[str] | None:
+    """The routes that a change of the files of the configuration affects. None when it changes a section that is not
+    a route's, or a target to which no route sends."""
+    old, new = before.raw_values, after.raw_values
+    if any(old.get(key) != new.get(key) for key in {*old, *new} - {"route", "target", "map", "steps", "test"}):
+        return None
+
+    def changed(kind: str) -> set[str]:
+        first, second = old.get(kind, {}), new.get(kind, {})
+        return {name for name in {*first, *second} if first.get(name) != second.get(name)}
+
+    senders = [routes_by_target(before), routes_by_target(after)]
+    of_targets = [{name for known in senders for name in known.get(target, ())} for target in changed("target")]
+    tests = [[replace(item, place=()) for item in config.tests] for config in (before, after)]
+    tested = {item.route for item in (*tests[0], *tests[1]) if (item in tests[0]) != (item in tests[1])}
+    return changed("route").union(affected_routes(before, after), tested, *of_targets) if all(of_targets) else None
+
+
 def _shared_settings(config: Config) -> Any:
     """The settings that can influence every route, such as the variables that expressions use."""
     bus = config.bus

@@ -11,6 +11,7 @@ from msgspec import Struct
 
 from esb.config.contracts.waivers import broken_rules
 from esb.store.operator.message_queries import (
+    IN_ROUTES,
     MESSAGE,
     QUEUE_STATES,
     AttemptRow,
@@ -20,6 +21,7 @@ from esb.store.operator.message_queries import (
     delivery_id,
     find_delivery,
     journey,
+    list_routes,
     message_row,
 )
 from esb.store.outbox.rows import ENDED_IN_PLANNING, IS_HELD, Row, read_params, unpack_values
@@ -33,9 +35,14 @@ class Selection(Struct, frozen=True, kw_only=True):
     ids: tuple[str, ...] = ()
     fingerprint: str | None = None
     route: str | None = None
+    routes: tuple[str, ...] | None = None
+    """The routes that the caller is limited to."""
     target: str | None = None
     since: float | None = None
     until: float | None = None
+
+    def has_route(self, route: str) -> bool:
+        return self.route in (None, route) and (self.routes is None or route in self.routes)
 
 
 class DeadLetterGroup(Struct, frozen=True, kw_only=True):
@@ -174,7 +181,7 @@ def _read_counted_groups(db: sqlite3.Connection, box: HeldQueue, which: Selectio
     for *key, count in db.execute(_COUNTED_GROUPS, (*QUEUE_STATES[box], which.route, which.target)).fetchall():
         state, route, target, mark = key
         name = f"{route}/{target}/{mark}" if target else f"{route}/{mark}"
-        if which.fingerprint in (None, name):
+        if which.fingerprint in (None, name) and which.has_route(route):
             (first, _), (last, row) = (db.execute(_GROUP_END.format(way), key).fetchone() for way in ("ASC", "DESC"))
             query = "SELECT error FROM delivery WHERE id = ?" if target else "SELECT reason FROM message WHERE id = ?"
             (reason,) = db.execute(query, (row,)).fetchone()
@@ -206,6 +213,9 @@ def _terms(which: Selection, row: str, state: str) -> tuple[str, dict[str, Any]]
         if value is not None:
             where += f" AND {text.format(name=_NAMES[row])}"
             given[name] = value
+    if which.routes is not None:
+        where += f" AND {IN_ROUTES}"
+        given["routes"] = list_routes(which.routes)
     if which.target is not None:
         where += " AND d.target = :target"
         given["target"] = which.target
@@ -280,7 +290,7 @@ def _is_selected(item: DeadLetter, which: Selection) -> bool:
     return (
         which.fingerprint in (None, item.fingerprint)
         and which.target in (None, item.target)
-        and which.route in (None, item.route)
+        and which.has_route(item.route)
         and (which.since is None or item.accepted_at >= which.since)
         and (which.until is None or item.accepted_at < which.until)
     )

@@ -139,7 +139,9 @@ class ActionRow(Struct, frozen=True):
 MESSAGE = """SELECT m.id, m.uid, m.made, m.route, m.state, m.reason, m.accepted_at, m.closed_at,
 coalesce(b.size, 0), m.keys, m.part, m.stage, m.open FROM message m LEFT JOIN body b ON b.id = m.body"""
 """The columns that `message_row` reads."""
+IN_ROUTES = "+m.route IN (SELECT value FROM json_each(:routes))"
 _TERMS = {
+    "routes": IN_ROUTES,
     "route": "m.route = :route",
     "state": "m.state = :state",
     "since": "+m.accepted_at >= :since",
@@ -166,6 +168,7 @@ def messages(
     db: sqlite3.Connection,
     *,
     route: str | None = None,
+    routes: Sequence[str] | None = None,
     state: str | None = None,
     since: float | None = None,
     until: float | None = None,
@@ -180,13 +183,18 @@ def messages(
     name, _, value = (key or "").partition("=")
     given = {
         "route": route, "state": state, "since": since, "until": until, "after": after, "key": key, "name": name,
-        "value": value, "table": config_hash,
+        "value": value, "table": config_hash, "routes": list_routes(routes),
     }  # fmt: skip
     terms = " AND ".join(text for term, text in _TERMS.items() if given[term] is not None) or "1"
     if state in HELD_STATES:
         terms += f" AND {IS_HELD}"
     rows = db.execute(f"{MESSAGE} WHERE {terms} ORDER BY m.id DESC LIMIT :limit", {**given, "limit": limit})
     return [message_row(row) for row in rows.fetchall()]
+
+
+def list_routes(routes: Sequence[str] | None) -> str | None:
+    """The value for `IN_ROUTES`; None stands for all routes."""
+    return None if routes is None else json.dumps(routes)
 
 
 def message_row(row: Row) -> MessageRow:
@@ -257,6 +265,7 @@ def deliveries(
     state: str | None = None,
     target: str | None = None,
     route: str | None = None,
+    routes: Sequence[str] | None = None,
     limit: int = 1000,
     after: int | None = None,
     with_attempts: bool = False,
@@ -269,6 +278,7 @@ def deliveries(
             ("d.state = ?", state),
             ("d.target = ?", target),
             ("m.route = ?", route),
+            ("+m.route IN (SELECT value FROM json_each(?))", list_routes(routes)),
             ("d.id > ?", after),
         )
         if value is not None

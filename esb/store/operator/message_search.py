@@ -15,7 +15,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from esb.plugin.remote_steps import requested_route
-from esb.store.operator.message_queries import MESSAGE, MessageRow, message_row
+from esb.store.operator.message_queries import IN_ROUTES, MESSAGE, MessageRow, list_routes, message_row
 from esb.store.outbox.file_names import fold_text
 from esb.store.outbox.rows import HELD_STATES, IS_HELD, unpack_texts, unpack_values
 from esb.store.sqlite.bulk_select import select_rows
@@ -84,6 +84,7 @@ class Search(Struct, frozen=True, kw_only=True):
     key_starts: tuple[KeyStart, ...] = ()
     text: str = ""
     route: str = ""
+    routes: tuple[str, ...] | None = None
     target: str = ""
     state: str = ""
     table: str = ""
@@ -211,6 +212,7 @@ def _parameters(search: Search) -> dict[str, Any]:
         "since": search.since, "until": search.until, "at": at, "row": row, "folded": folded,
         "pattern": "%" + re.sub(r"[^\x01-\x7f]", "_", re.sub(r"([\\%_])", r"\\\1", folded)) + "%",
         "ascii": max(re.split(r"[^\x01-\x7f]", folded), key=len), "part": search.uid_part,
+        "routes": list_routes(search.routes),
     }  # fmt: skip
     for n, key in enumerate(search.keys):
         values |= {f"name{n}": key.name, f"value{n}": key.value, f"not{n}": json.dumps(key.not_routes)}
@@ -229,6 +231,8 @@ def _filter_terms(search: Search) -> Iterator[str]:
         yield "(m.accepted_at, m.id) < (:at, :row)"
     if search.route:
         yield "m.route = :route"
+    if search.routes is not None:
+        yield IN_ROUTES
     if search.table:
         yield "substr(m.table_hash, 1, length(:table)) = :table"
     if _is_state_of_message(search):

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from esb.store.operator.dead_letter_queries import Selection
 from esb.store.operator.dead_letters import OperatorAction, log_action, release_deliveries, resend
-from esb.store.operator.message_queries import DeliveryRow, deliveries, delivery_id, find_delivery
+from esb.store.operator.message_queries import DeliveryRow, deliveries, delivery_id, find_delivery, list_routes
 from esb.store.outbox import lifecycle, ordering
 from esb.store.outbox.accounting import WAITING_STATES
 from esb.store.outbox.engine_queries import stored_messages
@@ -35,6 +35,7 @@ _OTHER = "UPDATE delivery SET edited = ?, size = ?, params = ? WHERE id = ?"
 _DELIVERED = """SELECT d.id FROM message m JOIN delivery d ON d.message = m.id
 WHERE d.state = 'delivered' AND d.nr < 1000
 AND (:route IS NULL OR m.route = :route) AND (:target IS NULL OR d.target = :target)
+AND (:routes IS NULL OR m.route IN (SELECT value FROM json_each(:routes)))
 AND (:table IS NULL OR substr(m.table_hash, 1, length(:table)) = :table)
 AND (:since IS NULL OR m.accepted_at >= :since) AND (:until IS NULL OR m.accepted_at < :until)
 AND NOT EXISTS (SELECT 1 FROM delivery r WHERE r.message = d.message AND r.target = d.target AND r.nr = d.nr
@@ -83,6 +84,7 @@ def read_delivered(
     (`first_time`). `config_hash`: only deliveries that this configuration planned, by the beginning of its hash."""
     given = {name: getattr(which, name) for name in ("route", "target", "since", "until")}
     given |= {"limit": limit, "rounds": 0 if first_time else 1_000_000, "table": config_hash}
+    given["routes"] = list_routes(which.routes)
     if not which.ids:
         return [row for (row,) in db.execute(_DELIVERED, given).fetchall()]
     named = {row.row for row in read_deliveries(db, which.ids)}

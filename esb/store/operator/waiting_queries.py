@@ -4,6 +4,7 @@ the last responses of targets. Never writes."""
 from __future__ import annotations
 
 import sqlite3
+from collections.abc import Sequence
 
 from esb.store.operator import message_queries
 from esb.store.operator.message_queries import AttemptRow, DeliveryRow, MessageRow, delivery_id
@@ -11,23 +12,32 @@ from esb.store.outbox import ordering
 
 
 def open_deliveries(
-    db: sqlite3.Connection, *, target: str | None = None, route: str | None = None, limit: int = 100
+    db: sqlite3.Connection,
+    *,
+    target: str | None = None,
+    route: str | None = None,
+    routes: Sequence[str] | None = None,
+    limit: int = 100,
 ) -> list[DeliveryRow]:
     """Deliveries that are due or in the broker, the oldest first, each with its attempts."""
     found = [
         row
         for state in ("due", "forwarded")
         for row in message_queries.deliveries(
-            db, state=state, target=target, route=route, limit=limit, with_attempts=True
+            db, state=state, target=target, route=route, routes=routes, limit=limit, with_attempts=True
         )
     ]
     return sorted(found, key=lambda row: row.row)[:limit]
 
 
-def unplanned_messages(db: sqlite3.Connection, *, route: str | None = None, limit: int = 100) -> list[MessageRow]:
+def unplanned_messages(
+    db: sqlite3.Connection, *, route: str | None = None, routes: Sequence[str] | None = None, limit: int = 100
+) -> list[MessageRow]:
     """Messages that have no deliveries yet, or not all, the oldest first."""
-    terms = "m.stage <> '' AND m.route = coalesce(?, m.route)"
-    rows = db.execute(f"{message_queries.MESSAGE} WHERE {terms} ORDER BY m.id LIMIT ?", (route, limit))
+    terms = "m.stage <> '' AND m.route = coalesce(:route, m.route)"
+    terms += "" if routes is None else f" AND {message_queries.IN_ROUTES}"
+    given = {"route": route, "routes": message_queries.list_routes(routes), "limit": limit}
+    rows = db.execute(f"{message_queries.MESSAGE} WHERE {terms} ORDER BY m.id LIMIT :limit", given)
     return [message_queries.message_row(row) for row in rows.fetchall()]
 
 

@@ -1,0 +1,153 @@
+"""Finds the routes that a request names, and refuses those for which the caller lacks the right. A refusal does not say
+whether a name exists."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Iterable
+from typing import Any
+
+from esb.admin.access.route_scope import ALL_ROUTES, Fields, Limit
+from esb.admin.messages.message_trace import trace_message
+from esb.admin.request_parsing import ONLY_ROUTES, Forbidden
+from esb.config.locations import decode_companion_files, plugins_folder, read_companion_files
+from esb.config.model import Config
+from esb.config.tools.affected_routes import changed_routes
+from esb.errors import ConfigError
+from esb.plugin.registry import is_unchanged
+from esb.runtime import config_versions
+from esb.runtime.bus import Bus
+from esb.store.operator import message_keys, replay_runs
+
+
+def _check_route(limit: Limit, name: str) -> set[str]:
+    if name not in limit.routes and limit.patterns != ALL_ROUTES:
+        raise limit.refuse(f"the route {name!r:.60}")
+    return {name}
+
+
+def _check_own_target(limit: Limit, name: str) -> Collection[str]:
+    routes = limit.senders.get(name, frozenset())
+    if not (limit.shows_target(name) and limit.covers(routes)):
+        raise limit.refuse(f"every route that sends to the target {name!r:.60}")
+    return routes
+
+
+def _check_shown_target(limit: Limit, name: str) -> None:
+    if not limit.shows_target(name):
+        raise limit.refuse(f"a route that sends to the target {name!r:.60}")
+
+
+async def read_routes(limit: Limit, ids: Iterable[str]) -> dict[str, str]:
+    """The route for each id of a message or a delivery that this store has."""
+    wanted = list(ids)
+    rows = await limit.control.query(message_keys.read_messages, [item[:36] for item in wanted])
+    routes = {row.uid: row.route for row in rows}
+    return {item: routes[item[:36]] for item in wanted if item[:36] in routes}
+
+
+async def _check_ids(limit: Limit, ids: Iterable[str]) -> set[str]:
+    routes = await read_routes(limit, ids)
+    for name, route in routes.items():
+        if not limit.covers([route]):
+            raise limit.refuse(f"the route of {name!r:.80}")
+    return set(routes.values())
+
+
+async def of_route(limit: Limit, request: Fields) -> Collection[str]:
+    return _check_route(limit, request.get("route", request.get("name", "")))
+
+
+async def of_message(limit: Limit, request: Fields) -> Collection[str]:
+    return await _check_ids(limit, [request["id"]])
+
+
+async def of_own_target(limit: Limit, request: Fields) -> Collection[str]:
+    """An action on a target affects all routes that send to it."""
+    return _check_own_target(limit, request["target"])
+
+
+async def of_shown_target(limit: Limit, request: Fields) -> None:
+    _check_shown_target(limit, request["name"])
+
+
+async def of_own_part(limit: Limit, request: Fields) -> Collection[str]:
+    scope, name = request["scope"], request.get("name", "")
+    if scope not in ("route", "target"):
+        raise Forbidden("this concerns the whole bus, and needs the role operator")
+    return _check_route(limit, name) if scope == "route" else _check_own_target(limit, name)
+
+
+async def of_shown_part(limit: Limit, request: Fields) -> Collection[str] | None:
+    if request["scope"] == "route":
+        return _check_route(limit, request["name"])
+    _check_shown_target(limit, request["name"])
+    return None
+
+
+async def of_selection(limit: Limit, request: Fields) -> Collection[str] | None:
+    """The routes of the selected ids, or the selected route."""
+    if request.get("target"):
+        _check_shown_target(limit, request["target"])
+    route = _check_route(limit, request["route"]) if request.get("route") else None
+    return await _check_ids(limit, request["ids"]) if request.get("ids") else route
+
+
+async def of_trace(limit: Limit, request: Fields) -> Collection[str]:
+    """A trace crosses routes, and may begin with a business key."""
+    await _check_ids(limit, [request["id"]])
+    bare: Any = {
+        "id": request["id"],
+        "actor": request.get("actor", ""),
+        ONLY_ROUTES: sorted(limit.routes),
+        "withhold": "1",
+    }
+    journeys = (await trace_message(limit.control, bare))["journeys"]
+    return {item["route"] for item in journeys}
+
+
+def covers_replay(limit: Limit, selection: Fields) -> bool:
+    """Whether a replay was limited to routes of the caller."""
+    routes = [selection["route"]] if selection.get("route") else selection.get(ONLY_ROUTES, [ALL_ROUTES])
+    return limit.covers(routes) and (ALL_ROUTES not in routes or limit.patterns == ALL_ROUTES)
+
+
+async def of_replay(limit: Limit, request: Fields) -> Collection[str] | None:
+    """The selection of a new replay; the name of a known one must be that of a replay within the routes."""
+    run = await limit.control.query(replay_runs.read_run, request["name"])
+    if run is not None and not covers_replay(limit, run.selection):
+        raise limit.refuse("every route of this replay")
+    return await of_selection(limit, request)
+
+
+async def of_change(limit: Limit, request: Fields) -> Collection[str]:
+    """The routes that the configuration on disk changes. Any other change is left to an admin."""
+    bus = limit.control.require_bus()
+    if any(request.get(name) for name in ("moved", "move", "break_glass")):
+        raise Forbidden("only an admin applies without signatures, or moves deliveries")
+    config = await _load_change(bus, request)
+    routes = await asyncio.to_thread(changed_routes, bus.config, config)
+    if routes is None or await _differs_in_files(bus, config):
+        raise Forbidden("the change on disk concerns more than routes and their targets; it needs the role admin")
+    if not limit.covers(routes):
+        raise limit.refuse("every route that the change on disk affects")
+    return routes
+
+
+async def _load_change(bus: Bus, request: Fields) -> Config:
+    """With a `plan` it is the configuration of that plan, so that the handler cannot load another one."""
+    if not await asyncio.to_thread(is_unchanged, bus.registry, plugins_folder(bus.config.file)):
+        raise Forbidden("the plugins on disk have changed; this needs the role admin")
+    try:
+        if "plan" in request:
+            return (await config_versions.load_planned(bus, request["plan"], {}))[0]
+        return (await config_versions.load_config(bus))[0]
+    except ConfigError:
+        raise Forbidden("the configuration on disk has errors; esb check shows them") from None
+
+
+async def _differs_in_files(bus: Bus, config: Config) -> bool:
+    """Any route may use a contract, a stylesheet or a table."""
+    definition = await bus.store.definition(bus.config.hash)
+    on_disk = await asyncio.to_thread(read_companion_files, config)
+    return definition is None or decode_companion_files(definition) != on_disk

@@ -1,0 +1,107 @@
+"""Runs an endpoint for a caller whose rights are limited to routes. This happens in each worker and node, because only
+the store that has a message knows its route."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
+from fnmatch import fnmatchcase
+from typing import Any, Final
+
+from msgspec import Struct
+
+from esb.admin.access.quoted_values import hide_in_reasons
+from esb.admin.control_bus import ControlBus
+from esb.admin.request_parsing import ONLY_ROUTES, Forbidden
+from esb.admin.serializers import to_plain
+from esb.config.model import Right
+from esb.config.tools.affected_routes import routes_by_target
+from esb.store.operator import message_queries
+
+WITHIN: Final = "within"
+"""The parameter with the patterns of the routes that a request is limited to, with commas between them."""
+PAYLOADS_WITHIN: Final = "payloads_within"
+"""The same for the routes whose payloads may be shown."""
+WITHHELD: Final = "payloads_withheld"
+"""The field in which a limited response says that it has no payloads."""
+ALL_ROUTES: Final = "*"
+
+Fields = Mapping[str, Any]
+
+
+class Limit(Struct, frozen=True):
+    """The routes for which a caller has a right, also removed ones that the store knows. `senders` has the routes that
+    reach each target."""
+
+    control: ControlBus
+    right: Right
+    patterns: str
+    routes: frozenset[str]
+    senders: Mapping[str, frozenset[str]]
+
+    def covers(self, routes: Iterable[str]) -> bool:
+        return _match_all(routes, self.patterns)
+
+    def shows_target(self, name: str) -> bool:
+        return self.patterns == ALL_ROUTES or not self.routes.isdisjoint(self.senders.get(name, ()))
+
+    def refuse(self, what: str) -> Forbidden:
+        return Forbidden(f'this needs the right "{self.right}" for {what}')
+
+
+async def _name_no_route(limit: Limit, request: Fields) -> None:
+    """A list: it is limited by `ONLY_ROUTES`, or by `keep`."""
+
+
+async def _keep_all(limit: Limit, request: Fields, response: Fields) -> Fields:
+    return response
+
+
+class RouteScope(Struct, frozen=True):
+    """How an endpoint is limited to routes. One of the `rights` is needed. `find` gives the routes that a request
+    names, or None for all of the caller's, and raises Forbidden for another route. `keep` removes the entries of other
+    routes from the response. A response that `is_mixed` has texts of parts that other routes share."""
+
+    rights: tuple[Right, ...]
+    find: Callable[[Limit, Fields], Awaitable[Collection[str] | None]] = _name_no_route
+    keep: Callable[[Limit, Fields, Fields], Awaitable[Fields]] = _keep_all
+    is_mixed: bool = False
+
+    async def run(
+        self, control: ControlBus, handler: Callable[[ControlBus, Any], Awaitable[Fields]], request: Fields,
+        payloads: str,
+    ) -> Fields:  # fmt: skip
+        """The response of a handler, within the routes of the request. Payloads are shown when the caller may see those
+        of all these routes. Raises Forbidden."""
+        limit = await _read_limit(control, self.rights[0], request[WITHIN])
+        named = await self.find(limit, request)
+        routes = limit.routes if named is None else named
+        shows = bool(routes) and not self.is_mixed and _match_all(routes, request.get(PAYLOADS_WITHIN, ""))
+        if routes and not shows and (payloads == "always" or "unmask" in request):
+            raise Forbidden('this needs the right "payloads" for each route of the request')
+        limited = {**request, ONLY_ROUTES: sorted(routes)}
+        if not shows:
+            limited["withhold"] = "1"
+            limited.pop("unmask", None)
+        response = await self.keep(limit, limited, to_plain(await handler(control, limited)))
+        return {**(response if shows else hide_in_reasons(response)), WITHHELD: not shows}
+
+
+def matches(route: str, patterns: Iterable[str]) -> bool:
+    """Whether one of the patterns stands for a route."""
+    return any(fnmatchcase(route, pattern) for pattern in patterns)
+
+
+def _match_all(routes: Iterable[str], patterns: str) -> bool:
+    listed = [pattern for pattern in patterns.split(",") if pattern]
+    return all(matches(route, listed) for route in routes)
+
+
+async def _read_limit(control: ControlBus, right: Right, patterns: str) -> Limit:
+    config = control.config
+
+    async def find_senders() -> Mapping[str, frozenset[str]]:
+        return routes_by_target(config)
+
+    known = {*config.routes, *(item.route for item in await control.query(message_queries.routes))}
+    routes = frozenset(name for name in known if _match_all([name], patterns))
+    return Limit(control, right, patterns, routes, await control.remember("routes by target", find_senders))

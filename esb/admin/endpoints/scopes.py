@@ -1,0 +1,46 @@
+"""The ways in which endpoints are limited to routes. An endpoint without a scope needs its role."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from esb.admin.access import named_routes as named
+from esb.admin.access import own_entries as own
+from esb.admin.access.route_scope import RouteScope
+
+SEE_HEALTH: Final = RouteScope(("see",))
+SEE_STATUS: Final = RouteScope(("see",), keep=own.in_status, is_mixed=True)
+SEE_TRAFFIC: Final = RouteScope(("see",), keep=own.in_traffic)
+SEE_SUMMARY: Final = RouteScope(("see",), keep=own.in_summary)
+SEE_ALERTS: Final = RouteScope(("see",), keep=own.in_alerts)
+SEE_QUALITY: Final = RouteScope(("see",), keep=own.in_quality)
+SEE_ACTIVITY: Final = RouteScope(("see",), named.of_shown_part, own.in_activity)
+SEE_LAST_ANSWER: Final = RouteScope(("see",), named.of_own_target, own.in_last_answer)
+SEE_ROUTE: Final = RouteScope(("see",), named.of_route)
+SEE_TARGET: Final = RouteScope(("see",), named.of_shown_target, own.in_target)
+SEE_OWN_TARGET: Final = RouteScope(("see",), named.of_own_target)
+SEE_SELECTION: Final = RouteScope(("see",), named.of_selection)
+SEE_NAMES: Final = RouteScope(("see",), keep=own.in_names)
+SEE_MESSAGE: Final = RouteScope(("see",), named.of_message, own.in_message)
+SEE_EXPLANATION: Final = RouteScope(("see",), named.of_message)
+SEE_TRACE: Final = RouteScope(("see",), named.of_trace, own.in_trace)
+SEE_WAITING: Final = RouteScope(("see",), named.of_selection, own.in_waiting)
+SEE_REPLAYS: Final = RouteScope(("see",), keep=own.in_replays)
+SEE_REPLAY: Final = RouteScope(("see",), named.of_replay)
+
+REPLAY_SELECTION: Final = RouteScope(("replay",), named.of_selection)
+REPLAY_RUN: Final = RouteScope(("replay",), named.of_replay)
+REPLAY_MESSAGE: Final = RouteScope(("replay",), named.of_message)
+REPLAY_TARGET: Final = RouteScope(("replay",), named.of_own_target)
+
+EDIT_SELECTION: Final = RouteScope(("edit",), named.of_selection)
+EDIT_MESSAGE: Final = RouteScope(("edit",), named.of_message)
+EDIT_ROUTE: Final = RouteScope(("edit",), named.of_route)
+
+PAUSE_PART: Final = RouteScope(("pause",), named.of_own_part)
+PAUSE_TARGET: Final = RouteScope(("pause",), named.of_own_target)
+
+SEE_VERSIONS: Final = RouteScope(("apply", "approve"))
+SEE_CHANGE: Final = RouteScope(("apply", "approve"), named.of_change)
+APPLY_CHANGE: Final = RouteScope(("apply",), named.of_change, own.in_applied)
+APPROVE_CHANGE: Final = RouteScope(("approve",), named.of_change)

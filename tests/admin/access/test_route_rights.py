@@ -1,0 +1,231 @@
+"""Rights by route: every endpoint and page is tried with and without each right, on an own and on another route."""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
+from typing import Any, get_args
+
+import pytest
+from support.page_bus import PageBus, open_page_bus
+from support.users import SECTIONS, bearer, limited_user, sign_in
+
+from esb import Reply
+from esb.admin.access.rights import Principal, with_grants
+from esb.admin.endpoints import ENDPOINTS, Endpoint
+from esb.config.loader import load
+from esb.config.model import Right, UserSpec
+from esb.errors import ConfigError, Rejected
+from esb.plugin.registry import load_plugins
+from esb.store.operator.config_history import requested_plan
+from esb.testing.harness import write_config
+
+RIGHTS = get_args(Right)
+ROUTE = """
+[target.{0}-erp]
+memory = "{0}-erp"
+[route.{0}]
+from = {{ memory = "{0}" }}
+do = [{{ read = "json" }}]
+keys = {{ order = "{{body.id}}" }}
+bad = "quarantine"
+cases = [{{ name = "kept", when = "body.kept", to = ["archive"] }}, {{ name = "rest", otherwise = true, to = ["{0}-erp"] }}]
+"""
+CONFIG = (
+    'esb = 1\n[defaults]\nowner = "IT"\n[target.archive]\nmemory = "archive"\n'
+    + ROUTE.format("shop")
+    + ROUTE.format("payroll")
+    + SECTIONS["ada"]
+    + "".join(limited_user(right, f'"sho*" = ["{right}"]') for right in RIGHTS)
+    + limited_user("all", f"shop = {json.dumps(RIGHTS)}")
+    + limited_user("mixed", 'shop = ["payloads"], payroll = ["see"]')
+    + limited_user("reader", 'shop = ["payloads"]', role="viewer")
+)
+OWN, OTHER = "Zaunkoenig", "Rotkehlchen"
+"""They stand in the bodies, answers and reasons of the routes shop and payroll."""
+
+
+@pytest.fixture
+async def bus(tmp_path: Path) -> AsyncIterator[PageBus]:
+    """Each route has a delivered, a dead and a quarantined message, and one that waits for the shared target."""
+    async with open_page_bus(tmp_path, CONFIG) as opened:
+        opened.harness.targets["archive"].answer("down for 1h")
+        for route, mark in (("shop", OWN), ("payroll", OTHER)):
+            refusal = Rejected(f"no customer '{mark}'", evidence=mark.encode())
+            opened.harness.targets[f"{route}-erp"].answer(Reply(status=200, body=mark.encode()), refusal)
+            bodies = [json.dumps({"id": f"{route}-{n}", "text": mark, "kept": n == 2}) for n in range(3)]
+            for body in (*bodies, f"{{{mark}"):
+                await opened.harness.send(route, body)
+                await opened.harness.settled()
+        yield opened
+
+
+async def call(bus: PageBus, user: str, path: str, **body: Any) -> tuple[int, Any]:
+    """A POST when there is a body."""
+    response = await bus.client.request("POST" if body else "GET", path, json=body or None, headers=bearer(user))
+    return response.status, await response.json()
+
+
+async def ids_of(bus: PageBus, route: str) -> list[str]:
+    """The delivered, the dead, the waiting and the quarantined one."""
+    return [item["id"] for item in (await call(bus, "ada", f"/messages?route={route}"))[1]["messages"]][::-1]
+
+
+async def ask(bus: PageBus, user: str, endpoint: Endpoint, values: dict[str, Any]) -> tuple[int, str]:
+    """Calls an endpoint with those of the values that it has parameters for."""
+
+    def select(place: str) -> dict[str, Any]:
+        return {p.name: values[p.name] for p in endpoint.parameters if p.place == place and p.name in values}
+
+    path = endpoint.path.format_map({name: values.get(name, "x") for name in (p.name for p in endpoint.parameters)})
+    body = select("body") if endpoint.method == "POST" else None
+    response = await bus.client.request(endpoint.method, path, params=select("query"), json=body, headers=bearer(user))
+    return response.status, await response.text()
+
+
+def aim_at(endpoint: Endpoint, route: str, uid: str) -> dict[str, Any]:
+    """Parameters that name a route, its target and its dead message."""
+    values = {
+        "route": route, "target": f"{route}-erp", "id": uid, "ids": [uid], "kind": "dead", "scope": "route",
+        "name": f"{route}-erp" if endpoint.path == "/config/target" else route, "reason": "test", "rule": "r",
+        "text": "{}", "base": "0", "dry": True, "plan": "0" * 12, "key": "k.k",
+    }  # fmt: skip
+    return values | ({"body": base64.b64encode(b"{}").decode()} if endpoint.method == "POST" else {"body": "1"})
+
+
+def list_unaimed(endpoint: Endpoint) -> Iterator[dict[str, Any]]:
+    """Parameters that select everything, or the shared target."""
+    for kind in ("dead", "quarantine"):
+        yield {"kind": kind, "answers": "1", "body": "1"}
+    yield {"kind": "dead", "q": "payroll"}
+    yield {"kind": "dead", "scope": "target", "name": "archive", "target": "archive", "id": "payroll-1"}
+
+
+async def test_an_endpoint_needs_its_right_and_one_without_a_scope_is_refused(bus: PageBus) -> None:
+    uid = (await ids_of(bus, "shop"))[1]
+    for endpoint in ENDPOINTS:
+        if endpoint.needed_role == "editor":  # tables and forms name their users
+            continue
+        for right in (*RIGHTS, "all"):
+            rights = endpoint.scope.rights if endpoint.scope else ()
+            has_right = bool(rights) and (right == "all" or right in rights or "see" in rights)
+            is_allowed = has_right and (endpoint.payloads != "always" or right == "all")
+            status, text = await ask(bus, right, endpoint, aim_at(endpoint, "shop", uid))
+            assert (status != 403, status < 500) == (is_allowed, True), (right, endpoint.path, text)
+    assert (await bus.client.get("/metrics", headers=bearer("all"))).status == 403
+
+
+async def test_no_endpoint_shows_or_changes_another_route(bus: PageBus) -> None:
+    assert (await call(bus, "ada", "/replays", name="payroll", kind="delivered", all=True, route="payroll"))[0] == 200
+    await bus.harness.advance(60)
+    others, before = await ids_of(bus, "payroll"), await call(bus, "ada", "/messages?route=payroll")
+    for endpoint in (item for item in ENDPOINTS if item.needed_role != "editor"):
+        status, text = await ask(bus, "all", endpoint, aim_at(endpoint, "payroll", others[1]))
+        named = {item.name for item in endpoint.parameters} & {"route", "target", "id", "name"}
+        assert status == 403 or not named, (endpoint.path, text)
+        for values in list_unaimed(endpoint):
+            status, text = await ask(bus, "all", endpoint, values) if endpoint.method == "GET" else (200, "")
+            leaked = [word for word in (OTHER, *others, *(["payroll"] if status == 200 else [])) if word in text]
+            assert (status < 500, leaked) == (True, []), (endpoint.path, values, text)
+    assert await call(bus, "ada", "/messages?route=payroll") == before
+
+
+@pytest.mark.parametrize(
+    ("path", "fields", "result"),
+    [("/held/dead/release", {}, "released"), ("/held/dead/discard", {}, "discarded"),
+     ("/replays", {"name": "again", "kind": "dead"}, "selected"),
+     ("/replays", {"name": "again", "kind": "delivered"}, "selected"),
+     ("/held/dead/release", {"delivered": True, "target": "shop-erp"}, "released")],
+)  # fmt: skip
+async def test_a_bulk_action_takes_only_the_items_of_own_routes(
+    bus: PageBus, path: str, fields: dict[str, Any], result: str
+) -> None:
+    before = await call(bus, "ada", "/messages?route=payroll")
+    _, response = await call(bus, "all", path, all=True, reason="test", within="*", **fields)
+    assert response[result] == 1 + ("delivered" in fields)
+    await bus.harness.advance(60)
+    assert await call(bus, "ada", "/messages?route=payroll") == before
+    assert len((await call(bus, "see", "/replays"))[1]["replays"]) == (path == "/replays")
+
+
+async def test_a_limit_counts_only_the_messages_of_own_routes(bus: PageBus) -> None:
+    own = await ids_of(bus, "shop")
+    assert [item["id"] for item in (await call(bus, "see", "/messages?limit=1"))[1]["messages"]] == own[-1:]
+    assert [item["id"] for item in (await call(bus, "see", "/search?limit=1"))[1]["found"]] == own[-1:]
+    assert (await call(bus, "see", "/summary"))[1]["held"] == {"dead": 1, "parked": 0, "quarantine": 1}
+    assert [item["name"] for item in (await call(bus, "see", "/status"))[1]["targets"]] == ["archive", "shop-erp"]
+
+
+async def test_a_shared_target_and_the_whole_bus_are_not_paused_with_the_right_for_one_route(bus: PageBus) -> None:
+    assert (await call(bus, "pause", "/pause", scope="target", name="shop-erp", reason="test"))[0] == 200
+    assert (await call(bus, "pause", "/pause", scope="target", name="archive", reason="test"))[0] == 403
+    assert (await call(bus, "pause", "/resume", scope="bus"))[0] == 403
+
+
+@pytest.mark.parametrize("user", ["mixed", "reader", "see"])
+async def test_payloads_are_shown_and_recorded_for_their_route_only(bus: PageBus, user: str) -> None:
+    own, other = (await ids_of(bus, "shop"))[1], (await ids_of(bus, "payroll"))[1]
+    for path in (f"/messages/{other}?body=1&payloads_within=*&within=*", "/held/dead/show?body=1", f"/trace/{other}"):
+        assert OTHER not in str(await call(bus, user, path)), path
+    assert (await call(bus, "ada", "/actions?what=view+payloads"))[1]["actions"] == []
+    for path in (f"/messages/{own}?body=1", "/held/dead/show?route=shop", f"/explain/{own}?steps=1", "/trace/shop-1"):
+        assert (OWN in str(await call(bus, user, path))) == (user != "see"), path
+    views = (await call(bus, "ada", f"/actions?what=view+payloads&who={user}"))[1]["actions"]
+    assert bool(views) == (user != "see")
+
+
+async def test_the_pages_open_for_a_limited_user_and_have_nothing_of_other_routes(bus: PageBus) -> None:
+    own, others = await ids_of(bus, "shop"), await ids_of(bus, "payroll")
+    token = await sign_in(bus.client, "", "all")
+    lists = ("routes", "targets", "alerts", "messages", "held/dead", "held/dead/replay", "replays", "playground")
+    parts = ("routes/shop", "targets/shop-erp", "targets/archive", f"held/dead/item/{own[1]}", "config", "config/plan")
+    for path in ("/", *(f"/ui/{name}" for name in (*lists, *parts, *(f"messages/{uid}" for uid in own)))):
+        text = await bus.text(path)
+        assert [word for word in ("payroll", OTHER, "/ui/system", *others) if word in text] == [], path
+    assert OWN in await bus.text(f"/ui/messages/{own[0]}")
+    for path in (f"messages/{others[0]}", "held/dead?route=payroll", "system", "audit", "map"):
+        await bus.text(f"/ui/{path}", 403)
+    for route, status in (("payroll", 403), ("shop", 200)):
+        assert (
+            await bus.client.post(f"/ui/routes/{route}/pause", data={"csrf": token, "reason": "x"})
+        ).status == status
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "status"),
+    [
+        ('memory = "shop-erp"', 'memory = "shop-erp"\nconcurrency = 2', 200),
+        ('to = ["shop-erp"]', 'to = ["shop-erp", "archive"]', 200),
+        ('to = ["payroll-erp"]', 'to = ["shop-erp"]', 403),
+        ('memory = "archive"', 'memory = "archive"\nconcurrency = 2', 403),
+        ('"sho*" = ["apply"]', '"*" = ["apply"]', 403),
+        ('owner = "IT"', 'owner = "Sales"', 403),
+        ("", "", 403),
+    ],
+)
+async def test_the_right_to_apply_holds_for_changes_of_own_routes_only(
+    tmp_path: Path, old: str, new: str, status: int
+) -> None:
+    async with open_page_bus(tmp_path, CONFIG) as bus:
+        running = bus.harness.bus.config
+        file = write_config(tmp_path, CONFIG.replace(old, new), {} if old else {"contracts/a@1.json": "{}"})
+        plan = requested_plan(running, load(file, load_plugins()), {}).hash
+        assert (await call(bus, "approve", "/apply", plan=plan))[0] == 403
+        assert (await call(bus, "apply", "/apply", plan=plan, break_glass=True, reason="x"))[0] == 403
+        assert ((await call(bus, "approve", "/approve", plan=plan, key="k.k"))[0] == 403) == (status == 403)
+        assert (await call(bus, "apply", "/apply", plan=plan))[0] == status
+        assert (bus.harness.bus.config.hash != running.hash) == (status == 200)
+
+
+def test_the_payloads_of_a_limited_section_do_not_spread_to_the_routes_of_another() -> None:
+    sections = [UserSpec(role="editor", payloads=True, rights={"shop": ("see",)}), UserSpec(role="viewer")]
+    caller = with_grants(Principal(role="editor"), sections)
+    assert (caller.role, caller.sees_payloads_of("shop"), caller.sees_payloads_of("payroll")) == ("viewer", True, False)
+
+
+@pytest.mark.parametrize("rights", ['shpo = ["see"]', '"a,*" = ["see"]', "shop = []", 'shop = ["read"]'])
+def test_a_right_that_cannot_work_is_an_error(tmp_path: Path, rights: str) -> None:
+    with pytest.raises(ConfigError, match=r"rights|E830"):
+        load(write_config(tmp_path, CONFIG + limited_user("odd", rights), {}), load_plugins())
