@@ -95,7 +95,7 @@ async def open_store(
         parts = StoreParts(folder, clock, writer, readers, backlog, space)
         parts.numbers, parts.cipher = connection.numbers, cipher
         parts.inflight = journal
-        parts.bodies = BodyFiles(folder / "bodies", connection.numbers.next_body, durable=durable)
+        parts.bodies = BodyFiles(folder / "bodies", connection.numbers.next_body, durable=durable, cipher=cipher)
         parts.bodies.delete_unreferenced(start.files)
         store = Store(parts, start)
         stack.push_async_callback(_close_writer, writer, store, _start_writer(writer))

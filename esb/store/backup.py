@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import os
 import shutil
 import sqlite3
@@ -12,12 +11,12 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from esb.errors import StoreCorrupt, StoreError
+from esb.errors import BodyDamaged, StoreCorrupt, StoreError
 from esb.store.operator import restored_copy
 from esb.store.operator.restored_copy import CopyMark
 from esb.store.outbox import accounting
 from esb.store.sqlite import migrations, open_checks
-from esb.store.sqlite.body_file import PIECE_BYTES
+from esb.store.sqlite.body_file import BodyFile
 from esb.store.sqlite.open_checks import DATABASE_NAME, as_disk_error, as_store_error, connect_read_only, fsync_folder
 
 _BODIES = "SELECT file, sha256 FROM body WHERE file IS NOT NULL"
@@ -152,26 +151,16 @@ def copy_rows(source: sqlite3.Connection, copy: Path, at: float) -> None:
 
 
 def copy_bodies(rows: Path, bodies: Path, place: Path) -> None:
-    """Copies the bodies that the rows name, and compares each with its SHA-256."""
+    """Copies the bodies that the rows name, and checks each."""
     place.mkdir(mode=0o700, exist_ok=True)
     with closing(sqlite3.connect(rows, isolation_level=None)) as db:
         for name, digest in db.execute(_BODIES).fetchall():
-            if _copy_body(bodies / name, place / name) != digest and digest is not None:
-                raise StoreCorrupt(f"{bodies / name} is not the body that was accepted")
+            try:
+                BodyFile(bodies, name).copy_to(place, digest)
+            except BodyDamaged:
+                raise StoreCorrupt(f"{bodies / name} is not the body that was accepted") from None
     fsync_folder(place)
     fsync_folder(place.parent)
-
-
-def _copy_body(body: Path, copy: Path) -> bytes:
-    """Copies and fsyncs a body; returns its SHA-256."""
-    digest = hashlib.sha256()
-    with body.open("rb") as source, copy.open("wb") as target:
-        while piece := source.read(PIECE_BYTES):
-            target.write(piece)
-            digest.update(piece)
-        target.flush()
-        os.fsync(target.fileno())
-    return digest.digest()
 
 
 def _fsync(file: Path) -> None:

@@ -14,7 +14,8 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from esb.errors import Unavailable
+from esb.errors import StoreError, Unavailable
+from esb.store.sealed_files import read_sealed, seal_for
 from esb.store.sqlite.open_checks import fsync_folder
 
 LOCK_POLL_S: Final = 0.02
@@ -68,9 +69,11 @@ class GrantFile:
 
     def _read(self) -> Grant:
         try:
-            return msgspec.json.decode(self._path.read_bytes(), type=Grant)
+            return msgspec.json.decode(read_sealed(self._path), type=Grant)
         except FileNotFoundError:
             return Grant(self._configured)
+        except StoreError as error:
+            raise Unavailable(f"the refresh token cannot be read: {error}", code="D880") from error
         except msgspec.DecodeError as error:
             reason = f"{self._path} is damaged; put a new refresh token into the secret"
             raise Unavailable(reason, code="D880") from error
@@ -78,7 +81,7 @@ class GrantFile:
     def _write(self, grant: Grant) -> None:
         part = self._path.with_suffix(".part")
         with open(part, "wb", opener=_open_private) as file:
-            file.write(msgspec.json.encode(grant))
+            file.write(seal_for(self._path, msgspec.json.encode(grant)))
             file.flush()
             os.fsync(file.fileno())
         part.replace(self._path)

@@ -7,7 +7,7 @@ import gzip
 import json
 import re
 import sqlite3
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, closing, suppress
 from pathlib import Path
 from urllib.parse import quote, urlencode
@@ -121,9 +121,9 @@ def marked(name: str) -> str:
     return f"Jörg Qz{name}7 O'Samsa & Co"
 
 
-def marks_in(text: str) -> set[str]:
+def marks_in(text: str, pattern: re.Pattern[str] = _MARK) -> set[str]:
     """The marks in a text, also within Base64, gzip and UTF-16."""
-    return {mark for view in (text, *_decoded(text)) for mark in _MARK.findall(view)}
+    return {mark for view in (text, *_decoded(text)) for mark in pattern.findall(view)}
 
 
 def _decoded(text: str) -> Iterator[str]:
@@ -167,8 +167,8 @@ def _fail(delivery: Delivery) -> None:
     raise ValueError(_repeat(delivery))
 
 
-def _write_files(folder: Path, http: int, admin: int) -> None:
-    config = CONFIG.replace("HTTP_PORT", str(http)).replace("ADMIN_PORT", str(admin)) + USERS
+def _write_files(folder: Path, http: int, admin: int, change: Callable[[str], str]) -> None:
+    config = change(CONFIG.replace("HTTP_PORT", str(http)).replace("ADMIN_PORT", str(admin)) + USERS)
     for name, text in {**FILES, "routes.toml": config}.items():
         (folder / name).parent.mkdir(mode=0o755, exist_ok=True)
         (folder / name).write_text(text)
@@ -208,10 +208,13 @@ async def _plant(bus: Harness, port: int) -> None:
 
 
 @asynccontextmanager
-async def marked_bus(folder: Path, admin: int) -> AsyncIterator[tuple[Harness, list[str]]]:
-    """The bus and the ids of its messages. Its sources and its database are real; `admin` is the port of its users."""
+async def marked_bus(
+    folder: Path, admin: int, change: Callable[[str], str] = str
+) -> AsyncIterator[tuple[Harness, list[str]]]:
+    """The bus and the ids of its messages. Its sources and its database are real; `admin` is the port of its users.
+    `change` edits the text of its configuration."""
     port = free_port()
-    _write_files(folder, port, admin)
+    _write_files(folder, port, admin, change)
     registry = load_config_plugins(folder / "routes.toml")
     config = load(folder / "routes.toml", registry)
     async with open_config_harness(config, registry, folder, real=["table"], sources=True) as bus:

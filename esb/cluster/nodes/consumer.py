@@ -18,7 +18,7 @@ from esb.cluster.nodes.receipts import Receipts
 from esb.cluster.nodes.sent_deliveries import SentDeliveries, settled_future
 from esb.cluster.nodes.unacked_frames import UnackedFrame, UnackedFrames
 from esb.cluster.rabbitmq.interfaces import Broker, ReceivedFrame
-from esb.cluster.rabbitmq.wire_format import DeliveryFrame, DeliveryReceipt, WireDelivery, decode_deliveries, from_wire
+from esb.cluster.rabbitmq.wire_format import DeliveryFrame, DeliveryReceipt, WireDelivery, from_wire
 from esb.delivery.flow_control import FlowControl
 from esb.delivery.outbox_relay import PrefetchWindow, ReadyRows
 from esb.errors import DecodeError
@@ -245,7 +245,7 @@ class DeliveryConsumer:
 
     async def _unpack(self, frame: ReceivedFrame) -> None:
         try:
-            content = decode_deliveries(frame.body)
+            content, has_content = self._receipts.frames.decode_deliveries(frame.body)
         except DecodeError as error:
             log.error("a frame of %s cannot be read and is set aside: %s", frame.queue, error)
             await self._broker.discard(frame)
@@ -275,6 +275,8 @@ class DeliveryConsumer:
             if item.row in known_receipts:
                 # The origin node sent it again: the receipt was lost.
                 self._settle_until_written(self._repeat_outcome(row, known_receipts[item.row]))
+            elif not has_content:
+                self._return_row(row, RESEND_DELAY_S)
             elif item.row in blocked_rows:
                 self._return_row(row)
             elif item.order_key is None:

@@ -28,6 +28,7 @@ from esb.cluster.nodes.receipts import Receipts
 from esb.cluster.nodes.sent_deliveries import SentDeliveries
 from esb.cluster.rabbitmq.broker import RabbitMQBroker
 from esb.cluster.rabbitmq.control_channel import RabbitMQControlChannel
+from esb.cluster.rabbitmq.encrypted_frames import FrameCipher
 from esb.cluster.rabbitmq.interfaces import ReceivedFrame
 from esb.cluster.rabbitmq.server_settings import parse_server
 from esb.cluster.rabbitmq.topology import PartitionedQueue, Topology
@@ -36,8 +37,6 @@ from esb.cluster.rabbitmq.wire_format import (
     MAX_FRAME_BYTES,
     MAX_FRAME_DELIVERIES,
     DeliveryReceipt,
-    decode_deliveries,
-    decode_receipts,
 )
 from esb.config.model import Config, ReplySpec, TargetSpec
 from esb.delivery.batch_collector import BatchCollector
@@ -52,6 +51,7 @@ from esb.store import Store
 from esb.store.cluster import broker_sent
 from esb.store.outbox.aggregates import GroupKey
 from esb.store.records import NewDelivery
+from esb.store.sealed_files import DEAD_FRAMES_FOLDER, seal_for
 from esb.store.write_retry import write_until_done
 
 log = logging.getLogger("esb.cluster")
@@ -87,13 +87,14 @@ class GroupNode:
         queues = [*self.queues, *self.topology.key_queues.names, self.topology.receipt_queue(self.node)]
         self.server = server = parse_server(config.bus, services, config.folder)
         self.broker = RabbitMQBroker(server, self.topology, self.node, queues, services.health)
-        self.control_channel = RabbitMQControlChannel(server, config.bus.name, self.node, services.health)
+        self.frames = FrameCipher(store.cipher, services.health)
+        self.control_channel = RabbitMQControlChannel(server, config.bus.name, self.node, services.health, self.frames)
         self.windows = {name: PrefetchWindow(name, store, clock) for name in config.targets}
         self.sent_deliveries = SentDeliveries(
             store, clock, self.windows, config.targets, pending_replies, replies, enqueue
         )
         self.leases = Leases(self.broker, self.topology)
-        self.receipts = Receipts(store, self.broker, self.topology)
+        self.receipts = Receipts(store, self.broker, self.topology, self.frames)
         self.idempotency_keys: IdempotencyKeys | None = None
         self.partitions: KeyPartitions | None = None
         self.consumers: dict[str, DeliveryConsumer] = {}
@@ -138,6 +139,7 @@ class GroupNode:
             partial(membership.broadcast, "keys"),
             membership.member_list.name_of,
             decided,
+            self.frames,
         )
         membership.message_handlers["keys"] = self.idempotency_keys.on_decision
         return self.idempotency_keys
@@ -214,7 +216,7 @@ class GroupNode:
                 lane.name, PartitionedQueue(consumer.queues), self.windows[lane.name], self.sent_deliveries,
                 self._store, self.broker,
                 lane.flow, consumer.add_local, self._batch_collector(lane), lane.outcomes.policy.needs_begin_record,
-                MAX_ANSWER_BYTES if is_owner_target(lane.name) else MAX_FRAME_BYTES,
+                self.frames, MAX_ANSWER_BYTES if is_owner_target(lane.name) else MAX_FRAME_BYTES,
             )  # fmt: skip
 
     def _batch_collector(self, lane: Lane) -> BatchCollector | None:
@@ -339,7 +341,7 @@ class GroupNode:
     async def _on_receipts(self, frame: ReceivedFrame) -> None:
         """Commits the outcomes of this node's deliveries, all of them before the frame is acknowledged."""
         try:
-            content = decode_receipts(frame.body)
+            content = self.frames.decode_receipts(frame.body)
         except DecodeError as error:
             log.error("a frame of receipts cannot be read and is set aside: %s", error)
             await self.broker.discard(frame)
@@ -356,7 +358,7 @@ class GroupNode:
         """Marks the deliveries of a frame that the broker dead-lettered as dead at their origin node. An unreadable
         frame is saved to a file."""
         try:
-            content = decode_deliveries(frame.body)
+            content, _ = self.frames.decode_deliveries(frame.body)
         except DecodeError:
             path = await asyncio.to_thread(_save_dead_frame, self._store.folder, frame.body)
             self._services.health("broker.dead-frames", "degraded", f"an unreadable frame is saved in {path}")
@@ -391,7 +393,7 @@ class GroupNode:
 
 def _save_dead_frame(folder: Path, body: bytes) -> Path:
     """Writes the bytes of a dead frame to a file named by their hash."""
-    path = folder / "dead-frames" / hashlib.sha256(body).hexdigest()
+    path = folder / DEAD_FRAMES_FOLDER / hashlib.sha256(body).hexdigest()
     path.parent.mkdir(exist_ok=True)
-    path.write_bytes(body)
+    path.write_bytes(seal_for(path, body))
     return path

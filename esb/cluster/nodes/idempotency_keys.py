@@ -13,6 +13,7 @@ from itertools import accumulate
 
 import msgspec
 
+from esb.cluster.rabbitmq.encrypted_frames import FrameCipher
 from esb.cluster.rabbitmq.interfaces import Broker, Disconnected, ReceivedFrame, Rejected, Unconfirmed
 from esb.cluster.rabbitmq.topology import PartitionedQueue
 from esb.cluster.rabbitmq.wire_format import MAX_ANSWER_BYTES, MAX_METADATA_BYTES
@@ -51,7 +52,9 @@ class IdempotencyKeys:
         broadcast: Callable[[bytes], Awaitable[None]],
         node_name: Callable[[str], str],
         decided: asyncio.Event,
+        frames: FrameCipher,
     ) -> None:
+        self._frames = frames
         self._store = store
         self._broker = broker
         self._queues = queues
@@ -104,7 +107,7 @@ class IdempotencyKeys:
                 frames.setdefault(self._queues.queue_for(f"{item.scope} {item.key}"), []).append(item)
         for queue, keys in frames.items():
             try:
-                await self._broker.publish(queue, _encode(keys), MEDIA_TYPE)
+                await self._broker.publish(queue, self._frames.seal(_encode(keys)), MEDIA_TYPE)
             except (Rejected, Unconfirmed, Disconnected) as error:
                 log.info("%d idempotency keys are requested again: %s", len(keys), error)
         self._requested |= dict.fromkeys(requested, now)
@@ -112,8 +115,12 @@ class IdempotencyKeys:
 
     async def on_request(self, frame: ReceivedFrame) -> None:
         """Decides the owners of requested keys, and sends the decision to all nodes."""
+        opened = self._frames.open(frame.body)
+        if not opened.is_whole:
+            await self._broker.acknowledge(frame)  # the request is repeated
+            return
         try:
-            keys = _decode(frame.body)
+            keys = _decode(opened.data)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
             log.error("a frame of keys cannot be read and is set aside: %s", error)
             await self._broker.discard(frame)

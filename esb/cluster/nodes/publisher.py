@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from esb.cluster.nodes.sent_deliveries import SentDeliveries
+from esb.cluster.rabbitmq.encrypted_frames import FrameCipher
 from esb.cluster.rabbitmq.interfaces import Broker, Disconnected, Rejected, Unconfirmed
 from esb.cluster.rabbitmq.topology import PartitionedQueue
 from esb.cluster.rabbitmq.wire_format import (
@@ -21,7 +22,6 @@ from esb.cluster.rabbitmq.wire_format import (
     MAX_METADATA_BYTES,
     DeliveryReceipt,
     WireDelivery,
-    encode_deliveries,
     metadata_bytes,
     to_wire,
 )
@@ -97,8 +97,10 @@ class Publisher:
         deliver_locally: Callable[[StoredDelivery], None],
         collector: BatchCollector | None,
         needs_begin_record: Callable[[StoredDelivery], bool],
+        frames: FrameCipher,
         max_bytes: int = MAX_FRAME_BYTES,
     ) -> None:
+        self._frames = frames
         self._max_bytes = max_bytes
         self._target = target
         self._window = window
@@ -263,7 +265,9 @@ class Publisher:
         slots = [self._store.inflight.enter("delivery", row.row) for row in frame.rows if self._needs_begin_record(row)]
         try:
             await self._broker.publish(
-                frame.queue, encode_deliveries(self._store.node, self._target, frame.deliveries), DELIVERIES
+                frame.queue,
+                self._frames.encode_deliveries(self._store.node, self._target, frame.deliveries),
+                DELIVERIES,
             )
         except (Rejected, Unconfirmed, Disconnected) as error:
             log.info(

@@ -13,6 +13,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.cluster.rabbitmq.encrypted_frames import FrameCipher
 from esb.cluster.rabbitmq.interfaces import Broker, Disconnected, Rejected, Unconfirmed
 from esb.cluster.rabbitmq.topology import Topology
 from esb.cluster.rabbitmq.wire_format import (
@@ -22,7 +23,6 @@ from esb.cluster.rabbitmq.wire_format import (
     RECEIPTS,
     DeliveryReceipt,
     WireDelivery,
-    encode_receipts,
 )
 from esb.errors import EsbError, describe
 from esb.store import Store
@@ -65,7 +65,8 @@ class ReceiptBundle(Struct, frozen=True):
 class Receipts:
     """Stores and sends receipts. Its two tasks, `write_pending` and `send_stored`, run until cancelled."""
 
-    def __init__(self, store: Store, broker: Broker, topology: Topology) -> None:
+    def __init__(self, store: Store, broker: Broker, topology: Topology, frames: FrameCipher | None = None) -> None:
+        self.frames = frames or FrameCipher()
         self._store = store
         self._broker = broker
         self._topology = topology
@@ -164,7 +165,8 @@ class Receipts:
         queue = self._topology.receipt_queue(node)
         while bundles:
             some = _count_fitting(bundles)
-            frame = encode_receipts(self._store.node, [item for bundle in bundles[:some] for item in bundle.receipts])
+            receipts = [item for bundle in bundles[:some] for item in bundle.receipts]
+            frame = self.frames.encode_receipts(self._store.node, node, receipts)
             try:
                 await self._broker.publish(queue, frame, RECEIPTS)
             except (Rejected, Unconfirmed, Disconnected) as error:

@@ -29,6 +29,7 @@ from esb.cluster.rabbitmq.connect import (
     raise_if_cancelled,
     watch_consumer,
 )
+from esb.cluster.rabbitmq.encrypted_frames import FrameCipher
 from esb.cluster.rabbitmq.interfaces import ControlMessage, Disconnected
 from esb.errors import describe
 
@@ -48,7 +49,15 @@ class RabbitMQControlChannel:
     """Implements `interfaces.ControlChannel` over RabbitMQ. `run` keeps it connected until it is cancelled.
     `on_message` receives every broadcast, including this node's own."""
 
-    def __init__(self, server: Server, group: str, node: str, health: Callable[[str, str, str], None]) -> None:
+    def __init__(
+        self,
+        server: Server,
+        group: str,
+        node: str,
+        health: Callable[[str, str, str], None],
+        frames: FrameCipher | None = None,
+    ) -> None:
+        self._frames = frames or FrameCipher()
         self._server = server
         self._name = f"{group}.control"
         self._node = node
@@ -90,7 +99,11 @@ class RabbitMQControlChannel:
         if await self._is_blocked():
             raise Disconnected("the broker accepts nothing now")
         message = aio_pika.Message(
-            body, type=kind, expiration=seconds, reply_to=self._queue, correlation_id=about or None
+            self._frames.seal(body, kind),
+            type=kind,
+            expiration=seconds,
+            reply_to=self._queue,
+            correlation_id=about or None,
         )
         try:
             async with asyncio.timeout(SEND_TIMEOUT_S):
@@ -177,11 +190,13 @@ class RabbitMQControlChannel:
         self._health("control", "up", "")
 
     async def _receive(self, message: AbstractIncomingMessage) -> None:
+        opened = self._frames.open(message.body)
         received = ControlMessage(
-            message.type or "", message.body, message.reply_to or "", str(message.correlation_id or "")
+            message.type or "", opened.data, message.reply_to or "", str(message.correlation_id or "")
         )
         try:
-            await self.on_message(received)
+            if opened.is_whole or opened.data:
+                await self.on_message(received)
         except Disconnected as error:
             log.info("a reply to another node was lost: %s", error)
         finally:

@@ -19,6 +19,7 @@ from msgspec import Raw
 from esb.cluster.workers.ownership import key_owner, source_message_owner
 from esb.cluster.workers.rpc import WorkerClient, serve
 from esb.plugin.interfaces import Share
+from esb.store.sealed_files import read_sealed, seal_for
 from esb.store.sqlite.locations import find_stores, worker_folder
 
 POLL_INTERVAL_S = 0.5
@@ -120,13 +121,13 @@ class WorkerGroup:
         from an older position reads messages again, and they are recognised by their source message id."""
         path = self.shared_file(source, "checkpoint")
         part = path.with_suffix(f".{uuid4().hex}")
-        part.write_bytes(checkpoint)
+        part.write_bytes(seal_for(path, checkpoint))
         part.rename(path)
 
     def read_checkpoint(self, source: str) -> bytes | None:
-        """The saved position of a source; None when no worker has saved one."""
+        """The saved position of a source; None when no worker has saved one. Raises StoreError without its key."""
         path = self.shared_file(source, "checkpoint")
-        return (path.read_bytes() if path.exists() else b"") or None
+        return (read_sealed(path) if path.exists() else b"") or None
 
 
 class SourceShare(Share):

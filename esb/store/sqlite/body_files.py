@@ -7,14 +7,17 @@ import contextlib
 import hashlib
 import logging
 import os
+import threading
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Generator, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from esb.cipher import NO_CIPHER, Cipher
 from esb.errors import Invalid, StoreError
 from esb.store.records import NewBody
-from esb.store.sqlite.body_file import PIECE_BYTES, BodyFile, StoredBody
+from esb.store.sqlite.body_file import ENCRYPTED_SUFFIX, PIECE_BYTES, BodyFile, StoredBody
+from esb.store.sqlite.encrypted_file import Encryptor
 from esb.store.sqlite.locations import are_bodies_locked, lock_bodies
 from esb.store.sqlite.open_checks import as_disk_error, fsync_folder
 
@@ -59,8 +62,12 @@ def _refuse_write() -> int:
 class BodyFiles:
     """The folder of large bodies. `number` gives the row number of the next one; without it bodies can only be read."""
 
-    def __init__(self, folder: Path, number: Callable[[], int] = _refuse_write, *, durable: bool) -> None:
+    def __init__(
+        self, folder: Path, number: Callable[[], int] = _refuse_write, *, durable: bool, cipher: Cipher = NO_CIPHER
+    ) -> None:
         self.folder = folder
+        self._cipher = cipher
+        self._renaming = threading.Lock()
         self._next_number = number
         self._durable = durable
         self._unreferenced: dict[str, float] = {}
@@ -128,11 +135,11 @@ class BodyFiles:
     @contextmanager
     def _open_writer(self) -> Iterator[BodyWriter]:
         try:
-            sheet = BodyWriter(self.folder, str(self._next_number()), self._durable)
+            sheet = BodyWriter(self.file(str(self._next_number())), self._cipher, self._durable)
             try:
                 yield sheet
             finally:
-                sheet.discard()
+                sheet.close()
         except OSError as error:
             raise as_disk_error(error, "a body cannot be saved") from error
 
@@ -187,7 +194,9 @@ class BodyFiles:
         loose, self._to_remove = self._to_remove, []
         for name in loose:
             try:
-                (self.folder / name).unlink(missing_ok=True)
+                with self._renaming:
+                    self.file(name).plain_path.unlink(missing_ok=True)
+                    self.file(name).encrypted_path.unlink(missing_ok=True)
             except OSError as error:
                 # Its row is gone: the next start deletes the file.
                 log.warning("the body %s cannot be removed: %s", self.folder / name, error)
@@ -201,40 +210,88 @@ class BodyFiles:
 
     def delete_unreferenced(self, known: Collection[str]) -> int:
         """Deletes the files that no row names: at the start, before any source opens."""
-        orphans = [path for path in self.folder.iterdir() if path.name not in known and path.is_file()]
+        paths = self.folder.iterdir()
+        orphans = [path for path in paths if path.name.removesuffix(ENCRYPTED_SUFFIX) not in known and path.is_file()]
         for path in orphans:
             path.unlink()
         return len(orphans)
 
+    def unconverted(self) -> list[str]:
+        """The bodies that the current key has not encrypted. Blocks. Raises StoreError."""
+        with _reading("folder"):
+            names = {path.name.removesuffix(ENCRYPTED_SUFFIX) for path in self.folder.iterdir()}
+        return [name for name in sorted(names) if name.isdigit() and not self._is_converted(name)]
+
+    def _is_converted(self, name: str) -> bool:
+        with _reading(name), contextlib.suppress(FileNotFoundError):
+            return self.file(name).key_id() == self._cipher.key_id
+        return True
+
+    def convert(self, name: str) -> None:
+        """Encrypts a body with the current key. It can be read and removed meanwhile, and a kill leaves it whole.
+        Blocks. Raises BodyDamaged, StoreFull, StoreError."""
+        file = self.file(name)
+        try:
+            with contextlib.closing(BodyWriter(file, self._cipher, self._durable)) as writer:
+                for piece in file.pieces():
+                    writer.write(piece)
+                writer.flush()
+                with self._renaming:
+                    if file.plain_path.exists() or file.encrypted_path.exists():
+                        writer.rename()
+            self._sync_folder()
+            file.plain_path.unlink(missing_ok=True)
+            self._sync_folder()
+        except FileNotFoundError:
+            return  # its message was deleted
+        except OSError as error:
+            raise as_disk_error(error, f"body {name} cannot be encrypted") from error
+
+    def _sync_folder(self) -> None:
+        if self._durable:
+            fsync_folder(self.folder)
+
 
 class BodyWriter:
-    """Writes one body: temporary name, fsync, rename, fsync of the folder."""
+    """Writes one body: temporary name, fsync, rename, fsync of the folder. With a key no plain byte reaches the
+    disk."""
 
-    def __init__(self, folder: Path, name: str, durable: bool) -> None:
+    def __init__(self, body: BodyFile, cipher: Cipher, durable: bool) -> None:
         self.size = 0
-        self._name = name
-        self._folder = folder
+        self._body = body
         self._durable = durable
         self._digest = hashlib.sha256()
-        self._part = folder / f".{name}.part"
+        self._encryptor = Encryptor(cipher.keys.current, body.name) if cipher.is_on else None
+        self._part = body.folder / f".{body.name}.part"
         self._file = self._part.open("xb")
+        if self._encryptor is not None:
+            self._file.write(self._encryptor.header)
 
     def write(self, piece: bytes) -> None:
-        self._file.write(piece)
+        self._file.writelines([piece] if self._encryptor is None else self._encryptor.add(piece))
         self._digest.update(piece)
         self.size += len(piece)
 
-    def finish(self) -> NewBody:
+    def flush(self) -> None:
+        """Ends the file, which still has its temporary name."""
+        if self._encryptor is not None:
+            self._file.write(self._encryptor.finish())
         self._file.flush()
         if self._durable:
             os.fsync(self._file.fileno())
         self._file.close()
-        self._part.rename(self._folder / self._name)
-        if self._durable:
-            fsync_folder(self._folder)
-        return NewBody(file=self._name, size=self.size, sha256=self._digest.digest())
 
-    def discard(self) -> None:
+    def rename(self) -> None:
+        self._part.rename(self._body.plain_path if self._encryptor is None else self._body.encrypted_path)
+
+    def finish(self) -> NewBody:
+        self.flush()
+        self.rename()
+        if self._durable:
+            fsync_folder(self._body.folder)
+        return NewBody(file=self._body.name, size=self.size, sha256=self._digest.digest())
+
+    def close(self) -> None:
         """Removes an unfinished file."""
         with contextlib.suppress(OSError):
             self._file.close()

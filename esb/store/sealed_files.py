@@ -1,0 +1,62 @@
+"""The small files of the data folder that `[bus] encrypt` covers. Each is one sealed value."""
+
+from __future__ import annotations
+
+import fcntl
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Final
+
+from esb.cipher import BYTES_MARK, BYTES_PREFIX, Cipher
+from esb.config.durable_write import write_whole
+from esb.config.locations import bus_data_folder
+from esb.config.store_key import find_cipher
+from esb.errors import StoreError
+from esb.store.sqlite.open_checks import as_disk_error
+
+TOKENS_FOLDER: Final = "tokens"
+DEAD_FRAMES_FOLDER: Final = "dead-frames"
+
+
+def seal_for(path: Path, content: bytes) -> bytes:
+    """The bytes to write into this file."""
+    return find_cipher(path.parent).seal(content)
+
+
+def read_sealed(path: Path) -> bytes:
+    """The content of a file, encrypted or not. Raises OSError, and StoreError without its key."""
+    return _open(path, path.read_bytes(), find_cipher(path.parent))
+
+
+def _open(path: Path, stored: bytes, cipher: Cipher) -> bytes:
+    key_id = _key_id(stored)
+    if key_id is not None and cipher.keys.find(key_id) is None:
+        raise StoreError(f"{path} is encrypted with the key {key_id}, which [bus] encrypt lacks", code="S671")
+    return cipher.open(stored)
+
+
+def _key_id(stored: bytes) -> str | None:
+    return stored[len(BYTES_MARK) : BYTES_PREFIX].hex() if stored.startswith(BYTES_MARK) else None
+
+
+def find_sealed_files(store: Path) -> list[Path]:
+    """The files of the store in this folder, and those that all workers share."""
+    data = bus_data_folder(store)
+    return [
+        *(data / "leases").glob("*.checkpoint"),
+        *(data / TOKENS_FOLDER).glob("*.json"),
+        *(store / DEAD_FRAMES_FOLDER).glob("?" * 64),
+    ]
+
+
+def convert_sealed_file(path: Path, cipher: Cipher) -> None:
+    """Encrypts a file with the current key. Blocks. Raises StoreError."""
+    try:
+        with ExitStack() as stack, suppress(FileNotFoundError):
+            if _key_id(path.read_bytes()) == cipher.key_id:
+                return
+            # Other workers convert the file too, and a refresh token may be renewed meanwhile.
+            fcntl.flock(stack.enter_context(path.with_suffix(".lock").open("ab")), fcntl.LOCK_EX)
+            write_whole(path, cipher.seal(_open(path, path.read_bytes(), cipher)))
+    except OSError as error:
+        raise as_disk_error(error, f"{path} cannot be encrypted") from error
