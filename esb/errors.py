@@ -200,6 +200,16 @@ class Busy(Refusal):
         self.retry_after = retry_after
 
 
+class OverLimit(Busy):
+    """The caller is over the `limit` (A630) or the `quota` (A631) of the source."""
+
+    code = "A630"
+
+    def __init__(self, message: str, *, retry_after: float, code: str = "A630") -> None:
+        super().__init__(message, retry_after=retry_after)
+        self.code = code
+
+
 class NotReady(Busy):
     """A step or codec lacks something from another system, such as a schema. The message waits, at its source or in the
     store, and is planned again. `pending` ends when a request that is on its way has ended."""

@@ -15,7 +15,7 @@ from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError
 from esb.cli.terminal import print_document, print_json, print_line, print_text
 from esb.clock import SystemClock
-from esb.config.lint.review_days import check_review_days
+from esb.config.lint.review_days import check_review_days, check_source_sunsets
 from esb.config.loader import load_with_problems
 from esb.config.locations import find_config
 from esb.config.model import Config
@@ -78,6 +78,7 @@ def check_config(file: Path, registry: Registry) -> tuple[Config | None, list[Pr
     opened = asyncio.run(open_components(config, registry, today))
     problems += [problem for problem in opened if (problem.file, problem.line) not in lines]
     problems += check_review_days(config, today)
+    problems += check_source_sunsets(config, today)
     remaining, waived = apply_waivers(problems, config, today)
     remaining.sort(key=lambda problem: (problem.file or "", problem.line or 0, problem.column or 0))
     return config, remaining, waived

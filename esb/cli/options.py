@@ -25,13 +25,17 @@ def config_option(command: F) -> F:
         callback=_remember_file,
         help="The configuration file (default routes.toml).",
     )
-    environment = click.option(
+    return file(environment_option(command))
+
+
+def environment_option(command: F) -> F:
+    """Adds `--env prod` to a command."""
+    return click.option(
         "--env",
         expose_value=False,
         callback=_set_environment,
         help=f"The environment: also read routes.ENV.toml (default ${ENVIRONMENT_VARIABLE}).",
-    )
-    return file(environment(command))
+    )(command)
 
 
 def _remember_file(context: click.Context, _: click.Parameter, file: Path | None) -> Path | None:

@@ -15,11 +15,13 @@ from esb.admin.page.formats import format_count, format_duration, format_percent
 from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option
 from esb.cli.output import print_response, print_table
+from esb.cli.report_history import compare_periods, list_callers, list_changes, list_incidents
 from esb.cli.terminal import print_line
 from esb.config.tools.error_pages import read_error_page
 
 MAX_RANKED: Final = 10
 """Causes and slow targets in the text; `--json` has all."""
+MAX_CALLERS: Final = 50
 _ROUTE_COLUMNS: Final = ("accepted", "made", "refused", "open", "quarantined", "parked", "dead", "expired", "dropped")
 _TARGET_COLUMNS: Final = ("planned", "delivered", "waiting", "dead", "expired", "dropped")
 
@@ -30,10 +32,13 @@ _TARGET_COLUMNS: Final = ("planned", "delivered", "waiting", "dead", "expired", 
 @json_option
 @click.pass_context
 def report(context: click.Context, since: str, file: Path | None, as_json: bool) -> None:
-    """Report on a period: volume, failures, causes by cost, slowest targets, and cases that were never hit."""
+    """Report on a period: volume, failures, causes by cost, slowest targets, cases that were never hit,
+    incidents, who calls which version, and the period before."""
     context.meta["esb.headers"] = True  # a report is read as text, also in a mail from cron
     response = call_api(file, "GET", "/report", {"since": since})
     response["causes"].sort(key=lambda item: (-item["seconds"], item["name"]))
+    if "previous" in response:  # a bus of an earlier release may still run
+        response["comparison"] = compare_periods(response)
     print_response(response, as_json, _print_report)
 
 
@@ -64,7 +69,18 @@ def _print_report(response: Any) -> None:
     _print_ranking(
         "Slowest targets, from due to delivered", _rank_delays(targets), ["target", "mean", "95 %", "slowest"]
     )
+    if "comparison" in response:
+        _print_history(response)
     _print_section("Cases never hit", _list_unused_cases(response), ["route", "case", "among"])
+
+
+def _print_history(response: Any) -> None:
+    title = "Incidents" if response["alerts"] else "Incidents (no [alert] is configured)"
+    _print_ranking(title, list_incidents(response), ["at", "opened", "resolved after", "what"])
+    columns = ["source", "version", "sunset", "caller", "accepted", "refused", "last"]
+    _print_ranking("Callers, those of a version that ends first", list_callers(response), columns, MAX_CALLERS)
+    title = f"Against the period before, from {_minute(response['previous']['since'])}"
+    _print_section(title, list_changes(response["comparison"]), ["figure", "now", "before", "change"])
 
 
 def _minute(moment: str) -> str:
@@ -77,6 +93,10 @@ def _list_limits(response: Any) -> Iterator[str]:
         yield "the store has never had a message"
     elif datetime.fromisoformat(response["first"]) > datetime.fromisoformat(response["since"]):
         yield f"the store has no message from before {_minute(response['first'])}"
+    elif "previous" in response and response["first"] > response["previous"]["since"]:
+        yield f"the period before is incomplete: the store has no message from before {_minute(response['first'])}"
+    if response.get("incidents_since"):
+        yield f"incidents that were resolved before {_minute(response['incidents_since'])} are no longer kept"
     if pruned := sum(item["pruned"] for item in response["routes"]):
         yield (
             f"{format_count(pruned, 'message')} of this period, deleted by retain or not kept: "
@@ -129,10 +149,10 @@ def _basis(route: Mapping[str, int]) -> str:
     return f"{seen}; unknown for {route['pruned']:,} deleted" if route["pruned"] else seen
 
 
-def _print_ranking(title: str, rows: list[list[Any]], headers: list[str]) -> None:
-    _print_section(title, rows[:MAX_RANKED], headers)
-    if len(rows) > MAX_RANKED:
-        print_line(f"and {len(rows) - MAX_RANKED} more in --json")
+def _print_ranking(title: str, rows: list[list[Any]], headers: list[str], shown: int = MAX_RANKED) -> None:
+    _print_section(title, rows[:shown], headers)
+    if len(rows) > shown:
+        print_line(f"and {len(rows) - shown} more in --json")
 
 
 def _print_section(title: str, rows: list[list[Any]], headers: list[str]) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Mapping
 from datetime import date
@@ -23,6 +24,7 @@ from esb.plugin.effects import UNKNOWN_EFFECT, StepEffect
 from esb.plugin.interfaces import Component
 from esb.plugin.option_types import Duration, DurationOrOff, Expression, Percent, Rate, Size, Template
 from esb.plugin.remote_steps import requested_route
+from esb.plugin.sources import Version, dated_version
 
 Place = tuple[str | int, ...]
 """The path of a value in the configuration: `("route", "orders", "cases", 0, "when")`."""
@@ -96,6 +98,26 @@ class SourceSpec(ComponentSpec, frozen=True, kw_only=True):
     name: str | None = None  # of a subscription, whose position is stored under it
     sender: str = ""  # the address that gets digests of quarantined messages
     digest: Duration = Duration(86400)
+    limit: Rate | None = None  # of each caller
+    burst: int | None = None
+    quota: Rate | None = None
+    deprecated: date | None = None
+    sunset: date | None = None
+
+    @property
+    def version(self) -> Version | None:
+        """The days of its end; None when it has none."""
+        return dated_version("", self.deprecated, self.sunset) if self.deprecated or self.sunset else None
+
+    @property
+    def limit_policies(self) -> tuple[str, ...]:
+        """Its limits as items of the header `RateLimit-Policy`, which has whole numbers only."""
+        policies = []
+        for name, rate in (("rate", self.limit), ("day", self.quota)):
+            if rate is not None:
+                count = max(1, int(rate.count))
+                policies.append(f'"{name}";q={count};w={math.ceil(rate.seconds * count / rate.count)}')
+        return tuple(policies)
 
     @property
     def has_lag(self) -> bool:
@@ -211,6 +233,11 @@ class RouteSpec(Struct, frozen=True, kw_only=True):
     def recipients(self) -> tuple[RecipientSpec, ...]:
         """The items of every `to` of the route, including its cases."""
         return (*self.to, *(to for case in self.cases for to in case.to))
+
+    @property
+    def checks_versions(self) -> bool:
+        """Whether one of its own steps checks a contract without naming a version."""
+        return any(step.effect.is_check and "@" not in str(step.effect.contract) for step in self.do)
 
     @property
     def called_routes(self) -> tuple[str, ...]:

@@ -5,7 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from msgspec.structs import replace
+
 from esb.config.contracts.export import export_contract
+from esb.config.model import SourceSpec
 from esb.plugin.interfaces import AcceptedFormat
 from esb.routing.compiled_route import CompiledRoute, all_steps
 from esb.routing.planner import Planner
@@ -18,14 +21,16 @@ class RouteFormat:
     """The accepted format of a route's current configuration. It is computed once for each configuration, so that
     callers can read it as often as they like."""
 
-    def __init__(self, planner: Callable[[], Planner | None]) -> None:
+    def __init__(self, planner: Callable[[], Planner | None], source: SourceSpec) -> None:
+        self._source = source
         self._planner = planner
         self._known: tuple[Planner | None, AcceptedFormat] = None, AcceptedFormat()
 
     def __call__(self) -> AcceptedFormat:
         planner = self._planner()
         if planner is not None and planner is not self._known[0]:
-            self._known = planner, accepted_format(planner.route)
+            found, source = accepted_format(planner.route), self._source
+            self._known = planner, replace(found, version=source.version, limit_policies=source.limit_policies)
         return self._known[1]
 
 
@@ -53,6 +58,7 @@ def accepted_format(route: CompiledRoute) -> AcceptedFormat:
         contract=contract.name,
         schema=schema,
         schemas=schemas,
+        versions=[version.dated for version in getattr(contract, "versions", ())],
         answered=answered,
         follows_charset=follows_charset,
     )

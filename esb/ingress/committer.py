@@ -143,7 +143,7 @@ class Committer:
             if message.on_stored is not None:
                 message.on_stored()
             self._context.counters.accepted(self._route, seconds)
-            results.append(Accepted(id=item.message.uid, planned=_DONE))
+            results.append(Accepted(id=item.message.uid, planned=_DONE, version=item.version))
         return results
 
     async def _write_bodies(self, message: Incoming, prepared: Prepared) -> Acceptance:
@@ -182,7 +182,9 @@ class Committer:
         else:
             context.counters.accepted(self._route, context.clock.now() - started)
         planned = None if message.source_id is None else self._planning_result(acceptance.message, stored)
-        return Accepted(id=stored.uid, duplicate=stored.duplicate, reply=reply, planned=planned)
+        return Accepted(
+            id=stored.uid, duplicate=stored.duplicate, reply=reply, planned=planned, version=acceptance.version
+        )
 
     def _planning_result(self, message: NewMessage, stored: Stored) -> Callable[[], Awaitable[PlanResult]]:
         """The outcome of planning when it is known, else the wait for it. Of a quarantined message only the store knows

@@ -307,6 +307,7 @@ class Preparer:
             source=self._name,
             checkpoint=None if incoming.checkpoint is None else (self._name, incoming.checkpoint),
             position=incoming.position,
+            version=plan.version,
         )
 
     def _build_message(self, incoming: Incoming, data: bytes, now: float) -> Message:

@@ -17,6 +17,7 @@ from esb.config.policies.opening_hours import OpeningHours
 from esb.errors import EsbError, describe
 from esb.ingress.accepted_format import RouteFormat
 from esb.ingress.acceptor import Acceptor
+from esb.ingress.gate import Gate
 from esb.message.source_names import source_name
 from esb.plugin import blocking_adapter as threads
 from esb.plugin.interfaces import Share, Source
@@ -82,7 +83,7 @@ class SourceRunner(msgspec.Struct, frozen=True, kw_only=True):
     config: Callable[[], Config]
     planner: Callable[[str], Planner | None]
     end_pause: Callable[[SourceState], None]
-    make_acceptor: Callable[[SourceState], Acceptor]
+    make_acceptor: Callable[[SourceState], Acceptor | Gate]
     lease: Callable[[SourceState], AbstractAsyncContextManager[Share]]
     ordered_deliveries_ended: Callable[[], Awaitable[None]]
 
@@ -230,9 +231,9 @@ def _sibling_options(state: SourceState, config: Config) -> list[object]:
     return [spec.options for name, _, spec in sources_of(config) if name != state.name and spec.component.name == kind]
 
 
-async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share, acceptor: Acceptor) -> None:
+async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share, acceptor: Acceptor | Gate) -> None:
     encoding = declared_encoding(runner.planner(state.route.name))
-    accepted_format = RouteFormat(lambda: runner.planner(state.route.name))
+    accepted_format = RouteFormat(lambda: runner.planner(state.route.name), state.spec)
     context = replace(
         runner.services.context(state.spec, state.name), encoding=encoding, share=share,
         accepted_format=accepted_format, siblings=lambda: _sibling_options(state, runner.config()),
@@ -259,7 +260,7 @@ def _is_foreign(state: SourceState, source: Source) -> bool:
     return not state.spec.component.trusted or AdapterMembers.of(source).foreign
 
 
-async def _run_opened(state: SourceState, runner: SourceRunner, source: Source, acceptor: Acceptor) -> None:
+async def _run_opened(state: SourceState, runner: SourceRunner, source: Source, acceptor: Acceptor | Gate) -> None:
     state.has_failed = True  # a source that works ends only by its cancellation
     try:
         running = source.run(acceptor)

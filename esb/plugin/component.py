@@ -38,11 +38,13 @@ RESERVED_KEYS: Final[Mapping[str, frozenset[str]]] = {
 """Configuration keys that the bus reads itself and never passes to a plugin. A component whose name or options use one
 is refused at load. (`bad` of a source belongs to the plugin: it is the file source's folder. The route's own `bad`
 decides what happens to bad messages.)"""
+YIELDING_KEYS: Final[Mapping[str, frozenset[str]]] = {"source": frozenset({"limit", "quota", "deprecated", "sunset"})}
+"""Keys that the bus reads unless the component has an option of that name."""
 
 
 Trait = Literal[
     "subscription", "files", "http", "ordered", "line", "texts", "rows", "lists", "elements", "inferred columns",
-    "own names", "packed", "internal", "login", "appends", "delimited", "record",
+    "own names", "packed", "internal", "login", "appends", "delimited", "record", "waits",
 ]  # fmt: skip
 """A property of a source, target or codec that the bus acts on. `TRAITS` has the meanings."""
 TRAITS: Final[Mapping[Trait, str]] = {
@@ -51,6 +53,7 @@ TRAITS: Final[Mapping[Trait, str]] = {
     "http": "targets: sends HTTP requests to the URL in its main option, so `esb mock` can answer them. "
     "Sources: sends such requests, so its `auth` is a login for outgoing calls",
     "login": "sources: logs in at another system, so its `auth` is a login for outgoing calls",
+    "waits": "sources: `accept` waits for as long as `limit` or `quota` needs, and does not answer with `OverLimit`",
     "ordered": "targets: the receiver relies on the order, so `esb check` asks for `order_by`",
     "line": "sources and targets: two with the same main option share one connection, and run in one worker",
     "appends": "trusted targets: writes many deliveries at the cost of one, so that each call of its "

@@ -18,6 +18,7 @@ from esb.plugin.sources import (
     Seek,
     Share,
     Source,
+    Version,
 )
 from esb.plugin.steps import (
     MISS_ERROR,
@@ -77,6 +78,7 @@ __all__ = [
     "Step",
     "Target",
     "Text",
+    "Version",
     "instead",
     "value_for_missing",
 ]  # fmt: skip

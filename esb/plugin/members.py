@@ -14,6 +14,7 @@ from esb.errors import OptionError, describe
 from esb.message.message import Message
 from esb.plugin.effects import StepEffect
 from esb.plugin.old_names import OLD_NAMES
+from esb.plugin.sources import Version
 
 log = logging.getLogger("esb.plugins")
 
@@ -136,6 +137,8 @@ class StepMembers(_Members, frozen=True, kw_only=True):
     """Describes the step's result for a message, for `esb explain`."""
     apply_with_notes: Callable[[Message], tuple[Sequence[Message], Sequence[str]]] | None = None
     """Is called in place of `apply`, and returns notes too. `esb trace` and `esb test` show them with the message."""
+    apply_with_version: Callable[[Message, Callable[[Version], None]], Sequence[Message]] | None = None
+    """Is called in place of `apply`, with a function to which it gives the version of the message."""
     fields_read: Callable[[], Iterable[str]] | None = None
     """The paths of the body that the step reads. `esb explain` names the other fields as never used."""
     programs: Sequence[Any] = ()
@@ -148,6 +151,7 @@ class StepMembers(_Members, frozen=True, kw_only=True):
     _rules: ClassVar[Mapping[str, Rule]] = {
         "blocking": _TRUTH, "foreign": _TRUTH, "stores_bodies": _TRUTH, "contract": _CONTRACT,
         "explain_result": _METHOD, "fields_read": _METHOD, "allows_bad": _METHOD, "key_ends": _METHOD,
+        "apply_with_version": _METHOD,
         "apply_with_notes": _METHOD, "programs": Rule("a list", lambda value: isinstance(value, list)),
     }  # fmt: skip
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from datetime import date, timedelta
 from pathlib import Path
 from typing import Any, ClassVar, Literal, Protocol, runtime_checkable
 from uuid import uuid4
@@ -45,6 +46,24 @@ class Seek(Struct, frozen=True, kw_only=True):
     """Seconds since the epoch: the source goes on with the first message from then on."""
 
 
+SUNSET_NOTICE = timedelta(days=60)
+
+
+class Version(Struct, frozen=True):
+    """A version of a contract, or with the name "" that of a source."""
+
+    name: str
+    deprecated: date | None = None
+    """The day from which senders should use another version."""
+    sunset: date | None = None
+    """The last day on which it is accepted."""
+
+
+def dated_version(name: str, deprecated: date | None, sunset: date | None) -> Version:
+    """A version that has only a sunset is deprecated `SUNSET_NOTICE` before it."""
+    return Version(name, deprecated or (sunset and max(sunset, date.min + SUNSET_NOTICE) - SUNSET_NOTICE), sunset)
+
+
 @renamed(claim="source_id")
 class Incoming(Struct, frozen=True, kw_only=True):
     """A received message, as a source passes it to `accept`."""
@@ -74,6 +93,9 @@ class Incoming(Struct, frozen=True, kw_only=True):
     """False when the source cannot leave an invalid message with its sender: `Accept.many` then quarantines it."""
     on_stored: Callable[[], None] | None = None
     """Called once when the message is on disk, before `accept` waits for the route's reply."""
+    on_headers: Callable[[Mapping[str, str]], None] | None = None
+    """Gets HTTP headers for the sender, about its limits and the end of its version, before `accept` returns or
+    raises."""
     urgent: bool = False
     """The source is ending and has the only copy: the message is stored although a backlog is full or the bus stops."""
     sha256: bytes = b""
@@ -120,6 +142,8 @@ class Accepted(Struct, frozen=True, kw_only=True):
     duplicate: bool = False
     reply: Reply | None = None
     planned: Callable[[], Awaitable[PlanResult]] | None = None
+    version: Version | None = None
+    """The version of the message, where the route checks a contract with several."""
 
 
 class Accept(Protocol):
@@ -177,7 +201,9 @@ class AcceptedFormat(Struct, frozen=True, kw_only=True):
     message must meet. `schema`: the contract as a JSON Schema 2020-12, empty when it restricts nothing. `schemas`: the
     schemas that it refers to under `#/components/schemas/`. `answered`: the reply comes from a target.
     `follows_charset`: the route reads a body in the charset of its media type. `has_own_reader`: a step with an unknown
-    effect, such as a program, gets the bytes first."""
+    effect, such as a program, gets the bytes first. `versions`: those that the contract accepts, the newest first.
+
+    Of the source: `version` has the days of its end, and `limit_policies` its limits as items of `RateLimit-Policy`."""
 
     media_type: str = ""
     contract: str = ""
@@ -186,6 +212,9 @@ class AcceptedFormat(Struct, frozen=True, kw_only=True):
     answered: bool = False
     follows_charset: bool = False
     has_own_reader: bool = False
+    versions: Sequence[Version] = ()
+    version: Version | None = None
+    limit_policies: Sequence[str] = ()
 
 
 @runtime_checkable

@@ -20,6 +20,7 @@ from esb.message.ids import derived_uid
 from esb.message.masking import Mask
 from esb.message.message import HOPS_HEADER, PROBE_HEADER, Headers, Message, MessageScope
 from esb.plugin.remote_steps import Answer, Question, requested_route
+from esb.plugin.sources import Version
 from esb.routing.compiled_route import (
     STAGED_KINDS,
     CompiledCase,
@@ -71,6 +72,7 @@ class Plan(Struct, frozen=True):
 
     message: NewMessage
     key: str | None = None
+    version: Version | None = None
 
 
 def _worst_state(states: Sequence[tuple[MessageState, str] | None]) -> tuple[MessageState, str] | None:
@@ -194,11 +196,13 @@ class Planner:
             if may_refuse:
                 self._mask_refusal(message, refusal, context)
                 raise
-            return Plan(self._record_failure(message, body, made, refusal, context), key)
+            return Plan(self._record_failure(message, body, made, refusal, context), key, context.version)
         except PLUGIN_ERRORS as error:
-            return Plan(replace(self._record_failure(message, body, made, error, context), keys=keys), key)
+            return Plan(
+                replace(self._record_failure(message, body, made, error, context), keys=keys), key, context.version
+            )
         new = self._record(message, body, made, state, reason, context)
-        return Plan(replace(new, keys=keys, stage=stage) if keys or stage else new, key)
+        return Plan(replace(new, keys=keys, stage=stage) if keys or stage else new, key, context.version)
 
     def plan_part(
         self,

@@ -18,7 +18,7 @@ from esb.message.element_text import element_text, key_text
 from esb.message.masking import Mask
 from esb.message.message import Message, MessageScope, ReplyMark
 from esb.message.tree import copy_tree
-from esb.plugin.interfaces import Dropped, Parked
+from esb.plugin.interfaces import Dropped, Parked, Version
 from esb.plugin.numbering import Numbering
 from esb.plugin.remote_steps import Answer, RemoteStep
 from esb.plugin.watchdog import name_if_slow
@@ -190,6 +190,11 @@ class PlanContext(Struct):
     """Recipients that get nothing, by name."""
     failed_message: Message | None = None
     """The message as the step or the case got it that has failed last."""
+    version: Version | None = None
+    """The version that the first check of several versions has found."""
+
+    def note_version(self, version: Version) -> None:
+        self.version = self.version or version
 
 
 class StepCall(Generic[T]):
@@ -263,6 +268,8 @@ class StepRunner:
                 result, notes = step.members.apply_with_notes(given)
                 if notes:
                     _add_notes(step, notes, context.decisions)
+            elif step.members.apply_with_version is not None:
+                result = step.members.apply_with_version(given, context.note_version)
             else:
                 result = name_if_slow(step.title, step.step.apply, given) if step.foreign else step.step.apply(given)
             if message.media_type in self._numberings and type(message.body) is bytes:

@@ -231,6 +231,7 @@ class Bus:
             "pruning": self._prune,
             "retain.space": store.check_space,
             "data quality figures": lambda: self.counters.save(store),
+            "the counts of callers": self.inbound.gates.counts.save,
             "the use of rows": self.row_uses.save,
             "sender digests": lambda: self.sender_digests.send_due(self.config),
             "changes in the messages": self.drift_detector.check,
@@ -381,3 +382,4 @@ async def open_bus(
             await bus.cluster.node.stop_publishing()
             await bus.counters.save(store)
             await bus.row_uses.save()
+            await bus.inbound.gates.counts.save()

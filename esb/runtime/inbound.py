@@ -14,6 +14,8 @@ from esb.config.model import Config, ReplySpec, RouteSpec, SourceSpec
 from esb.errors import Closing
 from esb.ingress.acceptor import Acceptor
 from esb.ingress.forwarding import NoForwarding
+from esb.ingress.gate import Gate
+from esb.ingress.gates import Gates
 from esb.ingress.ingress_context import IngressContext
 from esb.ingress.source_runner import SourceRunner, SourceState, run_source, sources_of
 from esb.ingress.topic_subscriptions import Subscriptions
@@ -50,6 +52,8 @@ class Inbound:
         end_pause: Callable[[SourceState], None],
     ) -> None:
         self.sources = sources
+        workers = cluster.workers
+        self.gates = Gates(context, workers.folder, workers.own_folder is not None, running.services.zone)
         self._context = context
         self._running = running
         self._planners = planners
@@ -79,14 +83,17 @@ class Inbound:
             config=lambda: self._running.config,
             planner=self._planners.current,
             end_pause=self._end_pause,
-            make_acceptor=lambda state: self._make_acceptor(
-                state.route.name, state.spec.reply, self._context, state.name
-            ),
+            make_acceptor=self._acceptor_for_source,
             lease=self._cluster.placement,
             ordered_deliveries_ended=lambda: self._ordered_deliveries_ended(route.name),
         )
         state.task = self._tasks.start(run_source(state, runner), name=f"source {name}")
         self.sources.append(state)
+
+    def _acceptor_for_source(self, state: SourceState) -> Acceptor | Gate:
+        acceptor = self._make_acceptor(state.route.name, state.spec.reply, self._context, state.name)
+        route = self._running.config.routes.get(state.route.name, state.route)
+        return self.gates.guard(state.name, route, state.spec, acceptor)
 
     async def _ordered_deliveries_ended(self, route: str) -> None:
         """The workers of one machine need no wait: the ordered deliveries of a target are all in one store."""

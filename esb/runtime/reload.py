@@ -179,6 +179,7 @@ def _swap_sources(
             route is None
             or source is None
             or not has_same_encoding
+            or route.checks_versions != state.route.checks_versions  # that decides whether it has a gate
             or not same_source(before, state.spec, ready.config, source)
         ):
             ended.append(state)

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from esb.message.exchange import Exchange
 from esb.plugin.remote_steps import Answer
-from esb.plugin.sources import Position
+from esb.plugin.sources import Position, Version
 from esb.store.sqlite.body_file import BodyFile
 
 MessageOrigin = Literal["source", "part", "gathered", "replay", "route", "call", "tap", "event"]
@@ -187,6 +187,7 @@ class Acceptance(Struct, frozen=True, kw_only=True):
     source: str = ""
     checkpoint: tuple[str, bytes] | None = None
     position: Position | None = None
+    version: Version | None = None  # for the source; it is not stored
 
 
 class StoredDelivery(Struct):

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any, Final, Protocol
 
 from msgspec import Struct
 
-from esb import Codec, Component, ContentType, Context, Invalid, Message, Problem, StepEffect, hook
+from esb import Codec, Component, ContentType, Context, Invalid, Message, Problem, StepEffect, Version, hook
 
 log = logging.getLogger("esb.steps")
+MAX_WARNED_SENDERS: Final = 10_000
 _FORMATS: Final = ("json", "xml", "csv")
 
 
@@ -87,7 +88,12 @@ class CheckVersions(Check):
         self._warned: set[tuple[str, str]] = set()
 
     def apply(self, message: Message) -> Sequence[Message]:
+        return self.apply_with_version(message, lambda version: None)
+
+    def apply_with_version(self, message: Message, report: Callable[[Version], None]) -> Sequence[Message]:
         version, problems = self._versions.find_version(message, self._formats)
+        if not problems or problems[0].severity in ("warn", "note") or problems[0].code == "M372":
+            report(version.dated)
         if not problems or problems[0].severity in ("warn", "note"):
             self._warn_about_sunset(version, message)
             for name in version.upcasts:
@@ -101,6 +107,8 @@ class CheckVersions(Check):
         """Logs a warning when a sender uses a version that ends, once for each sender."""
         name = version.contract.name
         if version.sunset is not None and (name, message.caller) not in self._warned:
+            if len(self._warned) >= MAX_WARNED_SENDERS:
+                self._warned.clear()
             self._warned.add((name, message.caller))
             sender = message.caller or "a sender"
             log.warning(

@@ -122,6 +122,7 @@ async def send_round(bus: Harness, name: str) -> None:
     )
     bus.bus.outbound.wake()
     await bus.settled()
+    bus.bus.inbound.gates.counts.count("route.orders", name, "", True)
     await store.clear_pause("route", name)
     await store.set_pause("route", str(int(name) + 1), reason="night")
     for half in "ab":

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from esb.admin.catalog.contract_fields import MAX_FIELDS, list_fields
 from esb.admin.catalog.error_handling import describe_outcome, list_route_rules, list_target_rules
+from esb.admin.catalog.inventory import RouteEntry, build_inventory, list_routes, without_logins
 from esb.admin.catalog.picture import BOX_HEIGHT, BOX_WIDTH, Box, Picture, lay_out
 from esb.admin.page.rendering import read_static_files, render
 from esb.config.contracts.contract import Contract
@@ -19,12 +20,10 @@ from esb.config.contracts.versions import VersionedContract
 from esb.config.model import Config, RouteSpec
 from esb.config.tools.describe import describe_case, describe_route, describe_step
 from esb.config.tools.graph import RouteLinks, build_graph
-from esb.message.masking import mask
-from esb.redaction import mask_login
 
 GENERATOR: Final = '<meta name="generator" content="esb catalog">'
 """Each page has this line."""
-_STATIC_FILES: Final = ("style.css", "catalog.css", "icon.svg")
+STATIC_FILES: Final = ("style.css", "catalog.css", "icon.svg")
 
 
 def page_name(kind: str, name: str) -> str:
@@ -33,16 +32,23 @@ def page_name(kind: str, name: str) -> str:
     return f"{kind}-{slug}.html" if slug == name else f"{kind}-{slug}-{zlib.crc32(name.encode()):08x}.html"
 
 
-def without_logins(text: str) -> str:
-    """An address or the options of a step, without the logins that may be written in them."""
-    return mask_login(mask(text))
+def registry_files(catalogs: Mapping[str, Catalog]) -> Iterator[tuple[str, bytes]]:
+    """The site of several buses, given by their names: the registry, and the catalog of each in a folder."""
+    folders = {name: page_name("bus", name).removesuffix(".html") + "/" for name in catalogs}
+    inventory = build_inventory([route for name, item in catalogs.items() for route in item.list_routes(name)])
+    configs = {name: item.config for name, item in catalogs.items()}
+    values = {"configs": configs, "folders": folders, "inventory": inventory, "page_name": page_name}
+    yield "index.html", render("catalog/buses.html", now=0, zone=UTC, **values).encode()
+    yield from ((name, read_static_files()[name]) for name in STATIC_FILES)
+    for name, item in catalogs.items():
+        yield from ((folders[name] + file, content) for file, content in item.files())
 
 
 class Catalog:
     """The site of one configuration. `load_contract` gives a contract by its name."""
 
     def __init__(self, config: Config, load_contract: Callable[[str], Contract]) -> None:
-        self._config = config
+        self.config = config
         self._load_contract = load_contract
         self._graph = graph = build_graph(config)
         self._targets = {item.name: item for item in graph.systems if item.kind.startswith("to ")}
@@ -54,25 +60,31 @@ class Catalog:
             for name in dict.fromkeys(route.sources):
                 self._receivers.setdefault(name, []).append(route.name)
 
+    def list_routes(self, bus: str) -> list[RouteEntry]:
+        """Its entries of a registry in which it has this name."""
+        return list_routes(bus, self.config, self._load_contract)
+
     def files(self) -> Iterator[tuple[str, bytes]]:
         """Each file with its name. Raises ConfigError for a contract that cannot be read."""
         owners = sorted({*self._graph.owners, *(item.owner for item in self._graph.systems if item.owner)})
-        yield "index.html", self._render("index", senders=self._senders, receivers=self._receivers, owners=owners)
+        inventory = build_inventory(self.list_routes(self.config.bus.name))
+        ends = {"senders": self._senders, "receivers": self._receivers}
+        yield "index.html", self._render("index", **ends, owners=owners, inventory=inventory, folders={})
         for links in self._graph.routes:
             yield page_name("route", links.name), self._render_route(links)
         for name, routes in self._graph.contracts.items():
             versions = _describe_versions(self._load_contract(name))
             page = self._render("contract", name=name, routes=routes, versions=versions, max_fields=MAX_FIELDS)
             yield page_name("contract", name), page
-        for name in _STATIC_FILES:
+        for name in STATIC_FILES:
             yield name, read_static_files()[name]
 
     def _render(self, template: str, **values: Any) -> bytes:
-        shared = {"config": self._config, "graph": self._graph, "page_name": page_name, "clean": without_logins}
+        shared = {"config": self.config, "graph": self._graph, "page_name": page_name, "clean": without_logins}
         return render(f"catalog/{template}.html", now=0, zone=UTC, **shared, **values).encode()
 
     def _render_route(self, links: RouteLinks) -> bytes:
-        config, route = self._config, self._config.routes[links.name]
+        config, route = self.config, self.config.routes[links.name]
         specs = [config.targets[name] for name in links.to if name in config.targets]
         return self._render(
             "route",

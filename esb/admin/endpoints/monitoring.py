@@ -71,7 +71,7 @@ MONITORING_ENDPOINTS: Final = (
     Endpoint(
         method="GET",
         path="/report",
-        about="Volume, failures, causes, delays and cases since a time or a duration",
+        about="Volume, failures, causes, delays, cases, incidents and callers since a time or a duration",
         handler=report_period,
         request=requests.ReportRequest,
     ),

@@ -3,17 +3,30 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final, TypedDict
 
+from esb.admin.alerts.records import MAX_RESOLVED, AlertIncident, read_incidents
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, parse_time
 from esb.admin.request_types import ReportRequest
 from esb.admin.serializers import format_time
 from esb.cluster.nodes.key_routing import is_owner_target
+from esb.config.contracts.versions import version_sunsets
+from esb.errors import StoreError
+from esb.ingress.source_runner import sources_of
 from esb.plugin.option_types import Duration
-from esb.store.operator.period_figures import DELAY_BOUNDS_S, Cause, PeriodFigures, period_start, read_period
+from esb.store.operator.period_figures import (
+    DELAY_BOUNDS_S,
+    Cause,
+    PeriodFigures,
+    period_start,
+    read_counts,
+    read_period,
+)
 from esb.store.outbox.accounting import CLOSED_STATES, ENDED_STATES, ORIGIN_ENTRIES, PLANNED_ENTRIES
+from esb.store.quality.caller_days import Calls, read_calls
 
 DEFAULT_PERIOD: Final = "7d"
 BUCKET_NAMES: Final = (*map(str, DELAY_BOUNDS_S), "inf")
@@ -65,6 +78,35 @@ class CaseHits(TypedDict):
     hits: int
 
 
+class PreviousPeriod(TypedDict):
+    since: str
+    until: str
+    routes: list[RouteReport]
+    targets: list[TargetReport]
+
+
+class ReportedIncident(TypedDict):
+    """It has no numbers: each worker and node has a copy, and they would be added up."""
+
+    name: str
+    subject: str
+    summary: str
+    opened: str
+    resolved: str | None
+
+
+class CallerJson(TypedDict):
+    name: str
+    source: str
+    address: str
+    version: str
+    sunset: str | None
+    caller: str
+    accepted: int
+    refused: int
+    last: str
+
+
 class Report(TypedDict):
     bus: str
     since: str
@@ -74,14 +116,25 @@ class Report(TypedDict):
     targets: list[TargetReport]
     causes: list[CauseJson]
     cases: list[CaseHits]
+    previous: PreviousPeriod
+    incidents: list[ReportedIncident]
+    """Those that were open at some time of either period."""
+    incidents_since: str | None
+    """Set when older incidents may have been deleted."""
+    alerts: list[str]
+    callers: list[CallerJson]
 
 
 async def report_period(control: ControlBus, request: ReportRequest) -> Report:
-    """Volume, failures, causes, delays and cases of the messages that were accepted since a time."""
+    """Volume, failures, causes, delays and cases of the messages that were accepted since a time, with the
+    incidents, the callers, and the counts of the period before."""
     now, config = control.current_time, control.config
     since = period_start(_parse_since(request.get("since") or DEFAULT_PERIOD, now), now)
     found: PeriodFigures = await control.query(read_period, since, now)
     targets = [name for name in {**config.targets, **found.targets} if not is_owner_target(name)]
+    before = period_start(max(0, since - max(1, round((now - since) / 3600)) * 3600), now)
+    incidents = await read_incidents(control.query)
+    ends = [item.resolved for item in incidents if item.resolved is not None]
     return {
         "bus": config.bus.name,
         "since": format_time(since),
@@ -95,7 +148,50 @@ async def report_period(control: ControlBus, request: ReportRequest) -> Report:
             for name, route in config.routes.items()
             for case in route.cases
         ],
+        "previous": await _report_previous(control, before, since),
+        "incidents": [_incident_json(item) for item in incidents if (item.resolved or now) >= before],
+        "incidents_since": format_time(min(ends)) if len(ends) >= MAX_RESOLVED and min(ends) > before else None,
+        "alerts": sorted(config.alerts),
+        "callers": await _report_callers(control, since),
     }
+
+
+async def _report_previous(control: ControlBus, since: int, until: int) -> PreviousPeriod:
+    routes, targets = await control.query(read_counts, since, until)
+    found = PeriodFigures(first=None, routes=routes, targets=targets, causes=(), delays={}, cases=Counter())
+    return {
+        "since": format_time(since),
+        "until": format_time(until),
+        "routes": [_route_json(name, entries) for name, entries in routes.items()],
+        "targets": [_target_json(name, found) for name in targets if not is_owner_target(name)],
+    }
+
+
+def _incident_json(item: AlertIncident) -> ReportedIncident:
+    return {
+        "name": item.id, "subject": item.subject, "summary": item.worst.title, "opened": format_time(item.opened),
+        "resolved": None if item.resolved is None else format_time(item.resolved),
+    }  # fmt: skip
+
+
+async def _report_callers(control: ControlBus, since: int) -> list[CallerJson]:
+    if control.bus is not None:
+        with suppress(StoreError):  # a report is wanted on a full disk too
+            await control.bus.inbound.gates.counts.save()
+    sources = {name: spec for name, _, spec in sources_of(control.config)}
+    calls: Mapping[tuple[str, str, str], Calls] = await control.query(read_calls, since)
+    sunsets = version_sunsets(control.config.folder / "contracts") if calls else {}
+    rows: list[CallerJson] = []
+    for (source, version, caller), item in calls.items():
+        spec = sources.get(source)
+        days = [day for day in (spec and spec.sunset, sunsets.get(version)) if day]
+        rows.append({
+            "name": f"{source} {version} {caller}", "source": source, "version": version, "caller": caller,
+            "address": str(spec.main_value) if spec and spec.option("listener") else "",
+            "sunset": str(min(days)) if days else None,
+            "accepted": item.accepted, "refused": item.refused, "last": format_time(item.last),
+        })  # fmt: skip
+    return rows
 
 
 def _parse_since(text: str, now: float) -> float:

@@ -15,7 +15,7 @@ from esb.cluster.workers.rpc import RETRY_AFTER_S
 from esb.cluster.workers.worker_group import WorkerGroup
 from esb.errors import Busy, Closing, Conflict, EsbError, Invalid, MessageError, Problem, StoreError, describe
 from esb.ingress.forwarding import KnownOutcome
-from esb.plugin.interfaces import Accepted, Incoming, PlanResult, Position, Reply
+from esb.plugin.interfaces import Accepted, Incoming, PlanResult, Position, Reply, Version
 from esb.store import Store
 from esb.store.sqlite.body_file import BodyFile, StoredBody
 from esb.store.sqlite.body_files import MAX_INLINE_BYTES
@@ -56,6 +56,7 @@ class AcceptResult(Struct, frozen=True, kw_only=True):
     duplicate: bool = False
     reply: Reply | None = None
     outcome: PlanResult | None = None
+    version: Version | None = None
     kind: str = ""
     code: str = ""
     text: str = ""
@@ -173,7 +174,9 @@ class MessageForwarding:
             planned = KnownOutcome(result.outcome)
         elif message.source_id is not None:
             planned = partial(self._workers.request, owner, OutcomeRequest(result.id), PlanResult)
-        return Accepted(id=result.id, duplicate=result.duplicate, reply=result.reply, planned=planned)
+        return Accepted(
+            id=result.id, duplicate=result.duplicate, reply=result.reply, planned=planned, version=result.version
+        )
 
 
 def to_incoming(item: ForwardedMessage) -> Incoming:
@@ -209,7 +212,9 @@ def to_result(result: Accepted | Exception) -> AcceptResult:
             retry_after=getattr(result, "retry_after", RETRY_AFTER_S),
         )
     outcome = result.planned.outcome if isinstance(result.planned, KnownOutcome) else None
-    return AcceptResult(id=result.id, duplicate=result.duplicate, reply=result.reply, outcome=outcome)
+    return AcceptResult(
+        id=result.id, duplicate=result.duplicate, reply=result.reply, outcome=outcome, version=result.version
+    )
 
 
 def to_error(result: AcceptResult) -> EsbError:

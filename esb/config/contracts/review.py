@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from datetime import date, timedelta
+from datetime import date
 from itertools import pairwise
 from pathlib import Path
-from typing import Any, Final, Protocol
+from typing import Any, Protocol
 
 from msgspec.structs import replace
 
@@ -24,9 +24,9 @@ from esb.config.sections.config_files import SAMPLES_SUFFIX
 from esb.config.toml.diagnostics import Diagnostics
 from esb.errors import ConfigError, MessageError, Problem
 from esb.message.message import Headers, Message
+from esb.plugin.sources import SUNSET_NOTICE
 from esb.redaction import one_line
 
-SUNSET_NOTICE: Final = timedelta(days=60)
 """The time before a version's last day in which it causes a warning."""
 
 

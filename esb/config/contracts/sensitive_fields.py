@@ -7,6 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
+from esb.config.contracts.contract import Contract
 from esb.config.contracts.field_list_parser import read_field_list
 from esb.config.contracts.openapi import read_document
 from esb.errors import ConfigError, EsbError
@@ -28,6 +29,17 @@ def sensitive_fields(folder: Path, formats: Sequence[TreeRules] = ()) -> Mapping
         with suppress(ConfigError, OSError):
             fields |= read_field_list(file, None).data_classes(formats)
     return fields
+
+
+def contract_classes(contract: Contract) -> set[str]:
+    """The classes that one contract gives its fields, in any of its versions."""
+    classes: set[str] = set()
+    for file in contract.files if contract.secret else ():
+        if file.suffix == ".toml" and "@" in file.name:
+            classes |= set(read_field_list(file, None).data_classes().values())
+        elif file.suffix in (".json", ".yaml", ".yml"):
+            classes |= {kind for name, kind in _find_sensitive(read_document(file)) if name in contract.secret}
+    return classes
 
 
 def sensitive_properties(schema: Any) -> Mapping[str, str]:

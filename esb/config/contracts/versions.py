@@ -20,15 +20,17 @@ from esb.config.toml import syntax
 from esb.config.toml.diagnostics import Diagnostics, SourceMap, TomlFile, suggest_name
 from esb.errors import ConfigError, Problem
 from esb.message.message import Message
+from esb.plugin.sources import Version, dated_version
 
 _DIGITS: Final = re.compile(r"(\d+)")
 
 
 class VersionSpec(Struct, frozen=True, forbid_unknown_fields=True):
     """An older version. `sunset` is the last day on which it is accepted. `upcast` is the `[map.NAME]` that converts it
-    to the next version."""
+    to the next version. From the day `deprecated` on senders should use a newer one."""
 
     sunset: date | None = None
+    deprecated: date | None = None
     upcast: str = ""
 
 
@@ -57,6 +59,10 @@ def read_version_policy(file: Path, names: Sequence[str]) -> tuple[VersionPolicy
         if version not in versions:
             message = f'there is no contract "{file.stem}@{version}"'
             diagnostics.add(("version", version), "E371", message, suggest_name(version, versions), key=True)
+    for version, spec in () if policy is None else policy.version.items():
+        if spec.sunset and spec.deprecated and spec.sunset < spec.deprecated:
+            hint = f"write a day from {spec.deprecated} on"
+            diagnostics.add(("version", version, "sunset"), "E371", "sunset is before deprecated", hint)
     if policy is None or diagnostics.problems:
         raise ConfigError(diagnostics.sorted())
     return policy, diagnostics
@@ -74,13 +80,22 @@ def _sort_key(name: str) -> list[str | int]:
 
 def upcast_maps(folder: Path) -> frozenset[str]:
     """All maps that convert versions in this folder. Invalid files are skipped: `esb check` reports them."""
-    maps: set[str] = set()
-    for file in folder.glob("*.toml"):
+    return frozenset(version.upcast for version in _older_versions(folder).values())
+
+
+def version_sunsets(folder: Path) -> dict[str, date]:
+    """The last day of each version in this folder that has one, by `NAME@VERSION`."""
+    return {name: version.sunset for name, version in _older_versions(folder).items() if version.sunset}
+
+
+def _older_versions(folder: Path) -> dict[str, VersionSpec]:
+    versions: dict[str, VersionSpec] = {}
+    for file in sorted(folder.glob("*.toml")):
         with suppress(ConfigError, OSError, msgspec.ValidationError):
             if "@" not in file.name:
                 policy = msgspec.convert(syntax.parse(file.read_text("utf-8"), str(file)), VersionPolicy)
-                maps |= {version.upcast for version in policy.version.values()}
-    return frozenset(maps)
+                versions |= {f"{file.stem}@{name}": version for name, version in policy.version.items()}
+    return versions
 
 
 class AcceptedVersion(Struct, frozen=True):
@@ -89,6 +104,12 @@ class AcceptedVersion(Struct, frozen=True):
     contract: Contract
     sunset: date | None = None
     upcasts: tuple[str, ...] = ()
+    deprecated: date | None = None
+
+    @property
+    def dated(self) -> Version:
+        """Its name and its days, as senders are told."""
+        return dated_version(self.contract.name, self.deprecated, self.sunset)
 
 
 def accepted_versions(
@@ -102,7 +123,8 @@ def accepted_versions(
         if spec is not None and spec.upcast and accepted:
             upcasts = (spec.upcast, *upcasts)
         if spec is not None or not accepted:
-            accepted.append(AcceptedVersion(get(name), None if spec is None else spec.sunset, upcasts))
+            days = spec or VersionSpec()
+            accepted.append(AcceptedVersion(get(name), days.sunset, upcasts, days.deprecated))
     return tuple(accepted)
 
 

@@ -1,4 +1,4 @@
-"""Warns of routes whose `review_by` has passed."""
+"""Warns of routes whose `review_by` has passed, and of sources that end."""
 
 from __future__ import annotations
 
@@ -7,9 +7,10 @@ from datetime import date, datetime
 
 from esb.config.model import Config, RouteSpec
 from esb.errors import Problem
+from esb.plugin.sources import SUNSET_NOTICE
 
 
-def _review_day(route: RouteSpec) -> date | None:
+def review_day(route: RouteSpec) -> date | None:
     try:
         return datetime.fromisoformat(route.review_by.strip()).date()
     except ValueError:
@@ -18,7 +19,7 @@ def _review_day(route: RouteSpec) -> date | None:
 
 def is_review_overdue(route: RouteSpec, today: date) -> bool:
     """Whether `review_by` is a day before today."""
-    return bool(route.review_by) and (_review_day(route) or today) < today
+    return bool(route.review_by) and (review_day(route) or today) < today
 
 
 def check_review_days(config: Config, today: date) -> Iterator[Problem]:
@@ -29,8 +30,26 @@ def check_review_days(config: Config, today: date) -> Iterator[Problem]:
                 f'the review of route "{name}" was due on {route.review_by}',
                 "review it, then set a new date",
             )
-        elif route.review_by and _review_day(route) is None:
+        elif route.review_by and review_day(route) is None:
             message, hint = f'"{route.review_by}" is not a date, so that it is never due', "write it as YYYY-MM-DD"
         else:
             continue
         yield config.locate((*route.place, "review_by"), Problem("W331", message, hint, severity="warning"))
+
+
+def check_source_sunsets(config: Config, today: date) -> Iterator[Problem]:
+    """A warning for each source that ends soon or has ended."""
+    for name, route in config.routes.items():
+        for source in route.sources:
+            if source.sunset is None or source.sunset > today + SUNSET_NOTICE:
+                continue
+            if source.sunset >= today:
+                code, text, hint = (
+                    "W356",
+                    f"accepts messages until {source.sunset} only",
+                    "esb report names its callers",
+                )
+            else:
+                code, text, hint = "W357", f"ended on {source.sunset}", "remove it, or set a later date"
+            problem = Problem(code, f'a source of route "{name}" {text}', hint, severity="warning")
+            yield config.locate((*source.place, "sunset"), problem)

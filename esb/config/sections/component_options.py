@@ -13,7 +13,7 @@ from esb.config.toml import keys
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, closest_name, message_prefix, suggest_name, suggest_word
 from esb.config.toml.usual_words import explain_usual_word
-from esb.plugin.component import Trait
+from esb.plugin.component import YIELDING_KEYS, Trait
 from esb.plugin.extras import install_hint
 from esb.plugin.interfaces import RESERVED_KEYS, Component, Kind
 from esb.plugin.registry import PluginFile, Registry
@@ -53,7 +53,7 @@ class ComponentReader:
         component = self._select_component(kind, value, place)
         if component is None:
             return None
-        reserved = RESERVED_KEYS[kind] - {component.name}
+        reserved = _bus_keys(kind, component) - {component.name}
         common = {key: item for key, item in value.items() if key in reserved}
         options = {key: item for key, item in value.items() if key not in reserved and key != component.name}
         options[component.main] = value[component.name]
@@ -93,7 +93,7 @@ class ComponentReader:
         return None
 
     def _accepts_keys(self, component: Component[Any], kind: Kind, value: Mapping[str, Any]) -> bool:
-        accepted = keys.struct_keys(component.options) | {component.name} | RESERVED_KEYS[kind]
+        accepted = keys.struct_keys(component.options) | {component.name} | _bus_keys(kind, component)
         if (
             _CODEC_OPTIONS in accepted
             and (codec := self._registry.get("codec", str(value[component.name]))) is not None
@@ -103,7 +103,7 @@ class ComponentReader:
 
     def _report_unknown(self, kind: Kind, value: Mapping[str, Any], place: Place) -> None:
         """Reports that no key names a component, with the most likely intended one."""
-        words = [key for key in value if key not in RESERVED_KEYS[kind]]
+        words = [key for key in value if key not in RESERVED_KEYS[kind] and key not in YIELDING_KEYS.get(kind, ())]
         prefix = message_prefix(place)
         if not words:
             hint = f"write one of {', '.join(sorted(self._known[kind]))}"
@@ -169,7 +169,7 @@ class ComponentReader:
         if _CODEC_OPTIONS in component.options.__struct_fields__:
             return self._convert_with_codec(component, options, place)
         aliases = {component.main: component.name}
-        also = RESERVED_KEYS[component.kind] if component.kind != "codec" else ()
+        also = _bus_keys(component.kind, component) if component.kind != "codec" else ()
         converted = values.convert(options, component.options, place, self._diagnostics, aliases, also)
         return self._parsed(component, converted, place)
 
@@ -219,3 +219,8 @@ class ComponentReader:
                 hint = f"put it at the {'write' if other == 'writing' else 'read'}, or leave it out"
                 self._diagnostics.warn((*place, key), "W309", message, hint, key=True)
         return replace(step, codec_traits=format.traits)
+
+
+def _bus_keys(kind: Kind, component: Component[Any]) -> frozenset[str]:
+    """The keys beside this component that belong to the bus."""
+    return RESERVED_KEYS[kind] | (YIELDING_KEYS.get(kind, frozenset()) - keys.struct_keys(component.options))

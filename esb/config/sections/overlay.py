@@ -8,6 +8,7 @@ from typing import Any
 from esb.config.model import Place
 from esb.config.toml.diagnostics import Location, SourceMap
 from esb.config.toml.keys import struct_keys
+from esb.plugin.component import YIELDING_KEYS
 from esb.plugin.interfaces import RESERVED_KEYS, Component, Kind
 
 ComponentNames = Mapping[tuple[Kind, str], Component[Any]]
@@ -45,7 +46,8 @@ def _without_replaced_adapter(
         return below
     if any((kind, key) in components and named <= struct_keys(components[kind, key].options) for key in below):
         return below
-    return {key: value for key, value in below.items() if key in RESERVED_KEYS[kind]}
+    kept = RESERVED_KEYS[kind] | YIELDING_KEYS.get(kind, frozenset())
+    return {key: value for key, value in below.items() if key in kept}
 
 
 def _component_kind(place: Place) -> Kind | None:

@@ -14,6 +14,7 @@ from esb.config.sections.case_file import read_case_file
 from esb.config.sections.parse_context import ExpressionText, ParseContext
 from esb.config.sections.part_keys import move_keys_to_split
 from esb.config.sections.section_reader import SectionReader
+from esb.config.sections.source_terms import with_terms
 from esb.config.sections.steps import read_steps
 from esb.config.sections.targets import read_recipients
 from esb.config.sections.windows import read_window
@@ -186,7 +187,7 @@ def _read_source(context: ParseContext, value: Mapping[str, Any], place: Place) 
     elif name is not None:
         message = f"{message_prefix(place)}a {found.component.name} source cannot have a name"
         context.diagnostics.add((*place, "name"), "E604", message, "remove name: only topic sources have one", key=True)
-    return SourceSpec(
+    spec = SourceSpec(
         name=name,
         component=found.component,
         options=found.options,
@@ -202,6 +203,7 @@ def _read_source(context: ParseContext, value: Mapping[str, Any], place: Place) 
         sender=section.text("sender"),
         digest=section.quantity("digest", Duration, Duration(86400)),
     )
+    return with_terms(context, spec, found.common_keys)
 
 
 def _read_reply(context: ParseContext, value: Mapping[str, Any], place: Place) -> ReplySpec:

@@ -179,6 +179,7 @@ def _component_definitions(registry: Registry) -> Schema:
     common["target"]["limit"] = {
         "anyOf": [rate, _closed_object({"rate": rate, "burst": {"type": "integer"}}, ["rate"])]
     }
+    common["source"] |= _add_descriptions("source", {"limit": common["target"]["limit"]})
     codecs = [item for item in registry.components.values() if item.kind == "codec"]
     definitions: Schema = {}
     for kind, beside in common.items():

@@ -18,12 +18,14 @@ from esb.store.quality.daily_figures import BOOK, REFUSED
 
 DELAY_BOUNDS_S: Final = (0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2, 5, 10, 30, 60, 300, 900, 3600, 21_600, 86_400)
 
+_NEVER: Final = 2**53
 _IN_PERIOD = f"m.accepted_at >= :since AND NOT ({IS_PROBE})"
-_ENTRIES = "SELECT book, name, entry, sum(n) FROM account WHERE hour >= :since / 3600 GROUP BY 1, 2, 3"
+_ENTRIES = """SELECT book, name, entry, sum(n) FROM account WHERE hour >= :since / 3600 AND hour < :until / 3600
+GROUP BY 1, 2, 3"""
 _PROBES = f"""SELECT '{PROBED_MESSAGES}', route, state, count(*) FROM message WHERE {IS_PROBE}
-AND +accepted_at >= :since GROUP BY 2, 3
+AND +accepted_at >= :since AND +accepted_at < :until GROUP BY 2, 3
 UNION ALL SELECT '{PROBED_DELIVERIES}', d.target, d.state, count(*) FROM message m CROSS JOIN delivery d
-ON d.message = m.id WHERE {IS_PROBE} AND +m.accepted_at >= :since GROUP BY 2, 3"""
+ON d.message = m.id WHERE {IS_PROBE} AND +m.accepted_at >= :since AND +m.accepted_at < :until GROUP BY 2, 3"""
 _FAILED_ATTEMPTS = f"""SELECT target, code, count(DISTINCT id), sum(tries), sum(is_held AND following IS NULL),
 sum(max(0, coalesce(following, ended) - started)) FROM (
 SELECT d.id, d.target, a.code, a.at - a.ms / 1000 AS started, a.n - lag(a.n, 1, 0) OVER tried AS tries,
@@ -80,7 +82,7 @@ def period_start(since: float, now: float) -> int:
 def read_period(db: sqlite3.Connection, since: int, now: float) -> PeriodFigures:
     """The figures from a `period_start` on."""
     given = {"since": since, "now": now}
-    routes, targets = _count_entries(db.execute(_ENTRIES, given).fetchall(), db.execute(_PROBES, given).fetchall())
+    routes, targets = read_counts(db, since, _NEVER)
     causes = [
         Cause(f"target.{target}", *figures)
         for query in (_FAILED_ATTEMPTS, _HELD_UNTRIED)
@@ -95,6 +97,14 @@ def read_period(db: sqlite3.Connection, since: int, now: float) -> PeriodFigures
     first = db.execute("SELECT min(hour) * 3600 FROM account WHERE book = 'messages' AND hour > 0").fetchone()[0]
     causes += _causes_of_messages(db.execute(_HELD_MESSAGES, given))
     return PeriodFigures(first=first, routes=routes, targets=targets, causes=causes, delays=delays, cases=cases)
+
+
+def read_counts(
+    db: sqlite3.Connection, since: int, until: int
+) -> tuple[dict[str, Counter[str]], dict[str, Counter[str]]]:
+    """The accounting entries of routes and of targets, from one `period_start` to another."""
+    given = {"since": since, "until": until}
+    return _count_entries(db.execute(_ENTRIES, given).fetchall(), db.execute(_PROBES, given).fetchall())
 
 
 def _count_entries(

@@ -15,3 +15,7 @@ CREATE TABLE action_gap (
 ) STRICT;
 
 -- Callers and their quotas
+CREATE TABLE caller_day (
+    day INTEGER NOT NULL, source TEXT NOT NULL, caller TEXT NOT NULL, version TEXT NOT NULL,
+    accepted INTEGER NOT NULL, refused INTEGER NOT NULL, last REAL NOT NULL, PRIMARY KEY (day, source, caller, version)
+) STRICT, WITHOUT ROWID;

@@ -160,6 +160,8 @@ def add_stand_ins(db: sqlite3.Connection) -> None:
         script += SCHEMA_FILE.with_name("counters.sql").read_text().replace("CREATE TABLE", "CREATE TEMP TABLE")
     if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'draft'").fetchone() is None:
         script += SCHEMA_FILE.with_name("tables.sql").read_text().replace("CREATE TABLE", "CREATE TEMP TABLE")
+    if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'caller_day'").fetchone() is None:
+        script += "CREATE TEMP TABLE caller_day (day, source, caller, version, accepted, refused, last);"
     if script:
         db.executescript(f"PRAGMA query_only = 0; PRAGMA temp_store = MEMORY;\n{script}PRAGMA query_only = 1;")
 

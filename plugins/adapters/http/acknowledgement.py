@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from http import HTTPStatus
 from typing import Final
 
@@ -22,14 +23,18 @@ _HEADS: Final = {
 }
 
 
-def acknowledge(request: web.BaseRequest, status: int, accepted: Accepted) -> web.StreamResponse:
-    """Returns the response with the id of a message. aiohttp writes it unless the connection stays open in HTTP/1.1."""
+def acknowledge(
+    request: web.BaseRequest, status: int, accepted: Accepted, more: Mapping[str, str]
+) -> web.StreamResponse:
+    """Returns the response with the id of a message. aiohttp writes it unless the connection stays open in HTTP/1.1.
+    `more` are headers of the bus."""
     body = _json({"id": accepted.id, "duplicate": accepted.duplicate})
     if status in _HEADS and request.keep_alive and request.version == HttpVersion11 and request.method != "HEAD":
         location = f"Location: {MESSAGES_PATH}{accepted.id}\r\n" if status == 202 else ""
-        head = f"{_HEADS[status]}{location}Content-Length: {len(body)}\r\nDate: {rfc822_formatted_time()}\r\n\r\n"
+        lines = "".join([f"{name}: {text}\r\n" for name, text in more.items()]) + location if more else location
+        head = f"{_HEADS[status]}{lines}Content-Length: {len(body)}\r\nDate: {rfc822_formatted_time()}\r\n\r\n"
         return _WrittenResponse(head.encode() + body)
-    headers = {"Location": MESSAGES_PATH + accepted.id} if status == 202 else None
+    headers = {"Location": MESSAGES_PATH + accepted.id, **more} if status == 202 else more
     return build_response(status, body, "application/json", headers)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
+from esb_plugins.adapters.http.openapi_terms import with_terms
 from esb_plugins.adapters.http.options import HttpSource
 from esb_plugins.adapters.http.router import Pattern
 from esb_plugins.formats.form.writer import MULTIPART, URLENCODED
@@ -91,7 +92,7 @@ class RouteDescription:
             operation["requestBody"] = self._body()
         if self._context.auth is not None:
             operation["security"] = [{name: []} for name in _SECURITY_SCHEMES]
-        return operation
+        return with_terms(operation, self._context.accepted_format(), _PROBLEM_CONTENT)
 
     def _body(self) -> dict[str, Any]:
         accepted = self._context.accepted_format()

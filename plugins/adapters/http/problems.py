@@ -9,7 +9,7 @@ from typing import Any, Final
 import msgspec
 from aiohttp import web
 
-from esb import Busy, Closing, Conflict, Invalid, MessageError, Problem, StoreError
+from esb import Busy, Closing, Conflict, Invalid, MessageError, OverLimit, Problem, StoreError
 
 _json: Final = msgspec.json.Encoder().encode
 PROBLEM_MEDIA_TYPE: Final = "application/problem+json"
@@ -105,8 +105,11 @@ def error_response(error: Exception, *, has_key: bool = False) -> web.Response:
             status, title, code = 422, "the message is refused", error.code
         case Busy():
             after = str(max(1, math.ceil(error.retry_after)))
-            body = build_problem(error.code, 503, "cannot take more now", str(error))
-            return build_response(503, body, PROBLEM_MEDIA_TYPE, {"Retry-After": after})
+            status, title = (
+                (429, "too many requests") if isinstance(error, OverLimit) else (503, "cannot take more now")
+            )
+            body = build_problem(error.code, status, title, str(error))
+            return build_response(status, body, PROBLEM_MEDIA_TYPE, {"Retry-After": after})
         case Closing():
             body = build_problem(error.code, 503, "the bus or this route takes nothing now")
             return build_response(503, body, PROBLEM_MEDIA_TYPE, {"Retry-After": str(RETRY_AFTER_S)})

@@ -94,13 +94,14 @@ class RouteHandler:
     async def handle(self, request: web.BaseRequest, parameters: dict[str, str]) -> web.StreamResponse:
         """Returns the response to a request."""
         accept = self._accept
+        more: dict[str, str] = {}
         try:
             if accept is None:
                 raise Closing("the route is stopped")
-            incoming = await self._incoming(request, parameters)
+            incoming = await self._incoming(request, parameters, more)
             is_whole = isinstance(incoming.body, bytes)
             return self._build_response(
-                request, await (accept(incoming) if is_whole else _accept_stream(incoming, accept))
+                request, await (accept(incoming) if is_whole else _accept_stream(incoming, accept)), more
             )
         except RequestRefused as refused:
             response = refused.response()
@@ -108,6 +109,7 @@ class RouteHandler:
             response = error_response(error, has_key="Idempotency-Key" in request.headers)
             if response.status == 500:
                 self._context.logger("http").exception("accepting a request failed")
+        response.headers.update(more)
         if self._accept is None or not request.content.is_eof():
             response.force_close()
         return response
@@ -127,7 +129,9 @@ class RouteHandler:
             fields |= {"status": found.answer.status, "answer": _reply_as_json(found.answer)}
         return build_response(200, _json(fields), "application/json")
 
-    def _build_response(self, request: web.BaseRequest, accepted: Accepted) -> web.StreamResponse:
+    def _build_response(
+        self, request: web.BaseRequest, accepted: Accepted, more: Mapping[str, str]
+    ) -> web.StreamResponse:
         """Returns the reply, or the message id if there is no reply. An invalid reply is not answered with a 5xx,
         because the message is on disk."""
         reply = accepted.reply
@@ -135,14 +139,17 @@ class RouteHandler:
             if any(":" in name for name in reply.headers):  # such a header is for a source of another protocol
                 reply = replace(reply, headers={name: text for name, text in reply.headers.items() if ":" not in name})
             if is_writable(reply):
-                return build_response(reply.status, reply.body, reply.media_type, reply.headers)
+                response = build_response(reply.status, reply.body, reply.media_type, reply.headers)
+                response.headers.update(more)
+                return response
             self._context.logger("http").error(
                 "the reply of %s cannot be written over HTTP", accepted.id, extra={"message_id": accepted.id}
             )
-        return acknowledge(request, self._success_status, accepted)
+        return acknowledge(request, self._success_status, accepted, more)
 
-    async def _incoming(self, request: web.BaseRequest, parameters: dict[str, str]) -> Incoming:
-        """Converts a request to a message. All checks of the headers are done before the body is requested."""
+    async def _incoming(self, request: web.BaseRequest, parameters: dict[str, str], more: dict[str, str]) -> Incoming:
+        """Converts a request to a message. All checks of the headers are done before the body is requested.
+        `more` gets the headers that the bus has for the response."""
         headers = lowercase_headers(request)
         caller = caller_of(self._context.auth, headers)
         key = idempotency_key(request, headers)
@@ -179,7 +186,9 @@ class RouteHandler:
             body, media, name = await self._convert_form(media, await collect(body))
             forwarded["content-type"] = media
             about |= {"name": name}
-        return Incoming(body=body, headers=forwarded, about=about, once=key, caller=caller, media_type=media)
+        return Incoming(
+            body=body, headers=forwarded, about=about, once=key, caller=caller, media_type=media, on_headers=more.update
+        )
 
     async def _convert_form(self, content_type: str, body: bytes) -> tuple[bytes, str, str]:
         """Reads large forms in a thread, and one at a time, so that other requests go on and memory is bounded."""

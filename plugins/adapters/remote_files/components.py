@@ -113,6 +113,7 @@ def _source(name: str, about: str, options: type[Any], library: str, server: str
         options=options,
         main="url",
         open=open_source,
+        traits=lambda options: ["waits"],  # some servers let a file be read only once
         trusted=True,
         check=check_options,
         exclusive_names=exclusive_names,

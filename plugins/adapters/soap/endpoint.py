@@ -30,8 +30,9 @@ from esb_plugins.adapters.soap.operations import Operation
 from esb_plugins.adapters.soap.responder import fault_status
 from esb_plugins.adapters.soap.route import SoapRoute
 from esb_plugins.adapters.soap.wire import compute, unpack
+from msgspec.structs import replace
 
-from esb import Accept, Busy, Closing, Incoming, MessageError, Refusal, StoreError
+from esb import Accept, Busy, Closing, Incoming, MessageError, OverLimit, Refusal, StoreError
 
 log = logging.getLogger("esb.soap")
 
@@ -50,6 +51,7 @@ class Endpoint:
         """Returns the response to a request. Every error is answered as a fault."""
         headers, routes = lowercase_headers(request), list(self.routes)
         version = SOAP_1_2 if SOAP_1_2.media_type in headers.get("content-type", "") else SOAP_1_1
+        more: dict[str, str] = {}
         try:
             admitted = _first_admitting(routes, headers)
             if request.method == "GET":
@@ -58,9 +60,10 @@ class Endpoint:
             media_type = headers.get("content-type", "")
             envelope = await compute(admitted.context, len(body), unpack, body, media_type, self._limits.size)
             version = envelope.version
-            return await self._call(request, headers, envelope, len(body))
+            return await self._call(request, headers, envelope, len(body), more)
         except Exception as error:
             response = _error_response(error, version)
+        response.headers.update(more)
         if not request.content.is_eof():
             response.force_close()
         return response
@@ -87,7 +90,7 @@ class Endpoint:
         return await read_whole_body(request, self._limits)
 
     async def _call(
-        self, request: web.BaseRequest, headers: Mapping[str, str], envelope: Envelope, size: int
+        self, request: web.BaseRequest, headers: Mapping[str, str], envelope: Envelope, size: int, more: dict[str, str]
     ) -> web.Response:
         action = headers.get("soapaction", "").strip('" ') or parameter(headers.get("content-type", ""), "action")
         route, operation = find_route(list(self.routes), envelope, action or envelope.addressing("Action"))
@@ -104,12 +107,12 @@ class Endpoint:
         accept = self.routes.get(route)
         if accept is None:
             raise Closing("the route is stopped")
-        accepted = await accept(incoming)
+        accepted = await accept(replace(incoming, on_headers=more.update))
         size = 0 if accepted.reply is None else len(accepted.reply.body)
         status, body, media_type = await compute(
             route.context, size, route.responder.answer, operation, accepted, envelope
         )
-        return build_response(status, body, media_type)
+        return build_response(status, body, media_type, more)
 
 
 def _first_admitting(routes: Sequence[SoapRoute], headers: Mapping[str, str]) -> SoapRoute:
@@ -154,7 +157,7 @@ def find_route(routes: Sequence[SoapRoute], envelope: Envelope, action: str) -> 
 
 
 def _error_response(error: Exception, version: Version) -> web.Response:
-    """The fault for an error. One with the status 503 asks the sender to send the request again."""
+    """The fault for an error. One with the status 429 or 503 asks the sender to send the request again."""
     status, headers = 0, {}
     match error:
         case Fault():
@@ -163,10 +166,11 @@ def _error_response(error: Exception, version: Version) -> web.Response:
             status, headers = TITLES[error.code][0], error.headers
             fault = Fault("Sender", f"{error.code} {error}")
         case MessageError():
+            status = 410 if error.code == "M632" else 0
             fault = Fault("Sender", f"{error.code} {error}")
         case Refusal() | StoreError():
             after = max(1, math.ceil(error.retry_after)) if isinstance(error, Busy) else RETRY_AFTER_S
-            status, headers = 503, {"Retry-After": str(after)}
+            status, headers = 429 if isinstance(error, OverLimit) else 503, {"Retry-After": str(after)}
             reason = error if isinstance(error, Refusal) else "cannot store now; nothing is promised"
             fault = Fault("Receiver", f"{error.code} {reason}")
         case _:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import html
+import json
 import re
 from pathlib import Path
 
@@ -128,3 +129,67 @@ async def test_the_site_opens_from_its_folder_and_is_accessible(browser: Browser
             await expect(tab.locator("h1")).to_have_text(
                 "Catalog of esb" if link == "Routes" else link, timeout=120_000
             )
+
+
+LAB = """
+esb = 1
+[defaults]
+owner = "lab@example.org"
+[alert.late]
+targets = ["billing"]
+age = "15m"
+[target.billing]
+http = "POST https://erp.example.org/invoices"
+[target.archive]
+file = "archive"
+[route.results]
+review_by = 2031-05-01
+from = { http = "POST /v1/results", limit = "50/s", sunset = 2030-03-31 }
+do = [{ read = "json" }, { check = "result@1" }]
+to = ["topic:result.final"]
+[route.charges]
+from = { topic = "result.*" }
+expires = "2h"
+to = ["billing"]
+[route.notes]
+from = { file = "notes" }
+to = ["archive"]
+[[test]]
+name = "a note"
+route = "notes"
+given = { text = "x" }
+expect = { delivered = { archive = 1 } }
+"""
+
+
+def write_registry(folder: Path, *names: str) -> Result:
+    write_config(folder / "shop", CONFIG, FILES)
+    write_config(folder / "lab", LAB, {"contracts/result@1.json": '{"properties": {"value": {"x-class": "phi"}}}'})
+    files = [word for name in names for word in ("-f", str(folder / name / "routes.toml"))]
+    return CliRunner().invoke(esb, ["catalog", str(folder / "site"), *files, "--json"])
+
+
+def test_several_configurations_make_one_registry(tmp_path: Path):
+    output = write_registry(tmp_path, "shop", "lab")
+    assert output.exit_code == 0, output.output
+    routes = {f"{item['bus']}/{item['name']}": item for item in json.loads(output.output)["routes"]}
+    assert [name for name, item in routes.items() if item["classes"] == ["phi"]] == ["lab/results", "lab/charges"]
+    page = words(tmp_path / "site/index.html").replace(" ,", ",")
+    assert "erp.example.org shop/orders, lab/charges phi lab@example.org, sales@example.org" in page
+    assert "file archive (lab) lab/notes" in page
+    assert "lab/results 50/s for each caller" in page
+    assert "lab/charges a message expires after 2h; an alert when a delivery waits for 15m at billing" in page
+    assert "2030-03-31 last day of POST /v1/results lab/results lab@example.org 2031-05-01 review lab/results" in page
+    untested = page.rpartition("Routes without tests")[2]
+    assert ("lab/charges phi" in untested, "lab/notes" in untested) == (True, False)
+    for file in tmp_path.glob("site/**/*.html"):
+        links = re.findall(r'(?:href|src)="(?!https?:)([^"#]+)', file.read_text())
+        assert [link for link in links if not (file.parent / link).is_file()] == []
+
+
+def test_a_bus_that_has_left_the_registry_leaves_no_page(tmp_path: Path):
+    write_registry(tmp_path, "shop", "lab")
+    assert write_registry(tmp_path, "lab").exit_code == 0
+    assert not list(tmp_path.glob("site/bus-*"))
+    assert "phi results , charges" in words(tmp_path / "site/index.html")
+    assert "give each its own [bus] name" in write_registry(tmp_path, "lab", "lab").output

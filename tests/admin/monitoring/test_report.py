@@ -5,12 +5,15 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
+import msgspec
 import pytest
 from click.testing import CliRunner
 
 from esb import Incoming
+from esb.admin.alerts.records import AlertIncident, Finding
 from esb.admin.api.merge_responses import merge_values
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.period_report import report_period
@@ -19,6 +22,7 @@ from esb.admin.store_access import writable_access
 from esb.cli import esb
 from esb.errors import Rejected
 from esb.routing.probe_mark import ProbeMark
+from esb.store.operator.alert_incidents import save_incidents
 from esb.store.operator.period_figures import period_start
 from esb.testing.harness import Harness, open_harness
 
@@ -134,3 +138,37 @@ async def test_an_empty_store_and_a_wrong_time_are_named(printed: Printer):
 def test_a_period_begins_at_a_full_day_where_the_accounting_has_no_hours():
     day = 86_400
     assert [period_start(500 * day + 9000, now * day) for now in (510, 700)] == [500 * day + 7200, 500 * day]
+
+
+async def test_a_period_is_compared_with_the_one_before(printed: Printer):
+    async with open_harness(CONFIG) as bus:
+        for count in (7, 4, 5):
+            bus.clock.advance(30 * 3600)
+            for _ in range(count):
+                await bus.send("orders", '{"total": 2}')
+            await bus.send("orders", "garbage")
+            await bus.settled()
+        lines = printed(await report(bus, "24h"))
+    assert {"accepted 6 5 +20%", "delivered 5 4 +25%", "route.orders failed 1 1 +0%"} <= set(lines)
+    assert "Incidents (no [alert] is configured): none" in lines
+
+
+async def test_incidents_count_once_for_all_workers_with_their_time_to_resolve(printed: Printer):
+    async with open_harness(CONFIG) as bus:
+        now, worst = bus.clock.now(), Finding(alert="a", subject="target.erp", kind="down", title="down", command="")
+        hours = {"old": (90, 89), "before": (40, 36), "short": (9, 8), "long": (7, 4), "open": (1, None)}
+        incidents = {
+            name: msgspec.json.encode(
+                AlertIncident(
+                    id=name, opened=now - begin * 3600, revised=0, worst=worst, resolved=end and now - end * 3600
+                )
+            )
+            for name, (begin, end) in hours.items()
+        }
+        await bus.bus.store.write(partial(save_incidents, incidents=incidents))
+        response = await report(bus, "24h")
+    lines = printed(merge_values([response, response]))
+    assert [line.split(" ", 2)[2] for line in lines if line.startswith("target.erp")] == [
+        "still open down", "3 h down", "1 h down",
+    ]  # fmt: skip
+    assert {"incidents 3 1 +200%", "mean time to resolve 2 h 4 h -50%"} <= set(lines)
