@@ -1,6 +1,6 @@
 """Load over HTTP from a process of its own: as fast as the answers come, or at a steady rate; and what it felt like.
 
-    python benchmarks/load.py URL [--seconds 10] [--connections 64] [--rate 700]
+    python benchmarks/load.py URL [--seconds 10] [--connections 64] [--rate 700] [--header 'NAME: VALUE']
 
 Prints one JSON line: {"sent", "rate", "p50", "p99", "worst", "failed", "began"}; times in milliseconds, `began` is the
 `perf_counter` of the first request. At a steady rate the time counts from when a request was due, not from when there
@@ -102,7 +102,9 @@ def main() -> None:
     options.add_argument("--seconds", type=float, default=10)
     options.add_argument("--connections", type=int, default=64)
     options.add_argument("--rate", type=float, default=None)
+    options.add_argument("--header", action="append", default=[], metavar="'NAME: VALUE'")
     given = options.parse_args()
+    HEADERS.update(header.split(": ", 1) for header in given.header)
     found = uvloop.run(measure(given.url, given.seconds, given.connections, given.rate))
     print(msgspec.json.encode(found).decode())
 

@@ -2,13 +2,15 @@
 
     python benchmarks/onebox.py [--quick] [--only a,b,c,d,e]
     python benchmarks/onebox.py [--quick] --beside CHECKOUT
+    python benchmarks/onebox.py [--quick] --variants NAME,NAME
 
 (a) XML in, content route, JSON out, durable, delivered to a memory target that gives a note, and settled; (b) HTTP
 in to HTTP out over 64 connections with nginx as the sink; (c) a backlog draining; (d) memory when idle, time to
 ready, `esb check` of 500 routes, cost by number of routes; (e) the cost of keeping what was sent, for the work of
 (a) and of (b). Each figure is taken in a process of its own; medians of interleaved runs.
 
-`--beside` compares the rates of (a), (b) and (c) with those of another checkout of esb, which has its own `.venv`."""
+`--beside` compares the rates of (a), (b) and (c) with those of another checkout of esb, which has its own `.venv`.
+`--variants` compares the rate of (b) with one feature on (`variants.py`) with that of the plain bus."""
 
 from __future__ import annotations
 
@@ -31,6 +33,7 @@ from typing import Any
 import aiohttp
 import esb_plugins
 from sink import nginx
+from variants import PLAIN, VARIANTS, Variant
 
 import esb
 
@@ -125,14 +128,15 @@ def free_port() -> int:
 
 
 def http_run(
-    kind: str, sink: str, seconds: float, rate: float | None = None, *, sent: bool = True, program: str = ESB
-) -> dict[str, Any]:
+    kind: str, sink: str, seconds: float, rate: float | None = None, *, sent: bool = True, program: str = ESB,
+    variant: Variant = PLAIN,
+) -> dict[str, Any]:  # fmt: skip
     """Accepted and settled a second over 64 connections, and the latency of the answers."""
     with tempfile.TemporaryDirectory(dir=HERE) as name:
         folder = Path(name)
         if kind == "bus":
             port = free_port()
-            text = HTTP_TABLE.format(port=port, sink=sink)
+            text = variant.set_up(HTTP_TABLE.format(port=port, sink=sink), folder)
             off = text.replace("[defaults]", '[defaults]\nretain = { sent = "0" }')
             (folder / "routes.toml").write_text(text if sent else off)
             served = Served([program, "run"], folder, port)
@@ -141,7 +145,10 @@ def http_run(
             served = Served([PYTHON, str(HERE / "bare_http.py"), "--sink", sink, "--client", kind], folder, None)
         try:
             words = [str(HERE / "load.py"), f"http://127.0.0.1:{served.port}/orders", "--seconds", str(seconds)]
+            words += [f"--header={name}: {value}" for name, value in variant.headers.items()]
             found = run(*words, *(["--rate", str(rate)] if rate else []))
+            if variant is not PLAIN and found["failed"]:
+                raise SystemExit(f"{found['failed']} requests were refused:\n{(folder / 'log').read_text()[-2000:]}")
             settle(kind, folder, served.port, found["sent"])
             found["settled"] = found["sent"] / (time.perf_counter() - found["began"])
         finally:
@@ -329,18 +336,33 @@ def beside(checkout: Path, pairs: int) -> None:
     compare("(c) a backlog drains", pairs, *workload("backlog", "20000", "20000"))
 
 
+def compare_variants(names: list[str], pairs: int) -> None:
+    def rate(sink: str, variant: Variant) -> float:
+        return float(http_run("bus", sink, 2, variant=variant)["settled"])
+
+    with nginx() as sink:
+        for name in names:
+            compare(f"{name} (bar 0.9)", pairs, partial(rate, sink, VARIANTS[name]()), partial(rate, sink, PLAIN))
+
+
 def main() -> None:
     options = argparse.ArgumentParser(description=__doc__)
     options.add_argument("--quick", action="store_true", help="shorter, fewer runs, a backlog of 100,000")
     options.add_argument("--only", default="a,b,c,d,e")
     options.add_argument("--beside", type=Path, metavar="CHECKOUT", help="compare with another checkout of esb")
+    options.add_argument("--variants", metavar="NAMES", help=f"compare with the plain bus: {','.join(VARIANTS)}")
     given = options.parse_args()
+    if given.variants and not set(given.variants.split(",")) <= VARIANTS.keys():
+        options.error(f"the variants are {', '.join(VARIANTS)}")
     runs = 3 if given.quick else 5
     print(f"{os.cpu_count()} cores, Python {sys.version.split()[0]}")
     for package in (esb, esb_plugins):  # as pip does when it installs; a checkout may have no bytecode
         compileall.compile_dir(package.__path__[0], quiet=1)
     if given.beside:
         beside(given.beside, 8 if given.quick else 20)
+        return
+    if given.variants:
+        compare_variants(given.variants.split(","), 6 if given.quick else 20)
         return
     parts = given.only.split(",")
     if "a" in parts:

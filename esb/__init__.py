@@ -16,14 +16,17 @@ from esb.errors import (
     MaybeSent,
     MessageError,
     MissingField,
+    NoCredentials,
     NotReady,
     OptionError,
     OverLimit,
     Problem,
     Refusal,
     Rejected,
+    ScopeMissing,
     StoreError,
     Throttled,
+    TooManyRefusals,
     Unauthorized,
     Unavailable,
     Unroutable,
@@ -65,6 +68,7 @@ from esb.network.server_tls import ServerTls
 from esb.network.serving import dial_connections, dial_frames, serve_connections, serve_frames
 from esb.network.tls import Tls
 from esb.network.tokens import access_token
+from esb.plugin.callers import Caller, Credentials
 from esb.plugin.component import Trait
 from esb.plugin.context import TextFormat, ValueWriter
 from esb.plugin.effects import StepEffect
@@ -146,6 +150,7 @@ __all__ = [
     "BrokenFrame",
     "BrokerSession",
     "Busy",
+    "Caller",
     "CellType",
     "ClientPool",
     "Clock",
@@ -161,6 +166,7 @@ __all__ = [
     "ContentType",
     "Context",
     "Copy",
+    "Credentials",
     "CsvDialect",
     "CsvReader",
     "CsvRecord",
@@ -202,6 +208,7 @@ __all__ = [
     "MissingField",
     "Move",
     "NameTemplate",
+    "NoCredentials",
     "NotReady",
     "Numbering",
     "OptionError",
@@ -234,6 +241,7 @@ __all__ = [
     "Run",
     "Sample",
     "Schema",
+    "ScopeMissing",
     "Script",
     "Secret",
     "Seek",
@@ -254,6 +262,7 @@ __all__ = [
     "Throttled",
     "Tls",
     "Told",
+    "TooManyRefusals",
     "TopicTemplate",
     "Trait",
     "TreePath",

@@ -1,4 +1,4 @@
-"""Logins of `[auth.NAME]`: headers for our requests to other systems, and API keys of callers of our own endpoints."""
+"""Logins of `[auth.NAME]`: headers for our requests to other systems, and checks of callers of our own endpoints."""
 
 from __future__ import annotations
 
@@ -8,23 +8,41 @@ import logging
 import re
 import secrets as randomness
 from base64 import b64encode
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
+
+from msgspec.structs import replace
 
 from esb.clock import Clock, SystemClock
 from esb.config.key_files import ApiKey, parse_expiry, read_key_lines
 from esb.config.locations import bus_data_folder
 from esb.config.model import AuthSpec
-from esb.errors import Busy, ConfigError, Problem, SecretMissing, Unauthorized
+from esb.errors import Busy, ConfigError, NoCredentials, Problem, SecretMissing, Unauthorized
+from esb.network.callers.certificates import ClientCertificates
+from esb.network.callers.claims import ClaimRules
+from esb.network.callers.introspection import Introspection
+from esb.network.callers.jwt_verifier import DEFAULT_ALGORITHMS, JwtVerifier
+from esb.network.callers.passwords import Passwords
+from esb.network.callers.plugin_check import PluginCheck
+from esb.network.callers.provider import ProviderEndpoint
 from esb.oauth2 import Tokens
+from esb.plugin.callers import Authenticator, Caller, Credentials
 from esb.plugin.interfaces import Auth, PostForm
 
 log = logging.getLogger("esb.auth")
 
 _SENT_KEY: Final = re.compile(r"([A-Za-z0-9_-]{1,64})\.([A-Za-z0-9_-]{16,256})")
 _UNKNOWN_KEY_SHA256: Final = hashlib.sha256(b"nobody has this key").hexdigest()
+_BEARER: Final = {"bearer": {"type": "http", "scheme": "bearer"}}
+_SECURITY_SCHEMES: Final[Mapping[str, Mapping[str, Mapping[str, Any]]]] = {
+    "api-key": {**_BEARER, "key": {"type": "apiKey", "in": "header", "name": "X-API-Key"}},
+    "users": {"basic": {"type": "http", "scheme": "basic"}},
+    "certificates": {"certificate": {"type": "mutualTLS"}},
+    "jwks": {"jwt": {"type": "http", "scheme": "bearer", "bearerFormat": "JWT"}},
+    "introspection": _BEARER,
+}
 
 
 class SecretReader(Protocol):
@@ -38,6 +56,7 @@ class _Login(Auth):
 
     def __init__(self, spec: AuthSpec) -> None:
         self._name = spec.name
+        self._kind = spec.kind
 
     def set_token_client(self, post: PostForm, /) -> None:
         """Does nothing: this login needs no token endpoint."""
@@ -52,6 +71,9 @@ class _Login(Auth):
         raise Unauthorized(
             f"[auth.{self._name}] is a login for other systems; it cannot check incoming requests", code="D432"
         )
+
+    def security_schemes(self) -> Mapping[str, Mapping[str, Any]]:
+        return _SECURITY_SCHEMES.get(self._kind, {})
 
 
 def _resolve(secrets: SecretReader, name: str, value: str | None, key: str) -> str:
@@ -125,6 +147,24 @@ class OAuth2Login(_Login):
 # --- inbound ----------------------------------------------------------------------------------------------------------
 
 
+class CallerLogin(_Login):
+    """The kinds users, certificates, jwks, introspection and plugin: `check` finds the caller."""
+
+    def __init__(self, spec: AuthSpec, check: Callable[[Credentials], Awaitable[Caller]]) -> None:
+        super().__init__(spec)
+        self._check = check
+        self._scopes = spec.check.scopes
+
+    async def authenticate(self, credentials: Credentials, /) -> Caller:
+        caller = await self._check(credentials)
+        return replace(caller, scopes=self._scopes[caller.id]) if caller.id in self._scopes else caller
+
+    def caller(self, headers: Mapping[str, str], /) -> str:
+        raise Unauthorized(
+            f"this source can only check API keys, and [auth.{self._name}] has {self._kind}", code="D432"
+        )
+
+
 class ApiKeyFile(_Login):
     """A file of API keys, read again when it changes. Callers send `Authorization: Bearer ID.SECRET` or `X-API-Key:
     ID.SECRET`. The file holds only the SHA-256 of the secret."""
@@ -132,23 +172,32 @@ class ApiKeyFile(_Login):
     def __init__(self, spec: AuthSpec, path: Path, clock: Clock) -> None:
         super().__init__(spec)
         self._path = path
+        self._scopes = spec.check.scopes
         self._clock = clock
         self._file_state: tuple[int, int, int] | None = None
         self._keys: dict[str, ApiKey] = {}
 
     def caller(self, headers: Mapping[str, str], /) -> str:
-        """The id of the caller's key. Raises Unauthorized for an unknown or expired key, Busy while the file cannot be
-        read."""
-        match = _SENT_KEY.fullmatch(_sent_key(headers))
+        return self._find_key(headers).id
+
+    async def authenticate(self, credentials: Credentials, /) -> Caller:
+        """A key has the scopes of its id, or else those of its name, which outlasts a change of the key."""
+        key = self._find_key(credentials.headers)
+        return Caller(key.id, self._scopes.get(key.id, self._scopes.get(key.name, ())), {"name": key.name})
+
+    def _find_key(self, headers: Mapping[str, str]) -> ApiKey:
+        """Raises Unauthorized for an unknown or expired key, Busy while the file cannot be read."""
+        sent = _sent_key(headers)
+        match = _SENT_KEY.fullmatch(sent)
         self._reload_if_changed()
         key = None if match is None else self._keys.get(match[1])
         digest = hashlib.sha256(match[2].encode() if match else b"").hexdigest()
         is_right = hmac.compare_digest(digest, _UNKNOWN_KEY_SHA256 if key is None else key.sha256)
         if key is None or not is_right:
-            raise Unauthorized("this key is not known" if match else "no key was sent")
+            raise Unauthorized("this key is not known") if sent else NoCredentials("no key was sent")
         if key.expires is not None and key.expires <= self._clock.now():
             raise Unauthorized(f"the key {key.id} has expired")
-        return key.id
+        return key
 
     def _reload_if_changed(self) -> None:
         try:
@@ -200,6 +249,7 @@ def open_auth(
     folder: Path = Path(),
     data: Path = Path("var"),
     clock: Clock | None = None,
+    authenticators: Mapping[str, Authenticator] = {},
 ) -> Auth:
     """Creates the login of `[auth.NAME]`. `post` reaches a token endpoint; an adapter may supply it later through
     `set_token_client`. `folder` is the base of a key file's relative path, and `data` the data folder."""
@@ -214,6 +264,33 @@ def open_auth(
             return ApiKeyFile(spec, folder / spec.value.removeprefix("file:"), clock_or_system)
         case "bearer" | "basic" | "header":
             return StaticLogin(spec, secrets)
+        case "users":
+            return CallerLogin(spec, Passwords(spec.check.callers, secrets.secret).authenticate)
+        case "certificates":
+            return CallerLogin(spec, ClientCertificates(spec.check.callers, clock_or_system).authenticate)
+        case "jwks" | "introspection":
+            return CallerLogin(spec, _open_token_check(spec, secrets, folder, clock_or_system).authenticate)
+        case "plugin":
+            check = PluginCheck(spec.value, authenticators.get(spec.value), spec.check.options, secrets.secret)
+            return CallerLogin(spec, check.authenticate)
+
+
+def _open_token_check(spec: AuthSpec, secrets: SecretReader, folder: Path, clock: Clock) -> JwtVerifier | Introspection:
+    check = spec.check
+    endpoint = ProviderEndpoint(spec.value, f"{spec.kind} of [auth.{spec.name}]", ca=check.ca, folder=folder)
+    rules = ClaimRules(
+        issuer=check.issuer, audience=check.audience, caller_claim=check.caller_claim, scope_claim=check.scope_claim
+    )
+    if spec.kind == "jwks":
+        return JwtVerifier(endpoint, rules, clock, check.algorithms or DEFAULT_ALGORITHMS)
+
+    def read_client() -> tuple[str, str]:
+        try:
+            return _resolve(secrets, spec.name, spec.id, "id"), _resolve(secrets, spec.name, spec.secret, "secret")
+        except Unauthorized as error:
+            raise endpoint.fail(str(error)) from error
+
+    return Introspection(endpoint, rules, clock, read_client)
 
 
 def for_component(auth: Auth | None) -> Auth | None:

@@ -210,6 +210,21 @@ class OverLimit(Busy):
         self.code = code
 
 
+class TooManyRefusals(Busy):
+    """A client has had so many refused logins that its next one is not answered now."""
+
+    code = "A611"
+
+
+class ProviderUnavailable(Busy):
+    """A login cannot be checked now, because its provider, secret or plugin fails. It may be a valid one."""
+
+    code = "A612"
+
+    def __init__(self) -> None:
+        super().__init__("logins cannot be checked now")
+
+
 class NotReady(Busy):
     """A step or codec lacks something from another system, such as a schema. The message waits, at its source or in the
     store, and is planned again. `pending` ends when a request that is on its way has ended."""
@@ -264,6 +279,24 @@ class Unauthorized(DeliveryError):
     locked."""
 
     code = "D430"
+
+
+class NoCredentials(Unauthorized):
+    """A request has no login of the demanded kind. `is_usual`: its client sends one only after such a refusal."""
+
+    def __init__(self, message: str, *, is_usual: bool = False) -> None:
+        super().__init__(message)
+        self.is_usual = is_usual
+
+
+class ScopeMissing(EsbError):
+    """A caller has logged in, but lacks `scopes` that the source demands."""
+
+    code = "A610"
+
+    def __init__(self, caller: str, scopes: list[str]) -> None:
+        super().__init__(f"{caller} lacks the scope {', '.join(scopes)}")
+        self.scopes = scopes
 
 
 class Rejected(DeliveryError):

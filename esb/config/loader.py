@@ -17,6 +17,7 @@ from esb.config.policies.retry import RetryPolicy
 from esb.config.sections import settings
 from esb.config.sections import short_forms as forms
 from esb.config.sections.alerts import check_alerts, read_alerts, read_channels
+from esb.config.sections.caller_logins import with_plugin
 from esb.config.sections.component_options import ComponentReader
 from esb.config.sections.config_files import FORMAT_VERSION, ConfigFiles, compute_hashes, describe_wrong_format
 from esb.config.sections.decisions import read_decision
@@ -157,6 +158,7 @@ class ConfigBuilder:
         retry = {"patient": RetryPolicy(), **self._read_structs("retry", RetryPolicy, RetryPolicy())}
         secrets = read_secrets(self._section("secrets"), self._diagnostics)
         auth = read_auth(self._section("auth"), secrets, self._diagnostics)
+        auth = {name: with_plugin(spec, self._registry, self._diagnostics) for name, spec in auth.items()}
         listener = Listener(bind=bus.http)
         listeners = {
             "default": listener,

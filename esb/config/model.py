@@ -7,7 +7,7 @@ import re
 from collections.abc import Mapping
 from datetime import date
 from pathlib import Path
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, get_args
 
 from msgspec import Meta, Struct, field
 
@@ -452,12 +452,30 @@ class Defaults(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     digests: str = ""
 
 
+class CallerCheck(Struct, frozen=True, kw_only=True):
+    """The keys of an `[auth.NAME]` that checks callers. `callers` has the password or the certificate of each."""
+
+    callers: Mapping[str, str] = {}
+    scopes: Mapping[str, tuple[str, ...]] = {}
+    issuer: str | None = None
+    audience: tuple[str, ...] = ()
+    algorithms: tuple[str, ...] = ()
+    caller_claim: str | None = None
+    scope_claim: str | None = None
+    ca: str | None = None
+    options: Mapping[str, Any] = {}
+    plugin_hash: str = ""
+
+
+CallerKind = Literal["api-key", "users", "certificates", "jwks", "introspection", "plugin"]
+
+
 class AuthSpec(Struct, frozen=True, kw_only=True):
     """One `[auth.NAME]`. `kind` is the key that defines it. Secrets stay references."""
 
     name: str
     place: Place
-    kind: Literal["bearer", "basic", "oauth2", "header", "ntlm", "api-key"]
+    kind: Literal["bearer", "basic", "oauth2", "header", "ntlm", CallerKind]
     value: str = ""  # bearer: secret; header: its name; oauth2: token URL; ntlm: user; api-key: keys file
     user: str | None = None
     password: str | None = None
@@ -465,6 +483,12 @@ class AuthSpec(Struct, frozen=True, kw_only=True):
     secret: str | None = None
     scope: str | None = None
     refresh_token: str | None = None
+    check: CallerCheck = CallerCheck()
+
+    @property
+    def checks_callers(self) -> bool:
+        """Whether it is for sources that listen, and not a login to another system."""
+        return self.kind in get_args(CallerKind)
 
 
 class MapSpec(Struct, frozen=True):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, MutableMapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, MutableMapping, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager
 from pathlib import Path
 from typing import Any, Literal, Protocol
@@ -13,7 +13,9 @@ from msgspec import UNSET, Struct, UnsetType, field
 from msgspec.structs import force_setattr
 
 from esb.clock import Clock
+from esb.errors import ScopeMissing
 from esb.message.message import Message
+from esb.plugin.callers import ANONYMOUS, Caller, Credentials
 from esb.plugin.codecs import Codec
 from esb.plugin.numbering import Acknowledgement
 from esb.plugin.old_names import move_old_fields, renamed, with_new_names
@@ -92,8 +94,17 @@ class Auth(Protocol):
         ...
 
     def caller(self, headers: Mapping[str, str], /) -> str:
-        """Inbound: the id of the API key in these headers. Raises `Unauthorized`."""
+        """Inbound: the id of the API key in these headers. Raises `Unauthorized`, also for any other kind of login."""
         ...
+
+    async def authenticate(self, credentials: Credentials, /) -> Caller:
+        """Inbound: the caller that the credentials prove. Raises `Unauthorized`, and `Busy` when they cannot be checked
+        now. A source calls `Context.authenticate`, which also records refusals."""
+        return Caller(self.caller(credentials.headers))
+
+    def security_schemes(self) -> Mapping[str, Mapping[str, Any]]:
+        """Inbound: the ways to log in, as Security Scheme Objects of OpenAPI 3.1 by name. Each of them is enough."""
+        return {}
 
 
 @renamed(fitting="matching_rules")
@@ -136,6 +147,10 @@ class Services(Protocol):
     def namespaces(self) -> Mapping[str, str]: ...
 
     def health(self, component: str, state: str, reason: str, /) -> None: ...
+
+    async def authenticate(
+        self, component: str, auth: Auth, credentials: Credentials, scopes: Collection[str], is_tentative: bool, /
+    ) -> Caller: ...
 
     def count_connections(self, component: str, change: int, /) -> None: ...
 
@@ -298,6 +313,18 @@ class Context(Struct, frozen=True, kw_only=True):
     def health(self, state: Literal["up", "down", "degraded"], reason: str = "") -> None:
         """Reports the health of this component, for `esb status`, `esb doctor` and the `ready` endpoint."""
         self.services.health(self.name, state, reason)
+
+    async def authenticate(
+        self, credentials: Credentials, scopes: Collection[str] = (), *, is_tentative: bool = False
+    ) -> Caller:
+        """For a source: the caller of a request by its `auth`; without one a caller whose id is "". Raises
+        Unauthorized, ScopeMissing, and Busy when the login cannot be checked now. A refusal is logged, counted and
+        delayed, unless it `is_tentative`: the request may be meant for another source."""
+        if self.auth is not None:
+            return await self.services.authenticate(self.name, self.auth, credentials, scopes, is_tentative)
+        if scopes:
+            raise ScopeMissing("a sender without a login", list(scopes))
+        return ANONYMOUS
 
     def count_connections(self, change: int) -> None:
         """Reports that this component has opened (1) or closed (-1) a connection, for `esb status` and the metrics."""

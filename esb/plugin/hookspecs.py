@@ -7,6 +7,7 @@ from typing import Any, TypeVar
 
 import pluggy
 
+from esb.plugin.callers import Authenticator
 from esb.plugin.interfaces import Component
 
 spec = pluggy.HookspecMarker("esb")
@@ -18,6 +19,12 @@ def blocking(function: Callable[..., R]) -> Callable[..., R]:
     """Marks a function for a Python step that waits or computes for long. It then runs in a thread."""
     function.blocking = True  # type: ignore[attr-defined]
     return function
+
+
+@spec
+def esb_authenticators() -> Mapping[str, Authenticator]:
+    """Checks of callers by name, for `[auth.NAME] plugin`. Each is `async (credentials, options) -> Caller`."""
+    raise NotImplementedError
 
 
 @spec

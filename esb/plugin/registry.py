@@ -21,6 +21,7 @@ import esb.plugin.hookspecs
 from esb.errors import ConfigError, OptionError, Problem, describe
 from esb.expressions.suggestions import did_you_mean
 from esb.message.tree_rules import TreeRules, declare_tree_rules
+from esb.plugin.callers import Authenticator
 from esb.plugin.interfaces import Component, Kind
 from esb.plugin.local_files import find_plugins, hash_plugin, source_files
 from esb.plugin.local_files import load_file as load_file
@@ -64,6 +65,7 @@ class Registry(Struct, frozen=True, kw_only=True):
 
     components: Mapping[tuple[Kind, str], Component[Any]]
     functions: Mapping[str, Callable[..., Any]] = {}
+    authenticators: Mapping[str, Authenticator] = {}
     modules: Mapping[str, object] = {}
     plugins: tuple[PluginFile, ...] = ()
     yielding: frozenset[str] = frozenset()
@@ -186,6 +188,7 @@ def load_plugins(folder: Path | None = None, *, extra: Iterable[object] = ()) ->
     return Registry(
         components=components,
         functions={name: one for offer in contributions.values() for name, one in offer.functions.items()},
+        authenticators={name: one for offer in contributions.values() for name, one in offer.authenticators.items()},
         modules={
             item.name: manager.get_plugin(item.name)
             for item in candidates

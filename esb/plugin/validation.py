@@ -11,6 +11,7 @@ from msgspec import Struct
 
 from esb.errors import ConfigError, Problem, describe, failing_line
 from esb.expressions.suggestions import did_you_mean
+from esb.plugin.callers import Authenticator
 from esb.plugin.component import TRAITS
 from esb.plugin.effects import StepEffect
 from esb.plugin.interfaces import RESERVED_KEYS, Component, Kind
@@ -22,6 +23,7 @@ HOOK_KINDS: Mapping[str, Kind] = {
     "esb_sources": "source",
     "esb_targets": "target",
 }
+AUTHENTICATORS_HOOK = "esb_authenticators"
 FUNCTIONS_HOOK = "esb_functions"
 _CHOICES = {
     name: get_args(hint) for name, hint in get_type_hints(Component).items() if name in ("idempotent", "placement")
@@ -35,11 +37,16 @@ class Contributions(Struct):
     components: dict[tuple[Kind, str], Component[Any] | str] = {}
     functions: dict[str, Callable[..., Any]] = {}
     api: int | None = None
+    authenticators: dict[str, Authenticator] = {}
 
     @property
     def names(self) -> tuple[str, ...]:
         """The names with their kind: `target fax`, `function xpath`."""
-        return (*(f"{kind} {name}" for kind, name in self.components), *(f"function {name}" for name in self.functions))
+        return (
+            *(f"{kind} {name}" for kind, name in self.components),
+            *(f"function {name}" for name in self.functions),
+            *(f"authenticator {name}" for name in self.authenticators),
+        )
 
     def withdraw(self, names: Collection[str]) -> None:
         """Removes the components and functions of these names."""
@@ -49,7 +56,7 @@ class Contributions(Struct):
 
 def check_hooks(manager: pluggy.PluginManager, plugin: object, name: str) -> None:
     """Raises ConfigError for a misspelt hook and for one without `@hook`. pluggy ignores both silently."""
-    known = {*HOOK_KINDS, FUNCTIONS_HOOK}
+    known = {*HOOK_KINDS, AUTHENTICATORS_HOOK, FUNCTIONS_HOOK}
     for attribute in dir(plugin):
         if attribute.startswith("esb_") and attribute not in known and callable(getattr(plugin, attribute)):
             hint = f"{did_you_mean(attribute, known)} hooks are {', '.join(sorted(known))}".strip()
@@ -70,6 +77,8 @@ def collect_contributions(manager: pluggy.PluginManager, plugin: str, contributi
             contributions.components[(kind, component.name)] = component
     for functions in _call_hook(manager, FUNCTIONS_HOOK, plugin, each=False):
         contributions.functions.update(functions)
+    for authenticators in _call_hook(manager, AUTHENTICATORS_HOOK, plugin, each=False):
+        contributions.authenticators.update(authenticators)
 
 
 def _call_hook(manager: pluggy.PluginManager, hook: str, plugin: str, *, each: bool = True) -> list[Any]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter, defaultdict
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack
 from functools import cached_property, partial
 from pathlib import Path
@@ -32,9 +32,11 @@ from esb.message.element_text import operand_text
 from esb.message.item_scope import ONE_ITEM, ItemScope
 from esb.message.masking import Mask
 from esb.message.message import Message, MessageScope
+from esb.network.callers.gate import Gate
 from esb.network.schema_cache import SchemaCache
 from esb.network.schema_registry import SchemaRegistry
 from esb.network.tls import Tls
+from esb.plugin.callers import Caller, Credentials
 from esb.plugin.context import DecisionTable, TextFormat
 from esb.plugin.interfaces import Auth, Codec, Context, Events, Services
 from esb.plugin.members import CodecMembers
@@ -193,6 +195,7 @@ class BusServices(Services):
         self.open_connections: Counter[str] = Counter()
         self.stragglers = Stragglers(self.health)
         self.auths: dict[str, Auth] = {}
+        self.gate = Gate(clock)
         self.subscriptions: Callable[[str], AbstractAsyncContextManager[Events]] | None = None
         self.checkpoint_writer: Callable[[str, bytes], Awaitable[None]] | None = None
         self.position_reader: Callable[[str], Awaitable[Mapping[str, int]]] | None = None
@@ -216,7 +219,7 @@ class BusServices(Services):
         services.healths, services._shared, services._stack = self.healths, self._shared, self._stack
         services._stored_bodies, services.open_connections = self._stored_bodies, self.open_connections
         services.subscriptions, services.checkpoint_writer = self.subscriptions, self.checkpoint_writer
-        services.position_reader = self.position_reader
+        services.position_reader, services.gate = self.position_reader, self.gate
         services.stragglers, services.counters = self.stragglers, self.counters
         if config.secrets == self.config.secrets:
             services.secrets = self.secrets  # it has the values that must be masked
@@ -235,10 +238,16 @@ class BusServices(Services):
         for spec in self.config.auth.values():
             if spec.name not in self.auths:
                 self.auths[spec.name] = open_auth(
-                    spec, self, folder=self.config.folder, data=self.config.data_folder, clock=self.clock
-                )
+                    spec, self, folder=self.config.folder, data=self.config.data_folder, clock=self.clock,
+                    authenticators=self.registry.authenticators,
+                )  # fmt: skip
                 if spec.refresh_token is not None:
                     self._stack.push_async_callback(finish_auth, self.auths[spec.name])
+
+    async def authenticate(
+        self, component: str, auth: Auth, credentials: Credentials, scopes: Collection[str], is_tentative: bool, /
+    ) -> Caller:
+        return await self.gate.admit(component, auth, credentials, scopes, is_tentative)
 
     async def __aenter__(self) -> BusServices:
         self._stack.callback(self._stored_bodies.close)
@@ -350,7 +359,7 @@ class BusServices(Services):
         spec = self.config.auth.get(name)
         if spec is None:
             raise OptionError("auth", f"the configuration has no [auth.{name}]")
-        if spec.kind in ("ntlm", "api-key") or spec.refresh_token is not None:
+        if spec.kind == "ntlm" or spec.checks_callers or spec.refresh_token is not None:
             hint = "write basic, bearer, header, or oauth2 without a refresh token"
             raise OptionError("auth", f"[auth.{name}] is no login for a schema registry", hint, code="E188")
         return open_auth(spec, self, folder=self.config.folder, data=self.config.data_folder, clock=self.clock)

@@ -367,6 +367,7 @@ async def open_bus(
             counters=counters or NullCounters(), workers=workers, tracer=tracer,
             adapt_config=lambda config: add_owner_targets(adapt_config(config), store.has_waiting),
         )  # fmt: skip
+        services.gate.count_refusal = bus.counters.refused
         await bus.build(stack)
         if before_start is not None:
             before_start(bus)

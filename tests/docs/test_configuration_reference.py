@@ -152,6 +152,16 @@ BESIDE = {
     "template route": "[template.x]\n{line}",
     "template.params": "[template.x]\nroute = {{}}\nparams = {{ folder = {{ {line} }} }}",
     "template.params type": '[template.x]\nroute = {{}}\nparams = {{ folder = {{ default = "1h", {line} }} }}',
+    "auth jwks": '[auth.x]\nissuer = "i"\naudience = "a"\n{line}',
+    "auth issuer": '[auth.x]\njwks = "file:k"\naudience = "a"\n{line}',
+    "auth audience": '[auth.x]\njwks = "file:k"\nissuer = "i"\n{line}',
+    **{
+        f"auth {key}": '[auth.x]\njwks = "file:k"\nissuer = "i"\naudience = "a"\n{line}'
+        for key in ("algorithms", "caller_claim", "scope_claim", "ca")
+    },
+    "auth introspection": '[auth.x]\nid = "u"\nsecret = "secret:erp"\n{line}',
+    "auth scopes": '[auth.x]\napi-key = "file:keys"\n{line}',
+    "auth options": '[auth.x]\nplugin = "badge"\n{line}',
     "auth header": '[auth.x]\nsecret = "secret:erp"\n{line}',
     "auth value": '[auth.x]\nheader = "X-Key"\n{line}',
 }

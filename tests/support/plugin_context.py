@@ -12,9 +12,12 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
+from support.skipping_clock import SkippingClock
+
 from esb.clock import Clock, SystemClock
 from esb.config.model import Listener
 from esb.errors import OptionError, SecretMissing
+from esb.network.callers.gate import Gate
 from esb.plugin.interfaces import Accepted, Auth, Component, Context, Incoming, Source
 from esb.plugin.option_types import decode_option
 
@@ -51,6 +54,7 @@ class FakeServices:
         self.healths: list[tuple[str, str, str]] = []
         self.open_connections = 0
         self.stack = AsyncExitStack()
+        self.authenticate = Gate(SkippingClock()).admit
         self._shared: dict[object, Any] = {}
 
     async def __aenter__(self) -> FakeServices:

@@ -14,12 +14,10 @@ from esb.clock import Clock
 from esb.config.credentials import PasswordHash, ScryptCost, hash_key
 from esb.config.model import UserSpec
 from esb.errors import Busy
+from esb.network.callers.slowdown import MAX_WAIT_S, REFUSAL_DELAY_S, Slowdown
 
 log = logging.getLogger("esb.admin")
 
-REFUSAL_DELAY_S: Final = 0.5
-MAX_WAIT_S: Final = 5.0
-"""An address whose refusals have added up to a longer wait is refused at once."""
 _NO_PASSWORD: Final = PasswordHash(ScryptCost(), bytes(16), bytes(32))
 """Checked for a name without a password, so that the time of a refusal does not show which users have one."""
 
@@ -45,7 +43,7 @@ class LoginCheck:
         self.users = users
         self._clock = clock
         self._count_refusal = count_refusal
-        self._answer_at: dict[str, float] = {}
+        self._slowdown = Slowdown(clock, REFUSAL_DELAY_S)
         self._hashing = asyncio.Lock()
 
     async def check(self, secret: str, address: str, name: str = "") -> Login | None:
@@ -58,21 +56,19 @@ class LoginCheck:
             who = f" as {name}" if name in self.users() else ""  # an unknown name may be a misplaced password
             log.warning("admin login from %s refused%s: wrong %s", address, who, "name or password" if name else "key")
             wait += REFUSAL_DELAY_S
-        elif address in self._answer_at:
-            self._answer_at[address] -= REFUSAL_DELAY_S
+        else:
+            self._slowdown.refund(address)
         if wait:
             await self._clock.sleep(wait)
         return login
 
     def _charge(self, address: str) -> float:
         """Counts an attempt as wrong until it is proven right. Returns the wait for the earlier ones."""
-        now = self._clock.now()
-        self._answer_at = {name: at for name, at in self._answer_at.items() if at > now + 0.001}
-        wait = self._answer_at.get(address, now) - now
+        wait = self._slowdown.wait_of(address)
         if wait >= MAX_WAIT_S:
             self._count_refusal()
             raise Busy("too many wrong keys from this address; try again in a few seconds")
-        self._answer_at[address] = now + wait + REFUSAL_DELAY_S
+        self._slowdown.charge(address)
         return wait
 
     def _find_key(self, key: str, name: str) -> Login | None:

@@ -96,7 +96,7 @@ def _affected_routes(
     if (target := _target_of(subject)) is not None:
         return tuple(item for item in senders.get(target, ()) if target in spec.targets or spec.covers_route(item))
     route = name.partition(".")[0]
-    return (route,) if kind in ("route", "source", "review", "drift") and route in config.routes else ()
+    return (route,) if kind in ("route", "source", "login", "review", "drift") and route in config.routes else ()
 
 
 def _target_of(subject: str) -> str | None:
@@ -127,6 +127,7 @@ def _check_alert(alert: Alert, seen: Observation, senders: Mapping[str, Sequence
             yield from _check_silence(alert, route, seen)
             yield from _check_lag(spec, name, seen)
             yield from _check_volume(alert, route, volumes.get(name, {}), seen)
+            yield from _check_refused_logins(spec, name, seen)
             yield from _check_review(spec, route)
     yield from _check_certificates(spec, seen)
     yield from _check_disk(spec, seen)
@@ -279,6 +280,17 @@ def _check_volume(alert: Alert, route: Status, counts: Mapping[str, int], seen: 
         title = f"Route {name} had {count} messages in the hour from {begin:%H:%M}; other weeks had {usual:.0f}"
         kind: Kind = "few" if count < usual else "many"
         yield Symptom(subject, kind, title, f"esb messages --route {name}", f"/ui/routes/{name}")
+
+
+def _check_refused_logins(spec: AlertSpec, route: str, seen: Observation) -> Iterator[Result]:
+    """Its subject is not that of the source: an incident there must not hide that somebody guesses."""
+    if spec.refused_logins is None:
+        return
+    if (count := seen.trends.refused_logins(route, spec.over, seen.now)) >= spec.refused_logins:
+        title = f"Route {route} has refused {count} logins within {spec.over}"
+        yield Symptom(f"login.{route}", "refused_logins", title, "esb check --explain A312", f"/ui/routes/{route}")
+    elif seen.is_partial or not seen.trends.covers(spec.over, seen.now):
+        yield Undecided(f"login.{route}", "refused_logins")
 
 
 def _check_review(spec: AlertSpec, route: Status) -> Iterator[Result]:

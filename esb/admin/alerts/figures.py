@@ -47,6 +47,7 @@ class IncidentCopies(TypedDict):
 
 class AlertFigures(TypedDict):
     failed: list[NamedCount]
+    refused_logins: list[NamedCount]
     volumes: list[Volume]
     certificates: list[CertificateEnd]
     disk_full: list[str]
@@ -60,7 +61,7 @@ def compared_hours(now: float, zone: tzinfo) -> list[int]:
 
 
 async def read_figures(control: ControlBus, request: NoParameters) -> AlertFigures:
-    """Failed attempts since the start, volumes by hour, certificates, the disk, and this member's incidents."""
+    """Failed attempts and logins since the start, volumes by hour, certificates, the disk, and the incidents here."""
     bus, config, now = control.require_bus(), control.config, control.current_time
     specs = [alert.spec for alert in config.alerts.values()]
     routes = [name for name in config.routes if any(item.volume and item.covers_route(name) for item in specs)]
@@ -69,6 +70,7 @@ async def read_figures(control: ControlBus, request: NoParameters) -> AlertFigur
     incidents = msgspec.json.encode(await read_incidents(control.query)).decode()
     return {
         "failed": [{"name": name, "count": count} for name, count in bus.counters.failed_attempts.items()],
+        "refused_logins": [{"name": name, "count": count} for name, count in bus.services.gate.refusals.items()],
         "volumes": [
             {"name": name, "hours": {str(at): n for at, n in hours.items()}} for name, hours in volumes.items()
         ],

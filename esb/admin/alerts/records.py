@@ -15,7 +15,7 @@ from esb.store.operator import alert_incidents
 Event = Literal["opened", "escalated", "worsened", "reminder", "resolved", "test"]
 Kind = Literal[
     "down", "problem", "errors", "age", "silent", "lag", "disk", "few", "many", "dead", "parked", "quarantined",
-    "certificate", "notice", "review",
+    "refused_logins", "certificate", "notice", "review",
 ]  # fmt: skip
 """The kind of a finding. "few" and "many" are the two sides of `volume`; "problem" and "notice" belong to
 `problems`."""

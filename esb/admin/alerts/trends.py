@@ -30,6 +30,8 @@ class Trends:
         self._steps: dict[str, deque[tuple[float, Attempts]]] = {}
         self._last: dict[str, tuple[int, float]] = {}
         self._exact: set[str] = set()
+        self._refusals: dict[str, int] | None = None
+        self._refusal_steps: deque[tuple[float, str, int]] = deque()
 
     def add(self, status: Status, figures: Mapping[str, Any], now: float, keep_s: float) -> None:
         """Records one check. Totals jump when a member leaves or returns; such a step is not counted."""
@@ -45,9 +47,23 @@ class Trends:
                 steps.append((now, step))
             while steps and steps[0][0] <= now - keep_s:
                 steps.popleft()
+        self._add_refusals(figures, now, keep_s, is_comparable=absent == self._absent)
         self._totals, self._absent = totals, absent
         self._exact |= {route["name"] for route in status["routes"] if self._shows_message(route)}
         self._last = {route["name"]: self._find_last(route, now) for route in status["routes"]}
+
+    def _add_refusals(self, figures: Mapping[str, Any], now: float, keep_s: float, *, is_comparable: bool) -> None:
+        before = self._refusals
+        self._refusals = {item["name"]: item["count"] for item in figures.get("refused_logins", ())}
+        if before is not None and is_comparable:
+            steps = ((now, name, total - before.get(name, 0)) for name, total in self._refusals.items())
+            self._refusal_steps.extend(step for step in steps if step[2] > 0)
+        while self._refusal_steps and self._refusal_steps[0][0] <= now - keep_s:
+            self._refusal_steps.popleft()
+
+    def refused_logins(self, route: str, seconds: float, now: float) -> int:
+        """The logins that a route has refused in the last seconds."""
+        return sum(count for at, name, count in self._refusal_steps if name == route and at > now - seconds)
 
     def _shows_message(self, route: Status) -> bool:
         before = self._last.get(route["name"])

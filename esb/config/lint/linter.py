@@ -190,10 +190,10 @@ class Linter:
     def _check_login(self, spec: SourceSpec | TargetSpec, *, inbound: bool) -> None:
         """A source needs the keys of its callers, a target or a poll a login for its calls."""
         auth = None if spec.auth is None else self._config.auth.get(spec.auth)
-        if auth is None or (auth.kind == "api-key") == inbound:
+        if auth is None or auth.checks_callers == inbound:
             return
         message = f"{message_prefix(spec.place)}[auth.{auth.name}] is for outgoing calls and cannot check senders"
-        hint = 'for senders write [auth.NAME] with api-key = "file:FILE"'
+        hint = 'for senders write [auth.NAME] with api-key = "file:FILE", users, certificates, jwks or introspection'
         if not inbound:
             message = (
                 f"{message_prefix(spec.place)}[auth.{auth.name}] has the keys of senders and is not for outgoing calls"

@@ -17,7 +17,7 @@ ChannelKind = Literal["webhook", "slack", "pagerduty", "smtp"]
 CHANNEL_KINDS: Final[tuple[ChannelKind, ...]] = ("webhook", "slack", "pagerduty", "smtp")
 CONDITIONS: Final = (
     "down", "errors", "age", "dead", "parked", "quarantined", "silent", "lag", "volume", "certificate", "disk",
-    "disk_free", "review", "problems",
+    "disk_free", "refused_logins", "review", "problems",
 )  # fmt: skip
 """The keys of an alert that name a condition."""
 
@@ -51,6 +51,7 @@ class AlertSpec(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     certificate: Duration | None = None
     disk: Duration | None = None
     disk_free: Size | None = None
+    refused_logins: Count | None = None
     review: bool = False
     problems: bool = False
     every: Duration = Duration(15)

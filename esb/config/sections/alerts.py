@@ -19,9 +19,9 @@ from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
 
 MIN_EVERY_S: Final = 0.1
-_NEEDS: Final = {"over": ("errors",), "minimum": ("errors", "volume"), "window": ("silent", "volume")}
+_NEEDS: Final = {"over": ("errors", "refused_logins"), "minimum": ("errors", "volume"), "window": ("silent", "volume")}
 """Keys of an alert that have an effect only beside one of some conditions."""
-_ROUTE_CONDITIONS: Final = ("quarantined", "silent", "lag", "volume", "review")
+_ROUTE_CONDITIONS: Final = ("quarantined", "silent", "lag", "volume", "refused_logins", "review")
 _KINDS_OF_KEY: Final[Mapping[str, tuple[str, ...]]] = {
     "url": ("pagerduty",),
     "headers": ("webhook",),
@@ -104,7 +104,7 @@ def _alert_mistakes(spec: AlertSpec, given: Mapping[str, Any]) -> Iterator[Mista
             yield (key,), f'"{key}" must be more than 0', "to switch it off, leave it out"
     if spec.every < MIN_EVERY_S:
         yield ("every",), '"every" is too short', 'write every = "100ms" or more'
-    if spec.errors is not None and spec.over < spec.every:
+    if (spec.errors is not None or spec.refused_logins is not None) and spec.over < spec.every:
         yield ("over" if "over" in given else "every",), '"over" is shorter than "every"', "make over longer"
     if spec.escalate is not None and not set(spec.escalate.notify) - set(spec.notify):
         yield ("escalate",), "the escalation adds no channel", "name a channel that notify does not have"

@@ -7,21 +7,22 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
-from esb.config.model import AuthSpec, Place
+from esb.config.model import AuthSpec, CallerCheck, Place
+from esb.config.sections.caller_logins import CALLER_KEYS, STRUCTURED_KEYS, read_caller_check
 from esb.config.toml import keys
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
 from esb.plugin.extras import install_hint
 
 _REFERENCE: Final = re.compile(r"(env|file|credential):.+")
-_KINDS: Final = ("bearer", "basic", "oauth2", "header", "ntlm", "api-key")
+_KINDS: Final = ("bearer", "basic", "oauth2", "header", "ntlm", *CALLER_KEYS)
 _ALLOWED_KEYS: Final = {
     "bearer": {"bearer"},
     "basic": {"basic", "user", "password"},
     "oauth2": {"oauth2", "id", "secret", "scope", "refresh_token"},
     "header": {"header", "secret", "value"},
     "ntlm": {"ntlm", "password"},
-    "api-key": {"api-key"},
+    **CALLER_KEYS,
 }
 _SECRET_KEYS: Final = {
     "bearer": ("bearer",),
@@ -29,7 +30,7 @@ _SECRET_KEYS: Final = {
     "oauth2": ("secret", "refresh_token"),
     "header": ("secret", "value"),
     "ntlm": ("password",),
-    "api-key": (),
+    "introspection": ("secret",),
 }
 _REQUIRED_KEYS: Final = {
     "bearer": (),
@@ -37,7 +38,8 @@ _REQUIRED_KEYS: Final = {
     "oauth2": ("id", "secret"),
     "header": ("secret",),
     "ntlm": ("password",),
-    "api-key": (),
+    "jwks": ("issuer", "audience"),
+    "introspection": ("id", "secret"),
 }
 
 
@@ -91,12 +93,16 @@ def _check_login(
     for key, item in content.items():
         if key not in _ALLOWED_KEYS[kind]:
             keys.add_unknown_key(diagnostics, place, key, suggest_name(key, _ALLOWED_KEYS[kind]), prefix)
+        elif key in STRUCTURED_KEYS:
+            for name, text in item.items() if isinstance(item, Mapping) else ():
+                if isinstance(text, str) and (key == "users" or text.startswith("secret:")):
+                    check_reference(text, secrets, (*place, key, name), diagnostics)
         elif not isinstance(item, str) and not (key == "basic" and item is True):
             diagnostics.add((*place, key), "E112", f'{prefix}"{key}" must be a text', f'write {key} = "..."')
-        elif isinstance(item, str) and (key in _SECRET_KEYS[kind] or item.startswith("secret:")):
+        elif isinstance(item, str) and (key in _SECRET_KEYS.get(kind, ()) or item.startswith("secret:")):
             check_reference(item, secrets, (*place, key), diagnostics)
     for key in _missing_keys(kind, content):
-        right = f'{key} = "secret:NAME"' if key in _SECRET_KEYS[kind] else f'{key} = "..."'
+        right = f'{key} = "secret:NAME"' if key in _SECRET_KEYS.get(kind, ()) else f'{key} = "..."'
         diagnostics.add(place, "E111", f'{prefix}"{key}" is missing', f"add {right}", key=True)
     if kind == "ntlm" and importlib.util.find_spec("spnego") is None:
         diagnostics.add((*place, kind), "E204", f"{prefix}ntlm needs the package pyspnego", install_hint("ntlm"))
@@ -106,7 +112,7 @@ def _check_login(
 
 
 def _missing_keys(kind: str, content: Mapping[str, Any]) -> list[str]:
-    needed = set(_REQUIRED_KEYS[kind])
+    needed = set(_REQUIRED_KEYS.get(kind, ()))
     if (kind == "header" and "value" in content) or (kind == "oauth2" and "refresh_token" in content):
         needed.discard("secret")
     if kind == "basic" and content["basic"] is True:
@@ -130,16 +136,17 @@ def _build_auth(name: str, kind: Any, content: Mapping[str, Any], place: Place, 
         found = content.get(key)
         return None if found is None else str(found)
 
-    value = str(content[kind])
+    value = "" if kind in STRUCTURED_KEYS else str(content[kind])
     return AuthSpec(
         name=name,
         place=place,
         kind=kind,
-        value=_resolve_file(value, place, diagnostics) if kind == "api-key" else value,
+        value=_resolve_file(value, place, diagnostics) if kind in ("api-key", "jwks") else value,
         user=text("user") or (value if kind == "basic" else None),
         password=text("password"),
         id=text("id"),
         secret=text("secret") or text("value"),
         scope=text("scope"),
         refresh_token=text("refresh_token"),
+        check=read_caller_check(kind, content, place, diagnostics) if kind in CALLER_KEYS else CallerCheck(),
     )

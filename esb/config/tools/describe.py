@@ -98,7 +98,7 @@ def describe_probe(probe: ProbeSpec) -> dict[str, Fact]:
 
 def describe_auth(auth: AuthSpec) -> dict[str, Fact]:
     """All settings of a login."""
-    return describe_struct(auth, _IDENTITY_FIELDS)
+    return describe_struct(auth, (*_IDENTITY_FIELDS, "check")) | describe_struct(auth.check)
 
 
 def describe_user(user: UserSpec) -> dict[str, Fact]:

@@ -22,6 +22,7 @@ from esb.config.sections import short_forms as forms
 from esb.config.sections.case_file import CaseFileOptions
 from esb.config.sections.decisions import DecisionOptions
 from esb.config.sections.lookups import LookupOptions
+from esb.config.sections.caller_logins import STRUCTURED_KEYS
 from esb.config.toml import keys
 from esb.config.toml.structs import NAME_PATTERN
 from esb.config.tools.reference import read_words
@@ -85,7 +86,7 @@ def build_schema(registry: Registry) -> Schema:
             "type": "object",
             "additionalProperties": _closed_object({"do": _one_or_list(_TYPE_SCHEMAS[model.StepSpec])}, ["do"]),
         },
-        "auth": {"type": "object", "additionalProperties": _closed_object(_described_keys("auth"))},
+        "auth": {"type": "object", "additionalProperties": _closed_object(_auth_keys())},
         "user": {**named, "additionalProperties": type_schema(model.UserSpec)},
         "listener": {**named, "additionalProperties": type_schema(model.Listener)},
         "retry": {**named, "additionalProperties": type_schema(RetryPolicy)},
@@ -256,6 +257,11 @@ def _array_item_schema(kind: type[Struct], section: str) -> Schema:
     schema = type_schema(kind)
     properties = {key: value for key, value in schema["properties"].items() if key != "place"}
     return _closed_object(_add_descriptions(section, properties), [key for key in schema["required"] if key != "place"])
+
+
+def _auth_keys() -> Schema:
+    structured = {key: {"type": ["object", "array", "string"]} for key in STRUCTURED_KEYS}
+    return _described_keys("auth") | _add_descriptions("auth", structured)
 
 
 def _described_keys(section: str) -> Schema:

@@ -23,6 +23,7 @@ from esb.network.client_pool import ClientPool
 from esb.network.consumer import Consumer
 from esb.network.frames import BrokenFrame
 from esb.plugin import interfaces
+from esb.plugin.callers import Caller, Credentials
 from esb.plugin.component import BUS_OPTIONS, TRAITS
 from esb.plugin.effects import StepEffect
 from esb.plugin.interfaces import Accepted, Codec, Component, Context, Incoming, Receipt, Reply
@@ -35,7 +36,8 @@ from esb.plugin.targets import BatchTarget, Target
 
 CLASSES: Final[tuple[type, ...]] = (
     Component, Context, Target, BatchTarget, Delivery, Receipt, Reply, ClientPool, Source, Accept, Incoming, Accepted,
-    Consumer, BrokerSession, Position, Lag, Seek, Codec, Decoded, Sample, Script, SourcePeer, PeerServer,
+    Credentials, Caller, Consumer, BrokerSession, Position, Lag, Seek, Codec, Decoded, Sample, Script, SourcePeer,
+    PeerServer,
 )  # fmt: skip
 DECLARATIONS: Final[tuple[type, ...]] = (
     StepEffect, TreeRules, Numbering, Awaited, Acknowledgement, StepMembers, FoldMembers, CodecMembers, AdapterMembers,

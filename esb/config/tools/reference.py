@@ -86,7 +86,8 @@ SECTIONS: Final[tuple[tuple[str, str, type[Struct] | None, str], ...]] = (
     ("retry.unknown", "`[retry.NAME]` unknown", retry.UnknownPolicy,
      "For deliveries that were sent and got no response: the target may have them."),
     ("retry.fault", "`[retry.NAME]` fault", retry.FaultPolicy, "For errors in the code of a plugin."),
-    ("auth", "`[auth.NAME]`", None, "A login, with exactly one of the keys `bearer basic oauth2 header ntlm api-key`."),
+    ("auth", "`[auth.NAME]`", None, "A login, with exactly one of the keys that name a kind: for other systems, or "
+     "[for callers](../tasks/check-callers.md)."),
     ("user", "`[user.NAME]`", model.UserSpec,
      "A user of the page and the admin API: [users and roles](../tasks/users-and-roles.md)."),
     ("test", "`[[test]]`", None, "Run by `esb test`, without a network and with a simulated clock."),

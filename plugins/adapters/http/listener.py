@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from itertools import chain
 from pathlib import Path
 from typing import Any, Final, Protocol
@@ -12,20 +12,21 @@ from typing import Any, Final, Protocol
 import msgspec
 from aiohttp import HttpVersion10, HttpVersion11, web
 from esb_plugins.adapters.http.acknowledgement import MESSAGES_PATH
+from esb_plugins.adapters.http.login import Login, credentials_of, find_admitting
 from esb_plugins.adapters.http.openapi_document import OPENAPI_PATH, RouteDescription, build_document
 from esb_plugins.adapters.http.problems import RequestRefused, build_response, error_response
 from esb_plugins.adapters.http.request import lowercase_headers
 from esb_plugins.adapters.http.router import Pattern, Router, Shape
 from esb_plugins.adapters.http.server import ConnectionLimits, Server
 
-from esb import Clock, Closing, EsbError, ServerTls, Size
+from esb import Caller, Clock, Closing, ServerTls, Size
 
 _json: Final = msgspec.json.Encoder(decimal_format="number").encode
 CLOSE_TIMEOUT_S: Final = 10.0
 """Time limit for open requests when the listener closes."""
 
 Handler = Callable[[web.BaseRequest, dict[str, str]], Awaitable[web.StreamResponse]]
-StatusHandler = Callable[[web.BaseRequest, str], Awaitable[web.Response | None]]
+StatusHandler = Callable[[Caller, str], Awaitable[web.Response | None]]
 """Returns the status of a message of its route if the caller has sent it, or else None."""
 
 
@@ -76,7 +77,7 @@ class Listener:
         self._folder = folder
         self._clock = clock
         self._router: Router[Handler] = Router()
-        self.status_handlers: dict[str, StatusHandler] = {}
+        self.status_handlers: dict[str, tuple[Login, StatusHandler]] = {}
         self._descriptions: dict[Shape, list[RouteDescription]] = {}
         self._lock = asyncio.Lock()
         self._socket_server: asyncio.Server | None = None
@@ -173,24 +174,23 @@ class Listener:
         if request.method == "GET" and path.startswith(MESSAGES_PATH):
             return await self._message_status(request, path.removeprefix(MESSAGES_PATH))
         if request.method == "GET" and path == OPENAPI_PATH and self.settings.openapi:
-            return self._document(request)
+            return await self._document(request)
         return RequestRefused("A310").response()
 
-    def _document(self, request: web.BaseRequest) -> web.Response:
+    async def _document(self, request: web.BaseRequest) -> web.Response:
         """Returns the OpenAPI document for the caller. Without credentials it contains only the public routes."""
-        headers, visible = lowercase_headers(request), []
-        for description in chain.from_iterable(self._descriptions.values()):
-            with suppress(EsbError):
-                if description.is_visible_to(headers):
-                    visible.append(description)
+        shown = {one.login: one for one in chain(*self._descriptions.values()) if one.is_shown}
+        admitting, _ = await find_admitting(list(shown), credentials_of(request, lowercase_headers(request)))
+        visible = [shown[login] for login in admitting]
         return build_response(200, _json(build_document(visible)), "application/json", {"Cache-Control": "no-store"})
 
     async def _message_status(self, request: web.BaseRequest, uid: str) -> web.Response:
-        for handler in self.status_handlers.values():
-            response = await handler(request, uid)
-            if response is not None:
+        handlers = dict(self.status_handlers.values())
+        admitting, failure = await find_admitting(list(handlers), credentials_of(request, lowercase_headers(request)))
+        for login, caller in admitting.items():
+            if (response := await handlers[login](caller, uid)) is not None:
                 return response
-        return RequestRefused("A310").response()
+        return RequestRefused("A310").response() if failure is None else error_response(failure)
 
 
 async def _respond_stopped(request: web.BaseRequest, parameters: dict[str, str]) -> web.Response:

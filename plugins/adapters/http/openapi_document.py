@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
+from esb_plugins.adapters.http.login import Login
 from esb_plugins.adapters.http.openapi_terms import with_terms
 from esb_plugins.adapters.http.options import HttpSource
 from esb_plugins.adapters.http.router import Pattern
@@ -63,19 +64,16 @@ class RouteDescription:
     """The part of one route. It reveals nothing that a sender would not learn by sending: not the name, the owner or
     the targets of the route."""
 
-    def __init__(self, options: HttpSource, pattern: Pattern, context: Context) -> None:
+    def __init__(self, options: HttpSource, pattern: Pattern, context: Context, login: Login) -> None:
         self.pattern = pattern
         self._options = options
         self._context = context
+        self.login = login
 
-    def is_visible_to(self, headers: Mapping[str, str]) -> bool:
-        """Whether the caller may send to the route. A route that requires a signature is never shown, because a GET
-        cannot be signed. Raises EsbError when the caller is not authorized or cannot be checked."""
-        if self._options.verify is not None:
-            return False
-        if self._context.auth is not None:
-            self._context.auth.caller(headers)
-        return True
+    @property
+    def is_shown(self) -> bool:
+        """Whether its callers see the route. One that requires a signature is never shown: a GET cannot be signed."""
+        return self._options.verify is None
 
     def schemas(self) -> Mapping[str, Any]:
         return self._context.accepted_format().schemas

@@ -38,7 +38,7 @@ class HttpSource(Struct, frozen=True, forbid_unknown_fields=True):
     """`http` has methods and path; `{name}` in the path becomes `source.path.name`. `verify` requires a webhook
     signature. `form` reads an HTML form: "fields" makes a JSON object of its fields, "file" takes the uploaded file as
     the body. A body that declares another encoding than `charset` is rejected. `max_body` limits the unpacked body for
-    this route."""
+    this route. A caller needs all `scopes`."""
 
     http: str
     listener: str = "default"
@@ -46,3 +46,4 @@ class HttpSource(Struct, frozen=True, forbid_unknown_fields=True):
     max_body: Size | None = None
     charset: Encoding | None = None
     form: Literal["fields", "file"] | None = None
+    scopes: tuple[str, ...] = ()

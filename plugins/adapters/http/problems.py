@@ -29,6 +29,8 @@ TITLES: Final[Mapping[str, tuple[int, str]]] = {
     "A320": (503, "too many connections"),
     "A321": (417, "this expectation cannot be met"),
     "A322": (501, "this Transfer-Encoding is not supported"),
+    "A610": (403, "the caller lacks a scope"),
+    "A611": (429, "too many refused logins"),
 }
 """Status and title of each code with which a listener refuses a request."""
 _CHALLENGES: Final = {"A312": "Bearer", "A318": "Signature"}
@@ -66,7 +68,7 @@ class RequestRefused(Exception):
         self.detail = detail
         self.headers = dict(headers or {})
         if code in _CHALLENGES:
-            self.headers["WWW-Authenticate"] = _CHALLENGES[code]
+            self.headers.setdefault("WWW-Authenticate", _CHALLENGES[code])
 
     def response(self) -> web.Response:
         status, title = TITLES[self.code]

@@ -13,6 +13,7 @@ from esb_plugins.adapters.http.acknowledgement import acknowledge
 from esb_plugins.adapters.http.body import BodyLimits, check_beginning, collect, read_body, read_whole_body
 from esb_plugins.adapters.http.form import check_no_form, form_type
 from esb_plugins.adapters.http.listener import Listener
+from esb_plugins.adapters.http.login import Login, credentials_of
 from esb_plugins.adapters.http.options import HttpSource, Verify
 from esb_plugins.adapters.http.problems import RequestRefused, build_response, error_response
 from esb_plugins.adapters.http.request import (
@@ -33,15 +34,14 @@ from esb import (
     Accept,
     Accepted,
     Answer,
-    Auth,
     Busy,
+    Caller,
     Closing,
     ContentType,
     Context,
     DecodeError,
     EsbError,
     Incoming,
-    Unauthorized,
 )
 
 MAX_INLINE_FORM_BYTES: Final = 262_144
@@ -55,6 +55,7 @@ CERTIFICATE_CHECK_INTERVAL_S: Final = 3600.0
 MESSAGE_ID_CHARS: Final = 36
 """Length of a message id."""
 
+_ANONYMOUS: Final = Caller("")
 _json: Final = msgspec.json.Encoder().encode
 _DROPPED_HEADERS: Final = frozenset(
     {
@@ -73,6 +74,8 @@ class RouteHandler:
         self._context = context
         self._form_turn = asyncio.Lock()
         self._listener = listener
+        self.login = Login(context, options.scopes)
+        self._is_guarded = self.login.is_demanded or bool(options.scopes)
         self._accept: Accept | None = None
         self._name = context.name.removeprefix("route.").partition(".")[0]
         limit = listener.settings.max_body if options.max_body is None else options.max_body
@@ -114,15 +117,11 @@ class RouteHandler:
             response.force_close()
         return response
 
-    async def message_status(self, request: web.BaseRequest, uid: str) -> web.Response | None:
+    async def message_status(self, caller: Caller, uid: str) -> web.Response | None:
         """Returns the status of a message of this route if the caller has sent it. Returns None for another caller and
         for a message of another route."""
-        try:
-            caller = caller_of(self._context.auth, lowercase_headers(request))
-        except RequestRefused:
-            return None
         found = await self._context.message_status(uid) if len(uid) == MESSAGE_ID_CHARS else None
-        if found is None or found.caller != caller or found.route != self._name:
+        if found is None or found.caller != caller.id or found.route != self._name:
             return None
         fields = {"id": uid, "state": found.state}
         if found.answer is not None and found.answer.status:
@@ -151,7 +150,7 @@ class RouteHandler:
         """Converts a request to a message. All checks of the headers are done before the body is requested.
         `more` gets the headers that the bus has for the response."""
         headers = lowercase_headers(request)
-        caller = caller_of(self._context.auth, headers)
+        caller = await self.login.caller(credentials_of(request, headers)) if self._is_guarded else _ANONYMOUS
         key = idempotency_key(request, headers)
         media = headers.get("content-type", "")
         if (declared := ContentType.parse(media)).charset:
@@ -163,9 +162,10 @@ class RouteHandler:
             "path": parameters,
             "query": parse_query(url.raw_query_string),
             "peer": connection.peer,
-            "key": caller,
+            "key": caller.id,
             "method": request.method,
             "url": url.raw_path_qs,
+            **caller.about(),
         }
         form = form_type(media)
         if form == MULTIPART and self._options.form is None:
@@ -187,7 +187,7 @@ class RouteHandler:
             forwarded["content-type"] = media
             about |= {"name": name}
         return Incoming(
-            body=body, headers=forwarded, about=about, once=key, caller=caller, media_type=media, on_headers=more.update
+            body=body, headers=forwarded, about=about, once=key, caller=caller.id, media_type=media, on_headers=more.update
         )
 
     async def _convert_form(self, content_type: str, body: bytes) -> tuple[bytes, str, str]:
@@ -245,16 +245,6 @@ async def keep_listening(listener: Listener, context: Context) -> None:
 def stored_headers(headers: Mapping[str, str]) -> dict[str, str]:
     """Returns the headers of a request that its message keeps."""
     return {name: value for name, value in headers.items() if name not in _DROPPED_HEADERS}
-
-
-def caller_of(auth: Auth | None, headers: Mapping[str, str]) -> str:
-    """Returns the id of the key in the headers, or "" for a route without `auth`. Raises RequestRefused."""
-    if auth is None:
-        return ""
-    try:
-        return auth.caller(headers)
-    except Unauthorized as error:
-        raise RequestRefused("A312", str(error)) from error
 
 
 def send_continue(request: web.BaseRequest, headers: Mapping[str, str], limit: int) -> None:

@@ -33,7 +33,7 @@ class ConnectionLimits(Struct, frozen=True):
 class ServerConnection(web.RequestHandler):
     """A server connection. In addition to aiohttp it limits the size and the time of the whole request head, fails a
     badly framed body immediately, and answers unreadable requests with problem+json. `peer` is the address of the
-    client, without its port."""
+    client, without its port, and `certificate` the one that it has shown."""
 
     def __init__(self, server: Server, **options: Any) -> None:
         super().__init__(server, **options)
@@ -45,11 +45,14 @@ class ServerConnection(web.RequestHandler):
         self._timer: asyncio.TimerHandle | None = None
         self.current_request: web.BaseRequest | None = None
         self.peer = ""
+        self.certificate = b""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
         address = transport.get_extra_info("peername") or ""
         self.peer = str(address[0] if isinstance(address, (list, tuple)) else address)
+        if (tls := transport.get_extra_info("ssl_object")) is not None:
+            self.certificate = tls.getpeercert(binary_form=True) or b""
         self._timer = self._loop.call_later(self._limits.header_timeout, self._on_head_timeout)
 
     def connection_lost(self, exc: BaseException | None) -> None:

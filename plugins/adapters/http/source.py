@@ -7,7 +7,6 @@ from contextlib import asynccontextmanager
 from functools import partial
 from typing import Any, Final
 
-from esb_plugins.adapters.http.openapi_document import RouteDescription
 from esb_plugins.adapters.http.options import HttpSource
 from esb_plugins.adapters.http.peers import source_peer
 from esb_plugins.adapters.http.router import parse_pattern
@@ -32,6 +31,7 @@ def exclusive_names(options: HttpSource) -> list[str]:
 
 @asynccontextmanager
 async def open_source(options: HttpSource, context: Context) -> AsyncIterator[Source]:
+    from esb_plugins.adapters.http.openapi_document import RouteDescription
     from esb_plugins.adapters.http.route_handler import RouteHandler
 
     check_options(options)
@@ -39,8 +39,8 @@ async def open_source(options: HttpSource, context: Context) -> AsyncIterator[So
     listener = await shared_listener(options.listener, context)
     route = RouteHandler(options, context, listener)
     listener.add(pattern, route.handle)
-    listener.status_handlers[context.name] = route.message_status
-    listener.describe(RouteDescription(options, pattern, context))
+    listener.status_handlers[context.name] = (route.login, route.message_status)
+    listener.describe(RouteDescription(options, pattern, context, route.login))
     try:
         yield route
     finally:

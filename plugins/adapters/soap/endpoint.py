@@ -6,14 +6,14 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 
 from aiohttp import web
 from esb_plugins.adapters.http.body import BodyLimits, read_whole_body
 from esb_plugins.adapters.http.listener import Listener
+from esb_plugins.adapters.http.login import credentials_of
 from esb_plugins.adapters.http.problems import RETRY_AFTER_S, TITLES, RequestRefused, build_response
 from esb_plugins.adapters.http.request import check_transfer_coding, idempotency_key, lowercase_headers
-from esb_plugins.adapters.http.route_handler import caller_of, connection_of, send_continue, stored_headers
+from esb_plugins.adapters.http.route_handler import connection_of, send_continue, stored_headers
 from esb_plugins.adapters.soap.documents import publish
 from esb_plugins.adapters.soap.envelope import (
     SOAP_1_1,
@@ -32,7 +32,7 @@ from esb_plugins.adapters.soap.route import SoapRoute
 from esb_plugins.adapters.soap.wire import compute, unpack
 from msgspec.structs import replace
 
-from esb import Accept, Busy, Closing, Incoming, MessageError, OverLimit, Refusal, StoreError
+from esb import Accept, Busy, Closing, Credentials, Incoming, MessageError, NoCredentials, OverLimit, Refusal, StoreError
 
 log = logging.getLogger("esb.soap")
 
@@ -53,7 +53,7 @@ class Endpoint:
         version = SOAP_1_2 if SOAP_1_2.media_type in headers.get("content-type", "") else SOAP_1_1
         more: dict[str, str] = {}
         try:
-            admitted = _first_admitting(routes, headers)
+            admitted = await _first_admitting(routes, credentials_of(request, headers))
             if request.method == "GET":
                 return await self._document(request, admitted)
             body = await self._read(request, headers)
@@ -96,12 +96,13 @@ class Endpoint:
         route, operation = find_route(list(self.routes), envelope, action or envelope.addressing("Action"))
         if route.options.operation is None and operation.name in self.stopped:
             raise Closing("the route is stopped")
+        caller = await route.login.caller(credentials_of(request, headers))
         incoming = Incoming(
             body=b"",
             headers=stored_headers(headers),
-            about={"peer": request.remote or ""},
+            about={"peer": request.remote or "", **caller.about()},
             once=idempotency_key(request, headers),
-            caller=caller_of(route.context.auth, headers),
+            caller=caller.id,
         )
         incoming = await compute(route.context, size, route.incoming, envelope, operation, incoming)
         accept = self.routes.get(route)
@@ -115,17 +116,25 @@ class Endpoint:
         return build_response(status, body, media_type, more)
 
 
-def _first_admitting(routes: Sequence[SoapRoute], headers: Mapping[str, str]) -> SoapRoute:
-    """A route whose `auth` takes these headers, so that nothing is read or shown for an unauthorized caller. Raises
-    RequestRefused."""
+async def _first_admitting(routes: Sequence[SoapRoute], credentials: Credentials) -> SoapRoute:
+    """A route whose `auth` takes the credentials, so that nothing is read or shown for an unauthorized caller. Raises
+    RequestRefused, and Busy when a route cannot check them now."""
     if not routes:
         raise Closing("the route is stopped")
-    for route in routes[:-1]:
-        with suppress(RequestRefused):
-            caller_of(route.context.auth, headers)
+    refusing, failure = routes[-1], None
+    for route in routes if len(routes) > 1 else ():
+        try:
+            await route.login.caller(credentials, is_tentative=True)
+        except RequestRefused as refused:
+            refusing = refusing if isinstance(refused.__cause__, NoCredentials) else route
+        except Busy as error:
+            failure = error
+        else:
             return route
-    caller_of(routes[-1].context.auth, headers)
-    return routes[-1]
+    if failure is not None:
+        raise failure
+    await refusing.login.caller(credentials)
+    return refusing
 
 
 def find_route(routes: Sequence[SoapRoute], envelope: Envelope, action: str) -> tuple[SoapRoute, Operation]:

@@ -120,13 +120,14 @@ class SoapTarget(SoapOptions, frozen=True, forbid_unknown_fields=True, kw_only=T
 class SoapSource(SoapOptions, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """Without `operation` the route takes all operations that no other route of the path names. `url` is the address
     that the served WSDL gives. `users` has the password of each user of a UsernameToken. `responses` are files with
-    fixed responses."""
+    fixed responses. A caller needs all `scopes`."""
 
     operation: str | None = None
     path: str | None = None
     listener: str = "default"
     users: dict[str, Secret] = {}
     responses: tuple[str, ...] = ()
+    scopes: tuple[str, ...] = ()
 
     @property
     def served_path(self) -> str:

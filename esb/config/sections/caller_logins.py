@@ -1,0 +1,109 @@
+"""The kinds of `[auth.NAME]` that check callers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from ipaddress import ip_address
+from typing import Any, Final
+from urllib.parse import urlsplit
+
+import msgspec
+from msgspec.structs import replace
+
+from esb.config.model import AuthSpec, CallerCheck, Place
+from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
+from esb.network.callers.certificates import NAME_FORM, comparable_name
+from esb.network.callers.claims import is_caller_id
+from esb.network.callers.jwt_verifier import ALGORITHMS
+from esb.plugin.registry import Registry
+
+_TOKEN_KEYS: Final = {"issuer", "audience", "caller_claim", "scope_claim", "ca"}
+CALLER_KEYS: Final = {
+    "api-key": {"api-key", "scopes"},
+    "users": {"users", "scopes"},
+    "certificates": {"certificates", "scopes"},
+    "jwks": {"jwks", "algorithms", *_TOKEN_KEYS},
+    "introspection": {"introspection", "id", "secret", *_TOKEN_KEYS},
+    "plugin": {"plugin", "options"},
+}
+STRUCTURED_KEYS: Final[Mapping[str, tuple[Any, str]]] = {
+    "users": (dict[str, str], '{ acme = "secret:acme" }'),
+    "certificates": (dict[str, str], '{ acme = "DNS:erp.acme.example" }'),
+    "scopes": (dict[str, tuple[str, ...]], '{ acme = ["orders.write"] }'),
+    "audience": (str | tuple[str, ...], '"orders-api"'),
+    "algorithms": (tuple[str, ...], '["RS256"]'),
+    "options": (dict[str, Any], '{ url = "..." }'),
+}
+"""The keys whose value is not one text, with their type and an example."""
+
+
+def read_caller_check(kind: str, content: Mapping[str, Any], place: Place, diagnostics: Diagnostics) -> CallerCheck:
+    """Reads the keys that only these kinds have, and reports their faults."""
+    prefix = message_prefix(place)
+    fields = {key: content[key] for key in _TOKEN_KEYS - {"audience"} if isinstance(content.get(key), str)}
+    for key in (key for key in STRUCTURED_KEYS if key in content and key in CALLER_KEYS[kind]):
+        shape, example = STRUCTURED_KEYS[key]
+        try:
+            value = msgspec.convert(content[key], shape)
+        except msgspec.ValidationError:
+            diagnostics.add((*place, key), "E112", f'{prefix}"{key}" has the wrong type', f"write {key} = {example}")
+        else:
+            fields["callers" if key == kind else key] = (value,) if isinstance(value, str) else value
+    check = CallerCheck(**fields)
+    for key, fault, hint in _find_faults(kind, content, check):
+        diagnostics.add((*place, key), "E610", f"{prefix}{fault}", hint)
+    if kind in ("jwks", "introspection") and _is_unprotected(str(content[kind])):
+        message = f"{prefix}{kind} is read without TLS, so whoever controls the network can forge callers"
+        diagnostics.warn((*place, kind), "W610", message, "write https://")
+    return check
+
+
+def with_plugin(spec: AuthSpec, registry: Registry, diagnostics: Diagnostics) -> AuthSpec:
+    """Adds the hash of the plugin that checks the callers, so that a change of its code is a change of the login."""
+    if spec.kind != "plugin":
+        return spec
+    offering = [item for item in registry.plugins if f"authenticator {spec.value}" in item.components]
+    if not offering and registry.refused_plugin(spec.value) is None:
+        message = f'{message_prefix(spec.place)}no plugin has an authenticator named "{spec.value}"'
+        hint = suggest_name(spec.value, registry.authenticators) or "esb plugin list shows the plugins"
+        diagnostics.add((*spec.place, "plugin"), "E610", message, hint)
+    return replace(spec, check=replace(spec.check, plugin_hash="".join(item.hash for item in offering)))
+
+
+def _find_faults(kind: str, content: Mapping[str, Any], check: CallerCheck) -> Iterator[tuple[str, str, str]]:
+    """The key, the fault and the hint of each."""
+    for key in sorted(CALLER_KEYS[kind] - {"scopes", "options"}):
+        if content.get(key) in ("", [], {}):
+            yield key, f'"{key}" is empty', "give it a value"
+    if kind in ("jwks", "introspection") and content[kind] and not _is_address(kind, str(content[kind])):
+        yield kind, f"{kind} is no URL", f'write {kind} = "https://..."'
+    for name in (name for name in check.algorithms if name not in ALGORITHMS):
+        yield "algorithms", f'tokens cannot be checked with "{name}"', f"algorithms are {', '.join(ALGORITHMS)}"
+    for caller, name in check.callers.items():
+        if not is_caller_id(caller) or (kind == "users" and ":" in caller):
+            yield kind, f"{caller!r} cannot be the name of a caller", "use letters, digits, . _ - or @"
+        elif kind == "certificates" and not NAME_FORM.fullmatch(name):
+            hint = 'write "DNS:HOST", "URI:...", "email:...", or the whole subject: "CN=erp,O=Acme"'
+            yield kind, f'"{name}" is no name of a certificate', hint
+    if kind == "certificates" and len(set(map(comparable_name, check.callers.values()))) < len(check.callers):
+        yield kind, "two callers have the same certificate", "keep one of them"
+    for caller in check.scopes.keys() - check.callers.keys() if check.callers else ():
+        yield "scopes", f'"{caller}" has scopes, but is not among the {kind}', "correct the name"
+
+
+def _is_address(kind: str, text: str) -> bool:
+    try:
+        url = urlsplit(text)
+    except ValueError:
+        return False
+    return (url.scheme in ("http", "https") and bool(url.hostname)) or (kind == "jwks" and text.startswith("file:"))
+
+
+def _is_unprotected(text: str) -> bool:
+    if not text.lower().startswith("http://") or not _is_address("", text):
+        return False
+    host = urlsplit(text).hostname or ""
+    try:
+        return not ip_address(host).is_loopback
+    except ValueError:
+        return host != "localhost"

@@ -1,0 +1,127 @@
+"""The rules for the claims of a token, which are the same for a JWT and for the response of an introspection."""
+
+from __future__ import annotations
+
+import hashlib
+import math
+from base64 import urlsafe_b64encode
+from collections.abc import Mapping
+from typing import Any, Final
+
+from msgspec import Struct
+
+from esb.clock import Clock, SystemClock
+from esb.errors import NoCredentials, Unauthorized
+from esb.plugin.callers import Caller, Credentials
+
+LEEWAY_S: Final = 30.0
+"""The clock of the provider may differ from ours by so much."""
+MAX_TOKEN_CHARS: Final = 16_384
+MAX_ID_CHARS: Final = 255
+MAX_CACHED_TOKENS: Final = 4096
+_ID_CLAIMS: Final = ("sub", "client_id", "azp")
+_SCOPE_CLAIMS: Final = ("scope", "scp")
+
+
+class ClaimRules(Struct, frozen=True, kw_only=True):
+    """A token must have the `issuer` and one of the `audience`, where these are given. `caller_claim` has the id of the
+    caller, and `scope_claim` its scopes; each is a name, or a path with dots."""
+
+    issuer: str | None = None
+    audience: tuple[str, ...] = ()
+    caller_claim: str | None = None
+    scope_claim: str | None = None
+
+    def check(self, claims: Mapping[str, Any], clock: Clock) -> float:
+        """Returns the seconds for which the token stays valid: infinite without `exp`. Raises Unauthorized."""
+        if self.issuer is not None and claims.get("iss") != self.issuer:
+            raise Unauthorized("the token is of another issuer")
+        named = claims.get("aud")
+        if self.audience and not any(one in self.audience for one in (named if isinstance(named, list) else [named])):
+            raise Unauthorized("the token is for another audience")
+        now = clock.now() + (clock.wall_clock_offset_s if isinstance(clock, SystemClock) else 0.0)
+        if _time_of(claims, "nbf", -math.inf) > now + LEEWAY_S:
+            raise Unauthorized("the token is not valid yet")
+        remaining = _time_of(claims, "exp", math.inf) + LEEWAY_S - now
+        if remaining <= 0:
+            raise Unauthorized("the token has expired")
+        return remaining
+
+    def caller(self, claims: Mapping[str, Any]) -> Caller:
+        """Raises Unauthorized for a token that names no caller."""
+        names = _ID_CLAIMS if self.caller_claim is None else (self.caller_claim,)
+        found = next((value for name in names if (value := claim_at(claims, name)) not in (None, "")), None)
+        identity = str(found) if type(found) is int else found
+        if not is_caller_id(identity):
+            raise Unauthorized(f"the token names no caller in {' or '.join(names)}")
+        names = _SCOPE_CLAIMS if self.scope_claim is None else (self.scope_claim,)
+        scopes = dict.fromkeys(scope for name in names for scope in _words(claim_at(claims, name)))
+        return Caller(str(identity), tuple(scopes), claims)
+
+
+def is_caller_id(value: object) -> bool:
+    """Whether a value can be stored and logged as the id of a caller."""
+    return isinstance(value, str) and 0 < len(value) <= MAX_ID_CHARS and value.isprintable()
+
+
+def claim_at(claims: Mapping[str, Any], path: str) -> Any:
+    """The claim of this name, which may be a URL with dots, or else the one at this path; None without one."""
+    if path in claims:
+        return claims[path]
+    name, _, rest = path.partition(".")
+    return claim_at(claims[name], rest) if rest and isinstance(claims.get(name), dict) else None
+
+
+def _words(value: object) -> list[str]:
+    if isinstance(value, list):
+        return [item for item in value if isinstance(item, str)]
+    return [word for word in value.split(" ") if word] if isinstance(value, str) else []
+
+
+def _time_of(claims: Mapping[str, Any], name: str, default: float) -> float:
+    value = claims.get(name)
+    if value is None:
+        return default
+    if type(value) not in (int, float) or not abs(value) < 2**63:
+        raise Unauthorized(f"the claim {name} of the token is no number of seconds")
+    return float(value)
+
+
+def sent_token(credentials: Credentials) -> str:
+    """The bearer token. Raises Unauthorized when there is none, or it is longer than the limit."""
+    token = credentials.bearer
+    if not token:
+        raise NoCredentials("no token was sent")
+    if len(token) > MAX_TOKEN_CHARS or not token.isascii():
+        raise Unauthorized(f"a token has at most {MAX_TOKEN_CHARS} characters of ASCII")
+    return token
+
+
+def check_binding(caller: Caller, credentials: Credentials) -> None:
+    """Raises Unauthorized for a token that is bound to a key (`cnf`), unless that is the client's certificate (RFC
+    8705). A stolen one would otherwise work here, although its provider has promised the opposite."""
+    if binding := caller.claims.get("cnf"):
+        thumbprint = urlsafe_b64encode(hashlib.sha256(credentials.certificate).digest()).rstrip(b"=").decode()
+        if not credentials.certificate or not isinstance(binding, dict) or binding.get("x5t#S256") != thumbprint:
+            raise Unauthorized("the token is bound to a key or certificate that this request does not prove")
+
+
+class TokenCache:
+    """The callers of the tokens that were last checked. The oldest entry makes room for a new one."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._entries: dict[str, tuple[Caller, float]] = {}
+
+    def get(self, token: str) -> Caller | None:
+        entry = self._entries.get(token)
+        return entry[0] if entry is not None and self._clock.now() < entry[1] else None
+
+    def put(self, token: str, caller: Caller, until: float) -> None:
+        self._entries.pop(token, None)
+        if len(self._entries) >= MAX_CACHED_TOKENS:
+            del self._entries[next(iter(self._entries))]
+        self._entries[token] = (caller, until)
+
+    def clear(self) -> None:
+        self._entries.clear()

@@ -1,0 +1,125 @@
+"""Verifies signed tokens (JWT, RFC 7519) with the published keys of their provider."""
+
+from __future__ import annotations
+
+import math
+import warnings
+from collections.abc import Collection
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+
+from esb.clock import Clock
+from esb.errors import ProviderUnavailable, Unauthorized
+from esb.network.callers.claims import MAX_TOKEN_CHARS, ClaimRules, TokenCache, check_binding, sent_token
+from esb.network.callers.key_set import KeySet
+from esb.network.callers.provider import ProviderEndpoint
+from esb.plugin.callers import Caller, Credentials
+
+if TYPE_CHECKING:
+    from joserfc.jwk import Key
+    from joserfc.jws import CompactSignature
+
+ALGORITHMS: Final = (
+    "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "Ed25519", "EdDSA",
+)  # fmt: skip
+"""The algorithms that can be named. None has a shared secret: a public key must not be enough to sign."""
+DEFAULT_ALGORITHMS: Final = ("RS256",)
+
+
+class JwtVerifier:
+    """`endpoint` has the JWKS. A token needs `exp`, and a signature by one of the `algorithms`."""
+
+    def __init__(
+        self,
+        endpoint: ProviderEndpoint,
+        rules: ClaimRules,
+        clock: Clock,
+        algorithms: Collection[str] = DEFAULT_ALGORITHMS,
+    ) -> None:
+        from joserfc.jws import JWSRegistry
+
+        self._keys = KeySet(endpoint, clock)
+        self._rules = rules
+        self._clock = clock
+        self._algorithms = [name for name in ALGORITHMS if name in algorithms]
+        self._registry = JWSRegistry(algorithms=self._algorithms, strict_check_header=False)
+        self._registry.max_header_length = MAX_TOKEN_CHARS  # a header may have a chain of certificates
+        self._cache = TokenCache(clock)
+        self._cached_keys = self._keys.keys
+
+    async def authenticate(self, credentials: Credentials, /) -> Caller:
+        """The caller of a bearer token. Raises Unauthorized and ProviderUnavailable."""
+        token = sent_token(credentials)
+        caller = self._cache.get(token) if self._cached_keys is self._keys.keys else None
+        if caller is None:
+            claims, remaining = await self._verify(token)
+            caller = self._rules.caller(claims)
+            if self._cached_keys is not self._keys.keys:
+                self._cache.clear()
+                self._cached_keys = self._keys.keys
+            self._cache.put(token, caller, min(self._clock.now() + remaining, self._keys.fresh_until))
+        check_binding(caller, credentials)
+        return caller
+
+    async def verify(self, token: str) -> dict[str, Any]:
+        """The claims of a valid token. Raises Unauthorized, and ProviderUnavailable when its key cannot be known."""
+        return (await self._verify(token))[0]
+
+    async def _verify(self, token: str) -> tuple[dict[str, Any], float]:
+        signed = self._parse(token)
+        await self._check_signature(signed)
+        try:
+            claims = msgspec.json.decode(signed.payload, type=dict[str, Any])
+        except (msgspec.MsgspecError, ValueError, RecursionError):
+            raise Unauthorized("the token has no claims") from None
+        remaining = self._rules.check(claims, self._clock)
+        if remaining == math.inf:
+            raise Unauthorized("the token has no exp")
+        return claims, remaining
+
+    def _parse(self, token: str) -> CompactSignature:
+        from joserfc import jws
+        from joserfc.errors import JoseError
+
+        try:
+            signed = jws.extract_compact(token.encode(), registry=self._registry)
+            self._registry.check_header(signed.protected)
+            algorithm = signed.protected["alg"]
+        except (JoseError, ValueError, TypeError, LookupError, AttributeError, RecursionError):
+            raise Unauthorized("the token is no signed JWT") from None
+        if algorithm not in self._algorithms:
+            raise Unauthorized(f"the token is not signed with {' or '.join(self._algorithms)}")
+        return signed
+
+    async def _check_signature(self, signed: CompactSignature) -> None:
+        """Asks the provider before a token is refused: it may have a new key, also under an old id or without one."""
+        are_new = await self._keys.refresh_if_old()
+        if self._is_signed(signed):
+            return
+        if not are_new:
+            try:
+                await self._keys.refresh()
+            except ProviderUnavailable:
+                if not any(key.kid and key.kid == signed.protected.get("kid") for key in self._keys.keys):
+                    raise
+        if are_new or not self._is_signed(signed):
+            raise Unauthorized("the token is not signed by a key of the provider")
+
+    def _is_signed(self, signed: CompactSignature) -> bool:
+        key_id = signed.protected.get("kid")
+        return any(
+            self._is_signed_by(signed, key) for key in self._keys.keys if not key_id or key.kid in (key_id, None)
+        )
+
+    def _is_signed_by(self, signed: CompactSignature, key: Key) -> bool:
+        from joserfc import jws
+        from joserfc.errors import JoseError, SecurityWarning
+
+        with suppress(JoseError, ValueError):
+            if signed.protected["alg"] != "EdDSA":
+                return jws.validate_compact(signed, key, registry=self._registry)
+            with warnings.catch_warnings(action="ignore", category=SecurityWarning):  # only its name is deprecated
+                return jws.validate_compact(signed, key, registry=self._registry)
+        return False

@@ -1,0 +1,70 @@
+"""Requests to an identity provider."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Final
+from urllib.parse import urlencode
+
+import msgspec
+
+from esb.errors import EsbError, ProviderUnavailable
+from esb.network.tls import Tls
+from esb.network.tokens import MAX_RESPONSE_BYTES, TIMEOUT_S, send_request
+
+log = logging.getLogger("esb.auth")
+
+MAX_REQUESTS: Final = 4
+"""Requests to one endpoint at a time. Each takes a thread of the pool that all components share."""
+
+
+class ProviderEndpoint:
+    """One URL of a provider, or `file:PATH`, which answers with a JSON object. `ca` is trusted beside the authorities
+    of the system. `title` names the endpoint in the log. `failure` is the reason why the last request has failed."""
+
+    def __init__(self, url: str, title: str, *, ca: str | None = None, folder: Path = Path()) -> None:
+        self.failure = ""
+        self._url = url
+        self._title = title
+        self._tls = Tls(ca=ca)
+        self._folder = folder
+        self._turns = asyncio.Semaphore(MAX_REQUESTS)
+
+    async def ask(self, form: Mapping[str, str] | None = None, headers: Mapping[str, str] = {}) -> dict[str, Any]:
+        """The response to a GET, or to a POST of the form. Raises ProviderUnavailable."""
+        try:
+            async with asyncio.timeout(TIMEOUT_S), self._turns:
+                status, body = await asyncio.to_thread(self._send, form, headers)
+        except TimeoutError:
+            raise self.fail(f"no response within {TIMEOUT_S:.0f} s") from None
+        except (EsbError, OSError) as error:
+            raise self.fail(str(error)) from error
+        if status != 200:
+            raise self.fail(f"it answers with the status {status}")
+        try:
+            return msgspec.json.decode(body.removeprefix(b"\xef\xbb\xbf"), type=dict[str, Any])
+        except (msgspec.MsgspecError, ValueError, RecursionError):
+            raise self.fail("its response is no JSON object") from None
+
+    def fail(self, reason: str) -> ProviderUnavailable:
+        """Logs a failure unless it is the same as the last one. The error for the caller does not have the reason."""
+        if reason != self.failure:
+            log.error("%s %s cannot be used: %s", ProviderUnavailable.code, self._title, reason)
+        self.failure = reason
+        return ProviderUnavailable()
+
+    def succeed(self) -> None:
+        """Ends a failure, after a response that could be used."""
+        if self.failure:
+            log.info("%s can be used again", self._title)
+        self.failure = ""
+
+    def _send(self, form: Mapping[str, str] | None, headers: Mapping[str, str]) -> tuple[int, bytes]:
+        if self._url.startswith("file:"):
+            return 200, (self._folder / self._url.removeprefix("file:")).read_bytes()
+        body = None if form is None else urlencode(form).encode()
+        tls = self._tls.client(self._folder, trusts_system=True)
+        return send_request(self._url, body, headers, tls, MAX_RESPONSE_BYTES)

@@ -1,0 +1,80 @@
+"""The login of a request to a listener, for the sources `http` and `soap`."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Final, cast
+
+from aiohttp import web
+from esb_plugins.adapters.http.problems import RequestRefused
+from esb_plugins.adapters.http.server import ServerConnection
+
+from esb import Busy, Caller, Context, Credentials, NoCredentials, ScopeMissing, TooManyRefusals, Unauthorized
+
+_BASIC_CHALLENGE: Final = 'Basic realm="esb", charset="UTF-8"'
+
+
+class Login:
+    """The `auth` and the `scopes` of one source."""
+
+    def __init__(self, context: Context, scopes: Sequence[str]) -> None:
+        self._context = context
+        self._scopes = scopes
+
+    @property
+    def is_demanded(self) -> bool:
+        return self._context.auth is not None
+
+    async def caller(self, credentials: Credentials, *, is_tentative: bool = False) -> Caller:
+        """Raises RequestRefused, and Busy when the login cannot be checked now."""
+        try:
+            return await self._context.authenticate(credentials, self._scopes, is_tentative=is_tentative)
+        except Unauthorized as error:
+            headers = {"WWW-Authenticate": self._challenge(credentials, error)}
+            raise RequestRefused("A312", str(error), headers=headers) from error
+        except ScopeMissing as error:
+            challenge = f'Bearer error="insufficient_scope", scope="{" ".join(self._scopes)}"'
+            headers = {"WWW-Authenticate": challenge} if credentials.bearer else {}
+            raise RequestRefused(error.code, str(error), headers=headers) from error
+        except TooManyRefusals as error:
+            headers = {"Retry-After": str(math.ceil(error.retry_after))}
+            raise RequestRefused(error.code, str(error), headers=headers) from error
+
+    def _challenge(self, credentials: Credentials, error: Unauthorized) -> str:
+        """Clients of OAuth 2 fetch a new token when they read `invalid_token` (RFC 6750, 3.1)."""
+        schemes = getattr(self._context.auth, "security_schemes", dict)()
+        if "basic" in schemes:
+            return _BASIC_CHALLENGE
+        is_token = credentials.bearer and schemes and "key" not in schemes and not isinstance(error, NoCredentials)
+        return 'Bearer error="invalid_token"' if is_token else "Bearer"
+
+
+def credentials_of(request: web.BaseRequest, headers: Mapping[str, str]) -> Credentials:
+    """`headers` are those of the request, with names in lower case."""
+    connection = cast("ServerConnection", request.protocol)
+    return Credentials(
+        headers=headers, address=connection.peer, certificate=connection.certificate, method=request.method,
+        path=request.rel_url.raw_path,
+    )  # fmt: skip
+
+
+async def find_admitting(logins: Sequence[Login], credentials: Credentials) -> tuple[dict[Login, Caller], Busy | None]:
+    """The caller of a request at each source that admits it, and the error of a source that cannot tell now. A login
+    that no source knows counts as one refusal."""
+    found, refusing, is_known, failure = {}, [], False, None
+    for login in logins:
+        try:
+            found[login] = await login.caller(credentials, is_tentative=True)
+            is_known |= login.is_demanded
+        except RequestRefused as refused:
+            is_known |= refused.code == ScopeMissing.code
+            if refused.code == "A312" and not isinstance(refused.__cause__, NoCredentials):
+                refusing.append(login)
+        except Busy as error:
+            failure = error
+    if refusing and not is_known:
+        with suppress(RequestRefused, Busy):
+            await refusing[0].caller(credentials)
+    return found, failure
