@@ -44,7 +44,7 @@ YIELDING_KEYS: Final[Mapping[str, frozenset[str]]] = {"source": frozenset({"limi
 
 Trait = Literal[
     "subscription", "files", "http", "ordered", "line", "texts", "rows", "lists", "elements", "inferred columns",
-    "own names", "packed", "internal", "login", "appends", "delimited", "record", "waits",
+    "own names", "packed", "internal", "login", "appends", "delimited", "record", "waits", "callers",
 ]  # fmt: skip
 """A property of a source, target or codec that the bus acts on. `TRAITS` has the meanings."""
 TRAITS: Final[Mapping[Trait, str]] = {
@@ -54,6 +54,8 @@ TRAITS: Final[Mapping[Trait, str]] = {
     "Sources: sends such requests, so its `auth` is a login for outgoing calls",
     "login": "sources: logs in at another system, so its `auth` is a login for outgoing calls",
     "waits": "sources: `accept` waits for as long as `limit` or `quota` needs, and does not answer with `OverLimit`",
+    "callers": "sources: checks its senders with `Context.authenticate`. `esb check` tests its options `scopes` and "
+    "`listener`, where it has them",
     "ordered": "targets: the receiver relies on the order, so `esb check` asks for `order_by`",
     "line": "sources and targets: two with the same main option share one connection, and run in one worker",
     "appends": "trusted targets: writes many deliveries at the cost of one, so that each call of its "

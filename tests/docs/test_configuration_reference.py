@@ -7,6 +7,7 @@ from pathlib import Path
 
 import click
 import pytest
+from msgspec.structs import replace
 import tomli
 from support.config_schema import fits
 from support.paths import ROOT
@@ -413,7 +414,7 @@ def test_an_example_of_the_page_is_accepted(section: str, key: str, example: str
     if "book.xlsx" in text:
         prices = [[], [], [], [None, "sku", "name"], [None, "A-1", "Bolt"]]
         (tmp_path / "lookups" / "book.xlsx").write_bytes(workbook({"Prices": prices}))
-    _, problems = load_with_problems(tmp_path / "routes.toml", REGISTRY, {})
+    _, problems = load_with_problems(tmp_path / "routes.toml", replace(REGISTRY, authenticators={"badge": print}), {})
     assert [str(problem) for problem in problems if problem.severity == "error"] == [], text
 
 

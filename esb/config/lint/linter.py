@@ -9,6 +9,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from esb.config.lint.body_state import BodyFlow, option_place
+from esb.config.lint.callers import check_callers
 from esb.config.lint.conflict_status import check_conflict_status
 from esb.config.lint.dead_cases import CaseReachability
 from esb.config.lint.duplicate_targets import check_duplicate_targets
@@ -137,6 +138,7 @@ class Linter:
         for source in route.sources:
             self._check_component(source)
             self._check_varies("once", source.once, source.place)
+            check_callers(self._config, source, self._diagnostics)
             self._check_login(source, inbound={"http", "login"}.isdisjoint(source.traits))
         if all(source.once is not route.once for source in route.sources):
             self._check_varies("once", route.once, route.place)

@@ -63,7 +63,7 @@ def with_plugin(spec: AuthSpec, registry: Registry, diagnostics: Diagnostics) ->
     if spec.kind != "plugin":
         return spec
     offering = [item for item in registry.plugins if f"authenticator {spec.value}" in item.components]
-    if not offering and registry.refused_plugin(spec.value) is None:
+    if spec.value not in registry.authenticators and registry.refused_plugin(spec.value) is None:
         message = f'{message_prefix(spec.place)}no plugin has an authenticator named "{spec.value}"'
         hint = suggest_name(spec.value, registry.authenticators) or "esb plugin list shows the plugins"
         diagnostics.add((*spec.place, "plugin"), "E610", message, hint)

@@ -8,7 +8,7 @@ from base64 import urlsafe_b64encode
 from collections.abc import Mapping
 from typing import Any, Final
 
-from msgspec import Struct
+from msgspec import Struct, msgpack
 
 from esb.clock import Clock, SystemClock
 from esb.errors import NoCredentials, Unauthorized
@@ -56,12 +56,21 @@ class ClaimRules(Struct, frozen=True, kw_only=True):
             raise Unauthorized(f"the token names no caller in {' or '.join(names)}")
         names = _SCOPE_CLAIMS if self.scope_claim is None else (self.scope_claim,)
         scopes = dict.fromkeys(scope for name in names for scope in _words(claim_at(claims, name)))
-        return Caller(str(identity), tuple(scopes), claims)
+        return storable(Caller(str(identity), tuple(scopes), claims))
 
 
 def is_caller_id(value: object) -> bool:
     """Whether a value can be stored and logged as the id of a caller."""
     return isinstance(value, str) and 0 < len(value) <= MAX_ID_CHARS and value.isprintable()
+
+
+def storable(caller: Caller) -> Caller:
+    """Raises Unauthorized for claims that the store cannot hold: they would fail the commit of other messages too."""
+    try:
+        msgpack.encode(caller.claims)
+    except (OverflowError, ValueError, RecursionError):
+        raise Unauthorized("the claims have a number of more than 64 bits, or are nested too deeply") from None
+    return caller
 
 
 def claim_at(claims: Mapping[str, Any], path: str) -> Any:

@@ -10,7 +10,7 @@ from typing import Any, Final
 import msgspec
 
 from esb.errors import Busy, ProviderUnavailable, Unauthorized, failing_line
-from esb.network.callers.claims import is_caller_id
+from esb.network.callers.claims import is_caller_id, storable
 from esb.plugin.callers import Authenticator, Caller, Credentials
 
 log = logging.getLogger("esb.auth")
@@ -47,7 +47,7 @@ class PluginCheck:
         if not is_caller_id(caller.id):
             raise self._fail("it has returned a caller without a valid id")
         self._failure = ""
-        return caller
+        return storable(caller)
 
     def _resolve(self, value: object) -> object:
         return self._secret(value) if isinstance(value, str) and value.startswith("secret:") else value

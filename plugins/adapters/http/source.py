@@ -79,6 +79,7 @@ SOURCE: Final = Component(
     main="http",
     open=open_source,
     trusted=True,
+    traits=lambda options: ["callers"],
     check=check_options,
     exclusive_names=exclusive_names,
     answers=True,

@@ -56,6 +56,7 @@ SOURCE: Final = Component(
     reach=_reach,
     open=open_source,
     trusted=True,
+    traits=lambda options: ["callers"],
     check=check_source,
     check_files=SoapRoute,
     exclusive_names=exclusive_names,

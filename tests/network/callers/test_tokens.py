@@ -93,6 +93,7 @@ async def test_each_wrong_claim_is_refused_with_its_reason(check: Check, provide
         ({"iss": None}, "another issuer"),
         ({"sub": None}, "names no caller"),
         ({"sub": "line\nbreak"}, "names no caller"),
+        ({"serial": 2**64}, "more than 64 bits"),
         ({"cnf": {"jkt": "abc"}}, "bound to a key"),
     ]:
         assert reason in await refusal(check, provider.token(**wrong)), wrong
