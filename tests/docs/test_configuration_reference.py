@@ -7,8 +7,8 @@ from pathlib import Path
 
 import click
 import pytest
-from msgspec.structs import replace
 import tomli
+from msgspec.structs import replace
 from support.config_schema import fits
 from support.paths import ROOT
 from support.workbooks import workbook

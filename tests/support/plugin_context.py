@@ -11,7 +11,6 @@ from typing import Any
 
 import msgspec
 from msgspec import Struct
-
 from support.skipping_clock import SkippingClock
 
 from esb.clock import Clock, SystemClock

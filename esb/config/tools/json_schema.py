@@ -19,10 +19,10 @@ from esb.config.policies.circuit_breaker import OpenAfter
 from esb.config.policies.opening_hours import HolidayOptions, OpeningHours
 from esb.config.policies.retry import RetryPolicy
 from esb.config.sections import short_forms as forms
+from esb.config.sections.caller_logins import STRUCTURED_KEYS
 from esb.config.sections.case_file import CaseFileOptions
 from esb.config.sections.decisions import DecisionOptions
 from esb.config.sections.lookups import LookupOptions
-from esb.config.sections.caller_logins import STRUCTURED_KEYS
 from esb.config.toml import keys
 from esb.config.toml.structs import NAME_PATTERN
 from esb.config.tools.reference import read_words

@@ -152,7 +152,9 @@ async def test_concurrent_and_later_requests_share_one_question(check: Check, pr
     assert provider.requests.total() == 1
 
 
-async def test_a_token_that_is_bound_to_a_certificate_needs_it_each_time(check: Check, provider: IdentityProvider) -> None:
+async def test_a_token_that_is_bound_to_a_certificate_needs_it_each_time(
+    check: Check, provider: IdentityProvider
+) -> None:
     token = provider.token(cnf={"x5t#S256": "ungWv48Bz-pBQUDeXa4iI7ADYaOWF3qctBD_YfIAFa0"})
     assert (await log_in(check, token, certificate=b"abc")).id == "acme"
     assert "bound to" in await refusal(check, token)
@@ -171,7 +173,9 @@ async def test_the_cache_is_bounded(provider: IdentityProvider, clock: SkippingC
     assert provider.requests["/introspect"] == 4
 
 
-async def test_other_claims_can_name_the_caller_and_its_scopes(provider: IdentityProvider, clock: SkippingClock) -> None:
+async def test_other_claims_can_name_the_caller_and_its_scopes(
+    provider: IdentityProvider, clock: SkippingClock
+) -> None:
     check = verifier(provider, clock, caller_claim="https://example.org/id", scope_claim="realm_access.roles")
     token = provider.token(**{"https://example.org/id": "shop"}, realm_access={"roles": ["partner"]}, scope="other")
     caller = await log_in(check, token)
@@ -215,7 +219,9 @@ async def test_changed_claims_and_foreign_keys_are_refused(provider: IdentityPro
         assert "not signed by a key" in await refusal(check, token)
 
 
-async def test_a_text_that_is_no_jwt_is_refused_without_a_request(provider: IdentityProvider, clock: SkippingClock) -> None:
+async def test_a_text_that_is_no_jwt_is_refused_without_a_request(
+    provider: IdentityProvider, clock: SkippingClock
+) -> None:
     heads: list[Any] = [[], "alg", ["alg"], 1, {}, {"alg": ["RS256"]}, {"alg": "RS256", "kid": {}}]
     heads += [{"alg": "RS256", "crit": crit} for crit in (["unknown"], 7, [[]])]
     for token in ("x", "a.b", "..", "a.b.c", "a.b.c.d.e", "%.%.%", *(f"{encoded(head)}.e30.AA" for head in heads)):
@@ -239,11 +245,16 @@ async def test_keys_that_cannot_be_used_do_not_spoil_the_set(provider: IdentityP
     assert (await log_in(verifier(provider, clock, "ES256"), provider.token({"kid": None}))).id == "acme"
 
 
-async def test_a_key_for_encryption_and_a_weak_key_sign_nothing(provider: IdentityProvider, clock: SkippingClock) -> None:
+async def test_a_key_for_encryption_and_a_weak_key_sign_nothing(
+    provider: IdentityProvider, clock: SkippingClock
+) -> None:
     with warnings.catch_warnings(action="ignore"):
         weak, other = jwk.RSAKey.generate_key(1024), private_key("RS256", 2)
         tokens = [sign(provider.claims(), key, alg="RS256") for key in (weak, other)]
-        provider.keys += [weak.as_dict(private=False), {**other.as_dict(private=False), "use": "enc", "alg": "RSA-OAEP"}]
+        provider.keys += [
+            weak.as_dict(private=False),
+            {**other.as_dict(private=False), "use": "enc", "alg": "RSA-OAEP"},
+        ]
     for token in tokens:
         assert "not signed by a key" in await refusal(verifier(provider, clock), token)
 
@@ -284,7 +295,9 @@ async def test_known_keys_bridge_an_outage_of_an_hour(provider: IdentityProvider
     clock.advance(key_set.FRESH_S + 1)
     assert (await log_in(check, token)).id == "acme"
     await until(lambda: provider.requests["/jwks"] == 2)
-    assert "not signed" in await refusal(check, sign(provider.claims(), private_key("RS256", 2), alg="RS256", kid="key-1"))
+    assert "not signed" in await refusal(
+        check, sign(provider.claims(), private_key("RS256", 2), alg="RS256", kid="key-1")
+    )
     provider.rotate()
     with pytest.raises(ProviderUnavailable):
         await log_in(check, provider.token())
@@ -326,7 +339,9 @@ async def test_a_token_that_the_provider_repeats_is_no_claim(provider: IdentityP
     assert token not in (await log_in(introspection(provider, clock), token)).claims.values()
 
 
-async def test_our_own_wrong_secret_is_not_the_fault_of_the_caller(provider: IdentityProvider, clock: SkippingClock) -> None:
+async def test_our_own_wrong_secret_is_not_the_fault_of_the_caller(
+    provider: IdentityProvider, clock: SkippingClock
+) -> None:
     check = introspection(provider, clock)
     provider.client_secret = "changed"
     with pytest.raises(ProviderUnavailable):
