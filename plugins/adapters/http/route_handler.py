@@ -187,7 +187,13 @@ class RouteHandler:
             forwarded["content-type"] = media
             about |= {"name": name}
         return Incoming(
-            body=body, headers=forwarded, about=about, once=key, caller=caller.id, media_type=media, on_headers=more.update
+            body=body,
+            headers=forwarded,
+            about=about,
+            once=key,
+            caller=caller.id,
+            media_type=media,
+            on_headers=more.update,
         )
 
     async def _convert_form(self, content_type: str, body: bytes) -> tuple[bytes, str, str]:

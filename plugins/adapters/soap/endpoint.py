@@ -32,7 +32,18 @@ from esb_plugins.adapters.soap.route import SoapRoute
 from esb_plugins.adapters.soap.wire import compute, unpack
 from msgspec.structs import replace
 
-from esb import Accept, Busy, Closing, Credentials, Incoming, MessageError, NoCredentials, OverLimit, Refusal, StoreError
+from esb import (
+    Accept,
+    Busy,
+    Closing,
+    Credentials,
+    Incoming,
+    MessageError,
+    NoCredentials,
+    OverLimit,
+    Refusal,
+    StoreError,
+)
 
 log = logging.getLogger("esb.soap")
 
