@@ -31,13 +31,15 @@ class Query(Protocol):
 
 class StoreAccess(Struct, frozen=True, kw_only=True):
     """`query` runs a read function of esb.store; `act` runs one transaction and is None when the store is read-only;
-    `backup` copies the store into a folder. `node` is the id of the store."""
+    `backup` copies the store into a folder. `node` is the id of the store, `store` the store itself where this
+    process has it open."""
 
     node: str
     query: Query
     bodies: BodyFiles
     act: Callable[[Callable[[Transaction], Any]], Awaitable[Any]] | None = None
     backup: Callable[[Path], Awaitable[None]] | None = None
+    store: Store | None = None
 
     async def commit(self, change: Callable[[Transaction], T]) -> T:
         """Runs one transaction and returns its result when it is on disk. Raises BusNotRunning when the store is
@@ -72,7 +74,9 @@ class StoreAccess(Struct, frozen=True, kw_only=True):
 
 def writable_access(store: Store) -> StoreAccess:
     """Full access to a store that is open in this process."""
-    return StoreAccess(node=store.node, query=store.query, act=store.write, bodies=store.bodies, backup=store.backup)
+    return StoreAccess(
+        node=store.node, query=store.query, act=store.write, bodies=store.bodies, backup=store.backup, store=store
+    )
 
 
 @contextmanager

@@ -70,6 +70,7 @@ COMMANDS = {
     "probe": CommandEntry("operate:probe", "Test the connection to a target without sending"),
     "backup": CommandEntry("backup_restore:backup", "Back up the store while the bus runs"),
     "restore": CommandEntry("backup_restore:restore", "Restore a backup"),
+    "subject": CommandEntry("subject:subject", "Find, export or erase the data of one person, or put it on hold"),
     "plugin": CommandEntry("plugin:plugin", "List, create and check plugins"),
     "library": CommandEntry("library:library", "Copy shared templates, maps and plugins"),
     "schemas": CommandEntry("schemas:schemas", "Download the schemas of a schema registry"),

@@ -53,6 +53,10 @@ GROUPS: Final = {
         "The backup contains the store. Back up the configuration, its folders and its secrets as files.",
         ("backup", "restore"),
     ),
+    "Personal data": (
+        "A subject is a person, named by a business key. The commands also work on a stopped bus.",
+        ("subject",),
+    ),
     "Dead letters, parked and quarantined messages": (
         "Lists also work on a stopped bus. `parked` and `quarantine` have the same subcommands as `dead`; "
         "`quarantine` also has `waive`.",

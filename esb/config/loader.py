@@ -18,6 +18,7 @@ from esb.config.sections import settings
 from esb.config.sections import short_forms as forms
 from esb.config.sections.alerts import check_alerts, read_alerts, read_channels
 from esb.config.sections.caller_logins import with_plugin
+from esb.config.sections.class_retention import with_class_retention
 from esb.config.sections.component_options import ComponentReader
 from esb.config.sections.config_files import FORMAT_VERSION, ConfigFiles, compute_hashes, describe_wrong_format
 from esb.config.sections.decisions import read_decision
@@ -217,6 +218,7 @@ class ConfigBuilder:
         settings.SettingsChecker(config, self._diagnostics).check(name for name, _ in self._subsections("listener"))
         check_table_rights(config, self._diagnostics)
         config = self._with_unavailable(config, targets)
+        config = with_class_retention(config, self._files.contracts, self._diagnostics)
         Linter(config, self._registry, self._diagnostics, context).run()
         return self._with_unavailable(config, targets)
 

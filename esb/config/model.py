@@ -199,6 +199,24 @@ class Retention(Struct, frozen=True, forbid_unknown_fields=True):
     sent: DurationOrOff | None = None
 
 
+class ClassRetention(Struct, frozen=True, forbid_unknown_fields=True):
+    """The longest times of `Retention` for messages with data of one class."""
+
+    body: Duration | None = None
+    journey: Duration | None = None
+    dead: Duration | None = None
+    sent: Duration | None = None
+
+
+class RetentionByClass(Struct, frozen=True, forbid_unknown_fields=True):
+    """`[defaults] retain_by_class`."""
+
+    pii: ClassRetention | None = None
+    phi: ClassRetention | None = None
+    pci: ClassRetention | None = None
+    secret: ClassRetention | None = None
+
+
 class RouteSpec(Struct, frozen=True, kw_only=True):
     """One `[route.NAME]`."""
 
@@ -448,6 +466,7 @@ class Defaults(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     unmatched: OutcomeSpec = OutcomeSpec("park")
     bad: OutcomeSpec = OutcomeSpec("quarantine")
     retain: Retention = Retention()
+    retain_by_class: RetentionByClass = RetentionByClass()
     once_for: Duration = Duration(7 * 86400)
     digests: str = ""
 
@@ -617,6 +636,8 @@ class Config(Struct, frozen=True, kw_only=True):
     """The targets that this machine cannot run. They have no spec."""
     field_classes: Mapping[str, str] = {}
     """The class that a contract gives each field name."""
+    class_limits: Mapping[str, tuple[ClassRetention, ...]] = {}
+    """The limits of `retain_by_class` that hold for each route and `topic:NAME`."""
     file_texts: Mapping[str, str] = {}
     """The text of each file."""
     stored_tables: Mapping[str, bytes] = {}

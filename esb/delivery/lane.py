@@ -188,8 +188,9 @@ class Lane:
     async def _attempt(self, batch: Batch, task: asyncio.Task[Any]) -> None:
         """Sends a batch, and hands the outcome of each of its deliveries to the store."""
         outcomes, started = self.outcomes, self._context.clock.now()
+        erased = self._context.store.erased_deliveries
         for row in batch.rows:
-            if row.expires is not None or row.crashes or row.maybe_received:
+            if row.expires is not None or row.crashes or row.maybe_received or (erased and row.row in erased):
                 batch = self._without_ended(batch, started)
                 if not batch.rows:
                     return

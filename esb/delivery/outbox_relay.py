@@ -6,7 +6,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from itertools import groupby
 from operator import attrgetter
@@ -272,6 +272,11 @@ class PrefetchWindow:
     def in_memory(self) -> int:
         """The number of rows, including those under way."""
         return len(self._sizes)
+
+    @property
+    def rows(self) -> Collection[int]:
+        """The numbers of these rows."""
+        return self._sizes.keys()
 
     @property
     def idle(self) -> bool:

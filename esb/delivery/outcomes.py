@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
 from itertools import groupby
 from operator import attrgetter
@@ -103,6 +103,11 @@ class OutcomeWriter:
         """Whether every outcome is on disk."""
         return self._uncommitted == 0
 
+    @property
+    def under_way(self) -> Collection[int]:
+        """The rows of the attempts whose outcomes are not on disk yet."""
+        return self._inflight_slots.keys()
+
     def flush(self) -> asyncio.Future[Any] | None:
         """Hands the collected outcomes to the store. Returns the newest write."""
         if self._store is not None and self._collected:
@@ -130,6 +135,9 @@ class OutcomeWriter:
     def may_send(self, row: StoredDelivery, now: float, *, may_expire: bool = True) -> bool:
         """Whether a delivery may be sent. One that has expired ends here. One that was under way when a process ended
         is parked, where an operator has to decide."""
+        if row.row in self._context.store.erased_deliveries:
+            self.settle(Settlement(delivery=row, state="dropped", reason="erased", counts=False))
+            return False
         if may_expire and row.expires is not None and now >= row.expires and not self._settings.expiry_suspended:
             self.settle(Settlement(delivery=row, state="expired", reason="expired", counts=False))
             return False

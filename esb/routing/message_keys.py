@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from typing import Any
 
 import msgspec
@@ -30,6 +31,15 @@ def fill_key(option: str, text: TemplateProgram, scope: MessageScope, hint: str 
 def fill_business_keys(keys: Mapping[str, TemplateProgram], scope: MessageScope, hint: str = "") -> BusinessKeys:
     """The values of business keys. A list stays a list, so that each item finds the message. Raises MessageError."""
     return {name: _as_texts(fill_key(f"keys.{name}", text, scope, hint)) for name, text in keys.items()}
+
+
+def fill_present_keys(keys: Mapping[str, TemplateProgram], scope: MessageScope) -> BusinessKeys:
+    """The business keys that a message with bad data has, so that a search and an erasure find it."""
+    found: dict[str, str | list[str]] = {}
+    for name, text in keys.items():
+        with suppress(MessageError):
+            found[name] = _as_texts(text.fill(scope))
+    return found
 
 
 def _as_texts(value: Any) -> str | list[str]:

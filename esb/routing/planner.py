@@ -30,7 +30,14 @@ from esb.routing.compiled_route import (
     all_steps,
     hidden_fields,
 )
-from esb.routing.message_keys import SPLIT_HINT, content_digest, fill_business_keys, fill_key, fill_part_once
+from esb.routing.message_keys import (
+    SPLIT_HINT,
+    content_digest,
+    fill_business_keys,
+    fill_key,
+    fill_part_once,
+    fill_present_keys,
+)
 from esb.routing.probe_mark import NOT_SENT, mark_headers
 from esb.routing.recipient_list import RecipientList
 from esb.routing.row_use import note_missed
@@ -183,7 +190,6 @@ class Planner:
         the next: its code stays in the processor's cache."""
         context = PlanContext(DecisionLog(), message.raw, message.headers, listener or self.listener, 0, may_refuse)
         key = once
-        keys: BusinessKeys = {}
         try:
             message, key, keys, stage = self._plan_prefix(message, once, context)
             messages: Sequence[Message] = (message,)
@@ -196,11 +202,11 @@ class Planner:
             if may_refuse:
                 self._mask_refusal(message, refusal, context)
                 raise
-            return Plan(self._record_failure(message, body, made, refusal, context), key, context.version)
+            failed = self._record_failure(message, body, made, refusal, context)
+            return Plan(replace(failed, keys=context.keys), key, context.version)
         except PLUGIN_ERRORS as error:
-            return Plan(
-                replace(self._record_failure(message, body, made, error, context), keys=keys), key, context.version
-            )
+            failed = self._record_failure(message, body, made, error, context)
+            return Plan(replace(failed, keys=context.keys), key, context.version)
         new = self._record(message, body, made, state, reason, context)
         return Plan(replace(new, keys=keys, stage=stage) if keys or stage else new, key, context.version)
 
@@ -368,9 +374,15 @@ class Planner:
         route = self.route
         if message.hops > MAX_HOPS:
             raise PlanEnded("dead", f"loop: more than {MAX_HOPS} hops")
-        if self._leading_steps:
-            message = self._steps.run(self._leading_steps, [message], context)[0]
-        key, keys = self._compute_keys(message, once) if self._has_keys else (once, {})
+        try:
+            if self._leading_steps:
+                message = self._steps.run(self._leading_steps, [message], context)[0]
+            key, keys = self._compute_keys(message, once) if self._has_keys else (once, {})
+        except (PlanEnded, Invalid):
+            if route.keys:
+                context.keys = fill_present_keys(route.keys, self.scope(context.failed_message or message))
+            raise
+        context.keys = keys
         if key is not None:
             message = replace(message, uid=derived_uid(self._group, self.spec.name, message.caller, key))
         if not route.stops:

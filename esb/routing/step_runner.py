@@ -28,7 +28,7 @@ from esb.routing.decimal_marks import NO_MARKS
 from esb.routing.log_extras import about_message
 from esb.routing.masked_text import masked_error, with_message
 from esb.routing.unnumbered import refuse_hidden_places
-from esb.store.records import MessageState, NewBody, NewDelivery, NewMessage
+from esb.store.records import BusinessKeys, MessageState, NewBody, NewDelivery, NewMessage
 
 T = TypeVar("T")
 PLUGIN_ERRORS = (Exception, SystemExit, KeyboardInterrupt, GeneratorExit)
@@ -188,6 +188,8 @@ class PlanContext(Struct):
     routed: RoutingDecision | None = None
     failed_recipients: dict[str, RecipientFailure] = {}
     """Recipients that get nothing, by name."""
+    keys: BusinessKeys = {}
+    """The business keys, as far as they are known."""
     failed_message: Message | None = None
     """The message as the step or the case got it that has failed last."""
     version: Version | None = None

@@ -46,6 +46,7 @@ from esb.runtime.backlog_trend import BacklogTrend
 from esb.runtime.canary_slot import CanarySlot
 from esb.runtime.disk_sampler import DiskSampler
 from esb.runtime.drift_detector import DriftDetector
+from esb.runtime.erasures import Erasures, RunningParts
 from esb.runtime.free_memory import release_free_memory
 from esb.runtime.inbound import Inbound
 from esb.runtime.lane_manager import LaneManager, limit_backlogs
@@ -198,6 +199,7 @@ class Bus:
         )
         self.backlog_trend = BacklogTrend(store, clock)
         self.source_lags = SourceLags(running, sources, clock, tasks, self.cluster.workers.number)
+        self.erasures = Erasures(store, RunningParts(self.outbound, self.staged))
         self.maintenance = self._make_maintenance()
 
         store.on_stored, store.on_delayed = relay.on_stored, relay.schedule
@@ -228,6 +230,8 @@ class Bus:
     def _make_maintenance(self) -> Maintenance:
         store, clock = self.store, self.clock
         jobs: dict[str, Job] = {
+            "legal holds": lambda: self.erasures.list_held(self.config),
+            "erasure": lambda: self.erasures.finish(self.config),
             "pruning": self._prune,
             "retain.space": store.check_space,
             "data quality figures": lambda: self.counters.save(store),

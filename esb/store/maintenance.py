@@ -18,6 +18,7 @@ from esb.store.retention import Pruned, RetentionTimes, WaitingParents
 from esb.store.space_limit import SpaceLimit, SpaceRun
 from esb.store.sqlite.migrations import last_row_numbers
 from esb.store.sqlite.open_checks import DATABASE_NAME, PAGE_BYTES, WAL_PAGES
+from esb.store.subjects.hold_terms import read_held_routes
 
 PRUNE_TIME_S = 60.0
 """Seconds that one run of pruning takes at most."""
@@ -106,7 +107,9 @@ class StoreMaintenance:
     ) -> Pruned:
         """Deletes everything that is over its time, and only then the oldest messages that do not fit."""
         until = asyncio.get_running_loop().time() + PRUNE_TIME_S
-        keeps = await self._update_times(retains)
+        holds, times = await self._readers.read(read_held_routes), await self._update_times(retains)
+        # Each statement respects the holds too, but would read all messages of such a route to find none.
+        keeps = {route: keep for route, keep in times.items() if route not in holds.values()}
         pruned = Pruned()
         for route in await self._readers.read(retention.routes_to_prune, keeps, now):
             pruned += await self._prune_route(route, keeps[route], now, until)
@@ -116,12 +119,12 @@ class StoreMaintenance:
             if self._id_deletion is None:
                 self._id_deletion = source_ids.delete_outlived(self._readers, self._write, id_lifetimes, now)
             for name, item in retains.items():
-                if item.space is not None and item.space < space:
+                if item.space is not None and item.space < space and name in keeps:
                     pruned += await self._prune_to_size(name, item.space, until)
-            await self._trim_records(keeps, now, until)
+            await self._trim_records(times, now, until)
         await self._continue_id_deletion(until)
         await self._prune_oldest_sent(keeps, space, now, until)
-        run = SpaceRun(list(keeps), space, now, until)
+        run = SpaceRun(list(keeps), space, now, until, holds=list(holds))
         await self.space_limit.enforce(run, is_disk_full=is_disk_full)
         await self._run_outside(retention.release_free_pages)
         return pruned + run.pruned

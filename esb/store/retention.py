@@ -28,6 +28,7 @@ from esb.store.outbox.rows import IS_HELD, keyed_rows, pack, read_params, unpack
 from esb.store.outbox.transaction import Transaction
 from esb.store.sqlite import cursor_table
 from esb.store.sqlite.bulk_select import select_rows
+from esb.store.subjects.hold_terms import not_on_hold
 
 _ids = msgspec.json.Encoder().encode
 
@@ -40,21 +41,21 @@ MAX_FREE_PAGES = 2000
 CHUNK_KEYS = 5000
 """Expired keys that one transaction deletes."""
 
-_PRUNABLE = "state NOT IN ('quarantined', 'unmatched', 'dead') AND open = 0"
+_PRUNABLE = f"state NOT IN ('quarantined', 'unmatched', 'dead') AND open = 0 AND {not_on_hold()}"
 _WITH_BODY = f"""SELECT id, parts FROM message m WHERE route = :route AND closed_at IS NOT NULL AND body IS NOT NULL
 AND {_PRUNABLE} AND closed_at <= :before AND NOT (made = 'tap' AND EXISTS (SELECT 1 FROM message p WHERE p.id = m.parent
 AND (p.open > 0 OR p.state IN ('quarantined', 'unmatched', 'dead') OR p.closed_at > :before)))
 ORDER BY closed_at LIMIT :limit"""
 """Closed messages with a body. A claim check may refer to a tapped copy: it stays as long as its message."""
-_WITHOUT_BODY = f"""SELECT id, parts FROM message WHERE route = ? AND closed_at IS NOT NULL AND body IS NULL
+_WITHOUT_BODY = f"""SELECT id, parts FROM message m WHERE route = ? AND closed_at IS NOT NULL AND body IS NULL
 AND {_PRUNABLE}
 AND closed_at <= ? ORDER BY closed_at LIMIT ?"""
 _HELD_MESSAGES = f"""SELECT id, parts FROM message m INDEXED BY message_held_age
-WHERE {IS_HELD} AND route = ? AND closed_at <= ? AND open = 0
+WHERE {IS_HELD} AND route = ? AND closed_at <= ? AND open = 0 AND {not_on_hold()}
 ORDER BY closed_at LIMIT ?"""
 FINISHED_WITH_BODY = f"closed_at IS NOT NULL AND body IS NOT NULL AND {_PRUNABLE}"
 FINISHED_WITHOUT_BODY = f"closed_at IS NOT NULL AND body IS NULL AND {_PRUNABLE}"
-_OLDEST = "SELECT min(closed_at) FROM message WHERE route = ? AND "
+_OLDEST = "SELECT min(closed_at) FROM message m WHERE route = ? AND "
 _SIZES = f"""SELECT m.closed_at, b.size + coalesce((SELECT sum(o.size) FROM delivery d JOIN body o ON o.id = d.body
 WHERE d.message = m.id AND d.body <> m.body), 0) FROM message m JOIN body b ON b.id = m.body
 WHERE m.route = ? AND m.closed_at IS NOT NULL AND m.body IS NOT NULL AND m.{_PRUNABLE} ORDER BY m.closed_at DESC"""
@@ -72,9 +73,10 @@ FROM message WHERE id IN {_IN_IDS} GROUP BY 1, 2, 3, 4"""
 _DELIVERY_COUNTS = f"""SELECT target, CAST(accepted_at AS INTEGER) / 3600, d.state, {IS_PROBE}, count(*)
 FROM message m CROSS JOIN delivery d ON d.message = m.id WHERE m.id IN {_IN_IDS} GROUP BY 1, 2, 3, 4"""
 _SENT_OF = f"FROM sent WHERE delivery IN (SELECT id FROM delivery WHERE message IN {_IN_IDS})"
-_OLD_SENT = """SELECT s.delivery, m.id, m.body IS NULL AND m.open = 0 AND m.state <> 'dead' AS is_bare FROM sent s
+_OLD_SENT = f"""SELECT s.delivery, m.id, m.body IS NULL AND m.open = 0 AND m.state <> 'dead' AS is_bare FROM sent s
 LEFT JOIN delivery d ON d.id = s.delivery LEFT JOIN message m ON m.id = d.message
-WHERE s.route = ? AND s.delivered_at <= ? ORDER BY s.delivered_at LIMIT ?"""
+WHERE s.route = ? AND s.delivered_at <= ? AND {not_on_hold("s.delivered_at")}
+ORDER BY s.delivered_at LIMIT ?"""
 """Sent records, each with its message and whether that needs none of its bodies any more."""
 
 
@@ -134,7 +136,7 @@ def prune_sent(transaction: Transaction, route: str, before: float, parents: Wai
     """Deletes the sent records of a route's deliveries before this time, and bodies that were kept only for them."""
     found = select_rows(transaction.db, "delivery, id, is_bare", _OLD_SENT, (route, before, CHUNK_MESSAGES))
     transaction.db.execute(f"DELETE FROM sent WHERE delivery IN {_IN_IDS}", {"ids": _ids([row[0] for row in found])})
-    _delete_bodies(transaction, [message for _, message, is_bare in found if is_bare], keep_sent=True)
+    delete_bodies(transaction, [message for _, message, is_bare in found if is_bare], keep_sent=True)
     return Pruned(more=len(found) == CHUNK_MESSAGES)
 
 
@@ -145,7 +147,7 @@ def prune_bodies(
     subscriber has. With `keep_sent` the delivered bodies stay."""
     if route.startswith(TOPIC_PREFIX):
         consumed = topic_events.find_consumed(transaction.db, route, before, CHUNK_MESSAGES)
-        _delete_bodies(transaction, consumed)
+        delete_bodies(transaction, consumed)
         return Pruned(bodies=len(consumed), more=len(consumed) == CHUNK_MESSAGES)
     limit = parents.chunk_size
     found = select_rows(transaction.db, "id, parts", _WITH_BODY, {"route": route, "before": before, "limit": limit})
@@ -154,7 +156,7 @@ def prune_bodies(
         for row, parts in found
         if not parts or not parents.has_parts(transaction.db, row, _PARTS_WITH_BODY, transaction.now)
     ]
-    _delete_bodies(transaction, ready, keep_sent=keep_sent)
+    delete_bodies(transaction, ready, keep_sent=keep_sent)
     return Pruned(bodies=len(ready), more=len(found) == limit)
 
 
@@ -166,7 +168,7 @@ def prune_journeys(transaction: Transaction, route: str, before: float, parents:
         row for row, parts in found if not parts or not parents.has_parts(transaction.db, row, _PARTS, transaction.now)
     ]
     if transaction.db.execute(f"SELECT 1 {_SENT_OF} LIMIT 1", {"ids": _ids(ready)}).fetchone():
-        _delete_bodies(transaction, ready)
+        delete_bodies(transaction, ready)
     _delete_messages(transaction, ready)
     return Pruned(journeys=len(ready), more=len(found) == limit)
 
@@ -178,7 +180,7 @@ def prune_held_messages(transaction: Transaction, route: str, before: float, par
         row for row, parts in found if not parts or not parents.has_parts(transaction.db, row, _PARTS, transaction.now)
     ]
     _release_lines(transaction, ready)
-    _delete_bodies(transaction, ready)
+    delete_bodies(transaction, ready)
     _delete_messages(transaction, ready)
     return Pruned(journeys=len(ready), more=len(ready) >= CHUNK_MESSAGES)
 
@@ -193,7 +195,8 @@ def _release_lines(transaction: Transaction, messages: Sequence[int]) -> None:
         ordering.leave_line(transaction, row, target, key)
 
 
-def _delete_bodies(transaction: Transaction, messages: Sequence[int], *, keep_sent: bool = False) -> None:
+def delete_bodies(transaction: Transaction, messages: Sequence[int], *, keep_sent: bool = False) -> None:
+    """Deletes the bodies of these messages and of their deliveries, with sent records, answers and events."""
     if not messages:
         return
     given = {"ids": _ids(messages)}
@@ -241,14 +244,20 @@ def _delete_messages(transaction: Transaction, messages: Sequence[int]) -> None:
     # A delivery with `attempts = 0` may have attempts too: a release or a move begins the count anew.
     db.execute(f"DELETE FROM attempt WHERE delivery IN (SELECT id FROM delivery WHERE message IN {_IN_IDS})", given)
     db.execute(f"DELETE FROM delivery WHERE message IN {_IN_IDS}", given)
+    delete_names(db, messages)
+    db.execute(f"DELETE FROM message WHERE id IN {_IN_IDS}", given)
+    _save_row_numbers(transaction)
+
+
+def delete_names(db: sqlite3.Connection, messages: Sequence[int]) -> None:
+    """Deletes the business keys and file names by which a search finds these messages."""
+    given = {"ids": _ids(messages)}
     keyed = db.execute(f"SELECT id, keys FROM message WHERE id IN {_IN_IDS} AND keys IS NOT NULL", given).fetchall()
     db.executemany(
         "DELETE FROM keyed WHERE value = ? AND name = ? AND message = ?",
         [entry for row, keys in keyed for entry in keyed_rows(unpack_keys(keys), row)],
     )
     db.execute(f"DELETE FROM file_name WHERE message IN {_IN_IDS}", given)
-    db.execute(f"DELETE FROM message WHERE id IN {_IN_IDS}", given)
-    _save_row_numbers(transaction)
 
 
 def _save_row_numbers(transaction: Transaction) -> None:

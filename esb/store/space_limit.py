@@ -44,6 +44,10 @@ OVERFULL = (
     "the store is larger than it may be, because source message ids, idempotency keys and unfinished or dead messages"
     " take over half of its space: raise `retain.space` in [defaults], shorten `once_for`, or clear the dead letters"
 )
+ON_HOLD = (
+    "the store has reached `retain.space`, and the legal hold {} keeps messages: other messages are deleted early, and"
+    " the store may grow beyond its limit. Raise `retain.space` in [defaults], or release the hold"
+)
 
 _SIZE = f"""{MESSAGE_BYTES} + coalesce(length(m.headers), 0) + coalesce(length(m.source), 0)
 + coalesce(length(m.trace), 0) + coalesce((SELECT size FROM body WHERE id = m.body), 0)
@@ -51,7 +55,7 @@ _SIZE = f"""{MESSAGE_BYTES} + coalesce(length(m.headers), 0) + coalesce(length(m
     + coalesce((SELECT size FROM body WHERE id = d.body AND id <> m.body), 0)
     + coalesce((SELECT length(record) FROM sent WHERE delivery = d.id), 0)) FROM delivery d WHERE d.message = m.id)"""
 _MEASURE = f"""WITH page AS MATERIALIZED (
-    SELECT id FROM message WHERE route IN (SELECT value FROM json_each(:routes)) AND {{}}
+    SELECT id FROM message m WHERE route IN (SELECT value FROM json_each(:routes)) AND {{}}
     AND closed_at <= :at AND (closed_at < :at OR id < :row) ORDER BY closed_at DESC, id DESC LIMIT :limit
 ) SELECT closed_at, id, bytes FROM (
     SELECT m.closed_at, m.id, sum({_SIZE}) OVER (ORDER BY m.closed_at DESC, m.id DESC) AS bytes
@@ -85,13 +89,15 @@ class _Share:
 
 @dataclass
 class SpaceRun:
-    """One run. `until` is its deadline on the clock of the event loop; `pruned` grows while it lasts."""
+    """One run. `until` is its deadline on the clock of the event loop; `pruned` grows while it lasts. `holds` are
+    the names of the legal holds."""
 
     routes: Sequence[str]
     space: int
     now: float
     until: float
     pruned: Pruned = Pruned()  # noqa: RUF009
+    holds: Sequence[str] = ()
 
     @property
     def has_time(self) -> bool:
@@ -107,7 +113,7 @@ class SpaceLimit:
         self._parents = parents
         self._bodies = _Share(FINISHED_WITH_BODY, retention.prune_bodies)
         self._journeys = _Share(FINISHED_WITHOUT_BODY, retention.prune_journeys)
-        self._is_overfull = False
+        self._is_overfull = self._is_at_limit = False
         self._journeys_cut_at = self._logged_at = -inf
         self.warning = ""
 
@@ -125,6 +131,9 @@ class SpaceLimit:
             self._journeys_cut_at = -inf
         is_cut = run.now - self._journeys_cut_at < REPORT_S
         self.warning = OVERFULL if self._is_overfull else JOURNEYS_CUT if is_cut else ""
+        self._is_at_limit = used > (0.9 * run.space if self._is_at_limit else run.space)
+        if run.holds and self._is_at_limit:
+            self.warning = ON_HOLD.format(", ".join(run.holds[:5]))
 
     async def _count_used(self, run: SpaceRun) -> int:
         """The bytes of the store. When it fits, its measurements end."""

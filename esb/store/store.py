@@ -54,6 +54,7 @@ from esb.store.sqlite.body_files import MAX_INLINE_BYTES, BodyFiles
 from esb.store.sqlite.disk_reserve import DiskReserve
 from esb.store.sqlite.inflight_journal import InflightJournal
 from esb.store.startup import CRASH_MEMORY_S, StartReport, save_clock
+from esb.store.subjects.purge import purge_database
 from esb.store.unsaved_messages import UnsavedMessages
 from esb.store.writer import Writer, unstorable_error
 
@@ -125,6 +126,8 @@ class Store:
         self.poisoned = start.poisoned
         self.node, self.generation = start.node, start.generation
         self.is_draining = False
+        self.erased_deliveries: set[int] = set()
+        """The rows of deliveries that must not be sent, although a lane may have read them."""
         self._crashes = dict(start.crashes)
         self._opened_at = parts.clock.now()
         self._parts = parts
@@ -163,6 +166,8 @@ class Store:
         if transaction.has_new_responses:
             self.on_responses()
         self.inflight.save_row_numbers(*transaction.last_rows)
+        if transaction.erased_deliveries:
+            self.erased_deliveries.update(transaction.erased_deliveries)
         if transaction.named_files:
             self.bodies.mark_referenced(transaction.named_files)
         if transaction.removed_files:
@@ -615,6 +620,11 @@ class Store:
         await self._remove_orphaned_bodies()
         await self.write(save_clock)
         return pruned
+
+    async def purge(self) -> None:
+        """Removes all deleted bytes from the files of the database. Nothing else is written meanwhile. Raises
+        StoreError."""
+        await self._writer.run_outside_transaction(partial(purge_database, folder=self.folder))
 
     async def check_space(self) -> None:
         """Raises EsbError while the space of the store is too small for the configured retention times."""

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import json
 import sqlite3
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
 import pytest
+from support.subject_bus import call
 
 from esb.admin.api.http_api import create_control_bus
 from esb.admin.monitoring.status import read_status
+from esb.admin.request_parsing import NotFound
 from esb.config.loader import load
 from esb.ingress.source_runner import source_id_lifetimes
 from esb.plugin.interfaces import Reply
@@ -64,6 +67,11 @@ acknowledged_within = "1h"
 from = {{ memory = "interchanges" }}
 do = [{{ read = "edifact" }}, {{ write = "edifact", counter = true }}]
 to = ["partner"]
+[route.people]
+from = {{ memory = "people" }}
+do = [{{ read = "json" }}]
+keys = {{ person = "{{body.id}}", payer = "{{body.id}}" }}
+to = ["erp"]
 [route.faults]
 from = {{ memory = "faults" }}
 to = ["faulty"]
@@ -129,6 +137,17 @@ async def send_round(bus: Harness, name: str) -> None:
         await store.save_definition(name + half, "table", b"rows of a lookup database")
     await store.write(partial(write_side_records, name=name))
     await store.write(partial(edit_table, name=name))
+    await hold_and_erase(bus, name)
+
+
+async def hold_and_erase(bus: Harness, name: str) -> None:
+    """Ends the hold of the last round, holds a new message, and begins an erasure that waits for this hold."""
+    await bus.send("people", json.dumps({"id": name}))
+    await bus.settled()
+    with suppress(NotFound):
+        await call(bus, "release", name=f"case{int(name) - 1}", reason="closed")
+    await call(bus, "hold", subject=f"person={name}", name=f"case{name}", reason="lawsuit")
+    await call(bus, "erase", subject=f"payer={name}")
 
 
 @pytest.mark.slow

@@ -22,9 +22,10 @@ from esb.runtime.canary_control import TrialChanged
 from esb.runtime.config_versions import NoCanary, PlanOutdated, UnknownConfig
 from esb.runtime.table_changes import TableConflict
 from esb.runtime.target_probe import TargetsUnreachable
+from esb.store.subjects.erasure import OnHold
 
 _STATUS_OF_ERROR: Mapping[type[EsbError], int] = {
-    DraftOutdated: 409, SourceNotClosed: 409,
+    DraftOutdated: 409, SourceNotClosed: 409, OnHold: 409,
     BadRequest: 400, NotFound: 404, UnknownName: 404, BusNotRunning: 409, ConfigUnavailable: 409, NodeStateUnknown: 409,
     Conflict: 409, Busy: 503, Closing: 503, PlanOutdated: 409, NotApproved: 409, Unauthorized: 401, UnknownConfig: 404,
     NoCanary: 409, TrialChanged: 409, TargetsUnreachable: 409, Forbidden: 403, TableConflict: 409,

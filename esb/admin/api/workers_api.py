@@ -250,7 +250,7 @@ class WorkersClient:
         """Status and response of one worker; (0, None) when it does not respond."""
         timeout = (
             _PLAN_TIMEOUT
-            if path.partition("?")[0] == "/plan" or path.startswith(("/tables", "/drafts"))
+            if path.partition("?")[0] == "/plan" or path.startswith(("/tables", "/drafts", "/subject/"))
             else REQUEST_TIMEOUTS[method]
         )
         try:

@@ -19,6 +19,7 @@ from esb.admin.request_parsing import check_name, parse_limit
 from esb.admin.request_types import ConfigTextRequest, EarlierRequest, Named, NoParameters
 from esb.config.locations import decode_companion_files, differs_from_disk, plugins_folder, restore_config
 from esb.config.model import BusSettings, ComponentSpec, Config, RecipientSpec, StepSpec
+from esb.config.sections.topics import retention_by_name
 from esb.config.tools import describe
 from esb.config.tools.diff import compare_configs, compare_files
 from esb.config.tools.effective_toml import format_config
@@ -203,6 +204,7 @@ async def show_route(control: ControlBus, request: Named) -> RouteConfig:
     """The sources, steps, cases, recipients and settings of a route."""
     bus = control.require_bus()
     route, mask = bus.config.routes[check_name("route", request["name"], bus.config.routes)], mask_of(bus)
+    retain = retention_by_name(bus.config)[route.name]
     return {
         "why": route.why,
         "sources": [_describe_component(source, mask) for source in route.sources],
@@ -221,7 +223,7 @@ async def show_route(control: ControlBus, request: Named) -> RouteConfig:
         "settings": {
             **{f"key {name}": str(text) for name, text in route.keys.items()},
             **_describe_settings(route, _ROUTE_SETTINGS, mask),
-            "retain": ", ".join(f"{key} {value}" for key, value in asdict(route.retain).items() if value is not None),
+            "retain": ", ".join(f"{key} {value}" for key, value in asdict(retain).items() if value is not None),
         },
     }  # fmt: skip
 

@@ -12,6 +12,7 @@ from esb.admin.endpoints.held import HELD_ENDPOINTS
 from esb.admin.endpoints.messages import MESSAGES_ENDPOINTS
 from esb.admin.endpoints.monitoring import MONITORING_ENDPOINTS
 from esb.admin.endpoints.operation import OPERATION_ENDPOINTS
+from esb.admin.endpoints.subjects import SUBJECT_ENDPOINTS
 from esb.admin.endpoints.tables import TABLES_ENDPOINTS
 
 __all__ = ["ENDPOINTS", "Endpoint"]
@@ -23,5 +24,6 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
     *DRAFT_ENDPOINTS,
     *CONFIGURATION_ENDPOINTS,
     *OPERATION_ENDPOINTS,
+    *SUBJECT_ENDPOINTS,
     *TABLES_ENDPOINTS,
 )

@@ -96,11 +96,18 @@ def findable_by(control: ControlBus, rows: list[MessageRow], key: str, actor: st
 async def show_message(control: ControlBus, request: MessageRequest) -> MessageDetails | MessageWithBody:
     """One message with all its deliveries, by its id or the id of a delivery."""
     journey = await control.past_configs.read_journey(request["id"])
-    halts = await control.backlog.read_halts()
     cut = request.get("cut") if request.get("body") else PREVIEW_BYTES
     if cut is not None and cut < 1:
         raise BadRequest("cut must be at least 1")
     redactor = await control.redactor(request, f"message {journey.message.uid}")
+    return await describe_message(control, journey, redactor, cut, with_body=bool(request.get("body")))
+
+
+async def describe_message(
+    control: ControlBus, journey: message_queries.Journey, redactor: Redactor, cut: int | None, *, with_body: bool
+) -> MessageDetails | MessageWithBody:
+    """A message with all its deliveries. Bodies are cut after `cut` characters."""
+    halts = await control.backlog.read_halts()
     body = await control.access.read_shown(journey.body, journey.body_file, cut, redactor.searched_bytes)
     redactor = await redactor.with_stored(control.access, journey, body)
     sent = await control.query(sent_records.read_records, journey.message.row)
@@ -128,11 +135,11 @@ async def show_message(control: ControlBus, request: MessageRequest) -> MessageD
         "waits": control.backlog.message_wait(journey.message),
         "next": journey_next_step(journey),
     }
-    if not request.get("body"):
+    if not with_body:
         return response
     shown = await redactor.redact_body(body, journey.media, cut)
-    with_body: MessageWithBody = {**response, "body": with_whole_size(shown, journey.message.size)}
-    return with_body
+    whole: MessageWithBody = {**response, "body": with_whole_size(shown, journey.message.size)}
+    return whole
 
 
 async def _list_edits(control: ControlBus, journey: message_queries.Journey) -> list[MessageEdit]:

@@ -23,7 +23,6 @@ from esb.config.model import Config, RouteSpec, TargetSpec
 from esb.config.sections.stateful import is_stateful
 from esb.delivery.delivery_builder import NeedsAttention
 from esb.errors import Unavailable
-from esb.message.ids import derived_uid
 from esb.plugin.interfaces import Component, Context, Receipt
 from esb.plugin.remote_steps import Answer
 from esb.routing.planner import Planner
@@ -31,7 +30,7 @@ from esb.routing.stateful.aggregation_state import Arrival
 from esb.routing.stateful.resume import OWNED_FOLD
 from esb.store import Store
 from esb.store.cluster import key_owner_messages
-from esb.store.cluster.key_owner_messages import KEY_OWNER_PREFIX
+from esb.store.cluster.key_owner_messages import KEY_OWNER_PREFIX, forwarded_id
 from esb.store.records import MessageOrigin, NewDelivery, NewMessage, StoredDelivery
 
 if TYPE_CHECKING:
@@ -79,13 +78,8 @@ def forwarded_ids(uid: str, targets: Iterable[str]) -> Iterator[str]:
     for target in filter(is_owner_target, targets):
         here = uid
         for _ in range(MAX_OWNER_HOPS):
-            here = _forwarded_id(f"{here}.{target}")
+            here = forwarded_id(f"{here}.{target}")
             yield here
-
-
-def _forwarded_id(delivery: str) -> str:
-    """The id of a message at the node that owns its key, derived from the id of the delivery that brought it."""
-    return derived_uid("owner", delivery)
 
 
 def is_owner_target(target: str) -> bool:
@@ -204,7 +198,7 @@ class KeyOwnerSender:
         data = await store.read_body(row.body_id) if row.content is None else row.content
         body = replace(await store.write_body(data), media=row.media)
         new = NewMessage(
-            uid=_forwarded_id(row.id),
+            uid=forwarded_id(row.id),
             made=sent.made if sent.made in ("part", "gathered") else "route",
             route=row.route,
             accepted_at=row.accepted_at,

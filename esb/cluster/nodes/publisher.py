@@ -202,6 +202,9 @@ class Publisher:
         for row in rows:
             if not self._window.contains(row):
                 continue
+            if row.row in self._store.erased_deliveries:
+                self._window.release(row)
+                continue
             if (row.crashes or row.maybe_received) and self._needs_begin_record(row):
                 uncertain.append(row)
                 continue

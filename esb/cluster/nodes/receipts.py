@@ -7,7 +7,8 @@ import asyncio
 import itertools
 import logging
 from collections import OrderedDict, deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
+from operator import ne
 
 import msgspec
 from msgspec import Struct
@@ -27,6 +28,7 @@ from esb.cluster.rabbitmq.wire_format import (
 from esb.errors import EsbError, describe
 from esb.store import Store
 from esb.store.cluster import broker_sent
+from esb.store.outbox.transaction import Transaction
 from esb.store.records import SettlementResult
 
 log = logging.getLogger("esb.cluster")
@@ -180,6 +182,25 @@ class Receipts:
                 _notify_sent(bundle)
             bundles = bundles[some:]
         return bundles
+
+
+def erase_receipts(transaction: Transaction, uids: Collection[str]) -> int:
+    """Removes requests, responses and reasons from the stored receipts of these messages. Returns how many had any.
+    The outcomes stay, so that a repeated frame is still recognised."""
+    changed: dict[int, bytes] = {}
+    count = 0
+    for number, _, data, _ in broker_sent.read_receipts(transaction.db) if uids else ():
+        before = _decode(data)
+        after = [_without_content(item) if item.uid in uids else item for item in before]
+        if after != before:
+            changed[number] = _encode(after)
+            count += sum(map(ne, before, after))
+    broker_sent.replace_receipts(transaction, changed)
+    return count
+
+
+def _without_content(item: DeliveryReceipt) -> DeliveryReceipt:
+    return replace(item, reason="", note="", reply=None, attempt=None, shadow_answer=None, sent=None, response=None)
 
 
 def _group_by_node(pending: Sequence[PendingReceipt]) -> Sequence[Sequence[PendingReceipt]]:

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from functools import reduce
 from typing import Any, Final
 
-from esb.config.model import Config, Place, RecipientSpec, Retention, RouteSpec, SourceSpec, TopicSpec
+from msgspec.structs import replace
+
+from esb.config.model import ClassRetention, Config, Place, RecipientSpec, Retention, RouteSpec, SourceSpec, TopicSpec
 from esb.config.sections.parse_context import ExpressionText, ParseContext
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics
@@ -39,7 +42,26 @@ def read_topics(found: Iterable[tuple[str, Mapping[str, Any]]], context: ParseCo
 def retention_by_name(config: Config) -> dict[str, Retention]:
     """The retention of closed messages, by route and by topic: events are messages too."""
     topics = {f"{TOPIC_PREFIX}{name}": Retention(body=spec.keep) for name, spec in config.topics.items()}
-    return {**{name: route.retain for name, route in config.routes.items()}, **topics}
+    times = {**{name: route.retain for name, route in config.routes.items()}, **topics}
+    for name, limits in config.class_limits.items():
+        times[name] = reduce(_limited, limits, times.get(name, Retention()))
+    return times
+
+
+def _limited(retain: Retention, limit: ClassRetention) -> Retention:
+    """The shorter times. No body outlasts the class's journey, and no sent record its body unless the class says so."""
+
+    def shortest(*times: Any) -> Any:
+        return min((time for time in times if time is not None), default=None)
+
+    sent = shortest(retain.body if retain.sent is None else retain.sent, limit.sent or limit.body, limit.journey)
+    return replace(
+        retain,
+        body=shortest(retain.body, limit.body, limit.journey),
+        journey=shortest(retain.journey, limit.journey),
+        dead=shortest(retain.dead, limit.dead),
+        sent=sent,
+    )
 
 
 def local_subscriptions(config: Config) -> Iterator[tuple[RouteSpec, SourceSpec]]:

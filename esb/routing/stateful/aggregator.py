@@ -80,6 +80,8 @@ class Aggregator:
         self._is_local = is_local
         self._on_progress = on_progress
         self._on_made = on_made
+        self.turn = asyncio.Lock()
+        """Held while groups are in memory. Others take it to change a group in the store."""
         self._known_configs: Sequence[str] = ()
         self._held_routes: set[str] = set()  # a message is not ready in this run: nothing of its route may pass it
         self._loop = StageLoop(
@@ -93,7 +95,11 @@ class Aggregator:
 
     async def run(self) -> None:
         """Processes the waiting messages and due groups, then waits for more. Runs until cancelled."""
-        await self._loop.run(self._process_all)
+        await self._loop.run(self._process_in_turn)
+
+    async def _process_in_turn(self) -> float | None:
+        async with self.turn:
+            return await self._process_all()
 
     async def _process_all(self) -> float | None:
         """Processes all waiting messages, then all due groups. Messages come first, so that one that arrived in time is

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Literal
 
 from esb.store.outbox.rows import MAYBE_SENT_NOTE, RELEASED_NOTE
@@ -121,6 +121,12 @@ def add_receipts(transaction: Transaction, bundles: Sequence[tuple[str, bytes]],
     if numbers:
         transaction.db.execute("DELETE FROM receipt WHERE id < ? AND sent = 1", (numbers[-1] - RETAINED_BUNDLES,))
     return numbers
+
+
+def replace_receipts(transaction: Transaction, bundles: Mapping[int, bytes]) -> None:
+    """Replaces the receipts of these bundles."""
+    rows = [(data, number) for number, data in bundles.items()]
+    transaction.db.executemany("UPDATE receipt SET data = ? WHERE id = ?", rows)
 
 
 def read_receipts(db: sqlite3.Connection) -> list[tuple[int, str, bytes, bool]]:

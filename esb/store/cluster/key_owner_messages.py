@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from esb.message.ids import derived_uid
 from esb.plugin.remote_steps import Answer
 from esb.store.outbox import ordering
 from esb.store.outbox.continuation import plan_again
@@ -21,6 +22,11 @@ _WAITING = """SELECT d.id, d.message, d.size, d.line, d.order_key, m.accepted_at
 ON m.id = d.message WHERE d.target = ? AND d.state = 'due' ORDER BY d.id LIMIT ?"""
 _SUPERSEDE = "UPDATE delivery SET state = 'superseded', due = NULL, ended_at = ? WHERE id = ?"
 _KNOWN = "SELECT b.sha256 FROM message m LEFT JOIN body b ON b.id = m.body WHERE m.uid = ?"
+
+
+def forwarded_id(delivery: str) -> str:
+    """The id of a message at the node that owns its key, derived from the id of the delivery that brought it."""
+    return derived_uid("owner", delivery)
 
 
 def accept_message(transaction: Transaction, new: NewMessage, answers: Mapping[int, Mapping[str, Answer]]) -> bool:

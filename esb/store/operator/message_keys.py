@@ -47,6 +47,11 @@ def find_keys(db: sqlite3.Connection, text: str) -> list[tuple[str, str]]:
     return keys
 
 
+def has_name(db: sqlite3.Connection, name: str) -> bool:
+    """Whether a stored message has a key of this name."""
+    return db.execute("SELECT 1 FROM keyed WHERE name = ? LIMIT 1", (name,)).fetchone() is not None
+
+
 def begins_uid(db: sqlite3.Connection, start: str) -> bool:
     """Whether the id of a stored message begins so."""
     return db.execute("SELECT 1 FROM message WHERE uid >= ?1 AND uid < ?1 || 'g'", (start,)).fetchone() is not None

@@ -7,7 +7,7 @@ of the bus nor a second replay of the same items sends one twice.
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Final, Literal
 
 import msgspec
@@ -155,6 +155,14 @@ def stop_run(transaction: Transaction, name: str, act: OperatorAction) -> bool:
         return False
     log_action(transaction, act, f"replay {name}")
     return True
+
+
+def replace_reasons(transaction: Transaction, uids: Collection[str], reason: str) -> None:
+    """Gives the failed items of these messages another reason, in all replays."""
+    for run in read_runs(transaction.db):
+        failed = tuple(replace(item, reason=reason) if item.id[:36] in uids else item for item in run.failed)
+        if failed != run.failed:
+            _save(transaction, replace(run, failed=failed))
 
 
 def _save(transaction: Transaction, run: ReplayRun) -> None:

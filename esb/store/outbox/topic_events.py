@@ -20,6 +20,7 @@ from esb.store.outbox.idempotency import SOURCE_ID_SCOPE
 from esb.store.outbox.rows import unpack_texts, unpack_values
 from esb.store.outbox.transaction import Transaction
 from esb.store.sqlite.body_file import BodyFile
+from esb.store.subjects.hold_terms import not_on_hold
 
 PAGE_EVENTS = 200
 """Events that a subscriber gets at once, at most."""
@@ -222,7 +223,8 @@ def find_consumed(db: sqlite3.Connection, route: str, before: float, limit: int)
     topic = route.removeprefix(TOPIC_PREFIX)
     rows = db.execute("SELECT pattern, position FROM subscription WHERE live = 1").fetchall()
     last = min((position for pattern, position in rows if topic_matches(pattern, topic)), default=None)
-    query = "SELECT message, at FROM event WHERE topic = ? AND seq <= ? ORDER BY seq LIMIT ?"
+    query = f"""SELECT e.message, e.at FROM event e LEFT JOIN message m ON m.id = e.message
+    WHERE e.topic = ? AND e.seq <= ? AND {not_on_hold("e.at")} ORDER BY e.seq LIMIT ?"""
     found = db.execute(query, (topic, 2**62 if last is None else last, limit)).fetchall()
     return [message for message, at in found if at <= before]
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections import Counter, defaultdict
-from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Generator, Iterable, Mapping, Sequence
 from contextlib import closing
 from operator import itemgetter
 from typing import Any
@@ -52,6 +52,7 @@ class Transaction:
         "db",
         "delayed_targets",
         "entries",
+        "erased_deliveries",
         "has_new_events",
         "has_new_responses",
         "last_rows",
@@ -84,6 +85,8 @@ class Transaction:
         """Body files that rows refer to now."""
         self.removed_files: list[str] = []
         """Body files to delete after the commit."""
+        self.erased_deliveries: Collection[int] = ()
+        """Deliveries that an erasure has ended, and that a lane may have in memory."""
         self.last_rows = (0, 0)
         """The highest message row and delivery row that were written."""
         self.delayed_targets: set[str] = set()

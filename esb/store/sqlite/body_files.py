@@ -201,6 +201,11 @@ class BodyFiles:
                 # Its row is gone: the next start deletes the file.
                 log.warning("the body %s cannot be removed: %s", self.folder / name, error)
 
+    @property
+    def has_removals(self) -> bool:
+        """Whether files without a row wait for the end of a copy."""
+        return bool(self._to_remove)
+
     @contextmanager
     def locked(self) -> Iterator[None]:
         """Blocks every removal meanwhile."""

@@ -1,6 +1,16 @@
 -- Encryption
 
 -- Legal holds
+CREATE TABLE legal_hold (
+    name TEXT PRIMARY KEY, route TEXT NOT NULL,    -- '' for a hold on a subject
+    checked REAL NOT NULL DEFAULT 0,               -- when its messages were listed in `on_hold`
+    about BLOB NOT NULL
+) STRICT;
+CREATE TABLE on_hold (message INTEGER NOT NULL, hold TEXT NOT NULL, PRIMARY KEY (message, hold)) STRICT, WITHOUT ROWID;
+CREATE TABLE erasure (
+    id TEXT PRIMARY KEY, about BLOB NOT NULL, is_purged INTEGER NOT NULL,
+    waits INTEGER NOT NULL                         -- messages that it cannot erase yet
+) STRICT;
 
 -- The journal's chain
 ALTER TABLE action ADD COLUMN number INTEGER NOT NULL DEFAULT 0;

@@ -1,0 +1,213 @@
+"""Finds, exports and erases the messages of a subject. Neither a response nor the journal repeats its value."""
+
+from __future__ import annotations
+
+import re
+import sqlite3
+from collections.abc import Collection, Mapping
+from typing import Final, TypedDict
+from uuid import uuid4
+
+from msgspec.structs import replace
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.messages.message_view import MessageDetails, describe_message
+from esb.admin.request_parsing import BadRequest, NotFound, parse_action
+from esb.admin.serializers import format_time
+from esb.admin.subjects.requests import EraseRequest, ExportRequest, SubjectRequest, parse_subject, require_store
+from esb.cluster.workers.retired_stores import RETIRED_FOLDER
+from esb.errors import counted
+from esb.store import OperatorAction
+from esb.store.operator import message_keys
+from esb.store.subjects import erasure, traces
+from esb.store.subjects.erasure import Effects, Plan
+from esb.store.subjects.family import Member, Sources
+from esb.store.subjects.subject import Subject
+
+MAX_LISTED: Final = 1000
+"""Messages of one store that a list has."""
+MAX_EXPORTED: Final = 10_000
+_RECEIPT: Final = re.compile(r"[0-9a-f]{12,32}")
+
+_ALWAYS: Final = {
+    "backups": "backups and copies of the data folder from before the erasure; erase again after a restore",
+    "logs": "log lines, traces, notifications of alerts, recordings and exports",
+    "sources": "what the sources keep, such as processed and rejected files, mailboxes and tables",
+}
+
+
+class Item(TypedDict):
+    """A message. A `shared` one may have other people's data too. `stays` is the reason why it is not erased now."""
+
+    id: str
+    route: str
+    state: str
+    shared: bool
+    stays: str
+
+
+class Place(TypedDict):
+    name: str
+    what: str
+
+
+class TargetCounts(TypedDict):
+    """`received`: deliveries that the target has or may have. `dropped`: those that waited or were dead. `queued`:
+    dropped ones that a broker has, or that were under way."""
+
+    target: str
+    received: int
+    dropped: int
+    queued: int
+
+
+class Counts(TypedDict):
+    messages: int
+    shared: int
+    kept: int
+    held: int
+    sent_records: int
+    groups: int
+
+
+class Findings(TypedDict):
+    key: str
+    stores: list[str]
+    counts: Counts
+    items: list[Item]
+    targets: list[TargetCounts]
+    other_spellings: int
+
+
+class Found(Findings):
+    holds: list[str]
+    links: list[str]
+
+
+class Exported(Findings):
+    exported: list[MessageDetails]
+
+
+class Receipt(Findings):
+    """`not_purged` says why erased bytes may still be in the files of a store."""
+
+    receipt: str
+    erased_at: str
+    actor: str
+    journal_records: int
+    not_purged: list[str]
+    not_reached: list[Place]
+
+
+async def find_subject(control: ControlBus, request: SubjectRequest) -> Found:
+    """All that an erasure would do. Nothing is changed, but the search is recorded."""
+    subject, sources = await _parse(control, request)
+    plan, effects, links = await control.query(_survey, sources, subject, request.get("links", []))
+    await _record(control, request, "find subject", subject, plan)
+    holds = await control.query(erasure.find_holds, subject)
+    return {**await _describe(control, subject, plan, effects), "holds": holds, "links": sorted(links)}
+
+
+async def export_subject(control: ControlBus, request: ExportRequest) -> Exported:
+    """The subject's own messages with their bodies and deliveries. Shared ones are only listed."""
+    subject, sources = await _parse(control, request)
+    plan, effects, _ = await control.query(_survey, sources, subject, request.get("links", []))
+    own = [item for _, item in sorted(plan.family.own.items()) if not item.is_erased]
+    if len(own) > MAX_EXPORTED:
+        raise BadRequest(f"the subject has {len(own)} messages in one store; an export takes {MAX_EXPORTED}")
+    unmasking = {"unmask": subject.removed_from(request["unmask"])} if "unmask" in request else {}
+    redactor = await control.redactor({**request, **unmasking}, f"subject by {subject.name}")  # type: ignore[typeddict-item]
+    await _record(control, request, "export subject", subject, plan)
+    exported = []
+    for item in own:
+        try:
+            journey = await control.past_configs.read_journey(item.uid)
+        except NotFound:  # it was pruned just now
+            continue
+        exported.append(await describe_message(control, journey, redactor, None, with_body=True))
+    return {**await _describe(control, subject, plan, effects), "exported": exported}
+
+
+async def erase_subject(control: ControlBus, request: EraseRequest) -> Receipt:
+    """Erases the subject in this store, and purges its files. Raises OnHold."""
+    subject = await parse_subject(control, request["subject"])
+    receipt = request.get("receipt") or uuid4().hex[:12]
+    if not _RECEIPT.fullmatch(receipt):
+        raise BadRequest("receipt must be 12 to 32 hexadecimal digits")
+    action, erasures = _action(request, "erase", subject), require_store(control)[1]
+    outcome = await erasures.erase(control.config, subject, request.get("links", []), receipt, action)
+    effects = outcome.effects
+    effects.queued.update(outcome.under_way)
+    positions = await control.query(traces.find_positions, subject)
+    return {
+        **await _describe(control, subject, outcome.plan, effects),
+        "receipt": receipt,
+        "erased_at": format_time(control.current_time),
+        "actor": action.actor,
+        "journal_records": effects.journal,
+        "not_purged": [f"{control.node_name('')}: {outcome.not_purged}"] if outcome.not_purged else [],
+        "not_reached": [
+            {"name": name, "what": what} for name, what in _list_unreached(control, effects, positions).items()
+        ],
+    }
+
+
+def _list_unreached(control: ControlBus, effects: Effects, positions: Collection[str]) -> Mapping[str, str]:
+    places = {f"target {name}": "it has or may have messages" for name in sorted(effects.received | effects.queued)}
+    places |= {f"position of {name}": "it has the value, until the source has read further" for name in positions}
+    if control.config.bus.broker != "embedded":
+        places["queues of the broker"] = "deliveries in them are still sent, and their nodes keep receipts of that"
+    data = control.config.data_folder
+    if any(
+        (folder / RETIRED_FOLDER).is_dir() for folder in (data, *[data.parent.parent] * (data.parent.name == "workers"))
+    ):
+        places["retired stores"] = f"the folder {RETIRED_FOLDER} in the data folder; it can be deleted"
+    return {**places, **_ALWAYS}
+
+
+async def _parse(control: ControlBus, request: SubjectRequest) -> tuple[Subject, Sources]:
+    return await parse_subject(control, request["subject"]), require_store(control)[1].sources(control.config)
+
+
+def _survey(
+    db: sqlite3.Connection, sources: Sources, subject: Subject, links: Collection[str]
+) -> tuple[Plan, Effects, set[str]]:
+    plan = erasure.plan_erasure(db, sources, subject, links)
+    more = traces.find_links(db, plan.family, plan.erased)
+    return plan, erasure.count_effects(db, plan), plan.family.links | more
+
+
+def _action(request: SubjectRequest, name: str, subject: Subject) -> OperatorAction:
+    action = parse_action(request, name)
+    return replace(action, why=subject.removed_from(action.why))
+
+
+async def _record(control: ControlBus, request: SubjectRequest, name: str, subject: Subject, plan: Plan) -> None:
+    count = counted(len(plan.erased) + len(plan.kept), "message")
+    await control.record_action(_action(request, name, subject), f"subject by {subject.name}: {count}")
+
+
+async def _describe(control: ControlBus, subject: Subject, plan: Plan, effects: Effects) -> Findings:
+    own = sum(row in plan.family.own for row in plan.erased)
+    members = [*plan.kept.values(), *((item, "") for _, item in sorted(plan.erased.items()))]
+    keys = await control.query(message_keys.find_keys, subject.value)
+    return {
+        "key": subject.name,
+        "stores": [control.node_name("")],
+        "counts": {
+            "messages": own, "shared": len(plan.erased) - own, "kept": len(plan.kept), "held": effects.held,
+            "sent_records": effects.sent_records, "groups": effects.groups,
+        },
+        "items": [_item(member, plan, why) for member, why in members[:MAX_LISTED]],
+        "targets": [
+            {"target": name, "received": effects.received[name], "dropped": effects.dropped[name],
+             "queued": effects.queued[name]}
+            for name in sorted(effects.received | effects.dropped)
+        ],
+        "other_spellings": sum(name == subject.name and value not in subject.spellings for name, value in keys),
+    }  # fmt: skip
+
+
+def _item(member: Member, plan: Plan, why: str) -> Item:
+    is_shared = member.row in plan.family.shared
+    return {"id": member.uid, "route": member.route, "state": member.state, "shared": is_shared, "stays": why}

@@ -1,0 +1,108 @@
+"""Removes what erased messages have left outside their own rows: keys, responses, examples and reasons."""
+
+from __future__ import annotations
+
+import hashlib
+import sqlite3
+from collections.abc import Collection, Mapping
+
+import msgspec
+
+from esb.store.operator import journal_chain, replay_runs
+from esb.store.outbox.idempotency import IS_KEY
+from esb.store.outbox.transaction import Transaction
+from esb.store.subjects.family import Family, Member
+from esb.store.subjects.subject import ERASED, Subject
+
+MIN_DISTINCT_CHARS = 4
+
+_IN = "(SELECT value FROM json_each(:listed))"
+_KEYS = f"""SELECT scope, key FROM ledger WHERE message IN (:uid, 'faulty:' || :uid) AND {IS_KEY}
+UNION SELECT scope, key FROM ledger WHERE message_row = :row"""
+_BATCH_MATES = f"""SELECT id, error, note FROM delivery WHERE batch <> '' AND message NOT IN {_IN}
+AND (target, batch) IN (SELECT target, batch FROM delivery WHERE message IN {_IN})"""
+_SENT_ELSEWHERE = "SELECT 1 FROM delivery WHERE message = ? AND (holder IS NOT NULL OR attempts > 0) LIMIT 1"
+
+
+def find_links(db: sqlite3.Connection, family: Family, erased: Mapping[int, Member]) -> set[str]:
+    """The links to what other nodes have of these messages: their receipts, and their copies of idempotency keys."""
+    if db.execute("SELECT 1 FROM keyring UNION ALL SELECT 1 FROM delivery WHERE holder IS NOT NULL").fetchone() is None:
+        return set()
+    links = {f"receipt:{item.uid}" for item in erased.values() if db.execute(_SENT_ELSEWHERE, (item.row,)).fetchone()}
+    own = [item for item in erased.values() if item.row in family.own]
+    return links | {_key_link(*key) for item in own for key in _read_keys(db, item)}
+
+
+def _read_keys(db: sqlite3.Connection, member: Member) -> list[tuple[str, str]]:
+    return db.execute(_KEYS, {"uid": member.uid, "row": member.row}).fetchall()
+
+
+def _key_link(scope: str, key: str) -> str:
+    plain = msgspec.json.encode([scope, key])
+    return f"key:{hashlib.sha256(plain).hexdigest()}"
+
+
+def erase_keys(db: sqlite3.Connection, subject: Subject, member: Member, *, is_own: bool) -> None:
+    """Deletes the idempotency keys and source message ids of a message. A shared one keeps those without the value, so
+    that the other people's rows are not sent twice, and loses the stored reply or reason."""
+    for scope, key in _read_keys(db, member):
+        if is_own or subject.is_in([scope, key]):
+            db.execute("DELETE FROM ledger WHERE scope = ? AND key = ?", (scope, key))
+            db.execute("DELETE FROM keyring WHERE scope = ? AND key = ?", (scope, key))
+        else:
+            column = "sha256" if scope.startswith("faulty:") else "answer_body"
+            db.execute(f"UPDATE ledger SET {column} = NULL WHERE scope = ? AND key = ?", (scope, key))
+
+
+def erase_copied_keys(db: sqlite3.Connection, links: Collection[str]) -> None:
+    """Deletes this node's copies of the keys that other nodes erase."""
+    if any(link.startswith("key:") for link in links):
+        found = [key for key in db.execute("SELECT scope, key FROM keyring") if _key_link(*key) in links]
+        db.executemany("DELETE FROM keyring WHERE scope = ? AND key = ?", found)
+
+
+def erase_from_batches(db: sqlite3.Connection, subject: Subject, erased: Collection[int]) -> None:
+    """Deletes the responses to batches with an erased delivery: the other members have copies of them."""
+    for row, error, note in db.execute(_BATCH_MATES, _listed(erased)).fetchall():
+        db.execute("DELETE FROM sent WHERE delivery = ?", (row,))
+        db.execute("UPDATE attempt SET params = NULL WHERE delivery = ?", (row,))
+        if subject.is_in(error):
+            query = "UPDATE delivery SET error = ?1, fingerprint = iif(fingerprint IS NULL, NULL, ?1) WHERE id = ?2"
+            db.execute(query, (f"its batch failed; the reason is {ERASED}", row))
+        if subject.is_in(note):
+            db.execute("UPDATE delivery SET note = '' WHERE id = ?", (row,))
+
+
+def erase_reports(transaction: Transaction, uids: Collection[str]) -> None:
+    """Deletes the responses and reasons in comparisons of targets, acknowledgements and replays."""
+    db, given = transaction.db, _listed(uids)
+    db.execute(f"DELETE FROM heard WHERE message IN {_IN}", given)
+    db.execute(f"UPDATE comparison SET example = '' WHERE message IN {_IN}", given)
+    answered = db.execute("SELECT id, messages FROM awaited WHERE reason <> ''").fetchall()
+    named = [(ERASED, name) for name, messages in answered if any(uid in uids for uid in messages.split())]
+    db.executemany("UPDATE awaited SET reason = ? WHERE id = ?", named)
+    replay_runs.replace_reasons(transaction, uids, ERASED)
+
+
+def erase_from_journal(transaction: Transaction, subject: Subject, uids: Collection[str], actor: str) -> int:
+    """Removes the value from the reasons that people have given. Returns the number of records. A short value is in
+    many texts by chance, and is removed only from the records about these messages."""
+    records = [
+        item
+        for item in journal_chain.read_records(transaction.db, f"why <> '' AND NOT {journal_chain.IS_CHAIN_ACTION}")
+        if subject.is_in(item.why)
+        and (len(subject.value) >= MIN_DISTINCT_CHARS or item.object.partition(" ")[2][:36] in uids)
+    ]
+    for item in records:
+        journal_chain.redact_record(transaction, item.row, item.object, subject.removed_from(item.why), actor)
+    return len(records)
+
+
+def find_positions(db: sqlite3.Connection, subject: Subject) -> list[str]:
+    """The owners of stored positions and states that have the value. A source would read everything again without."""
+    rows = db.execute("SELECT source, value FROM cursor WHERE source NOT GLOB 'drift.*'")
+    return sorted({source for source, value in rows if subject.is_in(value)})
+
+
+def _listed(items: Collection[object]) -> dict[str, str]:
+    return {"listed": msgspec.json.encode(list(items)).decode()}

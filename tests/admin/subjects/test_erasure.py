@@ -1,0 +1,268 @@
+"""An erasure removes the bytes of one person from all files, and loses no message of another."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support.subject_bus import BEGIN, CONFIG, KEYS, READ, call, files_with, open_subject_bus, person, send_all
+from support.waiting import until
+
+from esb import Delivery
+from esb.admin.request_parsing import BadRequest, UnknownName
+from esb.runtime.erasures import FINISH_INTERVAL_S
+from esb.store import OperatorAction
+from esb.store.operator import dead_letters, journal_check, message_queries
+from esb.store.subjects import purge
+from esb.testing.harness import Harness
+
+ANN, BOB = "Qzann7", "Qzbob7"
+SUBJECT = f"customer={ANN}-id"
+
+
+def small(target: str = "", steps: str = "", route: str = KEYS) -> str:
+    return (
+        f'{BEGIN}[target.erp]\nmemory = "erp"\n{target}\n'
+        f'[route.orders]\nfrom = {{ memory = "orders" }}\ndo = [{READ}, {steps}]\n{route}\nto = ["erp"]\n'
+    )
+
+
+async def send(bus: Harness, mark: str, **more: Any) -> str:
+    return (await bus.send("orders", json.dumps(person(mark, **more)))).id
+
+
+async def finish(bus: Harness) -> None:
+    bus.clock.advance(FINISH_INTERVAL_S)
+    await bus.settled()
+    await bus.bus.maintenance.run_once()
+
+
+async def export(bus: Harness, mark: str) -> dict[str, Any]:
+    response = await call(bus, "export", subject=f"customer={mark}-id")
+    return {item["id"]: item for item in response["exported"]}
+
+
+def outcomes(messages: dict[str, Any]) -> dict[str, Any]:
+    return {
+        uid: (item["state"], item["body"], [one["state"] for one in item["deliveries"]])
+        for uid, item in messages.items()
+    }
+
+
+async def test_no_file_of_the_data_folder_or_of_a_later_backup_has_a_value_of_the_subject(tmp_path: Path) -> None:
+    async with open_subject_bus(tmp_path) as bus:
+        store = bus.bus.store
+        await send_all(bus, (BOB, ANN))
+        await store.set_pause("route", "orders", reason=f"call of customer {ANN}-id")
+        await store.clear_pause("route", "orders")
+        others = await export(bus, BOB)
+        assert {"esb.db-wal", "bodies"} <= {name.partition("/")[0] for name in files_with(tmp_path / "var", ANN)}
+
+        found = await call(bus, "find", subject=SUBJECT)
+        receipt = await call(bus, "erase", subject=SUBJECT, reason=f"{ANN}-id has asked")
+        await bus.settled()
+        await store.backup(tmp_path / "backup")
+
+        assert files_with(tmp_path / "var", ANN) == files_with(tmp_path / "backup", ANN) == []
+        assert ANN not in json.dumps([found, receipt])
+        assert (receipt["counts"]["kept"], receipt["not_purged"]) == (0, [])
+        assert receipt["targets"] == found["targets"]
+        assert {"backups", "logs", "target takes"} <= {place["name"] for place in receipt["not_reached"]}
+        assert (await store.check_accounting()).balanced
+        assert outcomes(await export(bus, BOB)) == outcomes(others)
+        assert (await call(bus, "find", subject=SUBJECT))["items"] == []
+        (record,) = await store.query(message_queries.actions, what="erase")
+        assert (record.actor, record.why) == ("ada", "(erased) has asked")
+        assert receipt["receipt"] in record.object
+        await store.query(journal_check.verify_step, progress := journal_check.Progress(), None, bus.clock.now())
+        assert (progress.fault, progress.is_done) == (None, True)
+
+        for double in bus.targets.values():
+            double.forget()
+        await bus.advance(2 * 3600)
+        later = [item for double in bus.targets.values() for item in double.received]
+        assert ANN not in repr(later)
+        assert sum(BOB.encode() in body for body in bus.targets["plain"].bodies) == 4  # delayed, 2 groups, sequence
+        assert len(bus.targets["down"].taken) == 1
+        assert (await store.check_accounting()).balanced
+        assert files_with(tmp_path / "var", ANN) == []
+
+
+async def test_an_encrypted_store_is_searched_and_erased_like_a_plain_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("STORE_KEY", "k" * 40)
+    encrypted = CONFIG.replace(
+        "[defaults]", '[bus]\nencrypt = "secret:key"\n[secrets]\nkey = "env:STORE_KEY"\n[defaults]'
+    )
+    receipts = []
+    for name, text in (("plain", CONFIG), ("encrypted", encrypted)):
+        async with open_subject_bus(tmp_path / name, text) as bus:
+            await send_all(bus, (BOB, ANN))
+            await call(bus, "hold", subject="customer=Qzcat7", name="case-1", reason="lawsuit")
+            receipts.append(await call(bus, "erase", subject=SUBJECT))
+            assert await export(bus, ANN) == {}
+            assert BOB in json.dumps(await export(bus, BOB))
+            await bus.advance(2 * 3600)
+            assert (await bus.bus.store.check_accounting()).balanced
+    assert receipts[0]["counts"] == receipts[1]["counts"]
+    assert receipts[0]["targets"] == receipts[1]["targets"]
+
+
+async def test_an_export_has_the_own_messages_and_nothing_of_other_people(tmp_path: Path) -> None:
+    async with open_subject_bus(tmp_path) as bus:
+        await send_all(bus, (BOB, ANN))
+        messages = (await export(bus, ANN)).values()
+    assert BOB not in json.dumps(list(messages))
+    assert {item["route"] for item in messages} >= {"checked", "responses", "subscriber", "rows", "row", "called"}
+    assert max(len(item["body"]["text"]) for item in messages) > 70_000
+    assert any(
+        ANN in one["sent"]["answer"]["text"]
+        for item in messages
+        for one in item["deliveries"]
+        if one["target"] == "takes"
+    )
+
+
+@pytest.mark.parametrize(
+    "target", ['limit = "1/h"', 'batch = { count = 9, wait = "10m" }', 'order_by = "all"\nlimit = "1/h"']
+)
+async def test_a_delivery_that_a_lane_has_in_memory_is_dropped_and_not_sent(tmp_path: Path, target: str) -> None:
+    async with open_subject_bus(tmp_path, small(target)) as bus:
+        uids = [await send(bus, mark) for mark in (BOB, ANN, BOB)]
+        lane = bus.bus.outbound.lanes["erp"]
+        await until(lambda: lane.waiting_for_batch == 3 or (bus.targets["erp"].taken and lane.is_idle))
+        receipt = await call(bus, "erase", subject=SUBJECT)
+        await bus.bus.maintenance.run_once()
+
+        async def has_sent() -> bool:
+            bus.clock.advance(3600)
+            return (await bus.bus.store.message_state(uids[2])).state == "done"
+
+        await until(has_sent)
+        await bus.settled()
+        await bus.bus.maintenance.run_once()
+        assert ANN not in repr(bus.targets["erp"].received)
+        assert receipt["targets"] == [{"target": "erp", "received": 0, "dropped": 1, "queued": 0}]
+        journey = await bus.bus.store.journey(uids[1])
+        assert [(row.state, row.reason) for row in (journey.message, *journey.deliveries)] == [
+            ("dropped", "erased")
+        ] * 2
+        assert (await bus.bus.store.check_accounting()).balanced
+        assert bus.bus.store.erased_deliveries == set()
+
+
+async def test_an_attempt_that_is_under_way_is_named_and_its_response_is_not_stored(tmp_path: Path) -> None:
+    begun, ends = asyncio.Event(), asyncio.Event()
+
+    async def answer(delivery: Delivery) -> None:
+        begun.set()
+        await ends.wait()
+
+    async with open_subject_bus(tmp_path, small()) as bus:
+        bus.targets["erp"].answer(answer)
+        uid = await send(bus, ANN)
+        await begun.wait()
+        receipt = await call(bus, "erase", subject=SUBJECT)
+        ends.set()
+        await bus.settled()
+        assert receipt["targets"][0]["queued"] == 1
+        assert receipt["not_reached"][0]["name"] == "target erp"
+        assert (await bus.bus.store.journey(uid)).deliveries[0].note == "may have been sent"
+        assert files_with(tmp_path / "var", ANN) == []
+        assert (await bus.bus.store.check_accounting()).balanced
+
+
+@pytest.mark.parametrize(
+    ("steps", "route"),
+    [('{ gather = "all", until = { count = "2", idle = "1h" } }', KEYS), ("", 'keys = { customer = "{body.all}" }')],
+)
+async def test_a_shared_message_is_delivered_for_the_others_and_erased_afterwards(
+    tmp_path: Path, steps: str, route: str
+) -> None:
+    async with open_subject_bus(tmp_path, small(steps=steps, route=route)) as bus:
+        bus.targets["erp"].answer("down for 10m")
+        for mark in (BOB, ANN) if steps else (BOB,):
+            await send(bus, mark, **({} if steps else {"all": [f"{BOB}-id", f"{ANN}-id"]}))
+        await bus.settled()
+        receipt = await call(bus, "erase", subject=SUBJECT)
+        assert [item["stays"] for item in receipt["items"] if item["stays"]] == ["it is not delivered yet"]
+        assert (await call(bus, "find", subject=SUBJECT))["counts"]["kept"] == 1
+    async with open_subject_bus(tmp_path, small(steps=steps, route=route)) as bus:
+        assert (await call(bus, "holds"))["erasures"] == [{"name": receipt["receipt"], "messages": 1}]
+        await bus.advance(600)
+        later = await send(bus, "Qzcat7", customer=f"{ANN}-id", all=f"{ANN}-id")
+        await finish(bus)
+        assert BOB.encode() in bus.targets["erp"].bodies[0]
+        assert (await call(bus, "holds"))["erasures"] == []
+        assert [item["id"] for item in (await call(bus, "find", subject=SUBJECT))["items"]] == [later]
+        assert files_with(tmp_path / "var", f"{ANN}@") == files_with(tmp_path / "var", f'{BOB}-id", "{ANN}') == []
+
+
+async def test_an_unreadable_message_that_names_the_value_is_erased_when_it_is_discarded(tmp_path: Path) -> None:
+    async with open_subject_bus(tmp_path, small()) as bus:
+        uid = (await bus.send("orders", f'{{"customer": "{ANN}-id", ')).id
+        await bus.send("orders", f'{{"customer": "X{ANN[1:]}-id7", ')
+        (item,) = (await call(bus, "erase", subject=SUBJECT))["items"]
+        assert (item["id"], item["stays"]) == (uid, "it is held: release or discard it")
+        row = (await bus.bus.store.journey(uid)).message.row
+        await bus.bus.store.write(lambda it: dead_letters.discard_messages(it, [row], OperatorAction(what="discard")))
+        await finish(bus)
+        assert files_with(tmp_path / "var", ANN) == []
+
+
+async def test_bytes_that_retention_has_deleted_before_are_purged_too(tmp_path: Path) -> None:
+    async with open_subject_bus(tmp_path, small()) as bus:
+        await send(bus, ANN, text=f"{ANN} " * 5000)
+        await bus.settled()
+        bus.clock.advance(100 * 86400)
+        await bus.bus.maintenance.run_once()
+        assert files_with(tmp_path / "var", ANN)
+        assert (await call(bus, "erase", subject=SUBJECT))["items"] == []
+        assert files_with(tmp_path / "var", ANN) == []
+
+
+async def test_a_purge_that_a_reader_blocks_is_reported_and_repeated(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(purge, "READER_WAIT_MS", 1)
+    async with open_subject_bus(tmp_path, small()) as bus:
+        await send(bus, ANN, text=f"{ANN} " * 20_000)
+        await bus.settled()
+        with bus.bus.store.bodies.locked(), closing(sqlite3.connect(tmp_path / "var" / "esb.db")) as backup:
+            backup.execute("BEGIN")
+            backup.execute("SELECT count(*) FROM message")
+            assert "backup" in (await call(bus, "erase", subject=SUBJECT))["not_purged"][0]
+            await finish(bus)
+            assert "may still be in the files" in bus.bus.maintenance.errors["erasure"]
+        await finish(bus)
+        assert bus.bus.maintenance.errors == {}
+        assert files_with(tmp_path / "var", ANN) == []
+
+
+async def test_a_value_in_other_capitals_or_under_another_name_is_another_subject(tmp_path: Path) -> None:
+    keys = 'keys = { customer = "{body.customer}", order = "{body.order}" }'
+    async with open_subject_bus(tmp_path, small(route=keys)) as bus:
+        await send(bus, ANN.upper(), order=f"{ANN}-id")
+        receipt = await call(bus, "erase", subject=SUBJECT)
+        assert (receipt["items"], receipt["other_spellings"]) == ([], 1)
+
+
+@pytest.mark.parametrize(
+    ("subject", "error"),
+    [
+        ("custmer=1", UnknownName),
+        ("4711", BadRequest),
+        ("customer=", BadRequest),
+        ("customer=" + "x" * 1000, BadRequest),
+    ],
+)
+async def test_a_slip_in_the_subject_is_refused(tmp_path: Path, subject: str, error: type[Exception]) -> None:
+    async with open_subject_bus(tmp_path, small()) as bus:
+        with pytest.raises(error):
+            await call(bus, "erase", subject=subject)
