@@ -26,7 +26,7 @@ from esb.network.callers.introspection import Introspection
 from esb.network.callers.jwt_verifier import DEFAULT_ALGORITHMS, JwtVerifier
 from esb.network.callers.passwords import Passwords
 from esb.network.callers.plugin_check import PluginCheck
-from esb.network.callers.provider import ProviderEndpoint
+from esb.network.callers.provider import Outage, ProviderEndpoint, Report
 from esb.oauth2 import Tokens
 from esb.plugin.callers import Authenticator, Caller, Credentials
 from esb.plugin.interfaces import Auth, PostForm
@@ -250,9 +250,11 @@ def open_auth(
     data: Path = Path("var"),
     clock: Clock | None = None,
     authenticators: Mapping[str, Authenticator] = {},
+    report: Report | None = None,
 ) -> Auth:
     """Creates the login of `[auth.NAME]`. `post` reaches a token endpoint; an adapter may supply it later through
-    `set_token_client`. `folder` is the base of a key file's relative path, and `data` the data folder."""
+    `set_token_client`. `folder` is the base of a key file's relative path, and `data` the data folder. `report`
+    gets the failures of a login that checks callers."""
     clock_or_system = SystemClock() if clock is None else clock
     match spec.kind:
         case "oauth2":
@@ -265,19 +267,25 @@ def open_auth(
         case "bearer" | "basic" | "header":
             return StaticLogin(spec, secrets)
         case "users":
-            return CallerLogin(spec, Passwords(spec.check.callers, secrets.secret).authenticate)
+            passwords = Passwords(spec.check.callers, secrets.secret, Outage(f"a user of [auth.{spec.name}]", report))
+            return CallerLogin(spec, passwords.authenticate)
         case "certificates":
             return CallerLogin(spec, ClientCertificates(spec.check.callers, clock_or_system).authenticate)
         case "jwks" | "introspection":
-            return CallerLogin(spec, _open_token_check(spec, secrets, folder, clock_or_system).authenticate)
+            endpoint = ProviderEndpoint(
+                spec.value, f"{spec.kind} of [auth.{spec.name}]", ca=spec.check.ca, folder=folder, report=report
+            )
+            return CallerLogin(spec, _open_token_check(spec, secrets, endpoint, clock_or_system).authenticate)
         case "plugin":
-            check = PluginCheck(spec.value, authenticators.get(spec.value), spec.check.options, secrets.secret)
+            outage = Outage(f'the authenticator "{spec.value}"', report)
+            check = PluginCheck(authenticators.get(spec.value), spec.check.options, secrets.secret, outage)
             return CallerLogin(spec, check.authenticate)
 
 
-def _open_token_check(spec: AuthSpec, secrets: SecretReader, folder: Path, clock: Clock) -> JwtVerifier | Introspection:
+def _open_token_check(
+    spec: AuthSpec, secrets: SecretReader, endpoint: ProviderEndpoint, clock: Clock
+) -> JwtVerifier | Introspection:
     check = spec.check
-    endpoint = ProviderEndpoint(spec.value, f"{spec.kind} of [auth.{spec.name}]", ca=check.ca, folder=folder)
     rules = ClaimRules(
         issuer=check.issuer, audience=check.audience, caller_claim=check.caller_claim, scope_claim=check.scope_claim
     )

@@ -239,7 +239,7 @@ class BusServices(Services):
             if spec.name not in self.auths:
                 self.auths[spec.name] = open_auth(
                     spec, self, folder=self.config.folder, data=self.config.data_folder, clock=self.clock,
-                    authenticators=self.registry.authenticators,
+                    authenticators=self.registry.authenticators, report=partial(self.gate.report_outage, spec.name),
                 )  # fmt: skip
                 if spec.refresh_token is not None:
                     self._stack.push_async_callback(finish_auth, self.auths[spec.name])
@@ -345,7 +345,7 @@ class BusServices(Services):
 
     def schema_registry(self, url: str, auth: str | None, tls: Tls | None, folder: Path, /) -> SchemaCache:
         """The cache of a registry. All codecs share it, also those of later configurations."""
-        key = (url, auth, auth and self.config.auth.get(auth), tls, folder)
+        key = (url, auth, auth and repr(self.config.auth.get(auth)), tls, folder)
         if key not in self._schema_caches:
             login = None if auth is None else self.open_registry_login(auth)
             report = partial(self.health, f"registry.{urlsplit(url).netloc}")

@@ -21,7 +21,7 @@ from esb.plugin.registry import load_plugins
 LARGE_LIBRARIES = {
     "aio_pika", "aioftp", "aiormq", "aiosmtplib", "asyncpg", "asyncssh", "cryptography", "fastavro", "jinja2",
     "jsonschema_rs", "lxml", "opentelemetry", "re2", "rich", "tomlkit", "watchfiles", "xml", "yaml",
-    "httptools", "pamqp", "tarfile",
+    "httptools", "joserfc", "pamqp", "tarfile",
 }  # fmt: skip
 UNUSED_PARTS = {
     "esb.cli.supervisor", "esb.testing.harness",

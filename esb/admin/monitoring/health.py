@@ -57,6 +57,7 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
     """The problems of the status, without alerts."""
     return [
         *(() if control.bus is None else [*_component_problems(control), *dead_node_problems(control.bus)]),
+        *_login_problems(control),
         *_maintenance_problems(control),
         *await overdue_problems(control.config, control.query, control.current_time),
         *await _disk_config_problems(control),
@@ -91,6 +92,11 @@ async def _disk_config_problems(control: ControlBus) -> list[ProblemJson]:
             {"component": "table", "state": "degraded", "title": title, "reason": files, "command": "esb plan"}
         )
     return problems
+
+
+def _login_problems(control: ControlBus) -> list[ProblemJson]:
+    outages = {} if control.bus is None else control.bus.services.gate.outages()
+    return [{"component": f"auth.{name}", "state": "degraded", "reason": text} for name, text in outages.items()]
 
 
 def _maintenance_problems(control: ControlBus) -> list[ProblemJson]:

@@ -93,7 +93,7 @@ def _of_sections(outline: Outline) -> Iterator[tuple[Place, Reach]]:
                 if place[-1] == "file" or "bodies" in place:
                     yield place, Reach(reads=[value])
             elif section in ("auth", "secrets"):
-                if value.startswith("file:") or (place[-1] == "api-key" and not value.startswith("secret:")):
+                if value.startswith("file:") or (place[-1] in ("api-key", "ca") and not value.startswith("secret:")):
                     yield place, Reach(reads=[value.removeprefix("file:")])
             elif str(place[-1]).removeprefix("broker_") in _CERTIFICATE_KEYS:
                 yield place, Reach(reads=[value])

@@ -49,6 +49,9 @@ def read_caller_check(kind: str, content: Mapping[str, Any], place: Place, diagn
             diagnostics.add((*place, key), "E112", f'{prefix}"{key}" has the wrong type', f"write {key} = {example}")
         else:
             fields["callers" if key == kind else key] = (value,) if isinstance(value, str) else value
+    main, folder = diagnostics.source_map.main, diagnostics.source_map.folder(place)
+    if fields.get("ca") and main is not None and folder != main.folder:
+        fields["ca"] = str((folder / fields["ca"]).absolute())
     check = CallerCheck(**fields)
     for key, fault, hint in _find_faults(kind, content, check):
         diagnostics.add((*place, key), "E610", f"{prefix}{fault}", hint)

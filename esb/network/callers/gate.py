@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Hashable
 from typing import Final
 
 from esb.clock import Clock
-from esb.errors import NoCredentials, ScopeMissing, TooManyRefusals, Unauthorized
+from esb.errors import Busy, EsbError, NoCredentials, ScopeMissing, TooManyRefusals, Unauthorized
 from esb.network.callers.slowdown import MAX_WAIT_S, REFUSAL_DELAY_S, Slowdown
 from esb.plugin.callers import Caller, Credentials
 from esb.plugin.context import Auth
@@ -19,6 +19,9 @@ log = logging.getLogger("esb.auth")
 MAX_LOG_LINES: Final = 20
 """Refusals that are logged for one route within `LOG_PERIOD_S`. The others are only counted."""
 LOG_PERIOD_S: Final = 10.0
+OUTAGE_SHOWN_S: Final = 600.0
+"""Only a request finds out that a provider is back, so a failure is shown for this time at most."""
+_TOO_MANY: Final = "too many refused logins from this address"
 
 
 class Gate:
@@ -30,54 +33,79 @@ class Gate:
         self.count_refusal: Callable[[str, str], None] = lambda route, code: None
         self._clock = clock
         self._slowdown = Slowdown(clock, REFUSAL_DELAY_S)
+        self._outages: dict[str, tuple[str, float]] = {}
         self._logged: dict[str, tuple[float, int]] = {}
+
+    def report_outage(self, auth: str, reason: str) -> None:
+        """Notes that a login cannot be checked, or with "" that it can again."""
+        self._outages[auth] = (reason, self._clock.now() + OUTAGE_SHOWN_S)
+
+    def outages(self) -> dict[str, str]:
+        """The reason for each login that cannot be checked. It is no health of a component: a load balancer sends no
+        request to a bus that is not ready, so that one would never end."""
+        now = self._clock.now()
+        return {auth: reason for auth, (reason, until) in self._outages.items() if reason and now < until}
 
     async def admit(
         self, component: str, auth: Auth, credentials: Credentials, scopes: Collection[str], is_tentative: bool
     ) -> Caller:
         """Implements `Context.authenticate`.
 
-        A valid key, token or certificate never waits: many callers may have the address of one proxy. A password can
-        be guessed, so the answer to a right one waits as long as that to a wrong one, for this user at this address."""
-        login = credentials.basic
-        client = credentials.address if login is None else (id(auth), credentials.address, hash(login[0]))
+        A valid key, token or certificate never waits: many callers may have the address of one proxy."""
         try:
-            caller = await _authenticate(auth, credentials)
-        except NoCredentials as error:
-            if not is_tentative and not error.is_usual:
-                self._record(component, credentials, "A312", str(error))
-            raise
-        except Unauthorized as error:
+            caller = await self._withhold_guesses(auth, credentials)
+            if missing := [scope for scope in scopes if scope not in caller.scopes]:
+                raise ScopeMissing(caller.id, missing)
+        except (Unauthorized, ScopeMissing, TooManyRefusals) as refusal:
             if not is_tentative:
-                await self._slow_down(component, credentials, client, str(error))
-            elif login is not None and self._slowdown.wait_of(client) < MAX_WAIT_S:
-                self._slowdown.charge(client)
+                await self._refuse(component, credentials.address, refusal)
             raise
-        if login is not None and (wait := self._slowdown.wait_of(client)):
-            self._refuse_long_wait(component, credentials, wait)
-            await self._clock.sleep(wait)
-        if missing := [scope for scope in scopes if scope not in caller.scopes]:
-            refusal = ScopeMissing(caller.id, missing)
+        except Busy as error:
             if not is_tentative:
-                self._record(component, credentials, refusal.code, str(refusal))
-            raise refusal
+                self.count_refusal(_route_of(component), error.code)
+            raise
         return caller
 
-    async def _slow_down(self, component: str, credentials: Credentials, client: Hashable, reason: str) -> None:
-        wait = self._slowdown.wait_of(client)
-        self._refuse_long_wait(component, credentials, wait)
-        self._slowdown.charge(client)
-        self._record(component, credentials, "A312", reason)
-        await self._clock.sleep(wait + REFUSAL_DELAY_S)
+    async def _withhold_guesses(self, auth: Auth, credentials: Credentials) -> Caller:
+        """A password can be guessed. So after wrong ones for a user at an address the right one waits too, and beyond
+        the longest wait both get the same answer."""
+        if (login := credentials.basic) is None:
+            return await _authenticate(auth, credentials)
+        user = (id(auth), credentials.address, hash(login[0]))
+        try:
+            caller = await _authenticate(auth, credentials)
+        except NoCredentials:
+            raise
+        except Unauthorized:
+            self._require_short_wait(user)
+            self._slowdown.charge(user)
+            raise
+        if wait := self._require_short_wait(user):
+            await self._clock.sleep(wait)
+        return caller
 
-    def _refuse_long_wait(self, component: str, credentials: Credentials, wait: float) -> None:
-        if wait >= MAX_WAIT_S:
-            refusal = TooManyRefusals("too many refused logins from this address", retry_after=wait)
-            self._record(component, credentials, refusal.code, str(refusal))
-            raise refusal from None
+    async def _refuse(self, component: str, address: str, refusal: EsbError) -> None:
+        """Records a refusal, and delays that of a wrong login. Raises TooManyRefusals in place of a long delay."""
+        if isinstance(refusal, NoCredentials):
+            if not refusal.is_usual:
+                self._record(component, address, "A312", str(refusal))
+        elif not isinstance(refusal, Unauthorized):
+            self._record(component, address, refusal.code, str(refusal))
+        elif (wait := self._slowdown.wait_of(address)) >= MAX_WAIT_S:
+            self._record(component, address, TooManyRefusals.code, f"too many refused logins; this one: {refusal}")
+            raise TooManyRefusals(_TOO_MANY, retry_after=MAX_WAIT_S) from None
+        else:
+            self._slowdown.charge(address)
+            self._record(component, address, "A312", str(refusal))
+            await self._clock.sleep(wait + REFUSAL_DELAY_S)
 
-    def _record(self, component: str, credentials: Credentials, code: str, reason: str) -> None:
-        route, now = component.removeprefix("route.").partition(".")[0], self._clock.now()
+    def _require_short_wait(self, user: Hashable) -> float:
+        if (wait := self._slowdown.wait_of(user)) >= MAX_WAIT_S:
+            raise TooManyRefusals(_TOO_MANY, retry_after=MAX_WAIT_S) from None
+        return wait
+
+    def _record(self, component: str, address: str, code: str, reason: str) -> None:
+        route, now = _route_of(component), self._clock.now()
         self.refusals[route] += 1
         self.count_refusal(route, code)
         since, lines = self._logged.get(route, (now, 0))
@@ -85,9 +113,13 @@ class Gate:
         if lines <= MAX_LOG_LINES:
             more = "; more refusals within these seconds are only counted" if lines == MAX_LOG_LINES else ""
             log.warning(
-                "route %s: login from %s refused: %s %s%s", route, credentials.address or "the socket", code,
-                one_line(reason), more, extra={"component": component},
+                "route %s: login from %s refused: %s %s%s", route, address or "the socket", code,
+                one_line(reason, 400), more, extra={"component": component},
             )  # fmt: skip
+
+
+def _route_of(component: str) -> str:
+    return component.removeprefix("route.").partition(".")[0]
 
 
 async def _authenticate(auth: Auth, credentials: Credentials) -> Caller:

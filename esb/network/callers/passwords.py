@@ -4,20 +4,19 @@ from __future__ import annotations
 
 import hashlib
 import hmac
-import logging
 import unicodedata
 from collections.abc import Callable, Mapping
 
-from esb.errors import NoCredentials, ProviderUnavailable, SecretMissing, Unauthorized
+from esb.errors import NoCredentials, SecretMissing, Unauthorized
+from esb.network.callers.provider import Outage
 from esb.plugin.callers import Caller, Credentials
-
-log = logging.getLogger("esb.auth")
 
 
 class Passwords:
     """`users` has the reference of each password, and `secret` reads one."""
 
-    def __init__(self, users: Mapping[str, str], secret: Callable[[str], str]) -> None:
+    def __init__(self, users: Mapping[str, str], secret: Callable[[str], str], outage: Outage) -> None:
+        self._outage = outage
         self._users = users
         self._secret = secret
         self._unreadable: set[str] = set()
@@ -37,11 +36,11 @@ class Passwords:
         try:
             password = self._secret(self._users[user])
         except SecretMissing as error:
-            if user not in self._unreadable:
-                log.error("%s the password of %s cannot be read: %s", ProviderUnavailable.code, user, error)
             self._unreadable.add(user)
-            raise ProviderUnavailable from error
+            raise self._outage.begin(f"the password of {user} cannot be read: {error}") from error
         self._unreadable.discard(user)
+        if not self._unreadable:
+            self._outage.end()
         return password
 
 

@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 import msgspec
 
-from esb.errors import Busy, ProviderUnavailable, Unauthorized, failing_line
+from esb.errors import Busy, SecretMissing, Unauthorized, failing_line
 from esb.network.callers.claims import is_caller_id, storable
+from esb.network.callers.provider import Outage
 from esb.plugin.callers import Authenticator, Caller, Credentials
-
-log = logging.getLogger("esb.auth")
 
 TIMEOUT_S: Final = 10.0
 
@@ -22,18 +20,17 @@ class PluginCheck:
     """A check that fails, hangs or returns no caller admits nobody. `check` is None when its plugin is not loaded."""
 
     def __init__(
-        self, name: str, check: Authenticator | None, options: Mapping[str, Any], secret: Callable[[str], str]
+        self, check: Authenticator | None, options: Mapping[str, Any], secret: Callable[[str], str], outage: Outage
     ) -> None:
-        self._name = name
+        self._outage = outage
         self._check = check
         self._options = options
         self._secret = secret
-        self._failure = ""
 
     async def authenticate(self, credentials: Credentials, /) -> Caller:
         """Raises Unauthorized or Busy."""
         if self._check is None:
-            raise self._fail("its plugin is not loaded")
+            raise self._outage.begin("its plugin is not loaded")
         try:
             options = {name: self._resolve(value) for name, value in self._options.items()}
             async with asyncio.timeout(TIMEOUT_S):
@@ -41,19 +38,15 @@ class PluginCheck:
             caller = msgspec.json.decode(msgspec.json.encode(found), type=Caller)  # as it will be after a restart
         except (Unauthorized, Busy):
             raise
+        except SecretMissing as error:
+            raise self._outage.begin(str(error)) from error
         except Exception as error:  # its text may have the credentials
             file = getattr(getattr(self._check, "__code__", None), "co_filename", "")
-            raise self._fail(f"{type(error).__name__}{failing_line(file, error)}") from None
+            raise self._outage.begin(f"{type(error).__name__}{failing_line(file, error)}") from None
         if not is_caller_id(caller.id):
-            raise self._fail("it has returned a caller without a valid id")
-        self._failure = ""
+            raise self._outage.begin("it has returned a caller without a valid id")
+        self._outage.end()
         return storable(caller)
 
     def _resolve(self, value: object) -> object:
         return self._secret(value) if isinstance(value, str) and value.startswith("secret:") else value
-
-    def _fail(self, reason: str) -> ProviderUnavailable:
-        if reason != self._failure:
-            log.error('%s the authenticator "%s" has failed: %s', ProviderUnavailable.code, self._name, reason)
-        self._failure = reason
-        return ProviderUnavailable()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlencode
@@ -21,14 +21,45 @@ MAX_REQUESTS: Final = 4
 """Requests to one endpoint at a time. Each takes a thread of the pool that all components share."""
 
 
+Report = Callable[[str], None]
+"""Gets the text of each failure of a login, and "" when it works again."""
+
+
+class Outage:
+    """The failure of whatever checks logins. `title` names that in the log, which gets each change."""
+
+    def __init__(self, title: str, report: Report | None = None) -> None:
+        self.reason = ""
+        self._title = title
+        self._report = report
+
+    def begin(self, reason: str) -> ProviderUnavailable:
+        """Returns the error for the caller, which does not have the reason."""
+        text = f"{ProviderUnavailable.code} {self._title} cannot be used: {reason}"
+        if self._report is not None:
+            self._report(text)
+        if reason != self.reason:
+            log.error("%s", text)
+        self.reason = reason
+        return ProviderUnavailable()
+
+    def end(self) -> None:
+        if self.reason:
+            log.info("%s can be used again", self._title)
+            if self._report is not None:
+                self._report("")
+        self.reason = ""
+
+
 class ProviderEndpoint:
     """One URL of a provider, or `file:PATH`, which answers with a JSON object. `ca` is trusted beside the authorities
-    of the system. `title` names the endpoint in the log. `failure` is the reason why the last request has failed."""
+    of the system. `title` names the endpoint in the log."""
 
-    def __init__(self, url: str, title: str, *, ca: str | None = None, folder: Path = Path()) -> None:
-        self.failure = ""
+    def __init__(
+        self, url: str, title: str, *, ca: str | None = None, folder: Path = Path(), report: Report | None = None
+    ) -> None:
         self._url = url
-        self._title = title
+        self._outage = Outage(title, report)
         self._tls = Tls(ca=ca)
         self._folder = folder
         self._turns = asyncio.Semaphore(MAX_REQUESTS)
@@ -49,18 +80,18 @@ class ProviderEndpoint:
         except (msgspec.MsgspecError, ValueError, RecursionError):
             raise self.fail("its response is no JSON object") from None
 
+    @property
+    def failure(self) -> str:
+        """The reason why the last request has failed; "" when it has not."""
+        return self._outage.reason
+
     def fail(self, reason: str) -> ProviderUnavailable:
-        """Logs a failure unless it is the same as the last one. The error for the caller does not have the reason."""
-        if reason != self.failure:
-            log.error("%s %s cannot be used: %s", ProviderUnavailable.code, self._title, reason)
-        self.failure = reason
-        return ProviderUnavailable()
+        """Reports a failure, and returns the error for the caller."""
+        return self._outage.begin(reason)
 
     def succeed(self) -> None:
         """Ends a failure, after a response that could be used."""
-        if self.failure:
-            log.info("%s can be used again", self._title)
-        self.failure = ""
+        self._outage.end()
 
     def _send(self, form: Mapping[str, str] | None, headers: Mapping[str, str]) -> tuple[int, bytes]:
         if self._url.startswith("file:"):

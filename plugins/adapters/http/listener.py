@@ -19,15 +19,23 @@ from esb_plugins.adapters.http.request import lowercase_headers
 from esb_plugins.adapters.http.router import Pattern, Router, Shape
 from esb_plugins.adapters.http.server import ConnectionLimits, Server
 
-from esb import Caller, Clock, Closing, ServerTls, Size
+from esb import Clock, Closing, ServerTls, Size
 
 _json: Final = msgspec.json.Encoder(decimal_format="number").encode
 CLOSE_TIMEOUT_S: Final = 10.0
 """Time limit for open requests when the listener closes."""
 
 Handler = Callable[[web.BaseRequest, dict[str, str]], Awaitable[web.StreamResponse]]
-StatusHandler = Callable[[Caller, str], Awaitable[web.Response | None]]
-"""Returns the status of a message of its route if the caller has sent it, or else None."""
+
+
+class StatusHandler(Protocol):
+    """A source whose callers can ask for the status of their messages."""
+
+    route: str
+    login: Login
+
+    async def find_message(self, uid: str) -> Any: ...
+    def status_response(self, uid: str, found: Any) -> web.Response: ...
 
 
 class TlsFiles(Protocol):
@@ -77,7 +85,7 @@ class Listener:
         self._folder = folder
         self._clock = clock
         self._router: Router[Handler] = Router()
-        self.status_handlers: dict[str, tuple[Login, StatusHandler]] = {}
+        self.status_handlers: dict[str, StatusHandler] = {}
         self._descriptions: dict[Shape, list[RouteDescription]] = {}
         self._lock = asyncio.Lock()
         self._socket_server: asyncio.Server | None = None
@@ -185,11 +193,15 @@ class Listener:
         return build_response(200, _json(build_document(visible)), "application/json", {"Cache-Control": "no-store"})
 
     async def _message_status(self, request: web.BaseRequest, uid: str) -> web.Response:
-        handlers = dict(self.status_handlers.values())
-        admitting, failure = await find_admitting(list(handlers), credentials_of(request, lowercase_headers(request)))
+        """Only the route of the message sees the credentials: another one could pass them on to its provider."""
+        handlers = list(self.status_handlers.values())
+        if not handlers or (found := await handlers[0].find_message(uid)) is None:
+            return RequestRefused("A310").response()
+        own = {handler.login: handler for handler in handlers if handler.route == found.route}
+        admitting, failure = await find_admitting(list(own), credentials_of(request, lowercase_headers(request)))
         for login, caller in admitting.items():
-            if (response := await handlers[login](caller, uid)) is not None:
-                return response
+            if caller.id == found.caller:
+                return own[login].status_response(uid, found)
         return RequestRefused("A310").response() if failure is None else error_response(failure)
 
 

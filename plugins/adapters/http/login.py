@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -63,18 +64,22 @@ def credentials_of(request: web.BaseRequest, headers: Mapping[str, str]) -> Cred
 async def find_admitting(logins: Sequence[Login], credentials: Credentials) -> tuple[dict[Login, Caller], Busy | None]:
     """The caller of a request at each source that admits it, and the error of a source that cannot tell now. A login
     that no source knows counts as one refusal."""
-    found, refusing, is_known, failure = {}, [], False, None
-    for login in logins:
-        try:
-            found[login] = await login.caller(credentials, is_tentative=True)
-            is_known |= login.is_demanded
-        except RequestRefused as refused:
-            is_known |= refused.code == ScopeMissing.code
-            if refused.code == "A312" and not isinstance(refused.__cause__, NoCredentials):
-                refusing.append(login)
-        except Busy as error:
-            failure = error
-    if refusing and not is_known:
+    results = dict(zip(logins, await asyncio.gather(*(_try(login, credentials) for login in logins)), strict=True))
+    found = {login: result for login, result in results.items() if isinstance(result, Caller)}
+    failure = next((result for result in results.values() if isinstance(result, Busy)), None)
+    causes = {login: result.__cause__ for login, result in results.items() if isinstance(result, RequestRefused)}
+    is_known = any(login.is_demanded for login in found) or any(
+        isinstance(one, ScopeMissing) for one in causes.values()
+    )
+    refusing = [login for login, cause in causes.items() if not isinstance(cause, NoCredentials)]
+    if refusing and not is_known and failure is None:
         with suppress(RequestRefused, Busy):
             await refusing[0].caller(credentials)
     return found, failure
+
+
+async def _try(login: Login, credentials: Credentials) -> Caller | RequestRefused | Busy:
+    try:
+        return await login.caller(credentials, is_tentative=True)
+    except (RequestRefused, Busy) as error:
+        return error

@@ -77,7 +77,7 @@ class RouteHandler:
         self.login = Login(context, options.scopes)
         self._is_guarded = self.login.is_demanded or bool(options.scopes)
         self._accept: Accept | None = None
-        self._name = context.name.removeprefix("route.").partition(".")[0]
+        self.route = context.name.removeprefix("route.").partition(".")[0]
         limit = listener.settings.max_body if options.max_body is None else options.max_body
         self._limits = BodyLimits(int(limit), float(listener.settings.body_timeout))
         self._success_status = int(context.reply[:3]) if context.reply and context.reply[:3].isdigit() else 202
@@ -117,12 +117,12 @@ class RouteHandler:
             response.force_close()
         return response
 
-    async def message_status(self, caller: Caller, uid: str) -> web.Response | None:
-        """Returns the status of a message of this route if the caller has sent it. Returns None for another caller and
-        for a message of another route."""
-        found = await self._context.message_status(uid) if len(uid) == MESSAGE_ID_CHARS else None
-        if found is None or found.caller != caller.id or found.route != self._name:
-            return None
+    async def find_message(self, uid: str) -> Any:
+        """Returns the status of a message of any route; None for an unknown one."""
+        return await self._context.message_status(uid) if len(uid) == MESSAGE_ID_CHARS else None
+
+    def status_response(self, uid: str, found: Any) -> web.Response:
+        """Returns the status of a message for the caller that has sent it."""
         fields = {"id": uid, "state": found.state}
         if found.answer is not None and found.answer.status:
             fields |= {"status": found.answer.status, "answer": _reply_as_json(found.answer)}

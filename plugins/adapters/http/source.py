@@ -39,7 +39,7 @@ async def open_source(options: HttpSource, context: Context) -> AsyncIterator[So
     listener = await shared_listener(options.listener, context)
     route = RouteHandler(options, context, listener)
     listener.add(pattern, route.handle)
-    listener.status_handlers[context.name] = (route.login, route.message_status)
+    listener.status_handlers[context.name] = route
     listener.describe(RouteDescription(options, pattern, context, route.login))
     try:
         yield route

@@ -42,6 +42,7 @@ from esb import (
     NoCredentials,
     OverLimit,
     Refusal,
+    ScopeMissing,
     StoreError,
 )
 
@@ -132,20 +133,31 @@ async def _first_admitting(routes: Sequence[SoapRoute], credentials: Credentials
     RequestRefused, and Busy when a route cannot check them now."""
     if not routes:
         raise Closing("the route is stopped")
-    refusing, failure = routes[-1], None
+    errors: dict[SoapRoute, BaseException | None] = {}
     for route in routes if len(routes) > 1 else ():
+        if any(
+            other.context.auth is route.context.auth and not isinstance(error, ScopeMissing)
+            for other, error in errors.items()
+        ):
+            continue
         try:
             await route.login.caller(credentials, is_tentative=True)
         except RequestRefused as refused:
-            refusing = refusing if isinstance(refused.__cause__, NoCredentials) else route
+            errors[route] = refused.__cause__
         except Busy as error:
-            failure = error
+            errors[route] = error
         else:
             return route
-    if failure is not None:
-        raise failure
-    await refusing.login.caller(credentials)
-    return refusing
+    nearest = min(routes, key=lambda route: _distance(errors.get(route)))
+    await nearest.login.caller(credentials)
+    return nearest
+
+
+def _distance(error: BaseException | None) -> int:
+    """How far a route was from admitting a caller. The nearest one answers: 503 comes before 403 and 401."""
+    if error is None or isinstance(error, NoCredentials):
+        return 3
+    return 0 if isinstance(error, Busy) else 1 if isinstance(error, ScopeMissing) else 2
 
 
 def find_route(routes: Sequence[SoapRoute], envelope: Envelope, action: str) -> tuple[SoapRoute, Operation]:

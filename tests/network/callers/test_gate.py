@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from base64 import b64encode
-
 from pathlib import Path
 from typing import Any
 
@@ -56,7 +55,9 @@ def door(tmp_path: Path) -> Door:
     return Door(tmp_path)
 
 
-async def test_three_wrong_keys_are_logged_counted_and_slowed_down(door: Door, caplog: pytest.LogCaptureFixture) -> None:
+async def test_three_wrong_keys_are_logged_counted_and_slowed_down(
+    door: Door, caplog: pytest.LogCaptureFixture
+) -> None:
     wrong = door.key[:-4] + "AAAA"
     assert [await door.knock(f"Bearer {wrong}") for _ in range(3)] == [Unauthorized] * 3
     assert caplog.messages == ["route orders: login from 10.0.0.1 refused: A312 this key is not known"] * 3
@@ -85,13 +86,21 @@ async def test_a_guessed_password_is_answered_no_sooner_than_a_wrong_one(door: D
     assert door.clock.sleeps[-1] == 2.0
 
 
+async def test_changing_the_user_does_not_escape_the_delay_of_the_address(door: Door) -> None:
+    found = [await door.knock(basic(f"user {number}:guess")) for number in range(11)]
+    assert found == [*[Unauthorized] * 10, TooManyRefusals]
+    assert await door.knock(basic("shop:other")) == "shop"
+
+
 async def test_a_password_may_have_a_colon_and_come_in_latin_1_or_decomposed(door: Door) -> None:
     for header in (basic("acme:größe:7", "latin-1"), basic("acme:gro\u0308ße:7"), basic("shop:other").rstrip("=")):
         assert await door.knock(header) in ("acme", "shop"), header
     assert await door.knock(basic("shop:other").replace("Basic", "basic"), auth=door.users) == "shop"
 
 
-async def test_no_user_logs_in_with_an_empty_or_unreadable_password(door: Door, caplog: pytest.LogCaptureFixture) -> None:
+async def test_no_user_logs_in_with_an_empty_or_unreadable_password(
+    door: Door, caplog: pytest.LogCaptureFixture
+) -> None:
     assert [await door.knock(basic(login)) for login in ("empty:", "my password:", ":")] == [Unauthorized] * 3
     assert [await door.knock(header) for header in ("Basic A", "Basic ä", basic("acme"))] == [NoCredentials] * 3
     assert issubclass(await door.knock(basic("lost:")), Busy)
@@ -106,7 +115,9 @@ async def test_a_missing_login_counts_without_delay_but_not_the_first_request_of
     assert (door.gate.refusals, door.clock.sleeps) == ({"orders": 2}, [])
 
 
-async def test_a_flood_of_refusals_is_counted_but_does_not_fill_the_log(door: Door, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_flood_of_refusals_is_counted_but_does_not_fill_the_log(
+    door: Door, caplog: pytest.LogCaptureFixture
+) -> None:
     for _ in range(100):
         await door.knock("")
     assert (len(caplog.messages), door.gate.refusals["orders"]) == (MAX_LOG_LINES, 100)
@@ -134,4 +145,4 @@ async def test_a_plugin_that_fails_admits_nobody(
     spec = AuthSpec(name="p", place=(), kind="plugin", value="badge")
     for offered in ({"badge": check}, {}):
         assert issubclass(await door.knock("Bearer s3cret", auth=open_auth(spec, door, authenticators=offered)), Busy)
-    assert caplog.text.count('the authenticator "badge" has failed') == 2 and "s3cret" not in caplog.text
+    assert caplog.text.count('the authenticator "badge" cannot be used') == 2 and "s3cret" not in caplog.text

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import re
 import ssl
@@ -14,6 +15,7 @@ from typing import Any
 
 import aiohttp
 import pytest
+from support.bus_process import is_open
 from support.certificates import Authority
 from support.command_bus import CommandBus
 from support.documents import blocks
@@ -23,8 +25,11 @@ from support.ports import free_port
 from support.soap_server import FILES, ORDER, PLACED, envelope
 from support.waiting import until
 
+from esb.admin.alerts.api import list_alerts
 from esb.admin.alerts.watcher import AlertWatcher, group_reader
 from esb.admin.api.http_api import create_control_bus
+from esb.admin.monitoring.health import read_readiness
+from esb.admin.monitoring.incidents import list_incidents
 from esb.admin.monitoring.status import read_status
 from esb.auth import new_key
 from esb.clock import VirtualClock
@@ -53,7 +58,9 @@ BASIC = {"Authorization": f"Basic {b64encode(b'acme:s3cret-of-acme').decode()}"}
 
 
 def route(name: str, source: str) -> str:
-    return f'route.{name} = {{ from = {{ http = "POST /{name}", {source} }}, do = [{{ use = "who" }}], to = ["out"] }}\n'
+    return (
+        f'route.{name} = {{ from = {{ http = "POST /{name}", {source} }}, do = [{{ use = "who" }}], to = ["out"] }}\n'
+    )
 
 
 def jwt_login(provider: IdentityProvider) -> str:
@@ -86,7 +93,9 @@ class Served:
     async def call(self, path: str, headers: Mapping[str, str] = {}, body: bytes | None = b"{}", **more: Any) -> int:
         headers = {"Content-Type": "application/json", **headers}
         url = self.url + path if path.startswith("/") else path
-        async with self._client.request("GET" if body is None else "POST", url, data=body, headers=headers, **more) as got:
+        async with self._client.request(
+            "GET" if body is None else "POST", url, data=body, headers=headers, **more
+        ) as got:
             self.last = (got.headers, await got.text())
             return got.status
 
@@ -96,7 +105,7 @@ class Served:
 
 
 @asynccontextmanager
-async def serving(text: str, folder: Path, files: Mapping[str, Any] = {}) -> AsyncIterator[Served]:
+async def serving(text: str, folder: Path, files: Mapping[str, Any] = {}, listens: int = 0) -> AsyncIterator[Served]:
     port, files = free_port(), {**SECRETS, "plugins/badge.py": PLUGIN, **files}
     (folder / "plugins").mkdir(exist_ok=True)
     (folder / "plugins" / "badge.py").write_text(PLUGIN)
@@ -108,6 +117,7 @@ async def serving(text: str, folder: Path, files: Mapping[str, Any] = {}) -> Asy
     ):
         healths, sources = harness.bus.services.healths, harness.bus.inbound.sources
         await until(lambda: all(getattr(healths.get(item.name), "state", "") == "up" for item in sources))
+        await until(lambda: is_open(listens or port))
         yield Served(harness, port, client)
 
 
@@ -154,8 +164,11 @@ async def test_each_refusal_of_a_token_has_its_status_and_challenge(provider: Id
 
         provider.is_down = True
         assert (await answer(provider.token(scope="a")), bus.last[0]["Retry-After"]) == ((503, None), "5")
-        assert await bus.call(f"/messages/{'0' * 36}", bearer(provider.token(scope="a")), None) == 503
         assert provider.issuer not in bus.last[1] and not bus.harness.bus.services.gate.refusals
+        control = create_control_bus(bus.harness.bus)
+        (incident,) = (one for one in list_incidents(await read_status(control, {})) if one.component == "auth.jwt")
+        assert "A612 jwks of [auth.jwt]" in incident.reason
+        assert (await read_readiness(control, {}))["state"] == "ready"
         provider.is_down = False
         assert await answer("") == (401, "Bearer")
         for wrong in ({"exp": time.time() - 60}, {"exp": None}, {"aud": "payroll-api"}):
@@ -167,21 +180,31 @@ async def test_each_refusal_of_a_token_has_its_status_and_challenge(provider: Id
         assert [(await answer(token))[0] for token in (provider.token(scope="a"), old)] == [202, 401]
         provider.rotate("ES256")
         assert (await answer(provider.token(scope="a")))[0] == 401
-        assert len(await bus.delivered()) == 2
+        assert (len(await bus.delivered()), bus.harness.bus.services.gate.outages()) == (2, {})
 
 
-async def test_only_its_caller_sees_a_message_and_a_guess_there_counts_once(provider: IdentityProvider, tmp_path: Path) -> None:
+async def test_only_its_caller_sees_a_message_and_a_guess_there_counts_once(
+    provider: IdentityProvider, tmp_path: Path
+) -> None:
     text = jwt_login(provider) + 'auth.key.api-key = "file:keys"\nauth.basic.users.acme = "secret:acme"\n'
     text += "".join(route(name, f'auth = "{name}"') for name in ("key", "basic", "jwt"))
     async with serving(text, tmp_path) as bus:
         refusals = bus.harness.bus.services.gate.refusals
         assert await bus.call("/jwt", bearer(provider.token())) == 202
         status = bus.last[0]["Location"]
-        for headers, expected in [(bearer(provider.token()), 200), (bearer(provider.token(sub="x")), 404), (BASIC, 404), ({}, 404)]:
+        for headers, expected in [
+            (bearer(provider.token()), 200),
+            (bearer(provider.token(sub="x")), 404),
+            (BASIC, 404),
+            ({}, 404),
+        ]:
             assert await bus.call(status, headers, None) == expected
         assert not refusals
         assert (await bus.call(status, bearer("wrong"), None), refusals.total()) == (404, 1)
-        assert (await bus.call("/basic"), bus.last[0]["WWW-Authenticate"]) == (401, 'Basic realm="esb", charset="UTF-8"')
+        assert (await bus.call("/basic"), bus.last[0]["WWW-Authenticate"]) == (
+            401,
+            'Basic realm="esb", charset="UTF-8"',
+        )
 
 
 async def test_guessing_gets_429_and_raises_an_alert_that_ends_by_itself(tmp_path: Path, monkeypatch: Any) -> None:
@@ -192,14 +215,14 @@ async def test_guessing_gets_429_and_raises_an_alert_that_ends_by_itself(tmp_pat
 
         async def alerts() -> list[str]:
             await watcher.check()
-            return [item["title"] for item in (await read_status(create_control_bus(bus.harness.bus), {}))["alerts"]]
+            return [str(item) for item in (await list_alerts(create_control_bus(bus.harness.bus), {}))["incidents"]]
 
         await alerts()
         assert [await bus.call("/orders", bearer("wrong")) for _ in range(2)] == [401, 401]
         assert await alerts() == []
         monkeypatch.setattr(gate, "MAX_WAIT_S", 0.0)
         assert (await bus.call("/orders", bearer("wrong")), "Retry-After" in bus.last[0]) == (429, True)
-        assert await alerts() == ["Route orders has refused 3 logins within 10m"]
+        assert ["Route orders has refused 3 logins within 10m" in text for text in await alerts()] == [True]
         bus.harness.clock.advance(601)
         assert await alerts() == []
 
@@ -211,19 +234,25 @@ async def test_a_certificate_names_its_caller_by_subject_or_alternative_name(tmp
 listener.plants.tls = {{ cert = "tls/server.pem", key = "tls/server.key", client_ca = "tls/ca.pem" }}
 auth.plants.certificates = {{ berlin = "DNS:Berlin.example", lyon = "CN=lyon.example" }}
 {route("orders", 'auth = "plants", listener = "plants"')}"""
-    async with serving(text, tmp_path) as bus:
+    async with serving(text, tmp_path, listens=port) as bus:
 
         async def call(context: ssl.SSLContext) -> int:
             return await bus.call(f"https://127.0.0.1:{port}/orders", ssl=context)
 
         def client(name: str, issuer: Authority = authority, **more: Any) -> ssl.SSLContext:
-            pair, context = issuer.issue(name, f"{name}.example", **more), ssl.create_default_context(cafile=authority.cert)
+            pair, context = (
+                issuer.issue(name, f"{name}.example", **more),
+                ssl.create_default_context(cafile=authority.cert),
+            )
             context.load_cert_chain(pair.cert, pair.key)
             return context
 
         ending = client("lyon", end=40)
         assert [await call(one) for one in (client("berlin"), ending, client("rome"))] == [202, 202, 401]
-        for context in (ssl.create_default_context(cafile=authority.cert), client("berlin", Authority(tmp_path / "other"))):
+        for context in (
+            ssl.create_default_context(cafile=authority.cert),
+            client("berlin", Authority(tmp_path / "other")),
+        ):
             with pytest.raises(aiohttp.ClientError):
                 await call(context)
         found = await bus.delivered()
@@ -234,7 +263,9 @@ auth.plants.certificates = {{ berlin = "DNS:Berlin.example", lyon = "CN=lyon.exa
         assert (await call(ending), "has expired" in bus.last[1]) == (401, True)
 
 
-async def test_soap_checks_the_login_of_the_operation_that_is_called(provider: IdentityProvider, tmp_path: Path) -> None:
+async def test_soap_checks_the_login_of_the_operation_that_is_called(
+    provider: IdentityProvider, tmp_path: Path
+) -> None:
     text = f"""{jwt_login(provider)}auth.key.api-key = "file:keys"
 target.soap = {{ http = "POST http://127.0.0.1:9/", headers = {{ Plant = "{{source.claims.plant}}" }} }}
 route.rest = {{ from = {{ soap = "contracts/orders.wsdl", auth = "key" }}, to = ["out"] }}
@@ -250,7 +281,12 @@ to = ["soap"]
         provider.is_down = True
         assert await call(bearer(provider.token(scope="a"))) == 503
         provider.is_down = False
-        assert [await call(one) for one in ({}, bearer("wrong"), bearer(KEY), bearer(provider.token()))] == [401, 401, 401, 403]
+        assert [await call(one) for one in ({}, bearer("wrong"), bearer(KEY), bearer(provider.token()))] == [
+            401,
+            401,
+            401,
+            403,
+        ]
         assert await call(bearer(provider.token(scope="a", plant="B7"))) == 200
         await bus.harness.settled()
         assert ["B7" in repr(one) for one in bus.harness.targets["soap"].taken] == [True]
@@ -270,7 +306,9 @@ async def test_a_user_that_a_new_configuration_removes_is_refused_at_once(tmp_pa
 
 
 @pytest.mark.slow
-async def test_claims_are_the_same_after_a_restart_in_a_replay_and_in_a_plan(provider: IdentityProvider, tmp_path: Path) -> None:
+async def test_claims_are_the_same_after_a_restart_in_a_replay_and_in_a_plan(
+    provider: IdentityProvider, tmp_path: Path
+) -> None:
     port = free_port()
     text = HEAD.format(port=port).replace('{ memory = "out" }', '{ file = "out", name = "{message.id}" }')
     text = text.replace(', plugins = "plugins"', "") + jwt_login(provider) + route("orders", 'auth = "jwt"')
@@ -280,12 +318,22 @@ async def test_claims_are_the_same_after_a_restart_in_a_replay_and_in_a_plan(pro
             uid = (await got.json())["id"]
         async with client.post(f"http://127.0.0.1:{port}/orders", json={}, headers=bearer("wrong")) as got:
             assert got.status == 401
+        connector = aiohttp.UnixConnector(str(tmp_path / "var" / "admin.sock"))
+        async with aiohttp.ClientSession(connector=connector) as admin, admin.get("http://esb/metrics") as got:
+            assert re.search(r'esb_refused_total\{[^}]*code="A312"[^}]*\} 1', await got.text())
         await until((tmp_path / "out" / uid).exists)
     provider.is_down = True
     async with bus.running_beside():
         (tmp_path / "routes.toml").write_text(text.replace('"source.claims"', '"source.claims.plant"'))
-        print(bus.call("plan").output, bus.call("replay", "--help").output)
-        assert False
+        planned = await asyncio.to_thread(bus.call, "plan")
+        assert "1 gets another body" in planned.output, planned.output
+        (tmp_path / "out" / uid).unlink()
+        for words in (["apply", "--yes"], ["messages", "replay", "--route", "orders", "--target", "out"]):
+            done = await asyncio.to_thread(bus.call, *words)
+            assert done.exit_code == 0, done.output
+    assert [json.loads(file.read_text()) for file in (tmp_path / "out").glob("[!.]*")] == [
+        {"id": "acme", "scopes": [], "claims": "B7"}
+    ]
 
 
 @pytest.mark.parametrize(
