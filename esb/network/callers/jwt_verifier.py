@@ -95,16 +95,16 @@ class JwtVerifier:
 
     async def _check_signature(self, signed: CompactSignature) -> None:
         """Asks the provider before a token is refused: it may have a new key, also under an old id or without one."""
-        are_new = await self._keys.refresh_if_old()
+        requests = self._keys.requests
+        await self._keys.refresh_if_old()
         if self._is_signed(signed):
             return
-        if not are_new:
-            try:
-                await self._keys.refresh()
-            except ProviderUnavailable:
-                if not any(key.kid and key.kid == signed.protected.get("kid") for key in self._keys.keys):
-                    raise
-        if are_new or not self._is_signed(signed):
+        try:
+            await self._keys.refresh(requests)
+        except ProviderUnavailable:
+            if not any(key.kid and key.kid == signed.protected.get("kid") for key in self._keys.keys):
+                raise
+        if not self._is_signed(signed):
             raise Unauthorized("the token is not signed by a key of the provider")
 
     def _is_signed(self, signed: CompactSignature) -> bool:

@@ -24,7 +24,6 @@ FETCH_INTERVAL_S: Final = 1.0
 """The shortest time between two requests, however many unknown keys the tokens name."""
 MAX_REFRESH_WAIT_S: Final = 2.0
 """A token waits so long for fresh keys while the old ones can still be used."""
-MAX_KEYS: Final = 100
 _PUBLIC_FIELDS: Final = ("kty", "kid", "alg", "crv", "n", "e", "x", "y")
 
 
@@ -33,6 +32,8 @@ class KeySet:
 
     def __init__(self, endpoint: ProviderEndpoint, clock: Clock) -> None:
         self.keys: tuple[Key, ...] = ()
+        self.requests = 0
+        self._answered = 0
         self._endpoint = endpoint
         self._clock = clock
         self._published: object = None
@@ -44,23 +45,22 @@ class KeySet:
     def fresh_until(self) -> float:
         return self._fetched_at + FRESH_S
 
-    async def refresh_if_old(self) -> bool:
-        """Returns whether the keys were fetched now. Raises ProviderUnavailable when there are none to use."""
+    async def refresh_if_old(self) -> None:
+        """Raises ProviderUnavailable when there are no keys to use."""
         age = self._clock.now() - self._fetched_at
         if age >= MAX_AGE_S:
-            await self.refresh()
-            return True
-        if age < FRESH_S:
-            return False
-        fetching = self._start()
-        if not self._endpoint.failure:
-            await asyncio.wait([fetching], timeout=MAX_REFRESH_WAIT_S)
-        return fetching.done() and fetching.result()
+            await self.refresh(self._answered)
+        elif age >= FRESH_S:
+            fetching = self._start()
+            if not self._endpoint.failure:
+                await asyncio.wait([fetching], timeout=MAX_REFRESH_WAIT_S)
 
-    async def refresh(self) -> None:
-        """Fetches the keys, as soon as the interval allows. Raises ProviderUnavailable."""
-        if not await asyncio.shield(self._start()):
-            raise ProviderUnavailable
+    async def refresh(self, requests: int) -> None:
+        """Returns when the keys are of a request behind this number of `requests`: one that is on its way may lack the
+        newest key. Raises ProviderUnavailable."""
+        while self._answered <= requests:
+            if not await asyncio.shield(self._start()):
+                raise ProviderUnavailable
 
     def _start(self) -> asyncio.Task[bool]:
         if self._fetching is None or self._fetching.done():
@@ -70,6 +70,7 @@ class KeySet:
     async def _fetch(self) -> bool:
         await self._clock.sleep(max(self._asked_at + FETCH_INTERVAL_S - self._clock.now(), 0.0))
         self._asked_at = self._clock.now()
+        self.requests += 1
         try:
             published = (await self._endpoint.ask()).get("keys")
         except ProviderUnavailable:
@@ -78,12 +79,12 @@ class KeySet:
             self._endpoint.fail('its response has no list "keys"; the URL must be the jwks_uri of the provider')
             return False
         if published != self._published:
-            self.keys, self._published = tuple(_signing_keys(published[:MAX_KEYS])), published
+            self.keys, self._published = tuple(_signing_keys(published)), published
         if not self.keys:
             self._fetched_at = -math.inf
             self._endpoint.fail("it has no public key for signatures; an RSA key needs 2048 bits")
             return False
-        self._fetched_at = self._asked_at
+        self._fetched_at, self._answered = self._asked_at, self.requests
         self._endpoint.succeed()
         return True
 

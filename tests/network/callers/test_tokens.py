@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import threading
 import warnings
 from base64 import urlsafe_b64encode
 from collections.abc import Iterator
@@ -270,6 +271,33 @@ async def test_a_new_key_works_at_once_and_ends_the_one_that_it_replaces(
         provider.key_id = provider.keys[0]["kid"] = "key-1"
     assert (await log_in(check, provider.token())).id == "acme"
     assert "not signed by a key" in await refusal(check, old)
+
+
+async def test_a_key_that_is_newer_than_a_response_on_its_way_works(
+    provider: IdentityProvider, clock: SkippingClock
+) -> None:
+    check, old, is_read, may_answer = verifier(provider, clock), provider.token(), threading.Event(), threading.Event()
+    answer = provider.answer
+
+    def answer_late(*request: Any) -> Any:
+        found = answer(*request)
+        is_read.set()
+        may_answer.wait(60)
+        return found
+
+    provider.answer = answer_late  # type: ignore[method-assign]
+    first = asyncio.ensure_future(log_in(check, old))
+    await until(is_read.is_set)
+    provider.rotate()
+    second = asyncio.ensure_future(log_in(check, provider.token()))
+    await asyncio.sleep(0)
+    may_answer.set()
+    assert [(await first).id, (await second).id] == ["acme", "acme"]
+
+
+async def test_a_large_set_of_keys_is_read_to_its_end(provider: IdentityProvider, clock: SkippingClock) -> None:
+    provider.keys[:0] = [{**provider.keys[0], "kid": f"old-{number}", "x5c": ["A" * 1000]} for number in range(120)]
+    assert (await log_in(verifier(provider, clock), provider.token())).id == "acme"
 
 
 async def test_a_withdrawn_key_ends_without_a_new_token(provider: IdentityProvider, clock: SkippingClock) -> None:
