@@ -47,7 +47,13 @@ def with_jwt() -> Variant:
     )
 
 
+def with_limits() -> Variant:
+    """A limit and a quota that the load does not reach; each response has their headers."""
+    return Variant(source='limit = "1000000/s", quota = "1000000000/d"')
+
+
 PLAIN = Variant()
 VARIANTS: Mapping[str, Callable[[], Variant]] = {
     "jwt": with_jwt,
+    "limits": with_limits,
 }

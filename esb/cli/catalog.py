@@ -37,7 +37,7 @@ def catalog(folder: Path, paths: Sequence[Path], as_json: bool) -> None:
     classes, service levels, reviews, routes without tests, and the handling of errors. With -f several times it is one
     registry of those configurations. It replaces an earlier catalog there."""
     try:
-        catalogs = _name_buses([_load_catalog(path) for path in paths or [None]])
+        catalogs = _name_buses([_load_catalog(path) for path in paths] or [_load_catalog(None)])
         files = dict(registry_files(catalogs) if len(catalogs) > 1 else next(iter(catalogs.values())).files())
         routes = [route for name, item in catalogs.items() for route in item.list_routes(name)]
     except EsbError as error:

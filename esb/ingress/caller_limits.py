@@ -15,13 +15,13 @@ from typing import Final
 from esb.clock import Clock, SystemClock
 from esb.config.model import SourceSpec
 from esb.errors import Busy, OverLimit
-from esb.ingress.caller_table import Allowance, CallerTable, Grant
+from esb.ingress.caller_slots import Allowance, CallerSlots, Grant
 from esb.plugin.interfaces import Incoming
 
 log = logging.getLogger("esb.sources")
 
 LOCK_TRIES, LOCK_SPINS, LOCK_DELAY_S = 1000, 10, 0.001
-"""Attempts to get the table from another worker, those without a pause, and the pause."""
+"""Attempts to get the file from another worker, those without a pause, and the pause."""
 LOG_INTERVAL_S: Final = 60.0
 
 
@@ -56,10 +56,10 @@ def _address_key(peer: str) -> str:
 class CallerLimits:
     """The limits of the source `name`. A day begins at midnight in `zone`."""
 
-    def __init__(self, name: str, spec: SourceSpec, table: CallerTable, clock: Clock, zone: tzinfo) -> None:
+    def __init__(self, name: str, spec: SourceSpec, slots: CallerSlots, clock: Clock, zone: tzinfo) -> None:
         self._name = name
         self._spec = spec
-        self._table = table
+        self._slots = slots
         self._allowance = allowance = allowance_of(spec)
         # The clocks of two workers differ when the machine's clock was set between their starts.
         self._now: Callable[[], float] = time.time if isinstance(clock, SystemClock) else clock.now
@@ -77,11 +77,11 @@ class CallerLimits:
         return self._day
 
     async def take(self, caller: str, count: int) -> Grant:
-        """Lets up to `count` messages pass. Raises Busy when another worker does not release the table."""
+        """Lets up to `count` messages pass. Raises Busy when another worker does not release the file."""
         for attempt in range(LOCK_TRIES):
             now = self._now()
             try:
-                grant = self._table.take(caller, count, now, self._today(now))
+                grant = self._slots.take(caller, count, now, self._today(now))
             except BlockingIOError:
                 await asyncio.sleep(0 if attempt < LOCK_SPINS else LOCK_DELAY_S)
                 continue
@@ -91,12 +91,12 @@ class CallerLimits:
         raise Busy("the limits cannot be checked now: another worker holds them")
 
     async def give_back(self, caller: str, grant: Grant, tokens: int, quota: int) -> None:
-        """Returns a part of a grant. It stays taken when another worker does not release the table."""
+        """Returns a part of a grant. It stays taken when another worker does not release the file."""
         for _ in range(LOCK_TRIES):
             now = self._now()
             day = self._today(now)
             try:
-                return self._table.give_back(caller, tokens, quota if day == grant.day else 0, now, day)
+                return self._slots.give_back(caller, tokens, quota if day == grant.day else 0, now, day)
             except BlockingIOError:
                 await asyncio.sleep(LOCK_DELAY_S)
         return None

@@ -18,7 +18,7 @@ from esb.errors import Closing, EsbError, Invalid, MessageError, OverLimit, Prob
 from esb.ingress.acceptor import Acceptor
 from esb.ingress.caller_counts import CountCall
 from esb.ingress.caller_limits import CallerLimits, caller_key
-from esb.ingress.caller_table import Grant
+from esb.ingress.caller_slots import Grant
 from esb.ingress.committer import refuse_rest
 from esb.ingress.ingress_context import IngressContext
 from esb.plugin.interfaces import Accepted, Incoming, Version

@@ -11,7 +11,7 @@ from esb.config.model import RouteSpec, SourceSpec
 from esb.ingress.acceptor import Acceptor
 from esb.ingress.caller_counts import CallerCounts
 from esb.ingress.caller_limits import CallerLimits, allowance_of
-from esb.ingress.caller_table import CallerTable
+from esb.ingress.caller_slots import CallerSlots
 from esb.ingress.gate import Gate
 from esb.ingress.ingress_context import IngressContext
 
@@ -31,8 +31,8 @@ class Gates:
         limits = None
         if spec.limit is not None or spec.quota is not None:
             path = self._folder / hashlib.sha256(name.encode()).hexdigest()[:32]
-            table = CallerTable(path, allowance_of(spec), self._has_workers)
-            limits = CallerLimits(name, spec, table, self._context.clock, self._zone)
+            slots = CallerSlots(path, allowance_of(spec), self._has_workers)
+            limits = CallerLimits(name, spec, slots, self._context.clock, self._zone)
         has_logins = spec.auth is not None and spec.option("listener") is not None
         if not (limits or has_logins or spec.version or route.checks_versions):
             return acceptor

@@ -32,7 +32,7 @@ from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.ingress import caller_limits
 from esb.ingress.caller_limits import caller_key
-from esb.ingress.caller_table import PROBED_SLOTS, Allowance, CallerTable
+from esb.ingress.caller_slots import PROBED_SLOTS, Allowance, CallerSlots
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
@@ -288,7 +288,7 @@ def test_senders_without_a_login_count_by_their_address(first: str, second: str,
 
 
 def test_a_full_table_forgets_no_count_and_does_not_grow(tmp_path: Path):
-    table = CallerTable(tmp_path / "table", Allowance(0, 0, 1), has_workers=False, slots=8)
+    table = CallerSlots(tmp_path / "table", Allowance(0, 0, 1), has_workers=False, slots=8)
     size = (tmp_path / "table").stat().st_size
     assert table.take("ann", 1, 0, 1).count == 1
     grants = [table.take(f"caller {number}", 1, 0, 1) for number in range(2000)]
@@ -300,7 +300,7 @@ def test_a_full_table_forgets_no_count_and_does_not_grow(tmp_path: Path):
 
 
 def test_workers_share_the_counts_and_a_clock_that_goes_back_blocks_nobody(tmp_path: Path):
-    first, second = (CallerTable(tmp_path / "table", Allowance(1, 3, 0), has_workers=True) for _ in range(2))
+    first, second = (CallerSlots(tmp_path / "table", Allowance(1, 3, 0), has_workers=True) for _ in range(2))
     assert [table.take("ann", 2, 5000, 1).count for table in (first, second, first)] == [2, 1, 0]
     assert [second.take("ann", 2, now, 1).count for now in (1000, 1001)] == [0, 1]
 
@@ -309,7 +309,7 @@ async def test_a_table_that_stays_locked_lets_nothing_pass(tmp_path: Path, monke
     monkeypatch.setattr(caller_limits, "LOCK_TRIES", 3)
     config = load(write_config(tmp_path, CONFIG.format(source='http = "POST /", limit = "5/s"'), {}), load_plugins())
     spec, zone = config.routes["r"].sources[0], UTC
-    table = CallerTable(tmp_path / "table", caller_limits.allowance_of(spec), has_workers=True)
+    table = CallerSlots(tmp_path / "table", caller_limits.allowance_of(spec), has_workers=True)
     limits = caller_limits.CallerLimits("route.r", spec, table, VirtualClock(), zone)
     with (tmp_path / "table").open() as held:
         fcntl.flock(held, fcntl.LOCK_EX)

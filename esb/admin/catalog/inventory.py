@@ -10,12 +10,12 @@ from urllib.parse import urlsplit
 from msgspec import Struct
 
 from esb.config.contracts.contract import Contract
-from esb.config.contracts.sensitive_fields import contract_classes
 from esb.config.contracts.versions import VersionedContract
 from esb.config.lint.review_days import review_day
 from esb.config.model import ComponentSpec, Config, RouteSpec
 from esb.config.policies.alerts import AlertSpec
-from esb.config.tools.graph import RouteLinks, build_graph
+from esb.config.sections.class_retention import find_classes
+from esb.config.tools.graph import build_graph
 from esb.message.masking import mask
 from esb.redaction import mask_login
 
@@ -72,7 +72,7 @@ def list_routes(bus: str, config: Config, load_contract: Callable[[str], Contrac
     """The entries of one configuration. Raises ConfigError for a contract that cannot be read."""
     graph = build_graph(config)
     contracts = {name: load_contract(name) for name in graph.contracts}
-    classes = _spread_classes(graph.routes, {name: contract_classes(item) for name, item in contracts.items()})
+    classes = find_classes(config, config.folder / "contracts")
     entries = []
     for links in graph.routes:
         route, targets = config.routes[links.name], _list_targets(links.to, config)
@@ -113,23 +113,6 @@ def _name_system(bus: str, spec: ComponentSpec) -> str:
         if address.hostname and address.hostname not in ("localhost", "127.0.0.1", "::1"):
             return address.hostname
     return f"{spec.component.name} {text} ({bus})"
-
-
-def _spread_classes(routes: Sequence[RouteLinks], of_contracts: Mapping[str, set[str]]) -> dict[str, set[str]]:
-    """The classes by route. They follow the messages to other routes and through topics."""
-    classes = {route.name: set[str]().union(*(of_contracts[name] for name in route.contracts)) for route in routes}
-    receivers: dict[str, list[str]] = {}
-    for route in routes:
-        for name in (f"route:{route.name}", *route.sources):
-            receivers.setdefault(name, []).append(route.name)
-    ends, changed = {route.name: route.to for route in routes}, list(classes)
-    while changed:
-        sender = changed.pop()
-        for name in (name for end in ends[sender] for name in receivers.get(end, ())):
-            if not classes[sender] <= classes[name]:
-                classes[name] |= classes[sender]
-                changed.append(name)
-    return classes
 
 
 def _list_levels(route: RouteSpec, targets: Sequence[str], config: Config) -> Iterator[str]:

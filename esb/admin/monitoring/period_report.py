@@ -118,7 +118,7 @@ class Report(TypedDict):
     cases: list[CaseHits]
     previous: PreviousPeriod
     incidents: list[ReportedIncident]
-    """Those that were open at some time of either period."""
+    """The incidents that were open at some time of either period."""
     incidents_since: str | None
     """Set when older incidents may have been deleted."""
     alerts: list[str]

@@ -23,7 +23,7 @@ def with_class_retention(config: Config, contracts: Path, diagnostics: Diagnosti
     by_class = {name: item for name, item in asdict(config.defaults.retain_by_class).items() if item is not None}
     if not by_class:
         return config
-    classes = _find_classes(config, contracts)
+    classes = find_classes(config, contracts)
     for name in sorted(by_class.keys() - set[str]().union(*classes.values())):
         message, hint = f"no route has data of the class {name}", "add a check with a contract that has the class"
         diagnostics.add(("defaults", "retain_by_class", name), "W810", message, hint, key=True)
@@ -31,7 +31,7 @@ def with_class_retention(config: Config, contracts: Path, diagnostics: Diagnosti
     return replace(config, class_limits={name: found for name, found in limits.items() if found})
 
 
-def _find_classes(config: Config, contracts: Path) -> Mapping[str, set[str]]:
+def find_classes(config: Config, contracts: Path) -> Mapping[str, set[str]]:
     """The classes by route and by topic. They follow the messages to other routes and through topics."""
     classes: dict[str, set[str]] = {}
     receivers: dict[str, list[str]] = {}

@@ -46,8 +46,8 @@ def _without_replaced_adapter(
         return below
     if any((kind, key) in components and named <= struct_keys(components[kind, key].options) for key in below):
         return below
-    kept = RESERVED_KEYS[kind] | YIELDING_KEYS.get(kind, frozenset())
-    return {key: value for key, value in below.items() if key in kept}
+    of_bus = RESERVED_KEYS[kind] | YIELDING_KEYS.get(kind, frozenset())
+    return {key: value for key, value in below.items() if key in of_bus}
 
 
 def _component_kind(place: Place) -> Kind | None:

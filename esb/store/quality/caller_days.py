@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from esb.store.outbox.transaction import Transaction
 
-KEPT_DAYS: Final = 100
+RETAINED_DAYS: Final = 100
 MAX_ROWS_A_DAY: Final = 1000
 """Rows of one source. Further callers are counted together."""
 OTHER_CALLERS: Final = "(others)"
@@ -58,8 +58,8 @@ def read_calls(db: sqlite3.Connection, since: int) -> dict[tuple[str, str, str],
 
 
 def has_old_days(db: sqlite3.Connection, today: int) -> bool:
-    return db.execute("SELECT 1 FROM caller_day WHERE day < ?", (today - KEPT_DAYS,)).fetchone() is not None
+    return db.execute("SELECT 1 FROM caller_day WHERE day < ?", (today - RETAINED_DAYS,)).fetchone() is not None
 
 
 def delete_old_days(transaction: Transaction, today: int) -> None:
-    transaction.db.execute("DELETE FROM caller_day WHERE day < ?", (today - KEPT_DAYS,))
+    transaction.db.execute("DELETE FROM caller_day WHERE day < ?", (today - RETAINED_DAYS,))

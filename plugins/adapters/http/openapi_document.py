@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from esb_plugins.adapters.http.login import Login
-from esb_plugins.adapters.http.openapi_terms import with_terms
+from esb_plugins.adapters.http.openapi_terms import with_login, with_terms
 from esb_plugins.adapters.http.options import HttpSource
 from esb_plugins.adapters.http.router import Pattern
 from esb_plugins.formats.form.writer import MULTIPART, URLENCODED
@@ -48,10 +48,6 @@ _RESPONSES: Final[Mapping[str, Any]] = {
     "5XX": {"description": "Not known to be taken: send it again", "content": _PROBLEM_CONTENT},
 }
 _TARGET_RESPONSES: Final[Mapping[str, Any]] = {"default": {"description": "What the system behind says, or a problem"}}
-_SECURITY_SCHEMES: Final[Mapping[str, Any]] = {
-    "bearer": {"type": "http", "scheme": "bearer"},
-    "key": {"type": "apiKey", "in": "header", "name": "X-API-Key"},
-}
 _IDEMPOTENCY_KEY: Final = {
     "name": "Idempotency-Key",
     "in": "header",
@@ -78,6 +74,10 @@ class RouteDescription:
     def schemas(self) -> Mapping[str, Any]:
         return self._context.accepted_format().schemas
 
+    def security_schemes(self) -> Mapping[str, Any]:
+        """The ways to log in, by name."""
+        return dict(getattr(self._context.auth, "security_schemes", dict)())
+
     def operation(self, method: str, parameters: list[dict[str, Any]], path: str) -> dict[str, Any]:
         """Returns the OpenAPI operation of one method: its parameters, body and responses."""
         name = "_".join(part for part in path.replace("{", "").replace("}", "").split("/") if part)
@@ -89,7 +89,7 @@ class RouteDescription:
         if method not in _BODILESS:
             operation["requestBody"] = self._body()
         if self._context.auth is not None:
-            operation["security"] = [{name: []} for name in _SECURITY_SCHEMES]
+            operation = with_login(operation, self.security_schemes(), self._options.scopes, _PROBLEM_CONTENT)
         return with_terms(operation, self._context.accepted_format(), _PROBLEM_CONTENT)
 
     def _body(self) -> dict[str, Any]:
@@ -106,6 +106,7 @@ def build_document(descriptions: Iterable[RouteDescription]) -> dict[str, Any]:
     names."""
     paths: dict[tuple[str | None, ...], tuple[str, dict[str, Any]]] = {}
     schemas: dict[str, Any] = {}
+    schemes: dict[str, Any] = {}
     for description in descriptions:
         named = "/" + "/".join(
             part if isinstance(part, str) else f"{{{part[0]}}}" for part in description.pattern.segments
@@ -116,11 +117,12 @@ def build_document(descriptions: Iterable[RouteDescription]) -> dict[str, Any]:
         for method in description.pattern.methods:
             methods[method.lower()] = description.operation(method, parameters, path)
         schemas |= description.schemas()
+        schemes |= description.security_schemes()
     return {
         "openapi": "3.1.0",
         "info": {"title": "Messages that are taken here", "version": "1"},
         "paths": dict(paths.values()),
-        "components": {"schemas": {**schemas, **_SCHEMAS}, "securitySchemes": _SECURITY_SCHEMES},
+        "components": {"schemas": {**schemas, **_SCHEMAS}, "securitySchemes": schemes},
     }
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from base64 import b64encode
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from datetime import UTC, date, datetime
@@ -15,6 +16,7 @@ from uuid import uuid4
 
 import aiohttp
 import pytest
+import schemathesis
 from support.bus_process import ESB, BusProcess
 from support.ports import free_port
 from support.soap_lab import UPLOAD, between, envelope
@@ -68,6 +70,11 @@ CONTRACTS = {
     "contracts/invoice@2.json": '{"required": ["id"]}',
     "contracts/invoice.toml": "[version.1]\nsunset = 2030-06-30",
 }
+USERS = """users = { ann = "secret:ann" }
+scopes = { ann = ["orders.write"] }
+[secrets]
+ann = "file:password"
+"""
 NOW = datetime(2030, 3, 31, 12, tzinfo=UTC).timestamp()
 
 
@@ -86,10 +93,10 @@ class Client:
 
 
 @asynccontextmanager
-async def running(folder: Path) -> AsyncIterator[Client]:
+async def running(folder: Path, text: str = CONFIG) -> AsyncIterator[Client]:
     port, keys = free_port(), {name: new_key(name) for name in ("ann", "bob")}
-    files = {**CONTRACTS, "partners.keys": "\n".join(line for _, line in keys.values())}
-    text = CONFIG.replace("PORT", str(port))
+    files = {**CONTRACTS, "password": "correct-horse", "partners.keys": "\n".join(line for _, line in keys.values())}
+    text = text.replace("PORT", str(port))
     async with (
         open_harness(text, files=files, folder=folder, sources=True, clock=VirtualClock(NOW)) as bus,
         aiohttp.ClientSession(f"http://127.0.0.1:{port}") as session,
@@ -208,8 +215,10 @@ async def test_the_document_has_the_limits_and_the_ends(tmp_path: Path):
         running(tmp_path) as client,
         client.session.get("/openapi.json", headers={"X-API-Key": client.keys["ann"]}) as response,
     ):
-        paths = {path: item["post"] for path, item in (await response.json())["paths"].items()}
+        document = await response.json()
+        paths = {path: item["post"] for path, item in document["paths"].items()}
         sent = terms(await client.post("/limited"))
+    schemathesis.openapi.from_dict(document).validate()
     responses = paths["/limited"]["responses"]
     assert responses["2XX"]["headers"].keys() == sent.keys()
     assert responses["2XX"]["headers"]["RateLimit-Policy"]["schema"]["const"] == sent["RateLimit-Policy"]
@@ -220,6 +229,21 @@ async def test_the_document_has_the_limits_and_the_ends(tmp_path: Path):
         "invoice@1 is deprecated from 2030-05-01 on, and accepted until 2030-06-30" in paths["/invoices"]["description"]
     )
     assert "429" not in paths["/free"]["responses"]
+
+
+async def test_the_document_names_the_login_and_the_scopes_and_a_limit_belongs_to_the_user(tmp_path: Path):
+    text = CONFIG.replace('api-key = "file:partners.keys"', USERS).replace('"2/m"', '"1/m", scopes = ["orders.write"]')
+    async with running(tmp_path, text) as client:
+        login = {"Authorization": f"Basic {b64encode(b'ann:correct-horse').decode()}"}
+        async with client.session.get("/openapi.json", headers=login) as response:
+            document = await response.json()
+        assert [(await client.post("/limited", **login)).status for _ in range(2)] == [202, 429]
+    schemathesis.openapi.from_dict(document).validate()
+    limited, free = (document["paths"][path]["post"] for path in ("/limited", "/free"))
+    assert document["components"]["securitySchemes"] == {"basic": {"type": "http", "scheme": "basic"}}
+    assert limited["security"] == [{"basic": ["orders.write"]}]
+    assert {"401", "403", "429"} <= limited["responses"].keys()
+    assert ("security" in free, "401" in free["responses"]) == (False, False)
 
 
 async def test_soap_has_the_same_headers_and_a_fault_with_429():

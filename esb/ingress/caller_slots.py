@@ -54,7 +54,7 @@ def _hash(salt: bytes, caller: str) -> int:
     return int.from_bytes(digest, "little") or 1
 
 
-class CallerTable:
+class CallerSlots:
     """With `has_workers` each change is made under a lock of the file. The system writes the file, also after a kill.
     Raises OSError when it cannot be made."""
 
