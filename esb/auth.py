@@ -22,8 +22,10 @@ from esb.config.model import AuthSpec
 from esb.errors import Busy, ConfigError, NoCredentials, Problem, SecretMissing, Unauthorized
 from esb.network.callers.certificates import ClientCertificates
 from esb.network.callers.claims import ClaimRules
+from esb.network.callers.directory import Directory
 from esb.network.callers.introspection import Introspection
 from esb.network.callers.jwt_verifier import DEFAULT_ALGORITHMS, JwtVerifier
+from esb.network.callers.openid import OpenIdClient
 from esb.network.callers.passwords import Passwords
 from esb.network.callers.plugin_check import PluginCheck
 from esb.network.callers.provider import Outage, ProviderEndpoint, Report
@@ -42,6 +44,8 @@ _SECURITY_SCHEMES: Final[Mapping[str, Mapping[str, Mapping[str, Any]]]] = {
     "certificates": {"certificate": {"type": "mutualTLS"}},
     "jwks": {"jwt": {"type": "http", "scheme": "bearer", "bearerFormat": "JWT"}},
     "introspection": _BEARER,
+    "ldap": {"basic": {"type": "http", "scheme": "basic"}},
+    "oidc": _BEARER,
 }
 
 
@@ -148,7 +152,7 @@ class OAuth2Login(_Login):
 
 
 class CallerLogin(_Login):
-    """The kinds users, certificates, jwks, introspection and plugin: `check` finds the caller."""
+    """The kinds users, certificates, jwks, introspection, ldap and plugin: `check` finds the caller."""
 
     def __init__(self, spec: AuthSpec, check: Callable[[Credentials], Awaitable[Caller]]) -> None:
         super().__init__(spec)
@@ -163,6 +167,14 @@ class CallerLogin(_Login):
         raise Unauthorized(
             f"this source can only check API keys, and [auth.{self._name}] has {self._kind}", code="D432"
         )
+
+
+class OpenIdLogin(CallerLogin):
+    """The kind oidc. Its `client` also signs browsers in."""
+
+    def __init__(self, spec: AuthSpec, client: OpenIdClient) -> None:
+        super().__init__(spec, client.authenticate)
+        self.client = client
 
 
 class ApiKeyFile(_Login):
@@ -276,6 +288,10 @@ def open_auth(
                 spec.value, f"{spec.kind} of [auth.{spec.name}]", ca=spec.check.ca, folder=folder, report=report
             )
             return CallerLogin(spec, _open_token_check(spec, secrets, endpoint, clock_or_system).authenticate)
+        case "ldap":
+            return CallerLogin(spec, Directory(spec, secrets.secret, folder, report).authenticate)
+        case "oidc":
+            return OpenIdLogin(spec, OpenIdClient(spec, secrets.secret, folder, clock_or_system, report))
         case "plugin":
             outage = Outage(f'the authenticator "{spec.value}"', report)
             check = PluginCheck(authenticators.get(spec.value), spec.check.options, secrets.secret, outage)

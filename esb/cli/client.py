@@ -8,6 +8,7 @@ import json
 import os
 import ssl
 import time
+from base64 import b64encode
 from collections.abc import Mapping
 from contextlib import nullcontext, suppress
 from pathlib import Path
@@ -203,9 +204,12 @@ async def _call_any_address(config: Config, method: str, path: str, request: Map
         with suppress(NotConnected):
             return await _request(socket, None, method, path, request)
     name, key = config.bus.admin_key, os.environ.get("ESB_USER_KEY") or None
-    if key is None and name is not None:
-        key = Secrets(config.secrets, config.folder).read(name)
-    return await _request(configured, key, method, path, request, _client_tls(config, configured))
+    if key is None and (user := os.environ.get("ESB_USER")) and (password := os.environ.get("ESB_PASSWORD")):
+        login: str | None = f"Basic {b64encode(os.fsencode(f'{user}:{password}')).decode()}"
+    else:
+        key = Secrets(config.secrets, config.folder).read(name) if key is None and name is not None else key
+        login = None if key is None else f"Bearer {key}"
+    return await _request(configured, login, method, path, request, _client_tls(config, configured))
 
 
 def _client_tls(config: Config, address: Address) -> ssl.SSLContext | None:
@@ -224,7 +228,7 @@ def _client_tls(config: Config, address: Address) -> ssl.SSLContext | None:
 
 
 async def _request(
-    address: Address, key: str | None, method: str, path: str, request: Mapping[str, Any],
+    address: Address, login: str | None, method: str, path: str, request: Mapping[str, Any],
     tls: ssl.SSLContext | None = None,
 ) -> Any:  # fmt: skip
     import aiohttp
@@ -234,7 +238,7 @@ async def _request(
     content: dict[str, Any] = (
         {"json": _select_fields(path, fields)} if method == "POST" else {"params": _query_pairs(fields)}
     )
-    headers = {} if key is None else {"Authorization": f"Bearer {key}"}
+    headers = {} if login is None else {"Authorization": login}
     timeout = aiohttp.ClientTimeout(total=REQUEST_TIMEOUT_S.get(path, 300))
     try:
         with short_socket_path(address) if isinstance(address, Path) else nullcontext("") as socket:

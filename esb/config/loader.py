@@ -12,7 +12,18 @@ from msgspec.structs import replace
 
 from esb.config.contracts.sensitive_fields import sensitive_fields
 from esb.config.lint.linter import Linter
-from esb.config.model import BusSettings, Config, Defaults, Listener, MapSpec, OutcomeSpec, Place, TargetSpec, UserSpec
+from esb.config.model import (
+    BusSettings,
+    Config,
+    Defaults,
+    GroupSpec,
+    Listener,
+    MapSpec,
+    OutcomeSpec,
+    Place,
+    TargetSpec,
+    UserSpec,
+)
 from esb.config.policies.retry import RetryPolicy
 from esb.config.sections import settings
 from esb.config.sections import short_forms as forms
@@ -189,6 +200,9 @@ class ConfigBuilder:
             secrets=secrets,
             auth=auth,
             users=without_default_role(self._read_structs("user", UserSpec, UserSpec()), self._section("user")),
+            groups=without_default_role(
+                self._read_structs("group", GroupSpec, GroupSpec(auth="")), self._section("group")
+            ),
             listeners=listeners,
             retry=retry,
             namespaces=settings.read_namespaces(self._section("namespaces"), self._diagnostics),

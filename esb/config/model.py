@@ -395,15 +395,27 @@ Role = Literal["editor", "viewer", "operator", "admin"]
 Right = Literal["see", "payloads", "replay", "edit", "pause", "apply", "approve"]
 
 
-class UserSpec(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """One `[user.NAME]`: a person or a program that signs in at `[bus] admin`."""
+class Grant(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """The rights that a `[user.NAME]` or a `[group.NAME]` gives."""
 
     about: str = ""
     role: Role = "viewer"
     payloads: bool = False
     rights: dict[str, tuple[Right, ...]] = {}
+
+
+class UserSpec(Grant, frozen=True, kw_only=True):
+    """One `[user.NAME]`: a person or a program that signs in at `[bus] admin`."""
+
     password_hash: str = ""
     key_hash: str = ""
+
+
+class GroupSpec(Grant, frozen=True, kw_only=True):
+    """One `[group.NAME]`: the people whom the provider `auth` has in its group `name`, by default NAME."""
+
+    auth: str
+    name: str = ""
 
 
 class Tracing(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -481,12 +493,16 @@ class CallerCheck(Struct, frozen=True, kw_only=True):
     algorithms: tuple[str, ...] = ()
     caller_claim: str | None = None
     scope_claim: str | None = None
+    groups_claim: str | None = None
     ca: str | None = None
+    base: str = ""
+    domain: str = ""
+    filter: str = ""
     options: Mapping[str, Any] = {}
     plugin_hash: str = ""
 
 
-CallerKind = Literal["api-key", "users", "certificates", "jwks", "introspection", "plugin"]
+CallerKind = Literal["api-key", "users", "certificates", "jwks", "introspection", "ldap", "oidc", "plugin"]
 
 
 class AuthSpec(Struct, frozen=True, kw_only=True):
@@ -614,6 +630,7 @@ class Config(Struct, frozen=True, kw_only=True):
     secrets: Mapping[str, str] = {}
     auth: Mapping[str, AuthSpec] = {}
     users: Mapping[str, UserSpec] = {}
+    groups: Mapping[str, GroupSpec] = {}
     listeners: Mapping[str, Listener] = {}
     retry: Mapping[str, RetryPolicy] = {}
     namespaces: Mapping[str, str] = {}

@@ -14,6 +14,7 @@ EXTRAS: Final = {
     "aws": ("aiobotocore>=3",),
     "ftp": ("aioftp>=0.26",),
     "kafka": ("confluent-kafka>=2.12",),
+    "ldap": ("ldap3>=2.9.1",),
     "mail": ("aiosmtpd>=1.4.3", "aiosmtplib>=4"),
     "mariadb": ("asyncmy>=0.3",),
     "mqtt": ("paho-mqtt>=2.1",),

@@ -48,7 +48,7 @@ async def open_page_bus(
     registry = load_plugins()
     loaded = load(write_config(folder, config, files), registry)
     async with open_config_harness(loaded, registry, folder, **options) as harness:
-        hosts = frozenset({"127.0.0.1"} if loaded.users else ())
+        hosts = frozenset({"127.0.0.1"} if loaded.users or loaded.groups else ())
         server = TestServer(AdminApi(harness.bus, Metrics(), hosts=hosts).build_application(), port=free_port())
         async with TestClient(server) as client:
             yield PageBus(harness, client, str(client.make_url("")))

@@ -1,87 +1,142 @@
-"""Checks keys and passwords. Each refusal is logged and counted, and slows down its address."""
+"""Finds the login of credentials, among the users and at the providers. Each refusal is logged and counted, and slows
+down its address."""
 
 from __future__ import annotations
 
-import asyncio
-import hmac
 import logging
-from collections.abc import Callable, Mapping
+import math
+from base64 import b64encode
+from collections.abc import Callable
 from typing import Final
 
 from msgspec import Struct
 
+from esb.admin.access.local_users import FORM_PATH, LocalUsers
+from esb.admin.access.providers import Accounts, Answer, Ask, Question
 from esb.clock import Clock
-from esb.config.credentials import PasswordHash, ScryptCost, hash_key
-from esb.config.model import UserSpec
-from esb.errors import Busy
+from esb.errors import Busy, EsbError, Unauthorized
 from esb.network.callers.slowdown import MAX_WAIT_S, REFUSAL_DELAY_S, Slowdown
+from esb.plugin.callers import Credentials
+from esb.redaction import one_line
 
 log = logging.getLogger("esb.admin")
 
-_NO_PASSWORD: Final = PasswordHash(ScryptCost(), bytes(16), bytes(32))
-"""Checked for a name without a password, so that the time of a refusal does not show which users have one."""
+PROVIDER_LOGIN_S: Final = 3600
+"""The groups of a person are read at the login, and count for so long."""
 
-Users = Callable[[], Mapping[str, UserSpec]]
-"""Returns the users of the configuration that runs now."""
+
+class ProviderDown(Busy):
+    """The provider of a login cannot be asked."""
+
+    code = "C830"
+
+    def __init__(self, provider: str) -> None:
+        super().__init__(f"the provider {provider} cannot be reached or used, so that it signs nobody in; see the log")
+
+
+class NoGroup(EsbError):
+    """A provider knows the person, who is in none of the groups of the configuration."""
+
+    code = "C831"
 
 
 class Login(Struct, frozen=True):
     """An accepted key or password, by its hash. `user` is empty for the admin key, and for a link, which has the
-    `account` of the operating system that asked for it."""
+    `account` of the operating system that asked for it. The user of a provider is `NAME@PROVIDER`, and has the hash of
+    the provider's settings."""
 
     user: str
     credential_hash: str
     account: str = ""
+    provider: str = ""
+    groups: tuple[str, ...] = ()
+    ends: float = math.inf
+
+
+async def _ask_nobody(question: Question) -> Answer:
+    return Answer("not asked")
 
 
 class LoginCheck:
-    """Knows the admin key and the users. Each refusal delays all later answers to its address, so that guessing in
-    parallel is no faster."""
+    """`accounts` returns those of the configuration that runs now. Each refusal delays all later answers to its
+    address, so that guessing in parallel is no faster."""
 
-    def __init__(self, admin_key: str | None, users: Users, clock: Clock, count_refusal: Callable[[], None]) -> None:
-        self._admin_hash = hash_key(admin_key) if admin_key else ""
-        self.users = users
+    def __init__(
+        self, admin_key: str | None, accounts: Callable[[], Accounts], clock: Clock, count_refusal: Callable[[], None],
+        ask: Ask = _ask_nobody,
+    ) -> None:  # fmt: skip
+        self.accounts = accounts
+        self.ask = ask
+        self._local = LocalUsers(admin_key, lambda: accounts().users)
         self._clock = clock
         self._count_refusal = count_refusal
         self._slowdown = Slowdown(clock, REFUSAL_DELAY_S)
-        self._hashing = asyncio.Lock()
 
     async def check(self, secret: str, address: str, name: str = "") -> Login | None:
-        """The login of a key, or of a name with its password; None for a wrong one. Raises Busy, without checking the
-        secret, after too many wrong ones."""
-        wait = self._charge(address)
-        login = self._find_key(secret, name) or (await self._check_password(name, secret) if name else None)
-        if login is None:
+        """`authenticate` for the fields of the form."""
+        login = b64encode(f"{name.replace(':', '?')}:{secret}".encode()).decode()
+        return await self.authenticate(
+            Credentials(headers={"authorization": f"Basic {login}"}, address=address, method="POST", path=FORM_PATH)
+        )
+
+    async def authenticate(self, credentials: Credentials) -> Login | None:
+        """None for wrong credentials. Raises ProviderDown and NoGroup; and Busy, without a check, after too many wrong
+        ones. A password counts as wrong until it is proven right."""
+        address, is_password = credentials.address, credentials.basic is not None
+        if (wait := self._slowdown.wait_of(address)) >= MAX_WAIT_S:
             self._count_refusal()
-            who = f" as {name}" if name in self.users() else ""  # an unknown name may be a misplaced password
-            log.warning("admin login from %s refused%s: wrong %s", address, who, "name or password" if name else "key")
-            wait += REFUSAL_DELAY_S
-        else:
+            raise Busy("too many wrong keys from this address; try again in a few seconds")
+        if is_password:
+            self._slowdown.charge(address)
+        try:
+            login = await self._find(credentials)
+        except Unauthorized as error:
+            name = (credentials.basic or ("",))[0].lower()
+            known = name if name in self.accounts().users else ""  # an unknown name may be a misplaced password
+            self.refuse(address, str(error), known)
+            if not is_password:
+                self._slowdown.charge(address)
+            await self._clock.sleep(wait + REFUSAL_DELAY_S)
+            return None
+        except ProviderDown:
+            if not is_password:
+                self._slowdown.charge(address)  # it was also a wrong key of the users
+            raise
+        if is_password:
             self._slowdown.refund(address)
         if wait:
             await self._clock.sleep(wait)
         return login
 
-    def _charge(self, address: str) -> float:
-        """Counts an attempt as wrong until it is proven right. Returns the wait for the earlier ones."""
-        wait = self._slowdown.wait_of(address)
-        if wait >= MAX_WAIT_S:
-            self._count_refusal()
-            raise Busy("too many wrong keys from this address; try again in a few seconds")
-        self._slowdown.charge(address)
-        return wait
+    def refuse(self, address: str, reason: str, name: str = "") -> None:
+        """Logs and counts a refused login."""
+        self._count_refusal()
+        log.warning("admin login from %s refused%s: %s", address, f" as {name}" if name else "", one_line(reason, 300))
 
-    def _find_key(self, key: str, name: str) -> Login | None:
-        """A browser may fill in a name beside the admin key. The key of a user is refused beside another name."""
-        given = hash_key(key.strip())
-        if hmac.compare_digest(hash_key(key), self._admin_hash):
-            return Login("", self._admin_hash)
-        owners = [owner for owner, user in self.users().items() if hmac.compare_digest(given, user.key_hash)]
-        return Login(owners[0], given) if owners and name in ("", owners[0]) else None
+    async def _find(self, credentials: Credentials) -> Login:
+        """The password of a user of the configuration is sent to no provider. Raises Unauthorized."""
+        try:
+            caller = await self._local.authenticate(credentials)
+            return Login(caller.id, caller.claims["hash"])
+        except Unauthorized as error:
+            reasons, accounts, login = [str(error)], self.accounts(), credentials.basic
+        if login is not None and login[0].lower() in ("", *accounts.users):
+            raise Unauthorized(reasons[0])
+        answers = {}
+        for name in accounts.providers:
+            answers[name] = await self.ask(Question(name, credentials))
+            if answers[name].state == "accepted":
+                return self.admit(name, answers[name], credentials.address)
+        if down := [name for name, item in answers.items() if item.state == "unavailable"]:
+            raise ProviderDown(down[0])
+        reasons += [f"{name}: {item.text}" for name, item in answers.items() if item.state == "refused"]
+        raise Unauthorized("; ".join(reasons))
 
-    async def _check_password(self, name: str, password: str) -> Login | None:
-        """One hash is computed at a time, in a thread: messages keep the event loop and the other cores."""
-        stored = user.password_hash if (user := self.users().get(name)) else ""
-        async with self._hashing:
-            expected = PasswordHash.parse(stored) if stored else _NO_PASSWORD
-            return Login(name, stored) if await asyncio.to_thread(expected.matches, password) else None
+    def admit(self, provider: str, answer: Answer, address: str) -> Login:
+        """The login of a person whom a provider has accepted. Raises NoGroup."""
+        accounts, user = self.accounts(), f"{answer.text}@{provider}"
+        if provider not in accounts.providers or not accounts.find_groups(provider, answer.groups):
+            self.refuse(address, f"none of the person's {len(answer.groups)} groups has a [group.NAME]", user)
+            raise NoGroup(f"{user} is in no group that has rights here")
+        ends = self._clock.now() + PROVIDER_LOGIN_S
+        return Login(user, accounts.providers[provider].settings_hash, "", provider, answer.groups, ends)

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from esb.admin.access.route_scope import ALL_ROUTES, PAYLOADS_WITHIN, WITHHELD, WITHIN, matches
 from esb.admin.endpoints import Endpoint
 from esb.admin.request_parsing import Forbidden
-from esb.config.model import Right, Role, UserSpec
+from esb.config.model import Grant, Right, Role
 from esb.errors import Unauthorized
 
 ROLES: Final[tuple[Role, ...]] = get_args(Role)
@@ -60,7 +60,7 @@ class Principal(Struct, frozen=True, kw_only=True):
         return self.sees_payloads or (bool(patterns) and all(matches(route, patterns) for route in routes))
 
 
-def with_grants(principal: Principal, sections: Sequence[UserSpec]) -> Principal:
+def with_grants(principal: Principal, sections: Sequence[Grant]) -> Principal:
     """A caller with all that these sections grant. The `payloads` of a section that is limited to routes holds for its
     routes only, also when another section shows more routes."""
     rights = {(pattern, right) for item in sections for pattern, listed in item.rights.items() for right in listed}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import secrets
 from typing import Final
 
+from aiohttp import web
 from msgspec import Struct
 
 from esb.admin.access.logins import Login
@@ -39,7 +40,7 @@ class Sessions:
         if len(own) >= MAX_SESSIONS_PER_USER:
             del self._sessions[own[0]]
         token = secrets.token_urlsafe(32)
-        self._sessions[hash_key(token)] = Session(login, secrets.token_urlsafe(32), now + SESSION_S)
+        self._sessions[hash_key(token)] = Session(login, secrets.token_urlsafe(32), min(now + SESSION_S, login.ends))
         return token
 
     def find(self, token: str) -> Session | None:
@@ -49,3 +50,15 @@ class Sessions:
 
     def end(self, token: str) -> None:
         self._sessions.pop(hash_key(token), None)
+
+
+def cookie_name(request: web.Request, purpose: str = "session") -> str:
+    """The name of a cookie, with the port: browsers share cookies between the ports of a host, and each port may be
+    another bus."""
+    port = request.host.rpartition(":")[2]
+    return f"esb_{purpose}_{port}" if port.isascii() and port.isdigit() else f"esb_{purpose}"
+
+
+def is_secure(request: web.Request) -> bool:
+    """Whether the browser has used TLS, to us or to a proxy."""
+    return request.secure or request.headers.get("X-Forwarded-Proto") == "https"

@@ -14,15 +14,17 @@ from urllib.parse import parse_qs
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-from esb.admin.access.logins import Login, LoginCheck
+from esb.admin.access.logins import Login, LoginCheck, NoGroup, ProviderDown
+from esb.admin.access.openid_sign_in import OpenIdSignIn
 from esb.admin.access.rights import CSRF_FIELD, FIND_PRINCIPAL, Principal, is_from_other_site, with_grants
-from esb.admin.access.sessions import Sessions
+from esb.admin.access.sessions import Sessions, cookie_name, is_secure
 from esb.admin.access.sign_in_links import LINKS, TOKEN_FIELD
 from esb.admin.page.rendering import render
 from esb.admin.request_parsing import Forbidden
 from esb.clock import Clock
 from esb.config.credentials import hash_key
-from esb.errors import Busy
+from esb.errors import Busy, EsbError, Unauthorized
+from esb.plugin.callers import Credentials
 
 log = logging.getLogger("esb.admin")
 
@@ -39,7 +41,9 @@ class SignIn:
 
     def __init__(self, logins: LoginCheck, clock: Clock, *, may_unmask: bool) -> None:
         self._logins = logins
+        self._clock = clock
         self._sessions = Sessions(clock)
+        self._openid = OpenIdSignIn(logins, clock)
         self._may_unmask = may_unmask
 
     def add_to(self, app: web.Application) -> None:
@@ -57,14 +61,14 @@ class SignIn:
         if (principal := self._find_in_session(token)) is not None:
             await _refuse_forgery(request, principal)
             request[FIND_PRINCIPAL] = lambda: self._find_in_session(token)
-        elif key is not None and (login := await self._logins.check(key.removeprefix("Bearer "), _address(request))):
+        elif key is not None and (login := await self._logins.authenticate(_read_credentials(request))):
             request[FIND_PRINCIPAL] = lambda: self._find_principal(login)
         elif request.path == "/logout":
             return _redirect("/login")
         elif _PAGE_ADDRESS.fullmatch(request.raw_path) and "text/html" in request.headers.get("Accept", ""):
             is_read = request.method == "GET"
             error = "" if is_read else "Your session has ended, and nothing was changed. Sign in and try again."
-            return _form(401, error, request.raw_path if is_read else "/")
+            return self._form(401, error, request.raw_path if is_read else "/")
         else:
             raise web.HTTPUnauthorized
         return await handler(request)
@@ -81,21 +85,42 @@ class SignIn:
         caller = partial(Principal, name=login.user, csrf_token=csrf_token, may_unmask=self._may_unmask, is_remote=True)
         if not login.user:
             return caller(role="admin", sees_payloads=True, account=login.account)
-        user = self._logins.users().get(login.user)
+        accounts = self._logins.accounts()
+        if login.provider:
+            provider = accounts.providers.get(login.provider)
+            if provider is None or provider.settings_hash != login.credential_hash or login.ends <= self._clock.now():
+                return None
+            groups = accounts.find_groups(login.provider, login.groups)
+            return with_grants(caller(role="editor"), groups) if groups else None
+        user = accounts.users.get(login.user)
         if user is None or login.credential_hash not in (user.key_hash, user.password_hash):
             return None
         return with_grants(caller(role="editor"), [user])
 
     async def _serve_form(self, request: web.Request) -> web.Response:
-        """Shows the form, or signs in by a link."""
+        """Shows the form, or signs in by a link or at a provider."""
+        if request.method == "GET" and {"with", "state"} & request.query.keys():
+            return await self._visit_provider(request)
         if TOKEN_FIELD not in request.query or request.method != "GET" or LINKS not in request.app:
-            return _form(200)
+            return self._form(200)
         if login := request.app[LINKS].redeem(request.query[TOKEN_FIELD]):
             return self._begin_session(request, login, "/")
         if self._find_in_session(session_token(request)) is not None:
             return _redirect("/")
         log.warning("admin login from %s refused: the link is used, too old or wrong", _address(request))
-        return _form(401, "This link was used already, or is too old. The command esb page prints a new one.")
+        return self._form(401, "This link was used already, or is too old. The command esb page prints a new one.")
+
+    async def _visit_provider(self, request: web.Request) -> web.Response:
+        page = asked if _PAGE_ADDRESS.fullmatch(asked := request.query.get("next", "")) else "/"
+        try:
+            if "state" not in request.query:
+                return await self._openid.begin(request, request.query["with"], page)
+            return self._begin_session(request, *await self._openid.finish(request, _address(request)))
+        except Unauthorized as error:
+            self._logins.refuse(_address(request), str(error))
+            return self._form(401, _to_sentence(error), page)
+        except (Busy, NoGroup) as error:
+            return self._form(403 if isinstance(error, NoGroup) else 503, _to_sentence(error), page)
 
     async def _sign_in(self, request: web.Request) -> web.Response:
         if is_from_other_site(request):
@@ -105,11 +130,13 @@ class SignIn:
         page = page if _PAGE_ADDRESS.fullmatch(page) else "/"
         try:
             login = await self._logins.check(secret, _address(request), name.strip().lower())
+        except (ProviderDown, NoGroup) as error:
+            return self._form(403 if isinstance(error, NoGroup) else 503, _to_sentence(error), page, name)
         except Busy:
-            return _form(429, "Too many wrong attempts. Try again in a few seconds.", page, name)
+            return self._form(429, "Too many wrong attempts. Try again in a few seconds.", page, name)
         if login is None:
-            error = "The user or the password is wrong." if name else "This is no key. A password needs its user."
-            return _form(401, error, page, name)
+            text = "The user or the password is wrong." if name else "This is no key. A password needs its user."
+            return self._form(401, text, page, name)
         return self._begin_session(request, login, page)
 
     def _begin_session(self, request: web.Request, login: Login, page: str) -> web.Response:
@@ -118,28 +145,26 @@ class SignIn:
         self._sessions.end(session_token(request))
         response = _redirect(page)
         response.set_cookie(
-            _cookie_name(request), self._sessions.begin(login), httponly=True, samesite="Lax",
-            secure=request.secure or request.headers.get("X-Forwarded-Proto") == "https",
+            cookie_name(request), self._sessions.begin(login), httponly=True, samesite="Lax",
+            secure=is_secure(request),
         )  # fmt: skip
         return response
+
+    def _form(self, status: int, error: str = "", page: str = "/", name: str = "") -> web.Response:
+        providers = self._openid.list_providers()
+        text = render("sign_in.html", now=0, zone=UTC, error=error, page=page, name=name, providers=providers)
+        return web.Response(status=status, text=text, content_type="text/html")
 
     async def _sign_out(self, request: web.Request) -> web.Response:
         self._sessions.end(session_token(request))
         response = _redirect("/login")
-        response.del_cookie(_cookie_name(request))
+        response.del_cookie(cookie_name(request))
         return response
 
 
 def session_token(request: web.Request) -> str:
     """The token that a browser has sent; "" without one."""
-    return request.cookies.get(_cookie_name(request), "")
-
-
-def _cookie_name(request: web.Request) -> str:
-    """The name of the cookie, with the port: browsers share cookies between the ports of a host, and each port may be
-    another bus."""
-    port = request.host.rpartition(":")[2]
-    return f"esb_session_{port}" if port.isascii() and port.isdigit() else "esb_session"
+    return request.cookies.get(cookie_name(request), "")
 
 
 async def _refuse_forgery(request: web.Request, principal: Principal) -> None:
@@ -170,6 +195,11 @@ def _redirect(page: str) -> web.Response:
     return web.Response(status=303, headers={"Location": page})
 
 
-def _form(status: int, error: str = "", page: str = "/", name: str = "") -> web.Response:
-    text = render("sign_in.html", now=0, zone=UTC, error=error, page=page, name=name)
-    return web.Response(status=status, text=text, content_type="text/html")
+def _read_credentials(request: web.Request) -> Credentials:
+    """A provider gets no cookie of a session."""
+    headers = {name.lower(): value for name, value in request.headers.items() if name.lower() != "cookie"}
+    return Credentials(headers=headers, address=_address(request), method=request.method, path=request.path)
+
+
+def _to_sentence(error: EsbError) -> str:
+    return f"{str(error)[:1].upper()}{str(error)[1:]}."

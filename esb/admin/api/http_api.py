@@ -19,8 +19,9 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 from prometheus_client import Counter
 
-from esb.admin.access.logins import LoginCheck, Users
+from esb.admin.access.logins import LoginCheck
 from esb.admin.access.payload_audit import VIEW_ACTION, PayloadAudit
+from esb.admin.access.providers import Accounts, Answer, Question, ask_provider, read_accounts
 from esb.admin.access.quoted_values import hide_in_reasons
 from esb.admin.access.rights import (
     FIND_PRINCIPAL,
@@ -68,6 +69,7 @@ from esb.store import OperatorAction
 log = logging.getLogger("esb.admin")
 
 MAX_BODY_BYTES = 64_000_000
+PROVIDER_PATH = "/worker/provider"
 USERS_PATH, VIEWS_PATH = "/worker/users", "/worker/views"
 """The paths for the supervisor of a worker, on the socket only: it has neither the running configuration
 nor a store."""
@@ -90,24 +92,23 @@ class AdminApi:
         self._metrics = metrics
         self._control = create_control_bus(bus)
         self._cluster = ClusterQuery(self._control, bus.cluster)
-        self._set_access(bus.config, key, hosts, lambda: bus.config.users, metrics.failed_logins)
+        self._set_access(bus.config, key, hosts, metrics.failed_logins)
 
-    def _set_access(
-        self, config: Config, key: str | None, hosts: frozenset[str], users: Users, failed: Counter
-    ) -> None:
+    def _set_access(self, config: Config, key: str | None, hosts: frozenset[str], failed: Counter) -> None:
         clock = SystemClock()
         self._name = config.bus.name
         self._hosts = hosts
         self._audit = PayloadAudit(self._record_view, clock)
         self._sign_in = None
         if key is not None or hosts:
-            logins = LoginCheck(key, users, clock, failed.inc)
+            logins = LoginCheck(key, self._read_accounts, clock, failed.inc, self._ask_provider)
             self._sign_in = SignIn(logins, clock, may_unmask=not hosts or bool(config.bus.unmask))
 
     def build_application(self) -> web.Application:
         app = web.Application(client_max_size=MAX_BODY_BYTES, middlewares=[self._guard_request])
         if self._sign_in is None:
             app.router.add_get(USERS_PATH, self._serve_users)
+            app.router.add_post(PROVIDER_PATH, self._serve_provider)
             app.router.add_post(VIEWS_PATH, self._serve_view)
         else:
             self._sign_in.add_to(app)
@@ -196,7 +197,16 @@ class AdminApi:
         return json_response(200, {})
 
     async def _serve_users(self, request: web.Request) -> web.Response:
-        return json_response(200, self._control.config.users)
+        return json_response(200, self._read_accounts())
+
+    def _read_accounts(self) -> Accounts:
+        return read_accounts(self._control.config)
+
+    async def _ask_provider(self, question: Question) -> Answer:
+        return await ask_provider(self._control.require_bus(), question)
+
+    async def _serve_provider(self, request: web.Request) -> web.Response:
+        return json_response(200, await self._ask_provider(msgspec.json.decode(await request.read(), type=Question)))
 
     async def _serve_metrics(self, request: web.Request) -> web.Response:
         require_role(principal_of(request), "viewer")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from esb.admin.access.logins import NoGroup
 from esb.admin.messages.past_configs import ConfigUnavailable
 from esb.admin.request_parsing import (
     BadRequest,
@@ -28,7 +29,7 @@ _STATUS_OF_ERROR: Mapping[type[EsbError], int] = {
     DraftOutdated: 409, SourceNotClosed: 409, OnHold: 409,
     BadRequest: 400, NotFound: 404, UnknownName: 404, BusNotRunning: 409, ConfigUnavailable: 409, NodeStateUnknown: 409,
     Conflict: 409, Busy: 503, Closing: 503, PlanOutdated: 409, NotApproved: 409, Unauthorized: 401, UnknownConfig: 404,
-    NoCanary: 409, TrialChanged: 409, TargetsUnreachable: 409, Forbidden: 403, TableConflict: 409,
+    NoCanary: 409, TrialChanged: 409, TargetsUnreachable: 409, Forbidden: 403, TableConflict: 409, NoGroup: 403,
 }  # fmt: skip
 
 

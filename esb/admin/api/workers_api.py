@@ -17,14 +17,15 @@ from aiohttp import web
 from msgspec import Struct
 from yarl import URL
 
+from esb.admin.access.providers import Accounts, Answer, Question, read_accounts
 from esb.admin.access.rights import principal_of, require_role
 from esb.admin.api.addresses import admin_addresses
 from esb.admin.api.cluster_query import SCOPE_HEADER
 from esb.admin.api.http_api import (
+    PROVIDER_PATH,
     USERS_PATH,
     VIEWS_PATH,
     AdminApi,
-    json_response,
     serve_application,
 )
 from esb.admin.api.merge_responses import AbsentMember, MemberResponse, merge_responses
@@ -38,7 +39,7 @@ from esb.admin.operation.backup import back_up_workers
 from esb.admin.page.visit import Site
 from esb.clock import SystemClock
 from esb.config.locations import copy_worker_snapshot
-from esb.config.model import Config, UserSpec
+from esb.config.model import Config
 from esb.config.sections.expressions import bus_time_zone
 from esb.errors import Busy, ConfigError
 from esb.redaction import Secrets
@@ -124,13 +125,13 @@ def _timed_out(item: MemberResponse) -> MemberResponse:
 class WorkersClient:
     """Sends requests to the workers of one machine. `sockets` has the admin socket of each by name. With
     `has_other_nodes` one of the workers also asks the nodes on other machines. `data_folder` keeps the files for the
-    next start. `users` come from the configuration that the workers run."""
+    next start. `accounts` come from the configuration that the workers run."""
 
     def __init__(self, sockets: Mapping[str, Path]) -> None:
         self.sockets = sockets
         self.has_other_nodes = False
         self.data_folder: Path | None = None
-        self.users: Mapping[str, UserSpec] = {}
+        self.accounts = Accounts()
         self.failed_logins = failed_logins_counter()
         self._changing = asyncio.Lock()
 
@@ -200,7 +201,18 @@ class WorkersClient:
         """Runs after each change, so also with each `promote`: that finds a change which came from another node."""
         for item in await self._request_any("GET", USERS_PATH, b""):
             if item.status == 200:
-                self.users = msgspec.convert(item.answer, dict[str, UserSpec])
+                self.accounts = msgspec.convert(item.answer, Accounts)
+
+    async def ask_provider(self, question: Question) -> Answer:
+        """The answer that one worker gets."""
+        try:
+            body = msgspec.json.encode(question)
+        except UnicodeEncodeError:
+            return Answer("refused", "a header is not UTF-8")
+        status, response = merge_responses(await self._request_any("POST", PROVIDER_PATH, body))
+        if status != 200:
+            return Answer("unavailable")
+        return msgspec.convert(response, Answer)
 
     async def record_view(self, actor: str, object: str) -> None:
         """Writes a view of payloads to the journal of one worker. Raises Busy."""
@@ -276,7 +288,7 @@ class WorkersApi(AdminApi):
     ) -> None:
         self._data = config.data_folder
         self._client = client
-        self._set_access(config, key, hosts, lambda: client.users, client.failed_logins)
+        self._set_access(config, key, hosts, client.failed_logins)
         self._zone = bus_time_zone(config)
 
     def _site(self) -> Site:
@@ -290,8 +302,11 @@ class WorkersApi(AdminApi):
     async def _record_view(self, actor: str, object: str) -> None:
         await self._client.record_view(actor, object)
 
-    async def _serve_users(self, request: web.Request) -> web.Response:
-        return json_response(200, self._client.users)
+    def _read_accounts(self) -> Accounts:
+        return self._client.accounts
+
+    async def _ask_provider(self, question: Question) -> Answer:
+        return await self._client.ask_provider(question)
 
     async def _serve_metrics(self, request: web.Request) -> web.Response:
         require_role(principal_of(request), "viewer")
@@ -307,7 +322,7 @@ class WorkersApi(AdminApi):
 def serve_workers_api(config: Config, client: WorkersClient) -> AbstractAsyncContextManager[str]:
     """Serves the API at the admin address of the configuration and yields the address."""
     client.data_folder = config.data_folder
-    client.users = config.users
+    client.accounts = read_accounts(config)
     client.has_other_nodes = config.bus.broker != "embedded"
     key = None if config.bus.admin_key is None else Secrets(config.secrets, config.folder).read(config.bus.admin_key)
     return serve_application(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 from ipaddress import ip_address
 from typing import Any, Final
@@ -18,12 +19,15 @@ from esb.network.callers.jwt_verifier import ALGORITHMS
 from esb.plugin.registry import Registry
 
 _TOKEN_KEYS: Final = {"issuer", "audience", "caller_claim", "scope_claim", "ca"}
+_DIRECTORY_KEYS: Final = {"base", "domain", "filter"}
 CALLER_KEYS: Final = {
     "api-key": {"api-key", "scopes"},
     "users": {"users", "scopes"},
     "certificates": {"certificates", "scopes"},
     "jwks": {"jwks", "algorithms", *_TOKEN_KEYS},
     "introspection": {"introspection", "id", "secret", *_TOKEN_KEYS},
+    "ldap": {"ldap", "user", "password", "caller_claim", "ca", *_DIRECTORY_KEYS},
+    "oidc": {"oidc", "id", "secret", "scope", "algorithms", "groups_claim", *_TOKEN_KEYS - {"issuer"}},
     "plugin": {"plugin", "options"},
 }
 STRUCTURED_KEYS: Final[Mapping[str, tuple[Any, str]]] = {
@@ -40,7 +44,8 @@ STRUCTURED_KEYS: Final[Mapping[str, tuple[Any, str]]] = {
 def read_caller_check(kind: str, content: Mapping[str, Any], place: Place, diagnostics: Diagnostics) -> CallerCheck:
     """Reads the keys that only these kinds have, and reports their faults."""
     prefix = message_prefix(place)
-    fields = {key: content[key] for key in _TOKEN_KEYS - {"audience"} if isinstance(content.get(key), str)}
+    texts = {*_TOKEN_KEYS - {"audience"}, *_DIRECTORY_KEYS, "groups_claim"}
+    fields = {key: content[key] for key in texts if isinstance(content.get(key), str)}
     for key in (key for key in STRUCTURED_KEYS if key in content and key in CALLER_KEYS[kind]):
         shape, example = STRUCTURED_KEYS[key]
         try:
@@ -55,7 +60,7 @@ def read_caller_check(kind: str, content: Mapping[str, Any], place: Place, diagn
     check = CallerCheck(**fields)
     for key, fault, hint in _find_faults(kind, content, check):
         diagnostics.add((*place, key), "E610", f"{prefix}{fault}", hint)
-    if kind in ("jwks", "introspection") and _is_unprotected(str(content[kind])):
+    if kind in ("jwks", "introspection", "oidc") and _is_unprotected(str(content[kind])):
         message = f"{prefix}{kind} is read without TLS, so whoever controls the network can forge callers"
         diagnostics.warn((*place, kind), "W610", message, "write https://")
     return check
@@ -78,8 +83,10 @@ def _find_faults(kind: str, content: Mapping[str, Any], check: CallerCheck) -> I
     for key in sorted(CALLER_KEYS[kind] - {"scopes", "options"}):
         if content.get(key) in ("", [], {}):
             yield key, f'"{key}" is empty', "give it a value"
-    if kind in ("jwks", "introspection") and content[kind] and not _is_address(kind, str(content[kind])):
+    if kind in ("jwks", "introspection", "oidc") and content[kind] and not _is_address(kind, str(content[kind])):
         yield kind, f"{kind} is no URL", f'write {kind} = "https://..."'
+    if kind == "ldap":
+        yield from _find_directory_faults(content, check)
     for name in (name for name in check.algorithms if name not in ALGORITHMS):
         yield "algorithms", f'tokens cannot be checked with "{name}"', f"algorithms are {', '.join(ALGORITHMS)}"
     for caller, name in check.callers.items():
@@ -92,6 +99,18 @@ def _find_faults(kind: str, content: Mapping[str, Any], check: CallerCheck) -> I
         yield kind, "two callers have the same certificate", "keep one of them"
     for caller in check.scopes.keys() - check.callers.keys() if check.callers else ():
         yield "scopes", f'"{caller}" has scopes, but is not among the {kind}', "correct the name"
+
+
+def _find_directory_faults(content: Mapping[str, Any], check: CallerCheck) -> Iterator[tuple[str, str, str]]:
+    found = re.fullmatch(r"ldaps?://([\w.-]+|\[[0-9a-fA-F:]+\])(?::([0-9]{1,5}))?/?", str(content["ldap"]))
+    if found is None or not 0 < int(found[2] or 1) < 65_536:
+        yield "ldap", "ldap is no address of a directory", 'write "ldaps://HOST", or "ldap://HOST" for StartTLS'
+    if ("user" in content) != ("password" in content):
+        yield "ldap", "the account for searches needs both user and password", "add the other one"
+    if "user" in content and check.domain:
+        yield "domain", "with domain people search under their own name", "leave out domain, or user and password"
+    if check.filter and not re.fullmatch(r"\(.*\{user\}.*\)", check.filter):
+        yield "filter", "filter does not find an entry by the typed name", 'write filter = "(uid={user})"'
 
 
 def _is_address(kind: str, text: str) -> bool:

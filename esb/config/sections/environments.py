@@ -18,10 +18,11 @@ ENVIRONMENT_VARIABLE: Final = "ESB_ENV"
 ENVIRONMENT_FILE: Final = "environment"
 """The file in a snapshot with the name of the environment that it ran in."""
 _FIXED_NAMES: Final = frozenset(
-    {*keys.NAMED_SECTIONS, *keys.SINGLE_SECTIONS} - {"secrets", "auth", "user", "listener", "retry", "alert", "notify"}
+    {*keys.NAMED_SECTIONS, *keys.SINGLE_SECTIONS}
+    - {"secrets", "auth", "user", "group", "listener", "retry", "alert", "notify"}
 )
-"""Sections to which an environment may add no names. It may add secrets, logins, users, listeners, retry policies
-and alerts."""
+"""Sections to which an environment may add no names. It may add secrets, logins, users, groups, listeners, retry
+policies and alerts."""
 _NOT_OVERRIDABLE: Final = frozenset({"include", "test", "waive"})
 
 

@@ -31,6 +31,8 @@ _SECRET_KEYS: Final = {
     "header": ("secret", "value"),
     "ntlm": ("password",),
     "introspection": ("secret",),
+    "ldap": ("password",),
+    "oidc": ("secret",),
 }
 _REQUIRED_KEYS: Final = {
     "bearer": (),
@@ -40,6 +42,8 @@ _REQUIRED_KEYS: Final = {
     "ntlm": ("password",),
     "jwks": ("issuer", "audience"),
     "introspection": ("id", "secret"),
+    "ldap": ("base",),
+    "oidc": ("id",),
 }
 
 
@@ -106,6 +110,8 @@ def _check_login(
         diagnostics.add(place, "E111", f'{prefix}"{key}" is missing', f"add {right}", key=True)
     if kind == "ntlm" and importlib.util.find_spec("spnego") is None:
         diagnostics.add((*place, kind), "E204", f"{prefix}ntlm needs the package pyspnego", install_hint("ntlm"))
+    if kind == "ldap" and importlib.util.find_spec("ldap3") is None:
+        diagnostics.add((*place, kind), "E204", f"{prefix}ldap needs the package ldap3", install_hint("ldap"))
     if kind == "api-key" and not str(content[kind]).startswith("file:"):
         hint = 'write api-key = "file:/etc/esb/partners.keys"; `esb key new` makes a line of it'
         diagnostics.add((*place, kind), "E170", f"{prefix}api-key needs a file with the keys", hint)

@@ -18,7 +18,7 @@ from esb.config.policies.retry import RetryPolicy
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.logins import check_reference
 from esb.config.sections.tracing import check_tracing
-from esb.config.sections.users import check_rights, check_users
+from esb.config.sections.users import check_groups, check_rights, check_users
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
 
@@ -76,6 +76,7 @@ class SettingsChecker:
         """Reports every impossible value. `listeners` are the names that have a section of their own."""
         self._check_bus()
         check_users(self._config.users, self._diagnostics)
+        check_groups(self._config, self._diagnostics)
         check_rights(self._config, self._diagnostics)
         self._check_address(self._config.bus.http, ("bus", "http"))
         for name in listeners:
@@ -155,7 +156,7 @@ class SettingsChecker:
         if admin in ("", LOCAL_ADMIN) or admin.startswith("unix:"):
             return
         self._check_address(admin, ("bus", "admin"))
-        if key is None and not self._config.users:
+        if key is None and not self._config.users and not self._config.groups:
             hint = 'write admin_key = "secret:NAME" or a [user.NAME], or admin = "local"'
             self._diagnostics.add(("bus", "admin"), "E118", "the admin API on TCP needs a key", hint)
 

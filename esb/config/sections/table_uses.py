@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from esb.config.model import Config, Place
 from esb.config.sections.config_files import QUERY_RESULT_SUFFIX
+from esb.config.sections.users import is_person
 from esb.config.toml.diagnostics import Diagnostics, suggest_name
 
 TableKind = Literal["routing", "decision", "lookup", "holidays"]
@@ -60,7 +61,7 @@ def check_table_rights(config: Config, diagnostics: Diagnostics) -> None:
     for use in uses:
         for key in ("editors", "approvers"):
             for index, name in enumerate(use.options.get(key, ())):
-                if name not in config.users:
+                if not is_person(name, config.raw_values):
                     hint = suggest_name(name, config.users) if config.users else f"add [user.{name}]"
                     diagnostics.add((*use.place, key, index), "E940", f'{key}: there is no user "{name}"', hint)
             if use.options.get(key) and use.options.get("sql"):

@@ -12,6 +12,7 @@ from msgspec import NODEFAULT
 from esb.config.model import Place, TemplateSpec
 from esb.config.sections.option_values import leaves
 from esb.config.sections.overlay import ComponentNames, overlay_values
+from esb.config.sections.users import is_person
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, Expansion, Location, suggest_name
 from esb.config.toml.keys import TEMPLATE_KEYS
@@ -112,10 +113,9 @@ class RouteTemplates:
         return spec if right and self._check_parameters(spec, presets, (*place, "params"), preset=True) else None
 
     def _check_users(self, spec: TemplateSpec, place: Place) -> None:
-        users = self._merged.get("user", {})
         for key, names in (("editors", spec.editors), ("approvers", spec.approvers)):
             for index, name in enumerate(names):
-                if isinstance(users, Mapping) and name not in users:
+                if not is_person(name, self._merged):
                     message = f'{key}: there is no user "{name}"'
                     self._diagnostics.add((*place, key, index), "E940", message, f"add [user.{name}]")
 

@@ -1,5 +1,5 @@
-"""`[user.NAME]`: checks that each user has a hash to sign in with. No message repeats a value, which may be a
-password."""
+"""`[user.NAME]` and `[group.NAME]`: checks that each can sign in, and its rights. No message repeats a hash, which may
+be a password."""
 
 from __future__ import annotations
 
@@ -10,11 +10,12 @@ from typing import Any, Final, TypeVar
 from msgspec.structs import replace
 
 from esb.config.credentials import KEY_HASH, PasswordHash
-from esb.config.model import Config, UserSpec
+from esb.config.model import Config, Grant, UserSpec
 from esb.config.toml.diagnostics import Diagnostics, suggest_name
 
-S = TypeVar("S", bound=UserSpec)
+S = TypeVar("S", bound=Grant)
 _ROUTE_PATTERN: Final = re.compile(r"[a-z0-9_*-]+")
+_KINDS_WITH_GROUPS: Final = ("ldap", "oidc", "jwks", "introspection", "plugin")
 
 
 def without_default_role(specs: Mapping[str, S], sections: Mapping[str, Any]) -> dict[str, S]:
@@ -28,7 +29,8 @@ def without_default_role(specs: Mapping[str, S], sections: Mapping[str, Any]) ->
 def check_rights(config: Config, diagnostics: Diagnostics) -> None:
     """Reports rights for routes that do not exist. A pattern may stand for routes that come later."""
     routes = config.raw_values.get("route", {})
-    for kind, specs in (("user", config.users),):
+    sections: dict[str, Mapping[str, Grant]] = {"user": config.users, "group": config.groups}
+    for kind, specs in sections.items():
         for name, spec in specs.items():
             for pattern, rights in spec.rights.items():
                 if not _ROUTE_PATTERN.fullmatch(pattern):
@@ -40,6 +42,32 @@ def check_rights(config: Config, diagnostics: Diagnostics) -> None:
                 else:
                     continue
                 diagnostics.add((kind, name, "rights", pattern), "E830", f'{kind} "{name}": {fault}', hint, key=True)
+
+
+def check_groups(config: Config, diagnostics: Diagnostics) -> None:
+    """Reports groups that could have no member."""
+    for name, group in config.groups.items():
+        if group.auth not in config.auth:
+            key, fault, hint = "auth", f"there is no [auth.{group.auth}]", suggest_name(group.auth, config.auth)
+        elif (kind := config.auth[group.auth].kind) not in _KINDS_WITH_GROUPS:
+            key, fault, hint = "auth", f"[auth.{group.auth}] knows no groups", "name one with ldap or oidc"
+        elif kind == "ldap" and not re.fullmatch(r"[^=]+=.+,.+=.+", group.name):
+            key, fault = "name" if group.name else "auth", "a group of a directory needs its distinguished name"
+            hint = 'write name = "CN=Operators,OU=Groups,DC=example,DC=org"'
+        else:
+            continue
+        if group.auth:  # a missing one is reported already
+            diagnostics.add(("group", name, key), "E831", f'group "{name}": {fault}', hint)
+
+
+def is_person(name: str, raw_values: Mapping[str, Any]) -> bool:
+    """Whether a name in `editors` or `approvers` is that of a user, or `NAME@PROVIDER` with a provider of a group."""
+    users, groups = raw_values.get("user", {}), raw_values.get("group", {})
+    if not isinstance(users, Mapping) or not isinstance(groups, Mapping):
+        return True  # reported elsewhere
+    person, _, provider = name.rpartition("@")
+    providers = [item.get("auth") for item in groups.values() if isinstance(item, Mapping)]
+    return name in users or (bool(person) and provider in providers)
 
 
 def check_users(users: Mapping[str, UserSpec], diagnostics: Diagnostics) -> None:

@@ -15,7 +15,7 @@ from esb.plugin.interfaces import RESERVED_KEYS
 
 NAMED_SECTIONS: Final = (
     "auth", "listener", "retry", "steps", "target", "map", "lookup", "decision", "template", "policy", "topic", "route",
-    "user", "alert", "notify",
+    "user", "group", "alert", "notify",
 )  # fmt: skip
 """Sections that contain named sections: `[route.orders]`."""
 SINGLE_SECTIONS: Final = ("secrets", "namespaces", "var")

@@ -204,6 +204,7 @@ _KINDS: Final[Mapping[str, tuple[Callable[[Config], Mapping[str, Any]], Callable
     "retry": (lambda config: config.retry, facts.describe_struct),
     "auth": (lambda config: config.auth, facts.describe_auth),
     "user": (lambda config: config.users, facts.describe_user),
+    "group": (lambda config: config.groups, lambda item: {**facts.describe_struct(item), "role": item.role}),
     "secret": (lambda config: _with_names(config.secrets), _describe_named_value),
     "namespace": (lambda config: _with_names(config.namespaces), _describe_named_value),
     "var": (lambda config: _with_names(config.var), _describe_named_value),

@@ -88,6 +88,7 @@ def build_schema(registry: Registry) -> Schema:
         },
         "auth": {"type": "object", "additionalProperties": _closed_object(_auth_keys())},
         "user": {**named, "additionalProperties": type_schema(model.UserSpec)},
+        "group": {**named, "additionalProperties": type_schema(model.GroupSpec)},
         "listener": {**named, "additionalProperties": type_schema(model.Listener)},
         "retry": {**named, "additionalProperties": type_schema(RetryPolicy)},
         "target": {**named, "additionalProperties": {"$ref": "#/definitions/target"}},

@@ -90,6 +90,8 @@ SECTIONS: Final[tuple[tuple[str, str, type[Struct] | None, str], ...]] = (
      "[for callers](../tasks/check-callers.md)."),
     ("user", "`[user.NAME]`", model.UserSpec,
      "A user of the page and the admin API: [users and roles](../tasks/users-and-roles.md)."),
+    ("group", "`[group.NAME]`", model.GroupSpec,
+     "The rights of the people in a group of a directory or provider: [single sign-on](../tasks/single-sign-on.md)."),
     ("test", "`[[test]]`", None, "Run by `esb test`, without a network and with a simulated clock."),
     ("probe", "`[[probe]]`", None,
      "A test message that the running bus sends regularly, to check that a route works."),

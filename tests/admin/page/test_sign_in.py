@@ -13,6 +13,7 @@ from support.users import PASSWORD, SECTIONS, USERS, bearer, key_of, sign_in, us
 from support.waiting import until
 
 from esb.admin.access.logins import Login, LoginCheck
+from esb.admin.access.providers import Accounts
 from esb.admin.access.sessions import MAX_SESSIONS_PER_USER, SESSION_S, Sessions
 from esb.clock import VirtualClock
 from esb.config.credentials import PasswordHash, ScryptCost, hash_password
@@ -128,7 +129,7 @@ async def test_a_reload_changes_rights_and_ends_the_sessions_of_changed_users(bu
 
 async def test_wrong_keys_slow_down_their_address_only() -> None:
     clock, refusals = VirtualClock(1000.0), []
-    logins = LoginCheck("right", dict, clock, lambda: refusals.append(1))
+    logins = LoginCheck("right", Accounts, clock, lambda: refusals.append(1))
     tries = [asyncio.create_task(logins.check(key, "a")) for key in ("no", "right", *["no"] * 9)]
     await asyncio.sleep(0)
     assert not any(task.done() for task in tries)
@@ -150,7 +151,7 @@ async def test_passwords_are_hashed_off_the_event_loop_and_few_at_a_time(monkeyp
 
     monkeypatch.setattr(PasswordHash, "matches", matches)
     users = {"ann": UserSpec(password_hash=hash_password(PASSWORD, ScryptCost(16, 1, 1)))}
-    logins = LoginCheck(None, lambda: users, VirtualClock(1000.0), lambda: None)
+    logins = LoginCheck(None, lambda: Accounts(users), VirtualClock(1000.0), lambda: None)
     tries = [asyncio.create_task(logins.check("guess", "a", "ann")) for _ in range(10)]
     await until(lambda: threads)
     with pytest.raises(Busy):

@@ -1,0 +1,94 @@
+"""The providers at which people sign in: those `[auth.NAME]` that a `[group.NAME]` names. A supervisor has neither the
+running configuration nor its plugins, and passes each question on to a worker."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from typing import Literal
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.auth import OpenIdLogin
+from esb.config.credentials import hash_key
+from esb.config.model import Config, GroupSpec, UserSpec
+from esb.errors import Busy, NoCredentials, Unauthorized
+from esb.network.callers.directory import comparable_dn
+from esb.network.callers.openid import Attempt
+from esb.plugin.callers import Caller, Credentials
+from esb.runtime.bus import Bus
+
+
+class Provider(Struct, frozen=True):
+    """`settings_hash` changes with the section, which ends the sessions that began by it."""
+
+    kind: str
+    settings_hash: str
+
+
+class Accounts(Struct, frozen=True):
+    """The parts of a configuration that say who may sign in."""
+
+    users: Mapping[str, UserSpec] = {}
+    groups: Mapping[str, GroupSpec] = {}
+    providers: Mapping[str, Provider] = {}
+    page_url: str = ""
+
+    def find_groups(self, provider: str, names: Collection[str]) -> list[GroupSpec]:
+        """The sections for these groups of a provider."""
+        spell = comparable_dn if self.providers[provider].kind == "ldap" else str
+        known = set(map(spell, names))
+        return [item for key, item in self.groups.items() if item.auth == provider and spell(item.name or key) in known]
+
+
+def read_accounts(config: Config) -> Accounts:
+    specs = [config.auth[group.auth] for group in config.groups.values()]
+    providers = {spec.name: Provider(spec.kind, hash_key(repr(replace(spec, place=())))) for spec in specs}
+    return Accounts(config.users, config.groups, providers, config.bus.page_url.rstrip("/"))
+
+
+class Question(Struct, frozen=True):
+    """A request to a provider: `credentials` to check, an `attempt` to begin, or one to finish with its `code`."""
+
+    provider: str
+    credentials: Credentials = Credentials()
+    attempt: Attempt | None = None
+    code: str | None = None
+    issuer: str = ""
+
+
+class Answer(Struct, frozen=True):
+    """`text` is the name of the person, the address at which an attempt begins, or the reason of a refusal."""
+
+    state: Literal["accepted", "refused", "not asked", "unavailable"]
+    text: str = ""
+    groups: tuple[str, ...] = ()
+
+
+Ask = Callable[[Question], Awaitable[Answer]]
+
+
+async def ask_provider(bus: Bus, question: Question) -> Answer:
+    """The answer of a login of the running configuration."""
+    auth = bus.services.auths.get(question.provider)
+    try:
+        if auth is not None and question.attempt is None:
+            return _accept(await auth.authenticate(question.credentials))
+        if not isinstance(auth, OpenIdLogin) or question.attempt is None:
+            return Answer("refused", "the configuration no longer has this provider")
+        if question.code is None:
+            return Answer("accepted", await auth.client.begin(question.attempt))
+        return _accept(await auth.client.finish(question.attempt, question.code, question.issuer))
+    except NoCredentials:
+        return Answer("not asked")
+    except Unauthorized as error:
+        return Answer("refused", str(error))
+    except Busy:
+        return Answer("unavailable")
+
+
+def _accept(caller: Caller) -> Answer:
+    """Some providers send a single group without a list."""
+    groups = caller.claims.get("groups")
+    listed = groups if isinstance(groups, list) else [groups]
+    return Answer("accepted", caller.id, tuple(name for name in listed if isinstance(name, str)))

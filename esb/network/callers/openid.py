@@ -1,0 +1,207 @@
+"""OpenID Connect: the authorization code with PKCE for a browser, and access tokens for programs."""
+
+from __future__ import annotations
+
+import hashlib
+import math
+from base64 import b64encode, urlsafe_b64encode
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any, Final
+from urllib.parse import quote, urlencode
+
+import msgspec
+from msgspec import Struct
+
+from esb.clock import Clock
+from esb.config.model import AuthSpec
+from esb.errors import ProviderUnavailable, SecretMissing, Unauthorized
+from esb.network.callers.claims import ClaimRules, check_binding, claim_at, sent_token
+from esb.network.callers.jwt_verifier import DEFAULT_ALGORITHMS, JwtVerifier
+from esb.network.callers.provider import ProviderEndpoint, Report
+from esb.plugin.callers import Caller, Credentials
+
+DEFAULT_SCOPE: Final = "openid profile"
+DISCOVERY_S: Final = 3600.0
+"""The document of the provider is read again after this time."""
+SIGN_IN_DISCOVERY_S: Final = 5.0
+"""The same before a browser is sent there: a provider that is down is then reported on our page."""
+
+
+class Attempt(Struct, frozen=True):
+    """The random values of one sign-in, and the address to which the browser returns."""
+
+    state: str
+    nonce: str
+    verifier: str
+    redirect_uri: str
+
+
+class Discovery(Struct, frozen=True):
+    """The used fields of the provider's document."""
+
+    issuer: str
+    authorization_endpoint: str
+    token_endpoint: str
+    jwks_uri: str
+    userinfo_endpoint: str | None = None
+    token_endpoint_auth_methods_supported: tuple[str, ...] | None = None
+    authorization_response_iss_parameter_supported: bool | None = None
+
+
+class _Provider(Struct, frozen=True):
+    discovery: Discovery
+    id_tokens: JwtVerifier
+    access_tokens: JwtVerifier
+
+
+class OpenIdClient:
+    """An `[auth.NAME]` with `oidc`. Each method raises ProviderUnavailable when the provider cannot be asked."""
+
+    def __init__(
+        self, spec: AuthSpec, secret: Callable[[str], str], folder: Path, clock: Clock, report: Report | None
+    ) -> None:
+        self._spec = spec
+        self._secret = secret
+        self._folder = folder
+        self._clock = clock
+        self._report = report
+        self._document = self._endpoint(f"{spec.value.rstrip('/')}/.well-known/openid-configuration", "oidc", report)
+        self._provider: _Provider | None = None
+        self._asked_at = -math.inf
+
+    async def authenticate(self, credentials: Credentials, /) -> Caller:
+        """The caller of an access token. Raises Unauthorized."""
+        token = sent_token(credentials)
+        if token.count(".") != 2:
+            raise Unauthorized("the token is no signed JWT")
+        if not self._spec.check.audience:
+            raise Unauthorized(f"[auth.{self._spec.name}] has no audience, so that it takes no tokens")
+        claims = await (await self._discover(DISCOVERY_S)).access_tokens.verify(token)
+        if _is_id_token(claims):
+            raise Unauthorized("the token is no access token")
+        caller = self._to_caller(claims)
+        check_binding(caller, credentials)
+        return caller
+
+    async def begin(self, attempt: Attempt) -> str:
+        """The address at which the person signs in."""
+        address = (await self._discover(SIGN_IN_DISCOVERY_S)).discovery.authorization_endpoint
+        challenge = urlsafe_b64encode(hashlib.sha256(attempt.verifier.encode()).digest()).rstrip(b"=").decode()
+        fields = {
+            "response_type": "code", "client_id": self._resolve(self._spec.id), "redirect_uri": attempt.redirect_uri,
+            "scope": " ".join(dict.fromkeys(["openid", *(self._spec.scope or DEFAULT_SCOPE).split()])),
+            "state": attempt.state, "nonce": attempt.nonce, "code_challenge": challenge,
+            "code_challenge_method": "S256",
+        }  # fmt: skip
+        return f"{address}{'&' if '?' in address else '?'}{urlencode(fields, quote_via=quote)}"
+
+    async def finish(self, attempt: Attempt, code: str, issuer: str) -> Caller:
+        """The person to whom the provider has given this code. `issuer` came with the code, and keeps the code of one
+        provider from being sent to another (RFC 9207). Raises Unauthorized."""
+        provider, client = await self._discover(DISCOVERY_S), self._resolve(self._spec.id)
+        discovery = provider.discovery
+        if issuer != discovery.issuer and (issuer or discovery.authorization_response_iss_parameter_supported):
+            raise Unauthorized("the response is of another issuer")
+        tokens = await self._redeem(discovery, attempt, code)
+        claims = await provider.id_tokens.verify(tokens["id_token"])
+        audience = claims["aud"] if isinstance(claims["aud"], list) else [claims["aud"]]
+        if claims.get("azp", client if len(audience) == 1 else None) != client:
+            raise Unauthorized("the token was issued to another client")
+        if claims.get("nonce") != attempt.nonce or not claims.get("sub"):
+            raise Unauthorized("the token is not that of this sign-in")
+        if self._read_groups(claims) is None and discovery.userinfo_endpoint and tokens.get("access_token"):
+            headers = {"Authorization": f"Bearer {tokens['access_token']}"}
+            more = await self._endpoint(discovery.userinfo_endpoint, "userinfo_endpoint").ask(headers=headers)
+            if more.get("sub") != claims["sub"]:
+                raise Unauthorized("the provider describes another person than its token")
+            claims = {**more, **{name: value for name, value in claims.items() if value is not None}}
+        return self._to_caller(claims)
+
+    async def _redeem(self, discovery: Discovery, attempt: Attempt, code: str) -> Mapping[str, Any]:
+        client, secret = self._resolve(self._spec.id), self._resolve(self._spec.secret)
+        form = {
+            "grant_type": "authorization_code", "code": code, "redirect_uri": attempt.redirect_uri,
+            "code_verifier": attempt.verifier,
+        }  # fmt: skip
+        headers = {}
+        if secret and "client_secret_basic" in (
+            discovery.token_endpoint_auth_methods_supported or ["client_secret_basic"]
+        ):
+            login = f"{quote(client, safe='')}:{quote(secret, safe='')}"
+            headers["Authorization"] = f"Basic {b64encode(login.encode()).decode()}"
+        else:
+            form |= {"client_id": client, **({"client_secret": secret} if secret else {})}
+        endpoint = self._endpoint(discovery.token_endpoint, "token_endpoint")
+        tokens = await endpoint.ask(form, headers)
+        if not isinstance(tokens.get("id_token"), str):
+            raise endpoint.fail("its response has no id_token")
+        return tokens
+
+    def _read_groups(self, claims: Mapping[str, Any]) -> Any:
+        """None when the claims say nothing about groups. Raises Unauthorized where the provider has left them out."""
+        name = self._spec.check.groups_claim or "groups"
+        groups, left_out = claim_at(claims, name), claims.get("_claim_names")
+        if groups is None and isinstance(left_out, dict) and name in left_out:
+            raise Unauthorized("the person is in more groups than the provider puts into a token")
+        return groups
+
+    def _to_caller(self, claims: Mapping[str, Any]) -> Caller:
+        check = self._spec.check
+        name = check.caller_claim or ("preferred_username" if claims.get("preferred_username") else None)
+        rules = ClaimRules(caller_claim=name, scope_claim=check.scope_claim)
+        return rules.caller({**claims, "groups": self._read_groups(claims) or []})
+
+    async def _discover(self, max_age_s: float) -> _Provider:
+        """A token can be checked by the last document; its keys have an age limit of their own."""
+        if self._provider is None or self._clock.now() - self._asked_at >= max_age_s:
+            try:
+                discovery = self._parse(await self._document.ask())
+            except ProviderUnavailable:
+                if self._provider is None or max_age_s < DISCOVERY_S:
+                    raise
+                self._asked_at = self._clock.now() - SIGN_IN_DISCOVERY_S
+                return self._provider
+            self._document.succeed()
+            self._asked_at = self._clock.now()
+            if self._provider is None or self._provider.discovery != discovery:
+                client, audience = (self._resolve(self._spec.id),), self._spec.check.audience
+                self._provider = _Provider(discovery, *(self._verifier(discovery, one) for one in (client, audience)))
+        return self._provider
+
+    def _parse(self, document: Mapping[str, Any]) -> Discovery:
+        try:
+            found = msgspec.convert(document, Discovery)
+        except msgspec.ValidationError as error:
+            raise self._document.fail(f"its document is not that of OpenID Connect: {error}") from None
+        if found.issuer.rstrip("/") != self._spec.value.rstrip("/"):
+            raise self._document.fail(f"its document names another issuer: {found.issuer!r:.200}")
+        schemes = ("https://", "http://") if self._spec.value.startswith("http://") else ("https://",)
+        for url in (found.authorization_endpoint, found.token_endpoint, found.jwks_uri, found.userinfo_endpoint):
+            if url is not None and not (url.startswith(schemes) and url.isprintable()):
+                raise self._document.fail(f"its document has an address without TLS: {url!r:.200}")
+        return found
+
+    def _verifier(self, discovery: Discovery, audience: tuple[str, ...]) -> JwtVerifier:
+        rules, algorithms = ClaimRules(issuer=discovery.issuer, audience=audience), self._spec.check.algorithms
+        keys = self._endpoint(discovery.jwks_uri, "jwks_uri", self._report)
+        return JwtVerifier(keys, rules, self._clock, algorithms or DEFAULT_ALGORITHMS)
+
+    def _endpoint(self, url: str, title: str, report: Report | None = None) -> ProviderEndpoint:
+        """The failure of one sign-in is no outage to `report`: its code may just be too old."""
+        spec = self._spec
+        return ProviderEndpoint(
+            url, f"{title} of [auth.{spec.name}]", ca=spec.check.ca, folder=self._folder, report=report
+        )
+
+    def _resolve(self, value: str | None) -> str:
+        try:
+            return self._secret(value) if value and value.startswith("secret:") else value or ""
+        except SecretMissing as error:
+            raise self._document.fail(str(error)) from None
+
+
+def _is_id_token(claims: Mapping[str, Any]) -> bool:
+    """An ID token proves a sign-in to one client, and is no permission to call. No claim marks it at every provider."""
+    is_named = any(str(claims.get(name)).lower() == "id" for name in ("typ", "token_use"))
+    return is_named or (bool({"nonce", "at_hash"} & claims.keys()) and not {"scope", "scp"} & claims.keys())
