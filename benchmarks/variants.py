@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import secrets
 import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -52,8 +53,18 @@ def with_limits() -> Variant:
     return Variant(source='limit = "1000000/s", quota = "1000000000/d"')
 
 
+def with_encryption() -> Variant:
+    """Bodies, headers, source fields, decision logs and sent records are sealed."""
+    return Variant(
+        bus='encrypt = "secret:store-key"',
+        sections='[secrets]\nstore-key = "file:store.key"\n',
+        files={"store.key": secrets.token_urlsafe(32)},
+    )
+
+
 PLAIN = Variant()
 VARIANTS: Mapping[str, Callable[[], Variant]] = {
+    "encrypt": with_encryption,
     "jwt": with_jwt,
     "limits": with_limits,
 }

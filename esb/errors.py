@@ -365,6 +365,12 @@ class StoreCorrupt(StoreError):
     code = "S530"
 
 
+class StoreKeyMissing(StoreError):
+    """The store is encrypted with a key that the configuration does not give. It is left unchanged."""
+
+    code = "S650"
+
+
 class StoreLocked(StoreError):
     """Another process has opened this store."""
 

@@ -10,6 +10,8 @@ from typing import NamedTuple
 
 import click
 
+from esb.errors import StoreKeyMissing
+
 
 class CommandEntry(NamedTuple):
     """A command as `MODULE:FUNCTION` in `esb.cli`, and its line in `esb --help`."""
@@ -114,6 +116,15 @@ class LazyGroup(click.Group):
                     ("esb docs", "Read the manual"),
                 ]
             )
+
+    def invoke(self, context: click.Context) -> object:
+        """Many commands read a store, and all say the same when its key is missing."""
+        try:
+            return super().invoke(context)
+        except StoreKeyMissing as error:
+            from esb.cli.output import CommandError
+
+            raise CommandError(f"{error.code} {error}", 3) from error
 
     def parse_args(self, context: click.Context, words: list[str]) -> list[str]:
         typed = list(words)  # click consumes the list

@@ -34,6 +34,7 @@ from esb.cluster.workers.backup import refuse_unfinished_restore
 from esb.cluster.workers.worker_group import WorkerGroup
 from esb.config.locations import data_folder, find_config, rejection_reason, save_last_good
 from esb.config.model import LOCAL_ADMIN, Config
+from esb.config.store_key import store_cipher
 from esb.config.tools.describe import describe_inputs
 from esb.errors import ConfigError, SecretMissing, StoreError
 from esb.plugin.extras import install_hint
@@ -49,7 +50,7 @@ from esb.runtime.table_changes import restore_stored
 from esb.store import open_reader
 from esb.store.operator import config_history
 from esb.store.sqlite.locations import check_path_length, find_stores, worker_folder
-from esb.store.sqlite.open_checks import lock_folder
+from esb.store.sqlite.open_checks import DATABASE_NAME, check_store_keys, lock_folder
 from esb.testing.scheduled_probes import run_probes
 
 log = logging.getLogger("esb")
@@ -105,10 +106,16 @@ def run(
     with_workers = worker is None and (workers > 1 or any(number > 0 for number in find_stores(config.data_folder)))
     try:
         refuse_unfinished_restore(config.data_folder)
+        if with_workers:
+            cipher = store_cipher(config)
+            for folder in find_stores(config.data_folder).values():
+                check_store_keys(folder / DATABASE_NAME, cipher)
         if with_workers or (worker is None and config.bus.admin in ("", LOCAL_ADMIN)):
             check_path_length(worker_folder(config.data_folder, workers) if with_workers else config.data_folder)
     except StoreError as error:
         raise CommandError(f"{error.code} {error}", 3) from error
+    except SecretMissing as error:
+        raise CommandError(f"{error.code} {error}", 2) from error
     group = None
     if worker is not None:
         from esb.cli.supervisor import worker_config

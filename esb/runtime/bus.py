@@ -296,6 +296,7 @@ class Bus:
         for name, (route, source) in self.inbound.local_sources(self.config).items():
             self.inbound.start_source(name, route, source, self.pauses.for_source(route))
         start(self.cluster.membership.run(), name="membership")
+        start(self.store.conversion.run(), name="encryption")
         start(self.cluster.counters.run(), name="counters")
         start(self.cluster.counters.owner.run(), name="owner of the counters")
 

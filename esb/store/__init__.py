@@ -19,6 +19,7 @@ from esb.config.store_key import find_cipher, running_with
 from esb.errors import StoreCorrupt, StoreError, StoreFull
 from esb.store.backlog import Backlog, BacklogLimits, Limits
 from esb.store.backup import Restored, disk_errors, restore
+from esb.store.encryption.conversion import Conversion
 from esb.store.operator.dead_letter_queries import (
     DeadLetter,
     DeadLetterBody,
@@ -38,6 +39,7 @@ from esb.store.sqlite.open_checks import (
     DATABASE_NAME,
     check_integrity,
     check_local_disk,
+    check_store_keys,
     create_database,
     lock_folder,
 )
@@ -66,10 +68,11 @@ async def open_store(
 
     `durable=False` is for tests: nothing is fsynced and no space is reserved. `reserve` is the number of bytes that are
     reserved for a full disk. Without `cipher` it is the one of the folder's configuration. Raises StoreLocked,
-    StoreCorrupt, StoreError, SecretMissing; a file is never replaced.
+    StoreCorrupt, StoreError, SecretMissing, StoreKeyMissing; a file is never replaced.
     """
     reserve_bytes = (RESERVE_BYTES if durable else 0) if reserve is None else reserve
     cipher = cipher or find_cipher(folder)
+    check_store_keys(folder / DATABASE_NAME, cipher)
     async with AsyncExitStack() as stack:
         space = DiskReserve(folder, reserve_bytes)
         stack.enter_context(lock_folder(folder, space.make_room))
@@ -79,7 +82,7 @@ async def open_store(
         with disk_errors(folder):
             journal = InflightJournal(folder / "inflight")
         stack.callback(journal.close)
-        connection = Connection(folder / DATABASE_NAME, durable=durable)
+        connection = Connection(folder / DATABASE_NAME, durable=durable, cipher=cipher)
         stack.push_async_callback(connection.close)
         with _start_errors(folder, space):
             await connection.open()
@@ -97,6 +100,7 @@ async def open_store(
         parts.inflight = journal
         parts.bodies = BodyFiles(folder / "bodies", connection.numbers.next_body, durable=durable, cipher=cipher)
         parts.bodies.delete_unreferenced(start.files)
+        parts.conversion = Conversion(folder, writer, parts.bodies, cipher, start.keys)
         store = Store(parts, start)
         stack.push_async_callback(_close_writer, writer, store, _start_writer(writer))
         if start.check_later:

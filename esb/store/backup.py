@@ -17,9 +17,17 @@ from esb.store.operator.restored_copy import CopyMark
 from esb.store.outbox import accounting
 from esb.store.sqlite import migrations, open_checks
 from esb.store.sqlite.body_file import BodyFile
-from esb.store.sqlite.open_checks import DATABASE_NAME, as_disk_error, as_store_error, connect_read_only, fsync_folder
+from esb.store.sqlite.open_checks import (
+    DATABASE_NAME,
+    as_disk_error,
+    as_store_error,
+    connect_read_only,
+    find_store_cipher,
+    fsync_folder,
+)
 
 _BODIES = "SELECT file, sha256 FROM body WHERE file IS NOT NULL"
+_SHA256_BYTES = 32
 _PARTIAL_NAME = f"{DATABASE_NAME}.restored"
 
 
@@ -153,8 +161,12 @@ def copy_rows(source: sqlite3.Connection, copy: Path, at: float) -> None:
 def copy_bodies(rows: Path, bodies: Path, place: Path) -> None:
     """Copies the bodies that the rows name, and checks each."""
     place.mkdir(mode=0o700, exist_ok=True)
+    cipher, _ = find_store_cipher(place)
+    cipher = cipher if cipher.is_on else find_store_cipher(bodies)[0]
     with closing(sqlite3.connect(rows, isolation_level=None)) as db:
-        for name, digest in db.execute(_BODIES).fetchall():
+        for name, stored in db.execute(_BODIES).fetchall():
+            opened = cipher.open(stored)
+            digest = opened if opened is not None and len(opened) == _SHA256_BYTES else None
             try:
                 BodyFile(bodies, name).copy_to(place, digest)
             except BodyDamaged:

@@ -9,12 +9,13 @@ import threading
 from collections.abc import Iterator
 from pathlib import Path
 
+from esb.store.sqlite import body_table
 from esb.store.sqlite.body_file import body_file_of
 from esb.store.sqlite.locations import find_stores
 from esb.store.sqlite.open_checks import DATABASE_NAME, connect_read_only
 
 _REFERENCE = re.compile(r"([0-9a-f-]{36})\.(\d{1,15})\.([0-9a-f]{64})")
-_FOUND = """SELECT b.data, b.file, b.media FROM message m
+_FOUND = f"""SELECT {body_table.content()}, b.media FROM message m
 JOIN message k ON k.id = m.id OR (k.parent = m.id AND k.made = 'tap') JOIN body b ON b.id = k.body
 WHERE m.uid = ? AND b.size = ?"""
 

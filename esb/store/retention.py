@@ -25,9 +25,9 @@ from esb.store.outbox.accounting import (
     add_pruned_probe,
 )
 from esb.store.outbox.rows import IS_HELD, keyed_rows, pack, read_params, unpack_keys, unpack_values
-from esb.store.outbox.transaction import Transaction
+from esb.store.outbox.transaction import Transaction, delete_keyed
 from esb.store.sqlite import cursor_table
-from esb.store.sqlite.bulk_select import select_rows
+from esb.store.sqlite.bulk_select import select_containing, select_rows
 from esb.store.subjects.hold_terms import not_on_hold
 
 _ids = msgspec.json.Encoder().encode
@@ -216,11 +216,11 @@ def delete_bodies(transaction: Transaction, messages: Sequence[int], *, keep_sen
 
 def _prune_variables(db: sqlite3.Connection, ids: str | bytes) -> None:
     """Removes the stored variables of these messages and of their deliveries: they are payload, like the body."""
-    given = {"ids": ids, "key": VARIABLES_KEY.encode()}
-    sources = db.execute(f"SELECT id, source FROM message WHERE id IN {_IN_IDS} AND instr(source, :key)", given)
+    given, key = {"ids": ids}, VARIABLES_KEY.encode()
+    sources = select_containing(db, "source", f"FROM message WHERE id IN {_IN_IDS}", given, key)
     rows = [(pack(without_variables(unpack_values(source))), row) for row, source in sources]
     db.executemany("UPDATE message SET source = ? WHERE id = ?", rows)
-    found = db.execute(f"SELECT id, params FROM delivery WHERE message IN {_IN_IDS} AND instr(params, :key)", given)
+    found = select_containing(db, "params", f"FROM delivery WHERE message IN {_IN_IDS}", given, key)
     params = [(read_params(packed), row) for row, packed in found]
     rows = [(pack(replace(own, values=without_variables(own.values))), row) for own, row in params]
     db.executemany("UPDATE delivery SET params = ? WHERE id = ?", rows)
@@ -253,10 +253,7 @@ def delete_names(db: sqlite3.Connection, messages: Sequence[int]) -> None:
     """Deletes the business keys and file names by which a search finds these messages."""
     given = {"ids": _ids(messages)}
     keyed = db.execute(f"SELECT id, keys FROM message WHERE id IN {_IN_IDS} AND keys IS NOT NULL", given).fetchall()
-    db.executemany(
-        "DELETE FROM keyed WHERE value = ? AND name = ? AND message = ?",
-        [entry for row, keys in keyed for entry in keyed_rows(unpack_keys(keys), row)],
-    )
+    delete_keyed(db, [entry for row, keys in keyed for entry in keyed_rows(unpack_keys(keys), row)])
     db.execute(f"DELETE FROM file_name WHERE message IN {_IN_IDS}", given)
 
 

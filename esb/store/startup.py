@@ -13,6 +13,8 @@ from msgspec import Struct
 
 from esb.clock import Clock, SystemClock
 from esb.errors import StoreCorrupt
+from esb.store.encryption import row_conversion
+from esb.store.encryption.key_records import StoreKeys, read_keys
 from esb.store.operator import dead_letters, restored_copy
 from esb.store.outbox import engine_queries
 from esb.store.outbox.rows import RowNumbers
@@ -46,6 +48,7 @@ class StartReport(Struct, frozen=True, kw_only=True):
     crashes: Mapping[tuple[str, str], int]
     waiting: Mapping[str, tuple[int, int]]
     files: frozenset[str]
+    keys: StoreKeys
 
     @staticmethod
     def crash_key(key: str | bytes) -> str:
@@ -78,6 +81,7 @@ def begin_run(
         )
     jump = _clock_jump(db, clock)
     db.execute("BEGIN IMMEDIATE")
+    row_conversion.begin(db)
     transaction = Transaction(db, numbers, clock.now())
     poisoned = _count_crashes(transaction, journal)
     _shift_due_times(transaction)
@@ -104,6 +108,7 @@ def begin_run(
         crashes=crashes,
         waiting=engine_queries.waiting_by_target(db),
         files=frozenset(engine_queries.body_file_names(db)),
+        keys=read_keys(db),
     )
 
 

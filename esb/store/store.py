@@ -20,6 +20,7 @@ from esb.plugin.remote_steps import requested_route
 from esb.store.backlog import Backlog
 from esb.store.backup import back_up
 from esb.store.cluster import broker_sent, key_owner_messages
+from esb.store.encryption.conversion import Conversion
 from esb.store.maintenance import RetentionRule, StoreMaintenance
 from esb.store.operator import dead_letters, retarget
 from esb.store.operator.dead_letters import OperatorAction
@@ -49,12 +50,12 @@ from esb.store.records import (
     StoredPause,
 )
 from esb.store.retention import Pruned
-from esb.store.sqlite import cursor_table
+from esb.store.sqlite import body_table, cursor_table
 from esb.store.sqlite.body_files import MAX_INLINE_BYTES, BodyFiles
 from esb.store.sqlite.disk_reserve import DiskReserve
 from esb.store.sqlite.inflight_journal import InflightJournal
+from esb.store.sqlite.purge import purge_database
 from esb.store.startup import CRASH_MEMORY_S, StartReport, save_clock
-from esb.store.subjects.purge import purge_database
 from esb.store.unsaved_messages import UnsavedMessages
 from esb.store.writer import Writer, unstorable_error
 
@@ -86,7 +87,19 @@ def body_files(message: NewMessage) -> list[str]:
 class StoreParts:
     """The parts of a store, as `open_store` puts them together."""
 
-    __slots__ = ("backlog", "bodies", "cipher", "clock", "folder", "inflight", "numbers", "readers", "space", "writer")
+    __slots__ = (
+        "backlog",
+        "bodies",
+        "cipher",
+        "clock",
+        "conversion",
+        "folder",
+        "inflight",
+        "numbers",
+        "readers",
+        "space",
+        "writer",
+    )
 
     def __init__(
         self, folder: Path, clock: Clock, writer: Writer, readers: Readers, backlog: Backlog, space: DiskReserve
@@ -100,6 +113,7 @@ class StoreParts:
         self.numbers: RowNumbers
         self.bodies: BodyFiles
         self.cipher: Cipher
+        self.conversion: Conversion
         self.inflight: InflightJournal
 
 
@@ -120,7 +134,7 @@ class Store:
         self.clock = parts.clock
         self.inflight = parts.inflight
         self.bodies = parts.bodies
-        self.cipher = parts.cipher
+        self.cipher, self.conversion = parts.cipher, parts.conversion
         self.clock_jump = start.clock_jump
         self.clean_start = start.clean
         self.poisoned = start.poisoned
@@ -446,7 +460,7 @@ class Store:
             yield piece
 
     async def _locate_body(self, body_id: int) -> tuple[bytes | None, str]:
-        found = await self._readers.read(engine_queries.locate_body, body_id)
+        found = await self._readers.read(body_table.locate, body_id)
         if found is None:
             raise StoreError(f"body {body_id} is deleted")
         return found[0], found[1] or ""

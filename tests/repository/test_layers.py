@@ -222,7 +222,7 @@ def test_the_tree_is_as_the_table_says():
     packages = {path.name for path in entries if path.is_dir()}
     assert packages == {name for names in LAYERS for name in names.split() if (ROOT / "esb" / name).is_dir()}
     assert len(packages) <= 14
-    assert len(entries) - len(packages) <= 8
+    assert len(entries) - len(packages) <= 9
     plugins = {path.name for path in (ROOT / "plugins").iterdir() if path.is_dir() and path.name != "__pycache__"}
     assert plugins == {name.removeprefix("plugins/") for name in re.findall(r"`(plugins/\w+)/`", PACKAGES)}
 

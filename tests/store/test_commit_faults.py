@@ -48,7 +48,7 @@ def faulty(monkeypatch: pytest.MonkeyPatch) -> Iterator[type[Faulty]]:
     connect = connection.aiosqlite.connect
 
     def with_faults(place: Any, **options: Any) -> Any:
-        return connect(place, **options) if "uri" in options else connect(place, factory=Faulty, **options)
+        return connect(place, **options) if "uri" in options else connect(place, **options | {"factory": Faulty})
 
     monkeypatch.setattr(connection.aiosqlite, "connect", with_faults)
     yield Faulty

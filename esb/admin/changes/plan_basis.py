@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from esb.config.locations import last_good_files, plugins_folder, restore_config
 from esb.config.model import Config
 from esb.config.with_plugins import load_config_plugins, load_last_good
-from esb.errors import ConfigError, EsbError, StoreError
+from esb.errors import ConfigError, EsbError, StoreError, StoreKeyMissing
 from esb.plugin.registry import Registry
 from esb.routing.dry_run.replan import load_definition
 from esb.store import open_reader
@@ -91,6 +91,8 @@ def load_stored_config(
                 same_plugins = plugins_folder(file, text) == plugins_folder(wanted.file)
                 plugins = registry if same_plugins else load_config_plugins(file, text)
                 return load_definition(file, plugins, stored, folder), plugins
+        except StoreKeyMissing:
+            raise
         except (StoreError, ConfigError):
             continue
     return None

@@ -9,9 +9,9 @@ from esb.admin.serializers import BodyJson, format_time, with_whole_size
 from esb.admin.store_access import StoreAccess
 from esb.delivery.sent_record import MAX_ANSWER_BYTES
 from esb.store.operator.message_queries import DeliveryRow
-from esb.store.outbox import engine_queries
 from esb.store.outbox.sent_records import StoredSent
 from esb.store.records import SentRecord
+from esb.store.sqlite import body_table
 
 
 class SentJson(TypedDict):
@@ -38,7 +38,7 @@ async def describe_sent(
     if sent is None:
         return {"sent": None}
     record = sent.record
-    place = None if record.size is None else await access.query(engine_queries.locate_body, sent.body_id)
+    place = None if record.size is None else await access.query(body_table.locate, sent.body_id)
     body = None if place is None else await access.read_shown(*place, cut)
     redactor = redactor.with_body(body).with_placeholders(record.values)
     view: SentJson = {

@@ -7,6 +7,7 @@ import sqlite3
 from collections.abc import Mapping, Sequence
 from typing import Literal
 
+from esb.store.encryption.sealing import index_of
 from esb.store.outbox.rows import MAYBE_SENT_NOTE, RELEASED_NOTE
 from esb.store.outbox.transaction import Transaction, read_deliveries
 from esb.store.records import StoredDelivery
@@ -101,7 +102,7 @@ def read_followers(db: sqlite3.Connection, heads: Sequence[StoredDelivery], limi
 
 
 def _ready_followers(db: sqlite3.Connection, head: StoredDelivery, limit: int) -> list[int]:
-    line = db.execute(_LINE, (head.target, head.order_key, limit + 1)).fetchall()
+    line = db.execute(_LINE, (head.target, head.order_key and index_of(db, head.order_key), limit + 1)).fetchall()
     if not line or line[0][0] != head.row:
         return []
     ready = itertools.takewhile(lambda row: row[1] == "due" and row[2] is None, line[1:])

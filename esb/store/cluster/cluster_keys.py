@@ -7,6 +7,8 @@ from collections.abc import Collection, Sequence
 
 from msgspec import Struct
 
+from esb.store.encryption.key_names import open_tail, stored_name
+from esb.store.encryption.sealing import cipher_of
 from esb.store.outbox.idempotency import IS_KEY
 from esb.store.outbox.transaction import Transaction
 
@@ -42,7 +44,11 @@ class ClusterKey(Struct, frozen=True, array_like=True):
 def read_pending(db: sqlite3.Connection, node: str, limit: int, excluded: Collection[int]) -> dict[int, ClusterKey]:
     """The keys of messages that wait for the group's decision, by the message's row."""
     found = db.execute(_PENDING, (limit + len(excluded),)).fetchall()
-    return {row[4]: ClusterKey(row[0], row[1], node, row[2], row[3]) for row in found if row[4] not in excluded}
+    return {
+        row: ClusterKey(open_tail(cipher_of(db), scope), key, node, sha256, expires)
+        for scope, key, sha256, expires, row in found
+        if row not in excluded
+    }
 
 
 def claim_keys(transaction: Transaction, keys: Sequence[ClusterKey]) -> list[ClusterKey]:
@@ -52,20 +58,22 @@ def claim_keys(transaction: Transaction, keys: Sequence[ClusterKey]) -> list[Clu
 
 
 def _claim_key(transaction: Transaction, item: ClusterKey) -> ClusterKey:
-    found = transaction.db.execute(_READ_OWNER, (item.scope, item.key)).fetchone()
+    name = stored_name(transaction.db, (item.scope, item.key), "keyring")
+    found = transaction.db.execute(_READ_OWNER, name).fetchone()
     if found is not None and found[2] > transaction.now:
         return ClusterKey(item.scope, item.key, *found)
-    transaction.db.execute(_SAVE_OWNER, (item.scope, item.key, item.node, item.sha256, item.expires))
+    transaction.db.execute(_SAVE_OWNER, (*name, item.node, item.sha256, item.expires))
     return item
 
 
 def save_owners(transaction: Transaction, keys: Sequence[tuple[ClusterKey, str]], node: str) -> int:
     """Saves the owners of keys, each with the name of its node, so that any node can answer. Messages of this node that
     waited for them go on or become duplicates; returns how many."""
-    count = 0
+    db, count = transaction.db, 0
     for item, name in keys:
-        transaction.db.execute(_SAVE_OWNER, (item.scope, item.key, item.node, item.sha256, item.expires))
-        for row, sha256 in transaction.db.execute(_WAITING, (item.scope, item.key)).fetchall():
+        key = item.scope, item.key
+        db.execute(_SAVE_OWNER, (*stored_name(db, key, "keyring"), item.node, item.sha256, item.expires))
+        for row, sha256 in db.execute(_WAITING, stored_name(db, key)).fetchall():
             other = f"{KEY_DUPLICATE if sha256 == item.sha256 else KEY_CONFLICT}{name}"
             stage = KEY_OWNED if item.node == node else other
             transaction.db.execute("UPDATE message SET stage = ? WHERE id = ?", (stage, row))

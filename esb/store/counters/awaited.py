@@ -11,6 +11,7 @@ from typing import Final, Literal
 from msgspec import Struct
 
 from esb.plugin.numbering import Acknowledgement, Awaited
+from esb.store.encryption.statements import any_form, opened
 from esb.store.outbox.transaction import Transaction
 
 ENDED_LIFETIME_S: Final = 90 * 86400.0
@@ -32,11 +33,12 @@ attempt = iif(state = 'unsent', excluded.attempt, ''), sent = iif(state = 'unsen
 due = iif(state = 'unsent', excluded.due, due), expires = max(expires, excluded.expires),
 state = iif(state = 'unsent', excluded.state, state)"""
 _WITHDRAW = "UPDATE awaited SET state = 'unsent' WHERE id = ? AND attempt = ? AND state = 'waiting'"
-_BEST_MATCH = """SELECT id, messages FROM awaited WHERE {}
-ORDER BY answer <> :answer, state <> 'waiting', iif(state = 'waiting', rowid, -rowid) LIMIT 1"""
+_KEY = any_form(":key")
+_BEST_MATCH = f"""SELECT id, messages FROM awaited WHERE {{}}
+ORDER BY {opened("answer")} <> :answer, state <> 'waiting', iif(state = 'waiting', rowid, -rowid) LIMIT 1"""
 """The entry that has had this answer, else the oldest that waits, else the newest: own numbers may repeat."""
-_ANSWER = """UPDATE awaited SET state = :state, reason = :reason, answer = :answer, expires = :expires
-WHERE {} AND messages = :messages AND answer <> :answer AND state <> 'refused'
+_ANSWER = f"""UPDATE awaited SET state = :state, reason = :reason, answer = :answer, expires = :expires
+WHERE {{}} AND messages = :messages AND {opened("answer")} <> :answer AND state <> 'refused'
 AND (id = :id OR state = 'waiting' OR (:is_envelope AND state <> 'closed'))"""
 _CLOSE = "UPDATE awaited SET state = 'closed', expires = :expires WHERE {} RETURNING title"
 
@@ -92,7 +94,7 @@ def record(transaction: Transaction, answer: Acknowledgement) -> bool:
     """Ends the wait, or notes the refusal. Returns False when nothing with this key was sent. A refusal stays until an
     operator closes it. An accepted envelope ends no wait for its parts."""
     db, given = transaction.db, {"key": answer.key, "answer": answer.id}
-    for condition, is_envelope in (("key = :key", False), ("envelope = :key AND envelope <> ''", True)):
+    for condition, is_envelope in ((f"key IN {_KEY}", False), (f"envelope IN {_KEY} AND envelope <> ''", True)):
         found = db.execute(_BEST_MATCH.format(condition), given).fetchone()
         if found is None:
             continue

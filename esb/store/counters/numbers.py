@@ -10,6 +10,8 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
+from esb.store.encryption.sealing import index_of
+from esb.store.encryption.statements import opened
 from esb.store.outbox.transaction import Transaction
 from esb.store.sqlite import cursor_table
 
@@ -29,8 +31,8 @@ _SAVE_TICKET = """INSERT INTO counted (ticket, numbers, expires) VALUES (?, ?, ?
 ON CONFLICT DO UPDATE SET numbers = excluded.numbers, expires = max(expires, excluded.expires)"""
 _RAISE = """INSERT INTO counter (name, last, at) VALUES (?, ?, ?)
 ON CONFLICT DO UPDATE SET last = excluded.last, at = excluded.at WHERE excluded.last > last"""
-_RETRY = """UPDATE delivery INDEXED BY delivery_due SET due = :now
-WHERE state = 'due' AND due IS NOT NULL AND due > :now AND error LIKE :reason RETURNING target"""
+_RETRY = f"""UPDATE delivery INDEXED BY delivery_due SET due = :now
+WHERE state = 'due' AND due IS NOT NULL AND due > :now AND {opened("error")} LIKE :reason RETURNING target"""
 _decode = msgspec.msgpack.Decoder(tuple[list[str], list[int]]).decode
 
 
@@ -98,8 +100,8 @@ def read_doubt(db: sqlite3.Connection) -> str:
 
 def read_counters(db: sqlite3.Connection, name: str | None = None) -> list[Counter]:
     """All counters by name, or the one with this name."""
-    doubt, given = read_doubt(db), () if name is None else (name,)
-    rows = db.execute(f"SELECT * FROM counter {'WHERE name = ?' if given else ''} ORDER BY name", given)
+    doubt, given = read_doubt(db), () if name is None else (index_of(db, name),)
+    rows = db.execute(f"SELECT * FROM counter {'WHERE name = ?' if given else ''} ORDER BY {opened('name')}", given)
     return [Counter(found, last, at, "" if confirmed else doubt) for found, last, at, confirmed in rows]
 
 

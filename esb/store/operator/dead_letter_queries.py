@@ -10,6 +10,8 @@ from typing import Any, Literal
 from msgspec import Struct
 
 from esb.config.contracts.waivers import broken_rules
+from esb.store.encryption.sealing import index_of
+from esb.store.encryption.statements import opened
 from esb.store.operator.message_queries import (
     IN_ROUTES,
     MESSAGE,
@@ -25,6 +27,7 @@ from esb.store.operator.message_queries import (
     message_row,
 )
 from esb.store.outbox.rows import ENDED_IN_PLANNING, IS_HELD, Row, read_params, unpack_values
+from esb.store.sqlite import body_table
 
 Kind = Literal["delivery", "message"]
 
@@ -112,8 +115,8 @@ class DeadLetterRecord(Struct, frozen=True, kw_only=True):
 
 
 _NAMES = {
-    "d": "m.route || '/' || d.target || '/' || coalesce(d.fingerprint, '')",
-    "m": "m.route || '/' || coalesce(m.fingerprint, '')",
+    "d": f"m.route || '/' || d.target || '/' || coalesce({opened('d.fingerprint')}, '')",
+    "m": f"m.route || '/' || coalesce({opened('m.fingerprint')}, '')",
 }
 """The names of groups: similar errors within a route, and for deliveries at one target."""
 # The first terms repeat the condition of the index: SQLite does not see by itself that it covers one state.
@@ -135,13 +138,13 @@ _TERMS = {
     "since": "m.accepted_at >= :since",
     "until": "m.accepted_at < :until",
 }
-_DELIVERY_GROUPS = f"""SELECT {_NAMES["d"]}, m.route, d.target, d.state, max(d.error), count(*),
+_DELIVERY_GROUPS = f"""SELECT {_NAMES["d"]}, m.route, d.target, d.state, max({opened("d.error")}), count(*),
 min(m.accepted_at), max(m.accepted_at), max(d.id) {_HELD_DELIVERIES}"""
-_MESSAGE_GROUPS = f"""SELECT {_NAMES["m"]}, m.route, '', m.state, max(m.reason), count(*),
+_MESSAGE_GROUPS = f"""SELECT {_NAMES["m"]}, m.route, '', m.state, max({opened("m.reason")}), count(*),
 min(m.accepted_at), max(m.accepted_at), max(m.id) FROM message m INDEXED BY message_held {_HELD_MESSAGES}"""
 
-_WITHOUT_TARGET = """SELECT target, sum(error LIKE 'no-target:%'), count(*) FROM delivery INDEXED BY delivery_held
-WHERE state IN ('dead', 'parked') AND state = 'parked' GROUP BY target"""
+_WITHOUT_TARGET = f"""SELECT target, sum({opened("error")} LIKE 'no-target:%'), count(*)
+FROM delivery INDEXED BY delivery_held WHERE state IN ('dead', 'parked') AND state = 'parked' GROUP BY target"""
 _HELD_BY_ROUTE = "SELECT route, sum(n) FROM held_group WHERE state = :state AND target = '' GROUP BY route"
 _COUNTED_GROUPS = """SELECT state, route, target, fingerprint, n FROM held_group
 WHERE state IN (?, ?) AND route = coalesce(?, route) AND target = coalesce(?, target)"""
@@ -182,6 +185,7 @@ def _read_counted_groups(db: sqlite3.Connection, box: HeldQueue, which: Selectio
         state, route, target, mark = key
         name = f"{route}/{target}/{mark}" if target else f"{route}/{mark}"
         if which.fingerprint in (None, name) and which.has_route(route):
+            key[3] = index_of(db, mark)
             (first, _), (last, row) = (db.execute(_GROUP_END.format(way), key).fetchone() for way in ("ASC", "DESC"))
             query = "SELECT error FROM delivery WHERE id = ?" if target else "SELECT reason FROM message WHERE id = ?"
             (reason,) = db.execute(query, (row,)).fetchone()
@@ -406,7 +410,7 @@ def _body(db: sqlite3.Connection, number: int | None, media: str | None = None) 
     """A stored body. `media` is the delivery's own media type, where it shares the bytes with its message."""
     if number is None:
         return None
-    row = db.execute("SELECT id, data, file, size, media FROM body WHERE id = ?", (number,)).fetchone()
+    row = db.execute(f"SELECT id, {body_table.content()}, size, media FROM body b WHERE id = ?", (number,)).fetchone()
     return None if row is None else DeadLetterBody(row[0], row[1], row[2], row[3], media or row[4])
 
 

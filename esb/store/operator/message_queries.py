@@ -10,9 +10,11 @@ from typing import Any, Literal
 from msgspec import Struct
 
 from esb.store.cluster import broker_sent
+from esb.store.encryption.statements import any_form, opened
 from esb.store.outbox.accounting import ROUTE_FIGURES, TARGET_FIGURES
 from esb.store.outbox.engine_queries import next_due, oldest_accepted
 from esb.store.outbox.rows import HELD_STATES, IS_HELD, Row, unpack_keys, unpack_texts, unpack_values
+from esb.store.sqlite import body_table
 from esb.store.sqlite.bulk_select import select_rows
 
 HeldQueue = Literal["dead", "parked", "quarantine"]
@@ -148,18 +150,20 @@ _TERMS = {
     "until": "+m.accepted_at < :until",
     "after": "m.id < :after",
     "table": "substr(m.table_hash, 1, length(:table)) = :table",
-    "key": """m.id IN (SELECT message FROM keyed WHERE value = :key
-UNION SELECT message FROM keyed WHERE value = :value AND name = :name UNION SELECT id FROM message WHERE uid = :key)""",
+    "key": f"""m.id IN (SELECT message FROM keyed WHERE value IN {any_form(":key")}
+UNION SELECT message FROM keyed WHERE value IN {any_form(":value")} AND name = :name
+UNION SELECT id FROM message WHERE uid = :key)""",
 }
 """The `+` keeps SQLite from the index by time, whose rows it would have to sort."""
-_MORE = """SELECT m.headers, m.source, m.caller, m.table_hash, m.trace, m.body, b.data, b.file, b.media, p.uid, r.uid,
-m.edited FROM message m LEFT JOIN body b ON b.id = m.body LEFT JOIN message p ON p.id = m.parent
+_MORE = f"""SELECT m.headers, m.source, m.caller, m.table_hash, m.trace, m.body, {body_table.content()}, b.media,
+p.uid, r.uid, m.edited FROM message m LEFT JOIN body b ON b.id = m.body LEFT JOIN message p ON p.id = m.parent
 LEFT JOIN message r ON r.id = m.root WHERE m.id = ?"""
 _DELIVERY = """SELECT d.id, m.uid, d.target, d.nr, d.round, m.route, d.state, d.error, d.note, d.attempts, d.crashes,
 d.due, d.order_key, m.accepted_at, d.ended_at, d.size, d.edited, d.fingerprint, d.holder FROM delivery d
 JOIN message m ON m.id = d.message"""
-_ACTIONS = """SELECT at, actor, what, object, why FROM action WHERE (?1 IS NULL OR actor = ?1)
-AND (?2 IS NULL OR what = ?2) AND (?3 IS NULL OR instr(lower(object || char(10) || why), lower(?3)))
+_ACTIONS = f"""SELECT at, actor, what, object, why FROM action WHERE (?1 IS NULL OR actor = ?1)
+AND (?2 IS NULL OR what = ?2)
+AND (?3 IS NULL OR instr(lower({opened("object")} || char(10) || {opened("why")}), lower(?3)))
 AND (?4 IS NULL OR at >= ?4) AND (?5 IS NULL OR at < ?5) ORDER BY rowid DESC LIMIT ?6"""
 _ATTEMPTS = "SELECT n, at, node, class, code, place, params, ms FROM attempt WHERE delivery = ? ORDER BY n"
 
@@ -420,16 +424,16 @@ def past_pauses(db: sqlite3.Connection, limit: int = 2000) -> dict[str, list[tup
 
 def last_action_times(db: sqlite3.Connection, what: str, things: Sequence[str]) -> dict[str, float]:
     """The time of the last action of this kind for each of the things that had one."""
-    query = (
-        "SELECT object, max(at) FROM action WHERE what = ? AND object IN (SELECT value FROM json_each(?)) GROUP BY 1"
-    )
+    query = f"""SELECT {opened("object")}, max(at) FROM action
+WHERE what = ? AND {opened("object")} IN (SELECT value FROM json_each(?)) GROUP BY 1"""
     return dict(db.execute(query, (what, json.dumps(things)))) if things else {}
 
 
 def last_action(db: sqlite3.Connection, what: str, thing: str) -> ActionRow | None:
     """The last action of this kind on this thing; None when there was none."""
     row = db.execute(
-        "SELECT at, actor, what, object, why FROM action WHERE what = ? AND object = ? ORDER BY rowid DESC LIMIT 1",
+        f"SELECT at, actor, what, object, why FROM action WHERE what = ? AND {opened('object')} = ?"
+        " ORDER BY rowid DESC LIMIT 1",
         (what, thing),
     ).fetchone()
     return None if row is None else ActionRow(*row)

@@ -15,9 +15,11 @@ from typing import Any, Final
 from msgspec import Struct
 
 from esb.plugin.remote_steps import requested_route
+from esb.store.encryption.statements import any_form, opened
 from esb.store.operator.message_queries import IN_ROUTES, MESSAGE, MessageRow, list_routes, message_row
 from esb.store.outbox.file_names import fold_text
 from esb.store.outbox.rows import HELD_STATES, IS_HELD, unpack_texts, unpack_values
+from esb.store.sqlite import body_table
 from esb.store.sqlite.bulk_select import select_rows
 from esb.store.sqlite.open_checks import primary_code
 
@@ -43,17 +45,17 @@ SELECT message FROM delivery WHERE target = :target AND state = 'forwarded' UNIO
 SELECT message FROM delivery WHERE target = :target AND state IN ('dead', 'parked') AND state = 'parked'
 ) ORDER BY +message DESC"""
 """The open deliveries of a target, by the indexes of its lane. One without a due time waits in the line of its key."""
-_KEY_START = """SELECT message FROM keyed WHERE value >= :start{n} AND value < :end{n}
-AND +name IN (SELECT value FROM json_each(:names{n}))"""
-_FILE_NAME = "instr(f.name, :folded)"
-_MESSAGE_REASON = "r.reason <> '' AND r.reason LIKE :pattern ESCAPE '\\'"
-_DELIVERY_REASON = "d.error <> '' AND d.error LIKE :pattern ESCAPE '\\'"
-_ATTEMPT = "(instr(lower(a.params), :ascii) OR a.code = upper(:folded))"
+_KEY_START = f"""SELECT message FROM keyed WHERE +name IN (SELECT value FROM json_each(:names{{n}}))
+AND {opened("value")} BETWEEN :start{{n}} AND :end{{n}}"""
+_FILE_NAME = f"instr({opened('f.name')}, :folded)"
+_MESSAGE_REASON = f"r.reason <> '' AND {opened('r.reason')} LIKE :pattern ESCAPE '\\'"
+_DELIVERY_REASON = f"d.error <> '' AND {opened('d.error')} LIKE :pattern ESCAPE '\\'"
+_ATTEMPT = f"(instr(lower({opened('a.params')}), :ascii) OR a.code = upper(:folded))"
 _TEXTS = """SELECT d.target, d.error, a.code, a.params FROM delivery d LEFT JOIN attempt a ON a.delivery = d.id
 WHERE d.message = ? ORDER BY d.id, a.n DESC"""
 _DELIVERIES = "SELECT * FROM delivery WHERE message IN (SELECT value FROM json_each(?))"
-_ORIGIN = """SELECT m.source, b.data, b.file, b.media, m.headers FROM message m LEFT JOIN body b ON b.id = m.body
-WHERE m.id = ?"""
+_ORIGIN = f"""SELECT m.source, {body_table.content()}, b.media, m.headers FROM message m
+LEFT JOIN body b ON b.id = m.body WHERE m.id = ?"""
 
 Position = tuple[float, int]
 """The place of a message in the order of a search: the time of its acceptance, and its row."""
@@ -277,7 +279,7 @@ def _content_criteria(search: Search) -> list[Criterion]:
     lists += ["SELECT id FROM message WHERE instr(uid, :part)"] if search.uid_part else []
     criteria = [Criterion(rows, f"+m.id IN ({rows})") for rows in lists]
     for n in range(len(search.keys)):
-        keyed = f"k.value = :value{n} AND k.name = :name{n} AND k.message = m.id"
+        keyed = f"k.value IN {any_form(f':value{n}')} AND k.name = :name{n} AND k.message = m.id"
         term = f"{keyed} AND m.route NOT IN (SELECT value FROM json_each(:not{n}))"
         rows = f"SELECT k.message FROM keyed k CROSS JOIN message m WHERE {term} ORDER BY k.message DESC"
         criteria.append(Criterion(rows, f"EXISTS (SELECT 1 FROM keyed k WHERE {term})"))

@@ -9,6 +9,7 @@ from typing import Final, Literal
 
 from msgspec import Struct
 
+from esb.store.encryption.sealing import cipher_of
 from esb.store.operator.dead_letters import OperatorAction, log_action
 from esb.store.operator.message_queries import delivery_id, find_delivery, last_action_times
 from esb.store.operator.replay import UNSENT, EncodedOutput
@@ -104,8 +105,9 @@ def find_conflicts(db: sqlite3.Connection, wanted: Mapping[str, Sequence[Encoded
     query = "SELECT message, target, nr, order_key FROM delivery WHERE id = ?"
     rows = {name: row for name in wanted if (row := db.execute(query, (find_delivery(db, name),)).fetchone())}
     keys = [item.order_key for name in rows for item in wanted[name] if item.target and item.order_key is not None]
+    keys = [form for key in keys for form in cipher_of(db).index_forms(key)]
     later = db.execute(_LATEST, (min(row[0] for row in rows.values()), json.dumps(keys))).fetchall() if keys else ()
-    latest = {(target, key): message for target, key, message in later}
+    latest = {(target, key): message for target, key, message in sorted(later)}
     return {name: found for name, row in rows.items() if (found := _find_conflict(db, row, wanted[name], latest))}
 
 

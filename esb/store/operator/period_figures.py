@@ -11,6 +11,7 @@ from typing import Final
 from msgspec import Struct
 
 from esb.config.contracts.waivers import broken_rules
+from esb.store.encryption.statements import opened
 from esb.store.old_records import HOURLY_HOURS
 from esb.store.outbox.accounting import IS_PROBE, PROBED_DELIVERIES, PROBED_MESSAGES, PRUNED_PREFIX, hour_of
 from esb.store.outbox.rows import IS_HELD, unpack_values
@@ -44,8 +45,8 @@ _BUCKET = " ".join(f"WHEN seconds <= {bound} THEN {number}" for number, bound in
 _DELAYS = f"""SELECT target, CASE {_BUCKET} ELSE {len(DELAY_BOUNDS_S)} END, count(*), sum(seconds) FROM (
 SELECT d.target, max(0, d.ended_at - coalesce(nullif(d.since, 0), m.accepted_at)) AS seconds
 FROM message m CROSS JOIN delivery d ON d.message = m.id WHERE {_IN_PERIOD} AND d.state = 'delivered') GROUP BY 1, 2"""
-_DECISIONS = f"""SELECT route, trace, count(*) FROM message m WHERE {_IN_PERIOD}
-AND instr(trace, CAST('cases' AS BLOB)) GROUP BY 1, 2"""
+_DECISIONS = f"""SELECT route, {opened("trace")}, count(*) FROM message m WHERE {_IN_PERIOD}
+AND instr({opened("trace")}, CAST('cases' AS BLOB)) GROUP BY 1, 2"""
 
 
 class Cause(Struct, frozen=True):

@@ -8,12 +8,13 @@ import msgspec
 
 from esb.store.operator.message_queries import Journey, journey
 from esb.store.records import SentRecord
+from esb.store.sqlite import body_table
 
 StoredBody = tuple[bytes | None, str | None]
 """The bytes of a body, or its file."""
 
 _RECEIVED = "SELECT uid FROM message WHERE route = ? AND made = 'source' AND +accepted_at >= ? ORDER BY id DESC LIMIT ?"
-_SENT = """SELECT s.record, d.state = 'dead', b.data, b.file, o.data, o.file FROM sent s
+_SENT = f"""SELECT s.record, d.state = 'dead', {body_table.content()}, {body_table.content("o")} FROM sent s
 JOIN delivery d ON d.id = s.delivery LEFT JOIN body b ON b.id = s.body
 LEFT JOIN message m ON m.id = d.message LEFT JOIN body o ON o.id = m.body AND o.id <> coalesce(s.body, -1)
 WHERE d.target = ? AND d.state IN ('delivered', 'dead') AND d.ended_at >= ?

@@ -12,6 +12,7 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.store.encryption.statements import opened
 from esb.store.operator.dead_letter_queries import Selection
 from esb.store.operator.dead_letters import OperatorAction, log_action, release_deliveries, resend
 from esb.store.operator.message_queries import DeliveryRow, deliveries, delivery_id, find_delivery, list_routes
@@ -27,8 +28,8 @@ _NAME = "SELECT m.uid, d.target, d.nr, d.round FROM delivery d JOIN message m ON
 _ROUNDS = "SELECT id, state FROM delivery WHERE message = ? AND target = ? AND nr = ? ORDER BY round"
 _ENDED = """UPDATE delivery SET state = 'superseded', due = NULL, error = ?, fingerprint = NULL, ended_at = ?
 WHERE id = ?"""
-_KNOWN = """SELECT target, nr, CASE WHEN state = 'superseded' AND error LIKE 'replayed to %' THEN id END FROM delivery
-WHERE message = ? AND round = 0"""
+_KNOWN = f"""SELECT target, nr, CASE WHEN state = 'superseded' AND {opened("error")} LIKE 'replayed to %' THEN id END
+FROM delivery WHERE message = ? AND round = 0"""
 _REVIVE = """UPDATE delivery SET state = 'due', due = ?, since = ?, expires = ?, order_key = ?, seq = ?, line = ?,
 attempts = 0, error = '', batch = '', ended_at = NULL WHERE id = ?"""
 _OTHER = "UPDATE delivery SET edited = ?, size = ?, params = ? WHERE id = ?"

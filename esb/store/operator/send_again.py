@@ -5,14 +5,16 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Sequence
 
+from esb.store.encryption.statements import opened
 from esb.store.operator.dead_letters import OperatorAction, log_action
 from esb.store.operator.replay import Output, resend_outputs
 from esb.store.operator.replay_runs import is_unchanged
 from esb.store.outbox.continuation import plan_again
 from esb.store.outbox.transaction import Transaction
 
-_DROPPED = """SELECT id, route, accepted_at FROM message m WHERE uid = ? AND state = 'dropped' AND body IS NOT NULL
-AND made IN ('source', 'part', 'route') AND reason NOT LIKE '%duplicate%' AND reason NOT LIKE 'discarded%'
+_DROPPED = f"""SELECT id, route, accepted_at FROM message m WHERE uid = ? AND state = 'dropped' AND body IS NOT NULL
+AND made IN ('source', 'part', 'route') AND {opened("reason")} NOT LIKE '%duplicate%'
+AND {opened("reason")} NOT LIKE 'discarded%'
 AND NOT EXISTS (SELECT 1 FROM delivery WHERE message = m.id) AND NOT EXISTS (SELECT 1 FROM message WHERE parent = m.id)
 """
 

@@ -10,6 +10,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
+from esb.store.encryption.sealing import index_of
 from esb.store.outbox.transaction import Transaction
 
 MAX_CHANGES, MAX_CONTENTS = 1000, 50
@@ -105,4 +106,5 @@ def prune_uses(transaction: Transaction) -> None:
 def read_uses(db: sqlite3.Connection, name: str, keys: Sequence[str]) -> dict[str, tuple[int, float]]:
     """The count and the last time of these rows."""
     query = "SELECT key, n, last FROM row_use WHERE name = ? AND key IN (SELECT value FROM json_each(?))"
-    return {key: (n, last) for key, n, last in db.execute(query, (name, msgspec.json.encode(keys).decode()))}
+    listed = msgspec.json.encode([index_of(db, key) for key in keys]).decode()
+    return {key: (n, last) for key, n, last in db.execute(query, (name, listed))}

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
+from esb.store.encryption.sealing import index_of
 from esb.store.outbox import idempotency, ordering
 from esb.store.outbox.continuation import commit_progress, draft_parts
 from esb.store.outbox.engine_queries import read_staged
@@ -141,16 +142,20 @@ def _add_message(transaction: Transaction, parent: int, new: NewMessage) -> list
 def _save_group(db: sqlite3.Connection, group: AggregationGroup) -> None:
     name = group.name
     if group.state is None:
-        given = (name.route, name.step, name.key, group.number)
+        given = (name.route, name.step, index_of(db, name.key), group.number)
         db.execute("DELETE FROM state WHERE route = ? AND step = ? AND key = ? AND round = ?", given)
         return
     row = (*name, group.number, group.state, group.due, group.held, group.since, group.config_hash, group.about)
     db.execute(_SAVE_GROUP, row)
 
 
+def _as_stored(db: sqlite3.Connection, name: GroupKey) -> tuple[str, str, str, int]:
+    return name.route, name.step, index_of(db, name.key), name.version
+
+
 def read_groups(db: sqlite3.Connection, names: Sequence[GroupKey]) -> dict[GroupKey, AggregationGroup]:
     """The groups of these keys, where there are any."""
-    found = (db.execute(_FIND, name).fetchone() for name in names)
+    found = (db.execute(_FIND, _as_stored(db, name)).fetchone() for name in names)
     return {group.name: group for group in (_group(row) for row in found if row is not None)}
 
 
@@ -241,7 +246,9 @@ def end_groups(transaction: Transaction, keys: Sequence[GroupKey]) -> None:
     """Makes these groups due now, whatever they wait for."""
     query = """UPDATE state SET due = ? WHERE route = ? AND step = ? AND key = ? AND version = ?
     AND (due IS NULL OR due > ?)"""
-    transaction.db.executemany(query, [(transaction.now, *name, transaction.now) for name in keys])
+    transaction.db.executemany(
+        query, [(transaction.now, *_as_stored(transaction.db, name), transaction.now) for name in keys]
+    )
 
 
 def end_step_groups(transaction: Transaction, route: str, step: str, version: int, limit: int) -> int:

@@ -25,11 +25,12 @@ from esb.store.outbox.rows import (
     pack,
     unpack_keys,
 )
-from esb.store.outbox.transaction import Transaction
+from esb.store.outbox.transaction import Transaction, delete_keyed
 from esb.store.records import NewBody, NewMessage, Progress, StoredDelivery
+from esb.store.sqlite import body_table
 
-_PARENTS = """SELECT m.id, m.parts, m.stage, m.state, m.root, coalesce(m.edited, m.body), b.size, b.media, b.data,
-b.file, m.trace FROM message m LEFT JOIN body b ON b.id = coalesce(m.edited, m.body)
+_PARENTS = f"""SELECT m.id, m.parts, m.stage, m.state, m.root, coalesce(m.edited, m.body), b.size, b.media,
+{body_table.content()}, m.trace FROM message m LEFT JOIN body b ON b.id = coalesce(m.edited, m.body)
 WHERE m.id IN (SELECT value FROM json_each(?))"""
 _ASKED = "SELECT message, state FROM delivery WHERE message IN (SELECT value FROM json_each(?)) AND ended_at IS NULL"
 _UPDATE = """UPDATE message SET stage = ?, state = ?, reason = ?, parts = ?, trace = ?, open = ?, worst = ?,
@@ -172,7 +173,7 @@ def _save_new_plan(db: sqlite3.Connection, progress: Progress) -> None:
         db.execute("UPDATE message SET table_hash = ? WHERE id = ?", (progress.config_hash, row))
     if progress.keys:
         before = unpack_keys(db.execute("SELECT keys FROM message WHERE id = ?", (row,)).fetchone()[0])
-        db.executemany("DELETE FROM keyed WHERE value = ? AND name = ? AND message = ?", keyed_rows(before, row))
+        delete_keyed(db, keyed_rows(before, row))
         db.executemany(
             "INSERT OR IGNORE INTO keyed (value, name, message) VALUES (?, ?, ?)", keyed_rows(progress.keys, row)
         )

@@ -7,6 +7,7 @@ from typing import Final
 
 import msgspec
 
+from esb.store.encryption.statements import opened
 from esb.store.outbox.transaction import Transaction
 
 CIRCUIT_OPEN: Final = "circuit_open"
@@ -16,9 +17,10 @@ RETRY_AFTER: Final = "retry_after"
 
 _LAST_ATTEMPT = """JOIN attempt a ON a.delivery = d.id AND a.n = (SELECT max(n) FROM attempt WHERE delivery = d.id)
 WHERE d.target = ? AND d.state = 'due' AND d.attempts > 0 AND d.due IS NOT NULL AND d.due > ?"""
-_DEFERRED = f"SELECT d.id FROM delivery d {_LAST_ATTEMPT} AND instr(a.params, ?) ORDER BY d.due LIMIT 1"
+_PARAMS = opened("a.params")
+_DEFERRED = f"SELECT d.id FROM delivery d {_LAST_ATTEMPT} AND instr({_PARAMS}, ?) ORDER BY d.due LIMIT 1"
 _FAILED = f"""SELECT d.id FROM delivery d INDEXED BY delivery_tried {_LAST_ATTEMPT} AND d.id > ? AND a.at <= ?
-AND a.class IN ('transient', 'unknown', 'throttled', 'auth') AND NOT coalesce(instr(a.params, ?), 0)
+AND a.class IN ('transient', 'unknown', 'throttled', 'auth') AND NOT coalesce(instr({_PARAMS}, ?), 0)
 ORDER BY d.id LIMIT ?"""
 _MAKE_DUE = "UPDATE delivery SET due = ? WHERE id = ?"
 

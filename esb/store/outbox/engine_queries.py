@@ -16,23 +16,24 @@ from esb.store.outbox.rows import HAS_RECIPIENTS, Row, unpack_texts, unpack_valu
 from esb.store.outbox.step_requests import read_answers, read_recorded_answers, read_sender_answer
 from esb.store.outbox.transaction import iter_deliveries
 from esb.store.records import MessageStatus, OpenMessage, SenderStatus, StoredDelivery, StoredPause
+from esb.store.sqlite import body_table
 from esb.store.sqlite.body_file import BodyFile
 from esb.store.sqlite.bulk_select import select_rows
 
 _DUE = """SELECT row_number() OVER (ORDER BY due, id) AS place, id FROM (SELECT id, due FROM delivery WHERE target = ?
 AND state = 'due' AND due IS NOT NULL AND due <= ? ORDER BY due, id LIMIT ?)"""
 _NEXT_DUE = "SELECT min(due) FROM delivery WHERE target = ? AND state = 'due' AND due IS NOT NULL AND due > ?"
-_PLANNED = """SELECT m.id, m.uid, m.made, m.route, m.caller, m.accepted_at, m.stage, m.headers, m.source,
-CASE m.stage WHEN 'release' THEN '' ELSE m.table_hash END, b.data, b.file, b.media, b.size, m.parts, p.uid, m.part,
-m.last, m.trace, b.sha256 FROM message m LEFT JOIN body b ON b.id = coalesce(m.edited, m.body) LEFT JOIN message p
-ON p.id = m.parent"""
+_PLANNED = f"""SELECT m.id, m.uid, m.made, m.route, m.caller, m.accepted_at, m.stage, m.headers, m.source,
+CASE m.stage WHEN 'release' THEN '' ELSE m.table_hash END, {body_table.content()}, b.media, b.size, m.parts,
+p.uid, m.part, m.last, m.trace, b.sha256 FROM message m LEFT JOIN body b ON b.id = coalesce(m.edited, m.body)
+LEFT JOIN message p ON p.id = m.parent"""
 _OPEN = f"""{_PLANNED} WHERE m.stage <> '' AND m.stage <> 'key' AND m.stage NOT GLOB 'fold*'
 AND m.stage NOT GLOB 'parts*' AND m.stage NOT GLOB 'remote*' AND m.id > ? ORDER BY m.id LIMIT ?"""
 _STAGED = f"{_PLANNED} WHERE m.stage <> '' AND m.stage GLOB ? AND m.id > ? ORDER BY m.id LIMIT ?"
 _BY_ROWS = f"{_PLANNED} WHERE m.id IN (SELECT value FROM json_each(?)) ORDER BY m.id DESC"
 _NEWEST = f"""SELECT id, route, accepted_at FROM message WHERE made = 'source'
 AND NOT ({IS_PROBE}) AND id > ? ORDER BY id DESC LIMIT ?"""
-_REJECTED = f"""SELECT m.id, m.trace, b.data, b.file, b.sha256, m.reason FROM message p
+_REJECTED = f"""SELECT m.id, m.trace, {body_table.content()}, b.sha256, m.reason FROM message p
 JOIN message m ON m.parent = p.id LEFT JOIN body b ON b.id = m.body WHERE p.uid = ? AND m.made = 'part'
 AND m.state = 'quarantined' AND NOT {HAS_RECIPIENTS} ORDER BY m.part"""
 _COUNT_REJECTED = f"""SELECT count(*) FROM message p JOIN message m ON m.parent = p.id WHERE p.uid = ?
@@ -201,14 +202,6 @@ def _part_line(trace: bytes | None) -> int | None:
     part = unpack_values(trace).get("part")
     line: int | None = None if part is None else part[3]
     return line
-
-
-def locate_body(db: sqlite3.Connection, number: int) -> tuple[bytes | None, str | None] | None:
-    """A body's bytes or its file; None when it was pruned."""
-    found: tuple[bytes | None, str | None] | None = db.execute(
-        "SELECT data, file FROM body WHERE id = ?", (number,)
-    ).fetchone()
-    return None if found is None or found == (None, None) else found
 
 
 def body_sha256(db: sqlite3.Connection, file: str) -> bytes | None:

@@ -10,6 +10,8 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
+from esb.store.encryption.key_names import scope_forms, stored_name
+from esb.store.encryption.statements import opened
 from esb.store.outbox.idempotency import IS_KEY
 from esb.store.outbox.part_keys import change_held
 from esb.store.outbox.rows import HAS_RECIPIENTS, pack, unpack_values
@@ -29,12 +31,14 @@ AND NOT {HAS_RECIPIENTS} ORDER BY part"""
 # The key begins with the digest of the first good row, and ends with the name of the file.
 # `sha256` has the line and reason of the first bad row.
 _SAVE = "INSERT OR IGNORE INTO ledger (scope, key, sha256, message, answer_body, expires) VALUES (?, ?, ?, ?, ?, ?)"
-_BY_ROW = """SELECT l.message FROM json_each(?) j CROSS JOIN ledger l ON l.scope = ? AND l.key > j.value || '/'
-AND l.key < j.value || '0' WHERE l.expires > ? ORDER BY l.expires DESC LIMIT ?"""
-_BY_REASON = """SELECT message FROM ledger WHERE instr(?, sha256) AND scope = ? AND expires > ?
-ORDER BY expires DESC LIMIT ?"""
-_BY_NAME = """SELECT message FROM ledger WHERE scope = ?2 AND expires > ?3
-ORDER BY substr(key, -length(?1)) = ?1 DESC, expires DESC LIMIT ?4"""
+_OF_ORIGIN = "scope IN (SELECT value FROM json_each(?2))"
+_KEY = opened("l.key")
+_BY_ROW = f"""SELECT l.message FROM json_each(?1) j CROSS JOIN ledger l ON l.{_OF_ORIGIN} AND {_KEY} > j.value || '/'
+AND {_KEY} < j.value || '0' WHERE l.expires > ?3 ORDER BY l.expires DESC LIMIT ?4"""
+_BY_REASON = f"""SELECT message FROM ledger WHERE instr(?1, {opened("sha256")}) AND {_OF_ORIGIN} AND expires > ?3
+ORDER BY expires DESC LIMIT ?4"""
+_BY_NAME = f"""SELECT message FROM ledger l WHERE {_OF_ORIGIN} AND expires > ?3
+ORDER BY substr({_KEY}, -length(?1)) = ?1 DESC, expires DESC LIMIT ?4"""
 _HAS_RELEASED = """SELECT 1 FROM message p JOIN message m ON m.parent = p.id WHERE p.uid = ? AND m.made = 'part'
 AND m.state NOT IN ('quarantined', 'unmatched', 'dropped') LIMIT 1"""
 _READ = f"SELECT answer_body FROM ledger WHERE message = ? AND {IS_KEY}"
@@ -125,9 +129,8 @@ def save_file(transaction: Transaction, progress: Progress, file: SplitFile) -> 
         likenesses=file.likenesses, cells=file.cells, is_parked=bool(file.resembles),
     )  # fmt: skip
     returned = _returned_text(*db.execute(f"{_BAD} LIMIT 1", (message.row,)).fetchone()[2:]) if bad else None
-    db.execute(
-        _SAVE, (scope, f"{first.hex()}/{message.uid}{_key_ending(file.name)}", returned, entry, pack(faulty), expires)
-    )
+    name = stored_name(db, (scope, f"{first.hex()}/{message.uid}{_key_ending(file.name)}"))
+    db.execute(_SAVE, (*name, returned, entry, pack(faulty), expires))
 
 
 def _key_ending(name: str) -> str:
@@ -159,7 +162,12 @@ def _save_handled(db: sqlite3.Connection, rows: Sequence[int]) -> None:
 
 def has_files(db: sqlite3.Connection, origin: str) -> bool:
     """Whether any faulty file of this origin is remembered."""
-    return db.execute("SELECT 1 FROM ledger WHERE scope = ? LIMIT 1", (_entry_name(origin),)).fetchone() is not None
+    query = "SELECT 1 FROM ledger WHERE scope IN (SELECT value FROM json_each(?)) LIMIT 1"
+    return db.execute(query, (_scopes(db, origin),)).fetchone() is not None
+
+
+def _scopes(db: sqlite3.Connection, origin: str) -> str:
+    return msgspec.json.encode(scope_forms(db, _entry_name(origin))).decode()
 
 
 def read_file(db: sqlite3.Connection, uid: str) -> FaultyFile | None:
@@ -184,7 +192,7 @@ def find_by_reason(db: sqlite3.Connection, origin: str, head: bytes, now: float)
 
 
 def _find(db: sqlite3.Connection, query: str, wanted: str | bytes, origin: str, now: float) -> list[FaultyFile]:
-    found = db.execute(query, (wanted, _entry_name(origin), now, MAX_COMPARED_FILES))
+    found = db.execute(query, (wanted, _scopes(db, origin), now, MAX_COMPARED_FILES))
     return [file for (entry,) in found.fetchall() if (file := _read_entry(db, entry)) is not None]
 
 

@@ -4,10 +4,13 @@ that a repeat is never accepted twice."""
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from itertools import chain
+from itertools import chain, islice
 
 from esb.errors import Busy, Conflict
 from esb.message.ids import derived_uid
+from esb.store.encryption import key_names
+from esb.store.encryption.key_names import stored_name, stored_names
+from esb.store.encryption.sealing import cipher_of, read_stored
 from esb.store.outbox.rows import HELD_STATES, Draft, fingerprint
 from esb.store.outbox.same_json import is_same_json, stored_body
 from esb.store.outbox.transaction import Transaction
@@ -15,7 +18,7 @@ from esb.store.records import Acceptance, MessageState, Stored
 from esb.store.sqlite import cursor_table
 from esb.store.sqlite.bulk_insert import MAX_STATEMENT_ROWS, BulkInsert, padded_values, values_clause
 
-SOURCE_ID_SCOPE = "claim"
+SOURCE_ID_SCOPE = key_names.SOURCE_ID_SCOPE
 SOURCE_ID_LIFETIME_S = 90 * 86400.0
 """Seconds for which a source message id is kept, unless its source declares a lifetime (`esb.store.source_ids`)."""
 IS_KEY = f"scope <> '{SOURCE_ID_SCOPE}'"
@@ -80,7 +83,10 @@ def behind_refused() -> Busy:
 def register(transaction: Transaction, drafts: Sequence[Draft]) -> list[Draft]:
     """Returns the drafts that are new, with their keys written. The others have their outcome: Stored or an error."""
     all_keys = [[] if item.acceptance is None else keys_of(item.acceptance) for item in drafts]
-    names = list(chain.from_iterable(all_keys))
+    names: Sequence[ScopedKey] = list(chain.from_iterable(all_keys))
+    if names and cipher_of(transaction.db).is_on:
+        stored = iter(names := stored_names(transaction.db, names))
+        all_keys = [list(islice(stored, len(keys))) for keys in all_keys]
     known = _known_keys(transaction, names)
     if not known and len(set(names)) == len(names):
         now = transaction.now
@@ -126,7 +132,7 @@ def _known_keys(transaction: Transaction, keys: Sequence[ScopedKey]) -> set[Scop
     known: set[ScopedKey] = set()
     for at in range(0, len(keys), MAX_STATEMENT_ROWS):
         size, values = padded_values(list(zip(*keys[at : at + MAX_STATEMENT_ROWS], strict=True)))
-        known.update(transaction.db.execute(_KNOWN.format(values_clause(2, size)), values))
+        known.update(read_stored(transaction.db, _KNOWN.format(values_clause(2, size)), values))
     return known
 
 
@@ -148,7 +154,7 @@ def _find_first(
         if first is not None and isinstance(first.outcome, Stored) and first.acceptance is not None:
             is_other = name[0] != SOURCE_ID_SCOPE and first.acceptance.payload != acceptance.payload
             if is_other and not is_same_json(transaction.db, first.acceptance.message.body, acceptance.message.body):
-                return _conflict(name)
+                return _conflict(transaction, name)
             return Stored(
                 uid=first.outcome.uid, duplicate=True, state=first.outcome.state, message=first.outcome.message
             )
@@ -159,7 +165,7 @@ def _find_first(
         if is_other and not is_same_json(
             transaction.db, stored_body(transaction.db, found[1]), acceptance.message.body
         ):
-            return _conflict(name)
+            return _conflict(transaction, name)
         return Stored(uid=found[1], duplicate=True, state=found[2], answer=found[3], message=found[5])
     return None
 
@@ -180,8 +186,9 @@ def _keep_duplicate(transaction: Transaction, item: Draft, first: Stored, accept
     return Stored(uid=uid, duplicate=True, is_own_message=True, state=rest[10], message=row)
 
 
-def _conflict(name: ScopedKey) -> Conflict:
-    return Conflict(f"the key {name[1]!r:.80} was already used with another payload")
+def _conflict(transaction: Transaction, name: ScopedKey) -> Conflict:
+    key = cipher_of(transaction.db).open_text(name[1])
+    return Conflict(f"the key {key!r:.80} was already used with another payload")
 
 
 def _entry(item: Draft, name: ScopedKey, now: float) -> KeyRow:
@@ -211,7 +218,7 @@ def resolve_known_uid(transaction: Transaction, item: Draft) -> bool:
     if acceptance.key is None:
         item.outcome = Stored(uid=uid, duplicate=True, state=found[1], message=found[0])
         return True
-    known = transaction.db.execute(_FIND, keys_of(acceptance)[-1]).fetchone()
+    known = transaction.db.execute(_FIND, stored_name(transaction.db, keys_of(acceptance)[-1])).fetchone()
     if known is None or transaction.is_expired(known[4]):
         _change_uid(item, derived_uid(uid, "again", repr(acceptance.message.accepted_at)))
     return False
@@ -231,7 +238,7 @@ def register_handovers(transaction: Transaction, drafts: Sequence[Draft]) -> Map
             if place is None:
                 continue  # it was removed with the message that would have handed it on
             name = (key_scope(once.route, once.caller), once.key)
-            found = transaction.db.execute(_FIND, name).fetchone()
+            found = transaction.db.execute(_FIND, stored_name(transaction.db, name)).fetchone()
             known = found is not None and not transaction.is_expired(found[4])
             uid = once.uid
             if known and found[0] == once.payload and once.duplicate == "answer":
@@ -317,6 +324,7 @@ def _set_uid(item: Draft, place: int, uid: str) -> None:
 
 def save_key(transaction: Transaction, name: ScopedKey, payload: bytes, uid: str, lifetime_s: float) -> None:
     """Gives a key to the message with this uid."""
+    name = stored_name(transaction.db, name)
     _WRITE.insert(transaction.db, [(*name, payload, uid, None, transaction.now + lifetime_s)])
 
 

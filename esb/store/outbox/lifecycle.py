@@ -9,6 +9,7 @@ import msgspec
 
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY
 from esb.plugin.remote_steps import Answer
+from esb.store.encryption.sealing import cipher_of, run_sealed
 from esb.store.outbox import (
     idempotency,
     ordering,
@@ -105,7 +106,9 @@ def settle_delivered(transaction: Transaction, items: Sequence[Settlement]) -> l
     if len(set(notes.values())) == 1:
         changed = db.execute(_WITH_ONE_NOTE, (transaction.now, items[0].note, _ids(list(notes))))
     else:
-        changed = db.execute(_WITH_NOTES, (transaction.now, _ids(notes).decode()))
+        if (cipher := cipher_of(db)).is_on:  # SQLite would call back for each note
+            notes = {row: cipher.seal_text(note) for row, note in notes.items()}
+        changed = run_sealed(db, _WITH_NOTES, (transaction.now, _ids(notes).decode()))
     if changed.rowcount != len(rows):
         raise ConcurrentChange
     record_nodes(transaction, rows)

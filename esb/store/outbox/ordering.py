@@ -9,6 +9,7 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Sequence
 
+from esb.store.encryption.sealing import index_of
 from esb.store.outbox.rows import Draft, Row, fingerprint
 from esb.store.outbox.transaction import Transaction
 from esb.store.records import SLIP_PREFIX, Stored, StoredDelivery, is_slip
@@ -48,7 +49,7 @@ def _uid(key: str) -> str:
 def read_head(db: sqlite3.Connection, target: str, key: str) -> Row | None:
     """The first row of a line: its number, its state and its due time. The stops of a slip are one line, whatever their
     targets."""
-    query = (_NEXT_ON_SLIP, (_uid(key), key)) if is_slip(key) else (_NEXT, (target, key))
+    query = (_NEXT_ON_SLIP, (_uid(key), key)) if is_slip(key) else (_NEXT, (target, index_of(db, key)))
     found: Row | None = db.execute(*query).fetchone()
     return found
 
@@ -71,8 +72,10 @@ def has_unplanned_up_to(db: sqlite3.Connection, route: str, last: int) -> bool:
 
 def _line_end(db: sqlite3.Connection, target: str, key: str | None) -> tuple[int, int]:
     """The state and the last place of a line; 0 for an empty one."""
-    query = (_BEFORE_ON_SLIP, (_uid(key), key)) if key is not None and is_slip(key) else (_BEFORE, (target, key))
-    state, last = db.execute(*query).fetchone()
+    if key is not None and is_slip(key):
+        state, last = db.execute(_BEFORE_ON_SLIP, (_uid(key), key)).fetchone()
+    else:
+        state, last = db.execute(_BEFORE, (target, key and index_of(db, key))).fetchone()
     return state or 0, last or 0
 
 
@@ -137,8 +140,8 @@ def wake_head(transaction: Transaction, target: str, key: str) -> list[StoredDel
 def park_line(transaction: Transaction, row: int, target: str, key: str) -> int:
     """Parks all rows behind the stuck first one, and all that come later; returns how many it parked now."""
     transaction.db.execute("UPDATE delivery SET line = ? WHERE id = ?", (STUCK_HEAD, row))
-    parked = transaction.db.execute(_PARK, (STUCK_REASON, fingerprint(STUCK_REASON), target, key))
-    return parked.rowcount
+    given = (STUCK_REASON, fingerprint(STUCK_REASON), target, index_of(transaction.db, key))
+    return transaction.db.execute(_PARK, given).rowcount
 
 
 def apply_when_stuck(transaction: Transaction, target: str, when_stuck: str) -> int:

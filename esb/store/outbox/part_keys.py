@@ -11,6 +11,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from esb.store.cluster.cluster_keys import KEY_CONFLICT, KEY_DUPLICATE, KEY_PENDING
+from esb.store.encryption.key_names import stored_name
+from esb.store.encryption.statements import opened
 from esb.store.outbox.idempotency import DUPLICATE_STATES, IS_KEY, SOURCE_ID_LIFETIME_S, ScopedKey, key_scope, save_key
 from esb.store.outbox.rows import ENDED_IN_PLANNING, HAS_RECIPIENTS, HELD_STATES, fingerprint
 from esb.store.outbox.transaction import Transaction
@@ -19,7 +21,7 @@ from esb.store.records import MessageState, NewMessage, PartKey, Progress, file_
 _HELD_SCOPE = "held repeat"
 """The scope of the uids of parts that are held because of their key. Their release is the decision to send them."""
 _UNSENT_STATES = (*HELD_STATES, "dropped")
-_IS_UNSENT = f"m.state IN {_UNSENT_STATES} AND m.reason NOT GLOB 'duplicate*' AND NOT {HAS_RECIPIENTS}"
+_IS_UNSENT = f"m.state IN {_UNSENT_STATES} AND {opened('m.reason')} NOT GLOB 'duplicate*' AND NOT {HAS_RECIPIENTS}"
 _PARTS = "SELECT uid FROM message WHERE parent = ? AND part IS NOT NULL AND made = 'part'"
 _BEFORE_PRUNING = f"""UPDATE ledger SET state = iif({HAS_RECIPIENTS}, 'open', 'unsent') FROM message m
 WHERE m.id IN (SELECT value FROM json_each(?)) AND m.made = 'part' AND ledger.message = m.uid
@@ -125,7 +127,7 @@ class PartKeys:
         )
 
     def _find(self, name: ScopedKey) -> Holder | None:
-        found = self._transaction.db.execute(_FIND, name).fetchone()
+        found = self._transaction.db.execute(_FIND, stored_name(self._transaction.db, name)).fetchone()
         if found is None or self._transaction.is_expired(found[0]):
             return None
         return Holder(found[1], found[2], found[3], bool(found[4]) or found[1] in self._unsent, bool(found[5]))

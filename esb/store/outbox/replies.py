@@ -12,6 +12,7 @@ from msgspec import Struct
 from esb.config.model import ReplySpec
 from esb.plugin.interfaces import Reply
 from esb.plugin.remote_steps import ROUTE_PREFIX, Answer, requested_route
+from esb.store.encryption.statements import any_form
 from esb.store.outbox import idempotency, step_requests
 from esb.store.outbox.accounting import WAITING_STATES
 from esb.store.outbox.rows import END_SEVERITY, HELD_STATES, fingerprint
@@ -45,8 +46,8 @@ LIMIT 1"""
 _END = """UPDATE delivery SET state = ?, due = NULL, attempts = attempts + 1, error = ?, ended_at = ? WHERE id = ?"""
 _CLOSE_REQUEST = "UPDATE message SET open = open - 1, worst = max(worst, ?) WHERE id = ?"
 _NOTE = "UPDATE message SET reason = ? WHERE id = ? AND reason = ''"
-_NAMED = """SELECT id FROM message WHERE uid = ? UNION ALL
-SELECT * FROM (SELECT message FROM keyed WHERE value = ? ORDER BY message DESC LIMIT 100)"""
+_NAMED = f"""SELECT id FROM message WHERE uid = ? UNION ALL
+SELECT * FROM (SELECT message FROM keyed WHERE value IN {any_form("?")} ORDER BY message DESC LIMIT 100)"""
 """Messages that a reply may be for, by their uid (or a delivery id) and by their business keys."""
 _ASIDE = """UPDATE message SET state = 'unmatched', reason = ?, fingerprint = ?, closed_at = ?,
 open = open - (stage <> ''), stage = '' WHERE id = ?"""

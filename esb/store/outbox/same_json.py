@@ -9,12 +9,13 @@ from pathlib import Path
 from typing import Any, Final
 
 from esb.store.records import NewBody
+from esb.store.sqlite import body_table
 from esb.store.sqlite.body_file import body_file_of
 
 MAX_COMPARED_BYTES: Final = 1_000_000
 """Larger bodies count as different: they are compared within a transaction, for which all senders wait."""
 
-_BODY: Final = "SELECT b.data, b.file, b.size FROM message m JOIN body b ON b.id = m.body WHERE m.uid = ?"
+_BODY: Final = f"SELECT {body_table.content()}, b.size FROM message m JOIN body b ON b.id = m.body WHERE m.uid = ?"
 
 
 def stored_body(db: sqlite3.Connection, uid: str) -> NewBody | None:

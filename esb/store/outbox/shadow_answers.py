@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
+from esb.store.encryption.statements import opened
 from esb.store.outbox.transaction import Transaction
 from esb.store.records import ShadowAnswer
 
@@ -34,7 +35,8 @@ _COUNT = """INSERT INTO comparison (target, what, n, first, last, example, messa
 ON CONFLICT (target, what) DO UPDATE SET n = n + excluded.n, last = excluded.last, example = excluded.example,
 message = excluded.message"""
 _KNOWN = "SELECT what FROM comparison WHERE target = ?"
-_DIFFERENCES = "SELECT target, what, n, first, last, example, message FROM comparison ORDER BY target, n DESC, what"
+_DIFFERENCES = f"""SELECT target, what, n, first, last, example, message FROM comparison
+ORDER BY target, n DESC, {opened("what")}"""
 
 
 class AnswerPair(Struct, frozen=True):

@@ -16,9 +16,11 @@ from msgspec import Struct
 
 from esb.errors import BodyDamaged
 from esb.message.topic_names import TOPIC_PREFIX, topic_matches
+from esb.store.encryption.key_names import stored_names
 from esb.store.outbox.idempotency import SOURCE_ID_SCOPE
 from esb.store.outbox.rows import unpack_texts, unpack_values
 from esb.store.outbox.transaction import Transaction
+from esb.store.sqlite import body_table
 from esb.store.sqlite.body_file import BodyFile
 from esb.store.subjects.hold_terms import not_on_hold
 
@@ -31,7 +33,7 @@ _TOPICS = """WITH RECURSIVE known (name) AS (SELECT min(topic) FROM event UNION 
 SELECT (SELECT min(topic) FROM event WHERE topic > name) FROM known WHERE name IS NOT NULL)
 SELECT name FROM known WHERE name IS NOT NULL"""
 _AFTER = "SELECT seq, message FROM event WHERE topic = ? AND seq > ? ORDER BY seq LIMIT ?"
-_EVENT = """SELECT m.uid, m.headers, m.source, m.accepted_at, b.media, b.size, b.data, b.file, b.sha256
+_EVENT = f"""SELECT m.uid, m.headers, m.source, m.accepted_at, b.media, b.size, {body_table.content()}, b.sha256
 FROM message m
 JOIN body b ON b.id = m.body WHERE m.id = ?"""
 _LAST = "SELECT coalesce((SELECT seq FROM sqlite_sequence WHERE name = 'event'), 0)"
@@ -130,9 +132,8 @@ def save_position(transaction: Transaction, state: SubscriptionState, position: 
         (position, state.name, state.round, position),
     )
     if found.rowcount:
-        transaction.db.executemany(
-            "DELETE FROM ledger WHERE scope = ? AND key = ?", [(SOURCE_ID_SCOPE, key) for key in source_ids]
-        )
+        names = stored_names(transaction.db, [(SOURCE_ID_SCOPE, key) for key in source_ids])
+        transaction.db.executemany("DELETE FROM ledger WHERE scope = ? AND key = ?", names)
 
 
 def read_subscription(db: sqlite3.Connection, name: str) -> SubscriptionState | None:

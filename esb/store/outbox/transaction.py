@@ -12,6 +12,7 @@ from typing import Any
 import msgspec
 
 from esb.message.topic_names import TOPIC_PREFIX
+from esb.store.encryption.sealing import stored_forms
 from esb.store.outbox import repairs
 from esb.store.outbox.accounting import HOUR_S, ORIGIN_ENTRIES, WAITING_STATES, AccountingEntries, hour_of
 from esb.store.outbox.rows import (
@@ -25,9 +26,9 @@ from esb.store.outbox.rows import (
     unpack_texts,
 )
 from esb.store.records import StoredDelivery, is_slip
+from esb.store.sqlite import body_table
 from esb.store.sqlite.bulk_insert import BulkInsert
 
-_BODY = BulkInsert("body (id, sha256, size, media, data, file)")
 _MESSAGE = BulkInsert("""message (id, uid, made, parent, part, last, root, caller, route, table_hash,
 accepted_at, stage, state, reason, open, worst, body, headers, source, keys, trace, expires, fingerprint, closed_at)""")
 _DELIVERY = BulkInsert("""delivery (id, message, target, nr, state, due, order_key, seq, line, body, size,
@@ -35,9 +36,9 @@ params, expires, error, fingerprint, ended_at, since, maybe_sent)""")
 _FILE_NAME = BulkInsert("file_name (message, name)")
 _EVENT = "INSERT INTO event (topic, message, at) VALUES (?, ?, ?)"
 _KEYED = BulkInsert("keyed (value, name, message)", "ON CONFLICT DO NOTHING")
-_READ = """SELECT d.id, d.message, m.uid, m.route, d.target, d.nr, d.round, m.made, m.accepted_at, d.due, d.order_key,
+_READ = f"""SELECT d.id, d.message, m.uid, m.route, d.target, d.nr, d.round, m.made, m.accepted_at, d.due, d.order_key,
 d.attempts, d.crashes, d.maybe_sent, d.expires, m.headers, d.params, coalesce(d.edited, d.body), b.media, d.size,
-b.data, b.file, m.open = 1 AND m.worst = 0 AND m.stage = '' AND d.line IS NULL, d.since, d.batch, d.note
+{body_table.content()}, m.open = 1 AND m.worst = 0 AND m.stage = '' AND d.line IS NULL, d.since, d.batch, d.note
 FROM json_each(?) wanted CROSS JOIN delivery d ON d.id = wanted.value CROSS JOIN message m ON m.id = d.message
 LEFT JOIN body b ON b.id = coalesce(d.edited, d.body)"""
 """CROSS JOIN keeps the order of the wanted rows."""
@@ -165,7 +166,7 @@ class Transaction:
         self.has_new_events = True
 
     def _insert(self, bodies: list[Row], messages: list[Row], deliveries: list[Row]) -> None:
-        _BODY.insert(self.db, bodies)
+        body_table.insert(self.db, bodies)
         message, delivery = self.last_rows
         if messages:
             _MESSAGE.insert(self.db, messages)
@@ -182,6 +183,12 @@ class Transaction:
 
 RunTransaction = Callable[[Callable[[Transaction], Any]], Awaitable[Any]]
 """Runs a function in a transaction of its own, and gives its result."""
+
+
+def delete_keyed(db: sqlite3.Connection, rows: Iterable[tuple[str, str, int]]) -> None:
+    """Deletes business keys from the index: value, name and message."""
+    forms = [(form, name, message) for value, name, message in rows for form in stored_forms(db, value)]
+    db.executemany("DELETE FROM keyed WHERE value = ? AND name = ? AND message = ?", forms)
 
 
 def read_deliveries(db: sqlite3.Connection, numbers: Iterable[int]) -> list[StoredDelivery]:

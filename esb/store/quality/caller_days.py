@@ -8,6 +8,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from esb.store.encryption.statements import any_form, opened
 from esb.store.outbox.transaction import Transaction
 
 RETAINED_DAYS: Final = 100
@@ -18,11 +19,11 @@ MAX_CALLER_CHARS: Final = 200
 
 _KEY = "day = :day AND source = :source"
 _ADD = f"""INSERT INTO caller_day VALUES (:day, :source, iif(
-    EXISTS (SELECT 1 FROM caller_day WHERE {_KEY} AND caller = :caller AND version = :version)
+    EXISTS (SELECT 1 FROM caller_day WHERE {_KEY} AND caller IN {any_form(":caller")} AND version = :version)
     OR (SELECT count(*) FROM caller_day WHERE {_KEY}) < {MAX_ROWS_A_DAY}, :caller, '{OTHER_CALLERS}'
 ), :version, :accepted, :refused, :last) ON CONFLICT DO UPDATE SET accepted = accepted + excluded.accepted,
 refused = refused + excluded.refused, last = max(last, excluded.last)"""
-_READ = """SELECT source, version, caller, sum(accepted), sum(refused), max(last) FROM caller_day
+_READ = f"""SELECT source, version, {opened("caller")}, sum(accepted), sum(refused), max(last) FROM caller_day
 WHERE day >= :since / 86400 AND last >= :since GROUP BY 1, 2, 3"""
 
 

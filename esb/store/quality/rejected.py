@@ -11,6 +11,8 @@ from msgspec import Struct
 
 from esb.config.contracts.waivers import broken_rules
 from esb.message.source_names import receiving_source
+from esb.store.encryption.sealing import index_of
+from esb.store.encryption.statements import opened
 from esb.store.outbox.rows import IS_HELD, unpack_values
 
 MAX_GROUPS: Final = 50
@@ -18,9 +20,9 @@ IDS_PER_GROUP: Final = 5
 
 _IN = f"""FROM message m INDEXED BY message_held WHERE {IS_HELD}
 AND state = 'quarantined' AND closed_at > :since AND closed_at <= :until"""
-_OF = "AND source_of(source, route) IN (SELECT value FROM json_each(:sources))"
+_OF = f"AND source_of({opened('source')}, route) IN (SELECT value FROM json_each(:sources))"
 """Comes last in the query, so that it runs only on the rows that are left."""
-_GROUPS = f"""SELECT route, fingerprint, count(*), max(reason), max(id) {_IN} {_OF}
+_GROUPS = f"""SELECT route, fingerprint, count(*), max({opened("reason")}), max(id) {_IN} {_OF}
 GROUP BY 1, 2 ORDER BY 3 DESC, 1, 2 LIMIT {MAX_GROUPS}"""
 _IDS = f"SELECT uid {_IN} AND route = :route AND fingerprint IS :print {_OF} ORDER BY id LIMIT {IDS_PER_GROUP}"
 
@@ -42,7 +44,7 @@ def read_rejected(db: sqlite3.Connection, sources: Sequence[str], since: float, 
     found = []
     for route, mark, count, reason, newest in db.execute(_GROUPS, given).fetchall():
         [trace] = db.execute("SELECT trace FROM message WHERE id = ?", (newest,)).fetchone()
-        ids = [uid for (uid,) in db.execute(_IDS, {**given, "route": route, "print": mark})]
+        ids = [uid for (uid,) in db.execute(_IDS, {**given, "route": route, "print": mark and index_of(db, mark)})]
         rules = broken_rules(unpack_values(trace))
         found.append(RejectedGroup(route, rules[0] if rules else "", reason, count, ids))
     return found

@@ -6,12 +6,16 @@ to bind. So rows are inserted by the hundred, and a value that they all share is
 
 from __future__ import annotations
 
+import re
 import sqlite3
 from collections.abc import Sequence
 from functools import lru_cache
 from itertools import compress
 from operator import or_
 from typing import Any
+
+from esb.store.encryption.columns import SEALED
+from esb.store.encryption.sealing import SealingConnection, run_sealed, seal_cells
 
 MAX_STATEMENT_ROWS = 512
 MAX_SHAPES = 4
@@ -29,6 +33,8 @@ class BulkInsert:
         self._table = table
         self._on_conflict = on_conflict
         self._widest = (False,) * (table.count(",") + 1)
+        name, *columns = re.findall(r"\w+", table)
+        self._sealers = [(at, seal) for at, column in enumerate(columns) if (seal := SEALED.get(name, {}).get(column))]
         self._shapes: set[tuple[bool, ...]] = set()
         self._single = f"INSERT INTO {table} VALUES ({', '.join('?' * len(self._widest))}) {on_conflict}"
 
@@ -42,11 +48,15 @@ class BulkInsert:
                 self._insert_some(db, some)
 
     def _insert_some(self, db: sqlite3.Connection, rows: Sequence[tuple[Any, ...]]) -> None:
-        count, columns = len(rows), list(zip(*rows, strict=True))
+        count = len(rows)
+        columns: list[Sequence[Any]] = list(zip(*rows, strict=True))
+        if isinstance(db, SealingConnection):
+            for at, seal in self._sealers:
+                columns[at] = seal_cells(db.cipher, seal, columns[at])
         varies = self._shape(tuple([cells[0] != cells[-1] or cells.count(cells[0]) != count for cells in columns]))
         shared = [cells[0] for does, cells in zip(varies, columns, strict=True) if not does]
         size, values = padded_values(list(compress(columns, varies)) or [(0,) * count])
-        db.execute(_statement(self._table, varies, size, self._on_conflict), [*shared, *values, count])
+        run_sealed(db, _statement(self._table, varies, size, self._on_conflict), [*shared, *values, count])
 
     def _shape(self, varies: tuple[bool, ...]) -> tuple[bool, ...]:
         """The columns that are bound for each row: the varying ones, or all that have ever varied."""

@@ -12,6 +12,10 @@ from typing import Any, TypeVar
 
 import aiosqlite
 
+from esb.cipher import NO_CIPHER, Cipher
+from esb.config.store_key import find_cipher
+from esb.store.encryption import key_records
+from esb.store.encryption.sealing import connection_class
 from esb.store.outbox.rows import RowNumbers
 from esb.store.sqlite import migrations
 from esb.store.sqlite.open_checks import as_store_error, check_header, check_integrity, configure, read_only_uri
@@ -45,8 +49,9 @@ async def run_in_thread(connection: aiosqlite.Connection, call: Callable[..., T]
 class Connection:
     """The writing connection."""
 
-    def __init__(self, file: Path, *, durable: bool) -> None:
+    def __init__(self, file: Path, *, durable: bool, cipher: Cipher = NO_CIPHER) -> None:
         self._file = file
+        self._cipher = cipher
         self._durable = durable
         self._open: aiosqlite.Connection | None = None
         self._numbers: RowNumbers | None = None
@@ -55,8 +60,9 @@ class Connection:
         """Opens the file, checks its version and migrates it. Raises StoreCorrupt, StoreError."""
         check_header(self._file)
         connection = await aiosqlite.connect(
-            self._file, isolation_level=None, timeout=RECOVERY_TIMEOUT_S, cached_statements=256
-        )
+            self._file, isolation_level=None, timeout=RECOVERY_TIMEOUT_S, cached_statements=256,
+            factory=connection_class(self._cipher),
+        )  # fmt: skip
         try:
             await run_in_thread(connection, self._prepare)
         except BaseException as error:
@@ -68,11 +74,13 @@ class Connection:
 
     def _prepare(self, db: sqlite3.Connection) -> None:
         migrations.check_version(db, self._file)
+        key_records.check_keys(key_records.read_keys(db), self._cipher, self._file)
         configure(db, durable=self._durable)
         if migrations.needs_migration(db):
             log.warning("%s is converted for this version of esb; older versions cannot open it afterwards", self._file)
             migrations.migrate(db)
             log.info("the store is converted")
+        key_records.unlock(db, self._cipher, self._file)
         if self._numbers is None:
             self._numbers = RowNumbers(*migrations.last_row_numbers(db))
         db.execute("PRAGMA busy_timeout = 0")
@@ -117,9 +125,14 @@ def _checkpoint_file(db: sqlite3.Connection) -> None:
 
 async def open_read_only(file: Path) -> aiosqlite.Connection:
     """Opens a connection that cannot write. It waits a little for another process that recovers the file."""
-    connection = await aiosqlite.connect(read_only_uri(file), uri=True, isolation_level=None, timeout=5.0)
+    cipher = find_cipher(file.parent)
+    connection = await aiosqlite.connect(
+        read_only_uri(file), uri=True, isolation_level=None, timeout=5.0, factory=connection_class(cipher)
+    )
     try:
         await connection.execute("PRAGMA query_only = 1")
+        if cipher.is_on:
+            await run_in_thread(connection, key_records.unlock, cipher, file)
     except BaseException:
         await connection.close()  # its thread would keep the process alive
         raise

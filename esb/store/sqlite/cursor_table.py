@@ -8,13 +8,17 @@ from __future__ import annotations
 
 import sqlite3
 
-_OF_PREFIX = """SELECT source, value FROM cursor WHERE source >= :prefix AND source < :prefix || char(0x10ffff)
-AND name = '' AND (:part IS NULL OR instr(value, :part))"""
+from esb.store.encryption.sealing import index_of
+from esb.store.encryption.statements import any_form, opened
+
+_OF_PREFIX = f"""SELECT source, value FROM cursor WHERE source >= :prefix AND source < :prefix || char(0x10ffff)
+AND name = '' AND (:part IS NULL OR instr({opened("value")}, :part))"""
+_READ = f"SELECT value FROM cursor WHERE source = ? AND name IN {any_form('?')}"
 
 
 def read(db: sqlite3.Connection, owner: str, name: str = "") -> bytes | None:
     """One value; None when there is none."""
-    found = db.execute("SELECT value FROM cursor WHERE source = ? AND name = ?", (owner, name)).fetchone()
+    found = db.execute(_READ, (owner, name)).fetchone()
     return None if found is None else found[0]
 
 
@@ -38,4 +42,4 @@ def save(db: sqlite3.Connection, owner: str, name: str, value: bytes) -> None:
 
 def delete(db: sqlite3.Connection, owner: str, *names: str) -> None:
     """Deletes these values of an owner."""
-    db.executemany("DELETE FROM cursor WHERE source = ? AND name = ?", [(owner, name) for name in names])
+    db.executemany("DELETE FROM cursor WHERE source = ? AND name = ?", [(owner, index_of(db, name)) for name in names])

@@ -1,4 +1,6 @@
 -- Encryption
+CREATE TABLE store_key (id TEXT PRIMARY KEY, is_current INTEGER NOT NULL) STRICT, WITHOUT ROWID;
+CREATE TABLE conversion (id INTEGER PRIMARY KEY, position BLOB NOT NULL) STRICT;
 
 -- Legal holds
 CREATE TABLE legal_hold (

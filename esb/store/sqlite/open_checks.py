@@ -14,7 +14,11 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from esb.errors import StoreCorrupt, StoreError, StoreFull, StoreLocked
+from esb.cipher import NO_CIPHER, Cipher
+from esb.config.store_key import find_cipher
+from esb.errors import SecretMissing, StoreCorrupt, StoreError, StoreFull, StoreLocked
+from esb.store.encryption import key_records
+from esb.store.encryption.sealing import connection_class
 from esb.store.sqlite import migrations
 
 log = logging.getLogger("esb.store")
@@ -202,10 +206,34 @@ def find_lost_rows(db: sqlite3.Connection, committed: tuple[int, int]) -> str:
 
 
 def connect_read_only(file: Path) -> sqlite3.Connection:
-    """Opens a connection that cannot write, beside a running bus or on a stopped one."""
-    db = sqlite3.connect(f"file:{_quoted(file)}?mode=ro", uri=True, isolation_level=None, check_same_thread=False)
-    db.execute("PRAGMA query_only = 1")
+    """Opens a connection that cannot write, beside a running bus or on a stopped one. Raises StoreKeyMissing."""
+    cipher, cause = find_store_cipher(file.parent)
+    db = sqlite3.connect(
+        read_only_uri(file), uri=True, isolation_level=None, check_same_thread=False, factory=connection_class(cipher)
+    )
+    try:
+        db.execute("PRAGMA query_only = 1")
+        key_records.unlock(db, cipher, file, cause)
+    except BaseException:
+        db.close()
+        raise
     return db
+
+
+def find_store_cipher(folder: Path) -> tuple[Cipher, str]:
+    """The cipher for reading a store, and the reason when its secret cannot be read: a plain store needs none."""
+    try:
+        return find_cipher(folder), ""
+    except SecretMissing as error:
+        return NO_CIPHER, str(error)
+
+
+def check_store_keys(file: Path, cipher: Cipher, cause: str = "") -> None:
+    """Raises StoreKeyMissing without touching a file. Any other fault is left to the opening that follows."""
+    is_closed = not file.with_name(f"{file.name}-wal").exists()
+    uri = f"{read_only_uri(file)}&immutable={int(is_closed)}"  # otherwise SQLite would create a -wal file
+    with contextlib.suppress(sqlite3.Error), contextlib.closing(sqlite3.connect(uri, uri=True, timeout=0)) as db:
+        key_records.check_keys(key_records.read_keys(db), cipher, file, cause)
 
 
 def _quoted(file: Path) -> str:

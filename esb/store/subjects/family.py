@@ -19,6 +19,7 @@ from esb.errors import StoreError
 from esb.store.cluster.key_owner_messages import KEY_OWNER_PREFIX, forwarded_id
 from esb.store.operator import message_queries
 from esb.store.outbox.rows import HELD_STATES, unpack_keys, unpack_values
+from esb.store.sqlite import body_table
 from esb.store.sqlite.body_files import BodyFiles
 from esb.store.subjects.subject import ERASED, Subject
 
@@ -27,7 +28,7 @@ MAX_SEARCHED_BYTES: Final = 64_000_000
 """A larger body without the key is not searched for the value."""
 
 _MEMBER = "SELECT m.id, m.uid, m.made, m.route, m.state, m.parent, m.keys, m.reason FROM message m"
-_CONTENT = """SELECT m.headers, m.source, b.data, b.file, b.size FROM message m
+_CONTENT = f"""SELECT m.headers, m.source, {body_table.content()}, b.size FROM message m
 LEFT JOIN body b ON b.id IN (m.body, m.edited) WHERE m.id = ?"""
 _WITHOUT_KEYS = f"{_MEMBER} WHERE m.state IN {(*HELD_STATES, 'dropped')} AND m.made IN ('source', 'route')"
 _GATHERED_PARTS = f"{_MEMBER} JOIN message p ON p.id = m.parent WHERE p.parent = ? AND m.made = 'gathered'"

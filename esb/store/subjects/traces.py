@@ -8,6 +8,7 @@ from collections.abc import Collection, Mapping
 
 import msgspec
 
+from esb.store.encryption.key_names import read_names, stored_name, stored_names
 from esb.store.operator import journal_chain, replay_runs
 from esb.store.outbox.idempotency import IS_KEY
 from esb.store.outbox.transaction import Transaction
@@ -34,7 +35,7 @@ def find_links(db: sqlite3.Connection, family: Family, erased: Mapping[int, Memb
 
 
 def _read_keys(db: sqlite3.Connection, member: Member) -> list[tuple[str, str]]:
-    return db.execute(_KEYS, {"uid": member.uid, "row": member.row}).fetchall()
+    return read_names(db, _KEYS, {"uid": member.uid, "row": member.row})
 
 
 def _key_link(scope: str, key: str) -> str:
@@ -46,19 +47,20 @@ def erase_keys(db: sqlite3.Connection, subject: Subject, member: Member, *, is_o
     """Deletes the idempotency keys and source message ids of a message. A shared one keeps those without the value, so
     that the other people's rows are not sent twice, and loses the stored reply or reason."""
     for scope, key in _read_keys(db, member):
+        name = stored_name(db, (scope, key))
         if is_own or subject.is_in([scope, key]):
-            db.execute("DELETE FROM ledger WHERE scope = ? AND key = ?", (scope, key))
-            db.execute("DELETE FROM keyring WHERE scope = ? AND key = ?", (scope, key))
+            db.execute("DELETE FROM ledger WHERE scope = ? AND key = ?", name)
+            db.execute("DELETE FROM keyring WHERE scope = ? AND key = ?", stored_name(db, (scope, key), "keyring"))
         else:
             column = "sha256" if scope.startswith("faulty:") else "answer_body"
-            db.execute(f"UPDATE ledger SET {column} = NULL WHERE scope = ? AND key = ?", (scope, key))
+            db.execute(f"UPDATE ledger SET {column} = NULL WHERE scope = ? AND key = ?", name)
 
 
 def erase_copied_keys(db: sqlite3.Connection, links: Collection[str]) -> None:
     """Deletes this node's copies of the keys that other nodes erase."""
     if any(link.startswith("key:") for link in links):
-        found = [key for key in db.execute("SELECT scope, key FROM keyring") if _key_link(*key) in links]
-        db.executemany("DELETE FROM keyring WHERE scope = ? AND key = ?", found)
+        found = [key for key in read_names(db, "SELECT scope, key FROM keyring") if _key_link(*key) in links]
+        db.executemany("DELETE FROM keyring WHERE scope = ? AND key = ?", stored_names(db, found, "keyring"))
 
 
 def erase_from_batches(db: sqlite3.Connection, subject: Subject, erased: Collection[int]) -> None:

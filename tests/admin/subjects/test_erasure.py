@@ -18,7 +18,7 @@ from esb.admin.request_parsing import BadRequest, UnknownName
 from esb.runtime.erasures import FINISH_INTERVAL_S
 from esb.store import OperatorAction
 from esb.store.operator import dead_letters, journal_check, message_queries
-from esb.store.subjects import purge
+from esb.store.sqlite import purge
 from esb.testing.harness import Harness
 
 ANN, BOB = "Qzann7", "Qzbob7"
