@@ -154,7 +154,7 @@ async def erase_subject(control: ControlBus, request: EraseRequest) -> Receipt:
 
 def _list_unreached(control: ControlBus, effects: Effects, positions: Collection[str]) -> Mapping[str, str]:
     places = {f"target {name}": "it has or may have messages" for name in sorted(effects.received | effects.queued)}
-    places |= {f"position of {name}": "it has the value, until the source has read further" for name in positions}
+    places |= {f"the stored position or state of {name}": "it has the value until a newer one replaces it" for name in positions}
     if control.config.bus.broker != "embedded":
         places["queues of the broker"] = "deliveries in them are still sent, and their nodes keep receipts of that"
     data = control.config.data_folder

@@ -185,8 +185,10 @@ class FamilySearch:
             if child.made == "part" and has_known_parts and child.values is None:
                 if not self._is_of_another(child) and self._names_value(child):
                     self._add(child, is_own=False)
-            elif child.made != "gathered" or member.state != "gathered":
+            elif child.made != "gathered":
                 self._add_copy(child, is_own=is_own)
+            elif member.state != "gathered":  # it has the headers of this message, and the items of others
+                self._add(child, is_own=is_own and member.state == "split")
         if has_known_parts:  # its message has the reason of a part that failed
             for made in filter(self._names_value, self._select(_GATHERED_PARTS, member.row)):
                 self._add(made, is_own=False)

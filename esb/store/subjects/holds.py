@@ -12,7 +12,8 @@ from esb.store.outbox.transaction import Transaction
 from esb.store.subjects.family import Sources, find_family
 from esb.store.subjects.subject import Subject
 
-MAX_HOLDS = 1000
+MAX_HOLDS = 100
+"""Each hold on a subject costs a search of the store once a minute."""
 
 
 class Hold(Struct, frozen=True, kw_only=True):
