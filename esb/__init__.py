@@ -24,6 +24,7 @@ from esb.errors import (
     Refusal,
     Rejected,
     ScopeMissing,
+    SecretMissing,
     StoreError,
     Throttled,
     TooManyRefusals,
@@ -33,6 +34,7 @@ from esb.errors import (
     describe,
 )
 from esb.expressions import Optional
+from esb.keys import Key, Keys
 from esb.message.chunk_reader import file_of
 from esb.message.compression import Decompressor
 from esb.message.content_type import ContentType
@@ -58,6 +60,7 @@ from esb.network.components import pool_target, port_source
 from esb.network.connection import Connection
 from esb.network.consumer import Consumer
 from esb.network.dialing import connect, unreachable
+from esb.network.egress import check_egress
 from esb.network.frames import BrokenFrame, FrameBuffer, Frames, LengthPrefix
 from esb.network.options import PoolOptions, PortOptions
 from esb.network.peer_servers import serve_program, serve_stand_in
@@ -131,6 +134,7 @@ from esb.plugin.option_types import (
     UrlTemplate,
 )
 from esb.plugin.reach import Reach
+from esb.plugin.remote import Remote
 from esb.plugin.remote_steps import Answer, Question, RemoteStep, SerialStep
 from esb.plugin.samples import Move, PeerServer, Sample, Script, SourcePeer, Verdict, lazy_peer
 from esb.redaction import is_secret, one_line, quoted, shown
@@ -198,6 +202,8 @@ __all__ = [
     "Incoming",
     "Inner",
     "Invalid",
+    "Key",
+    "Keys",
     "Lag",
     "LengthPrefix",
     "LineEncoding",
@@ -235,6 +241,7 @@ __all__ = [
     "RegistryFraming",
     "RegistryOptions",
     "Rejected",
+    "Remote",
     "RemoteStep",
     "Reply",
     "ReplyMark",
@@ -244,6 +251,7 @@ __all__ = [
     "ScopeMissing",
     "Script",
     "Secret",
+    "SecretMissing",
     "Seek",
     "SerialStep",
     "ServerTls",
@@ -279,6 +287,7 @@ __all__ = [
     "blocking",
     "cell_number",
     "cell_value",
+    "check_egress",
     "compile_proto",
     "connect",
     "describe",

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final
@@ -94,8 +94,16 @@ def shown(value: Any, name: str = "") -> str:
     return "null" if value is None else one_line(str(value).lower() if isinstance(value, bool) else str(value))
 
 
+class PluginReference(str):
+    """A reference with the scheme of a plugin, such as `vault:secret/data/erp#password`. `read` raises
+    SecretMissing."""
+
+    read: Callable[[], str]
+
+
 class Secrets:
-    """`[secrets]`: names to `env:VAR`, `file:PATH` (relative to `folder`) or `credential:NAME` (systemd)."""
+    """`[secrets]`: names to `env:VAR`, `file:PATH` (relative to `folder`), `credential:NAME` (systemd), or the
+    scheme of a plugin."""
 
     def __init__(self, references: Mapping[str, str], folder: Path) -> None:
         self._references = references
@@ -120,6 +128,11 @@ class Secrets:
         return value
 
     def _read_reference(self, name: str, reference: str) -> str:
+        if isinstance(reference, PluginReference):
+            try:
+                return reference.read()
+            except SecretMissing as error:
+                raise SecretMissing(f'secret "{name}": {error}') from None
         kind, _, rest = reference.partition(":")
         match kind:
             case "env":

@@ -51,6 +51,7 @@ ON_DEMAND: Final = {
     "steps.loop": "step loop",
     "steps.map": "step map",
     "steps.pgp": "step pgp_decrypt, step pgp_verify, step pgp_encrypt, step pgp_sign",
+    "steps.protect": "step tokenize, step encrypt, step decrypt, step hash",
     "steps.python": "step python",
     "steps.read": "step read",
     "steps.remove": "step remove",

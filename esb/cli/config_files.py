@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+import click
+
 from esb.cli.output import CommandError
 from esb.config.loader import load
 from esb.config.locations import find_config
@@ -12,15 +14,19 @@ from esb.config.model import Config
 from esb.config.with_plugins import load_config_plugins as load_config_plugins
 from esb.config.with_plugins import load_last_good as load_last_good
 from esb.errors import ConfigError
+from esb.network.egress import enforce_egress
 from esb.plugin.registry import Registry
 
 
 def load_config(file: Path | None, *, tested: bool = False) -> tuple[Config, Registry]:
     """The configuration and its plugins, with `tested` also the files of its tests. Ends with 2 and all errors when it
-    is invalid."""
+    is invalid. Its `[bus] egress` holds for the rest of the command."""
     try:
         path = find_config(file, os.environ)
         registry = load_config_plugins(path)
-        return load(path, registry, include_tests=tested), registry
+        config = load(path, registry, include_tests=tested)
     except ConfigError as error:
         raise CommandError(str(error), 2) from error
+    if (command := click.get_current_context(silent=True)) is not None:
+        command.with_resource(enforce_egress(config.bus.egress))
+    return config, registry

@@ -37,6 +37,7 @@ from esb.config.model import LOCAL_ADMIN, Config
 from esb.config.store_key import store_cipher
 from esb.config.tools.describe import describe_inputs
 from esb.errors import ConfigError, SecretMissing, StoreError
+from esb.network.egress import enforce_egress
 from esb.plugin.extras import install_hint
 from esb.plugin.registry import Registry
 from esb.plugin.stragglers import GIVE_UP_S
@@ -140,7 +141,10 @@ def run(
     # The store's thread needs the interpreter lock a few times for each commit: the usual 5 ms would delay it.
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     try:
-        with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+        with (
+            enforce_egress(config.bus.egress, overrides=True),
+            asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner,
+        ):
             code = runner.run(_run_bus(config, registry, group, adapt_config, notice))
             _close_or_exit(runner, code)
     except ConfigError as error:

@@ -85,7 +85,7 @@ def _print_secrets(file: Path | None, as_json: bool, *, must_be_there: bool) -> 
     config, _ = load_config(file)
     reader = Secrets(config.secrets, config.folder)
     rows = [
-        {"name": name, "from": reference, "state": _secret_state(reader, name)}
+        {"name": name, "from": str(reference), "state": _secret_state(reader, name)}
         for name, reference in config.secrets.items()
     ]
     print_response(

@@ -168,7 +168,7 @@ class ConfigBuilder:
         bus = self._convert(self._section("bus"), BusSettings, ("bus",), BusSettings())
         defaults = self._read_defaults()
         retry = {"patient": RetryPolicy(), **self._read_structs("retry", RetryPolicy, RetryPolicy())}
-        secrets = read_secrets(self._section("secrets"), self._diagnostics)
+        secrets = read_secrets(self._section("secrets"), self._diagnostics, self._registry.secret_readers)
         auth = read_auth(self._section("auth"), secrets, self._diagnostics)
         auth = {name: with_plugin(spec, self._registry, self._diagnostics) for name, spec in auth.items()}
         listener = Listener(bind=bus.http)

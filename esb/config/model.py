@@ -460,6 +460,7 @@ class BusSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     approve: int = 0
     approvers: str = ""
     drafts_allow: tuple[str, ...] = ()
+    egress: tuple[str, ...] | None = None
     step_timeout: Duration = Duration(2)
     budget: int = 1_000_000
     clock_jump: Literal["hold", "accept"] = "hold"

@@ -25,7 +25,7 @@ def port_source(
     """A source that serves a port and answers its senders. `fields` are further fields of the `Component`, at least
     `example`."""
     usual = {"main": "address", "check": options.check, "exclusive_names": options.exclusive_names}
-    fields = {**usual, "single_node": options.single_node, "answers": True, **fields}
+    fields = {**usual, "single_node": options.single_node, "answers": True, "calls": options.calls, **fields}
     return Component(kind="source", name=name, about=about, options=options, open=open, **fields)
 
 
@@ -38,7 +38,7 @@ def pool_target(
 ) -> Component[Pool]:
     """A target that keeps connections. Its probe only connects: a protocol with a login gives a `probe` of its own.
     `fields` are further fields of the `Component`, at least `example`."""
-    fields = {"main": "address", "check": options.check, "probe": _connect, **fields}
+    fields = {"main": "address", "check": options.check, "probe": _connect, "calls": options.calls, **fields}
     return Component(kind="target", name=name, about=about, options=options, open=open, **fields)
 
 

@@ -11,6 +11,7 @@ from pathlib import Path
 from esb.errors import Unavailable
 from esb.network.addresses import split_address
 from esb.network.connection import Connection
+from esb.network.egress import check_egress
 from esb.network.frames import Frames
 from esb.network.tls import Tls
 
@@ -20,6 +21,7 @@ async def connect(
 ) -> Connection:
     """Connects to `HOST:PORT`. `folder` is where the files of `tls` are. Raises Unavailable."""
     host, port = split_address(address)
+    check_egress(host, port)
     secure = None if tls is None else tls.client(folder)
     name = None if tls is None else tls.server_name or host
     try:

@@ -10,8 +10,10 @@ from msgspec import Struct
 from esb.errors import OptionError
 from esb.network.addresses import split_address
 from esb.network.tls import Tls
+from esb.plugin.context import Context
 from esb.plugin.old_names import renamed
 from esb.plugin.option_types import Duration, Size
+from esb.plugin.remote import Remote
 
 LISTENER_PREFIX: Final = "listener:"
 
@@ -63,6 +65,10 @@ class PortOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
         """Only one node dials, since the peer would send each message to both."""
         return self.dial
 
+    def calls(self, context: Context) -> list[Remote]:
+        """The system that it dials."""
+        return [Remote(*split_address(self.address), self.tls is not None)] if self.dial else []
+
     def refusal(self, host: str, open_count: int) -> str:
         """The reason to refuse a connection from this IP address while `open_count` others are open, or ""."""
         if self.allow:
@@ -101,3 +107,7 @@ class PoolOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
             self.tls.check(listens=False)
         if self.connections < 1:
             raise OptionError("connections", "no connection would be opened", "write 1 or more")
+
+    def calls(self, context: Context) -> list[Remote]:
+        """The system that it connects to."""
+        return [Remote(*split_address(self.address), self.tls is not None)]

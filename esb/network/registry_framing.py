@@ -19,6 +19,7 @@ from esb.network.schema_registry import NotRegistered, SchemaRegistry
 from esb.network.tls import Tls
 from esb.plugin.context import Context
 from esb.plugin.reach import Reach
+from esb.plugin.remote import Remote
 
 _DEFAULT_FOLDER: Final = "maps/registry"
 T = TypeVar("T")
@@ -47,6 +48,10 @@ class RegistryOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=T
     def reach(self) -> Reach:
         """The files that these options name."""
         return Reach(reads=[self.schema, None if self.has_url() else self.registry])
+
+    def calls(self, context: Context) -> list[Remote]:
+        """The registry, unless it is a folder."""
+        return [Remote.of_url(self.registry, "registry")] if self.has_url() else []
 
     def check(self, *, is_framed: bool = True) -> None:
         """Raises OptionError for options that have no effect, or contradict each other."""

@@ -12,6 +12,7 @@ from urllib.parse import urlencode, urlsplit
 
 from esb.errors import Unauthorized, Unavailable
 from esb.network.dialing import unreachable
+from esb.network.egress import check_url_egress
 from esb.network.tls import Tls
 from esb.plugin.context import Context
 
@@ -53,6 +54,7 @@ def send_request(
     if not url.lower().startswith(("https://", "http://")):
         raise Unavailable("its URL begins with neither https:// nor http://")
     proxies = {scheme: proxy for scheme, proxy in request.getproxies().items() if scheme == "https"}
+    check_url_egress(url, _proxy_of(url))
     opener = request.OpenerDirector()
     opener.add_handler(request.ProxyHandler(proxies))
     opener.add_handler(request.HTTPHandler())
@@ -67,3 +69,13 @@ def send_request(
         raise unreachable(cause if isinstance(cause, OSError) else error, name, TIMEOUT_S) from error
     except (HTTPException, ValueError) as error:
         raise Unavailable(f"no response by HTTP: {type(error).__name__}") from error
+
+
+def _proxy_of(url: str) -> str | None:
+    """The URL of the proxy through which `send_request` calls a URL."""
+    from urllib import request
+
+    proxy = request.getproxies().get("https") if url.lower().startswith("https:") else None
+    if proxy is None or request.proxy_bypass(urlsplit(url).netloc):
+        return None
+    return proxy if "://" in proxy else f"https://{proxy}"

@@ -15,6 +15,7 @@ from esb.plugin.effects import StepEffect
 from esb.plugin.numbering import Numbering
 from esb.plugin.old_names import move_old_fields, renamed
 from esb.plugin.reach import Reach
+from esb.plugin.remote import Remote
 from esb.plugin.samples import Sample
 from esb.plugin.sources import Lag, Seek
 from esb.plugin.steps import Inner
@@ -147,6 +148,9 @@ class Component(Struct, Generic[O], frozen=True, kw_only=True):
     heads: Callable[[O], bool] | None = None
     """Codecs: bodies with these options have a separate header. Targets: the header is written once for all bodies that
     the target joins."""
+    calls: Callable[[O, Context], Iterable[Remote]] | None = None
+    """The systems that it connects to with these options. `esb check` compares them with `[bus] egress`, and warns when
+    a classified field goes to one without TLS. It may read files, but connects to nothing."""
 
     # Sources and targets
     probe: Callable[[O, Context], Awaitable[str]] | None = None

@@ -14,6 +14,7 @@ from msgspec.structs import force_setattr
 
 from esb.clock import Clock
 from esb.errors import ScopeMissing
+from esb.keys import Keys, parse_keys
 from esb.message.message import Message
 from esb.plugin.callers import ANONYMOUS, Caller, Credentials
 from esb.plugin.codecs import Codec
@@ -269,6 +270,10 @@ class Context(Struct, frozen=True, kw_only=True):
     def secret(self, reference: str) -> str:
         """The current value of `secret:NAME`."""
         return self.services.secret(reference)
+
+    def keys(self, reference: str) -> Keys:
+        """The current keys of `secret:NAME`, each with its id. Raises SecretMissing."""
+        return parse_keys(self.services.secret(reference), reference)
 
     def codec(self, name: str, options: Mapping[str, Any] | None = None) -> Codec:
         return self.services.codec(name, options or {})

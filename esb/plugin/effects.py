@@ -28,6 +28,12 @@ class StepEffect(Struct, frozen=True, kw_only=True):
     """The paths that the step sets, such as `body.total` or `header.x-run`."""
     removes: tuple[str, ...] = ()
     """The paths that the step removes."""
+    protects: tuple[str, ...] = ()
+    """The paths whose values the step makes unreadable. They may then go to a target without TLS."""
+    reveals: tuple[str, ...] = ()
+    """The paths whose protected values the step makes readable again."""
+    masks_copies: bool = False
+    """The copies that the step sends have no hidden values."""
     needs_tree: bool = False
     """The body must have been read, and not written since."""
     needs_fields_for: str = ""
@@ -65,8 +71,8 @@ class StepEffect(Struct, frozen=True, kw_only=True):
 
     @property
     def edits(self) -> tuple[str, ...]:
-        """The paths that the step sets or removes."""
-        return self.sets + self.removes
+        """The paths that the step changes."""
+        return self.sets + self.removes + self.protects + self.reveals
 
     @property
     def is_leading(self) -> bool:

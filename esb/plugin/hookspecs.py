@@ -55,3 +55,10 @@ def esb_targets() -> Iterable[Component[Any]]:
 def esb_functions() -> Mapping[str, Callable[..., Any]]:
     """Functions for expressions, by name. They must be pure and must not wait."""
     raise NotImplementedError
+
+
+@spec
+def esb_secrets() -> Mapping[str, Callable[[str], str]]:
+    """Readers of secrets, by scheme. For `[secrets] erp = "vault:a/b"` the reader "vault" gets "a/b". It returns the
+    secret or raises SecretMissing. It may block, for a limited time, and is called in any thread."""
+    raise NotImplementedError

@@ -28,6 +28,7 @@ from esb.plugin.local_files import load_file as load_file
 from esb.plugin.numbering import Numbering
 from esb.plugin.on_demand import Components, listed_contributions
 from esb.plugin.reserved_names import RESERVED_NAMES
+from esb.plugin.secret_readers import SecretReader
 from esb.plugin.validation import Contributions, check_hooks, collect_contributions
 
 _QUOTED_WORD = re.compile(r"""["']([a-z0-9][a-z0-9_-]{0,47})["']""")
@@ -66,6 +67,7 @@ class Registry(Struct, frozen=True, kw_only=True):
     components: Mapping[tuple[Kind, str], Component[Any]]
     functions: Mapping[str, Callable[..., Any]] = {}
     authenticators: Mapping[str, Authenticator] = {}
+    secret_readers: Mapping[str, SecretReader] = {}
     modules: Mapping[str, object] = {}
     plugins: tuple[PluginFile, ...] = ()
     yielding: frozenset[str] = frozenset()
@@ -189,6 +191,7 @@ def load_plugins(folder: Path | None = None, *, extra: Iterable[object] = ()) ->
         components=components,
         functions={name: one for offer in contributions.values() for name, one in offer.functions.items()},
         authenticators={name: one for offer in contributions.values() for name, one in offer.authenticators.items()},
+        secret_readers={name: one for offer in contributions.values() for name, one in offer.secret_readers.items()},
         modules={
             item.name: manager.get_plugin(item.name)
             for item in candidates

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import inspect
+import re
 from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final, get_args, get_type_hints
 
@@ -15,6 +17,7 @@ from esb.plugin.callers import Authenticator
 from esb.plugin.component import TRAITS
 from esb.plugin.effects import StepEffect
 from esb.plugin.interfaces import RESERVED_KEYS, Component, Kind
+from esb.plugin.secret_readers import BUILT_IN_SCHEMES, SecretReader
 
 PLUGIN_API_VERSION = 1
 HOOK_KINDS: Mapping[str, Kind] = {
@@ -25,6 +28,7 @@ HOOK_KINDS: Mapping[str, Kind] = {
 }
 AUTHENTICATORS_HOOK = "esb_authenticators"
 FUNCTIONS_HOOK = "esb_functions"
+SECRETS_HOOK = "esb_secrets"
 _CHOICES = {
     name: get_args(hint) for name, hint in get_type_hints(Component).items() if name in ("idempotent", "placement")
 }
@@ -38,6 +42,7 @@ class Contributions(Struct):
     functions: dict[str, Callable[..., Any]] = {}
     api: int | None = None
     authenticators: dict[str, Authenticator] = {}
+    secret_readers: dict[str, SecretReader] = {}
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -46,6 +51,7 @@ class Contributions(Struct):
             *(f"{kind} {name}" for kind, name in self.components),
             *(f"function {name}" for name in self.functions),
             *(f"authenticator {name}" for name in self.authenticators),
+            *(f"secret {name}" for name in self.secret_readers),
         )
 
     def withdraw(self, names: Collection[str]) -> None:
@@ -56,7 +62,7 @@ class Contributions(Struct):
 
 def check_hooks(manager: pluggy.PluginManager, plugin: object, name: str) -> None:
     """Raises ConfigError for a misspelt hook and for one without `@hook`. pluggy ignores both silently."""
-    known = {*HOOK_KINDS, AUTHENTICATORS_HOOK, FUNCTIONS_HOOK}
+    known = {*HOOK_KINDS, AUTHENTICATORS_HOOK, FUNCTIONS_HOOK, SECRETS_HOOK}
     for attribute in dir(plugin):
         if attribute.startswith("esb_") and attribute not in known and callable(getattr(plugin, attribute)):
             hint = f"{did_you_mean(attribute, known)} hooks are {', '.join(sorted(known))}".strip()
@@ -79,6 +85,17 @@ def collect_contributions(manager: pluggy.PluginManager, plugin: str, contributi
         contributions.functions.update(functions)
     for authenticators in _call_hook(manager, AUTHENTICATORS_HOOK, plugin, each=False):
         contributions.authenticators.update(authenticators)
+    for readers in _call_hook(manager, SECRETS_HOOK, plugin, each=False):
+        for scheme, reader in readers.items():
+            _check_secret_reader(scheme, reader, plugin)
+        contributions.secret_readers.update(readers)
+
+
+def _check_secret_reader(scheme: object, reader: object, plugin: str) -> None:
+    if scheme in (*BUILT_IN_SCHEMES, "secret") or not re.fullmatch(r"[a-z][a-z0-9-]*", str(scheme)):
+        raise ConfigError(Problem("E137", f'{plugin}: "{scheme}" cannot be a scheme of secrets', "rename it"))
+    if not callable(reader) or inspect.iscoroutinefunction(reader):
+        raise ConfigError(Problem("E135", f'{plugin}: the reader of "{scheme}" is not a plain function'))
 
 
 def _call_hook(manager: pluggy.PluginManager, hook: str, plugin: str, *, each: bool = True) -> list[Any]:

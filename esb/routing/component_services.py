@@ -33,6 +33,7 @@ from esb.message.item_scope import ONE_ITEM, ItemScope
 from esb.message.masking import Mask
 from esb.message.message import Message, MessageScope
 from esb.network.callers.gate import Gate
+from esb.network.egress import enforce_egress
 from esb.network.schema_cache import SchemaCache
 from esb.network.schema_registry import SchemaRegistry
 from esb.network.tls import Tls
@@ -250,6 +251,7 @@ class BusServices(Services):
         return await self.gate.admit(component, auth, credentials, scopes, is_tentative)
 
     async def __aenter__(self) -> BusServices:
+        self._stack.enter_context(enforce_egress(self.config.bus.egress))
         self._stack.callback(self._stored_bodies.close)
         return self
 

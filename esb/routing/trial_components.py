@@ -8,7 +8,9 @@ from esb.clock import SystemClock
 from esb.config.contracts.review import check_contracts
 from esb.config.key_files import check_key_files
 from esb.config.lint.component_files import check_component_files
+from esb.config.lint.remotes import find_unchecked_adapters, find_unlisted_hosts
 from esb.config.lint.trial_open import try_open_steps
+from esb.config.lint.unencrypted_fields import UnencryptedFields
 from esb.config.model import Config
 from esb.config.sections.expressions import build_environment
 from esb.errors import Problem
@@ -24,7 +26,10 @@ async def open_components(config: Config, registry: Registry, today: date | None
         problems = await try_open_steps(config, services.open)
         services.open_auths()
         problems += check_component_files(config, services.context)
+        problems += find_unlisted_hosts(config, registry, services.context)
         if today is not None:
+            problems += UnencryptedFields(config, services.contract, services.context).check()
             problems += check_contracts(services.contracts, lambda name: services.codec(name, {}), today)
             problems += check_key_files(config)
+            problems += find_unchecked_adapters(config)
         return list(dict.fromkeys(problems))

@@ -20,6 +20,7 @@ from esb.cluster.cluster import Cluster
 from esb.cluster.nodes.key_routing import add_owner_targets
 from esb.cluster.workers.rpc_server import AllWorkers, RequestHandler
 from esb.cluster.workers.worker_group import WorkerGroup
+from esb.config.lint.remotes import find_unlisted_hosts
 from esb.config.locations import FilesNotice
 from esb.config.model import Config
 from esb.config.pseudonyms import build_mask, load_key
@@ -29,11 +30,14 @@ from esb.delivery.hidden_values import HiddenValues
 from esb.delivery.lane import Lane
 from esb.delivery.lane_context import LaneContext, LocalOutcomes, keeps_sent, policies_of, replies_of
 from esb.delivery.outbox_relay import OutboxRelay
+from esb.errors import ConfigError
 from esb.ingress.ingress_context import IngressContext
 from esb.ingress.source_runner import SourceState, source_id_lifetimes, stop_sources
 from esb.ingress.topic_subscriptions import Subscriptions
 from esb.metrics import Counters, NullCounters, QualityCounters
+from esb.network.egress import enforce_egress
 from esb.plugin.registry import Registry
+from esb.plugin.secret_readers import fetch_secrets
 from esb.plugin.watchdog import Stall, Watchdog
 from esb.routing.component_services import BusServices
 from esb.routing.plan_registry import PlanRegistry
@@ -247,6 +251,7 @@ class Bus:
             "the lag of sources": self.source_lags.ask_due,
             "free memory": release_free_memory,
             "the clock": partial(check_clock, clock),
+            "secrets": lambda: fetch_secrets(self.config.secrets),
         }
         return Maintenance(clock, jobs, self._wake_idle)
 
@@ -352,6 +357,8 @@ async def open_bus(
     """
     clock = clock or SystemClock()
     async with AsyncExitStack() as stack:
+        stack.enter_context(enforce_egress(config.bus.egress))
+        await fetch_secrets(config.secrets)
         store = await stack.enter_async_context(
             open_store(
                 config.data_folder, clock=clock, limits=config.bus.outbox, durable=durable, node=config.bus.name,
@@ -367,6 +374,8 @@ async def open_bus(
         tasks = await stack.enter_async_context(watched_tasks())
         services.checkpoint_writer, services.position_reader = known.save_checkpoint, known.positions
         services.open_auths()
+        if problems := find_unlisted_hosts(config, registry, services.context):
+            raise ConfigError(problems)
         bus = Bus(
             RunningConfig(config, registry, services), store, clock, tasks,
             counters=counters or NullCounters(), workers=workers, tracer=tracer,

@@ -20,11 +20,14 @@ from opentelemetry.sdk.trace import ReadableSpan, TracerProvider
 from opentelemetry.sdk.trace.export import BatchSpanProcessor, SpanExporter, SpanExportResult
 from opentelemetry.sdk.trace.sampling import ParentBasedTraceIdRatio
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
-from requests import Response, Session
+from requests import PreparedRequest, RequestException, Response, Session
 from requests.adapters import HTTPAdapter
+from requests.utils import select_proxy
 from urllib3.util import create_urllib3_context
 
 from esb.config.model import Config, Tracing
+from esb.errors import Unavailable
+from esb.network.egress import check_url_egress
 from esb.network.tls import VERIFY_FLAGS
 from esb.redaction import Secrets
 from esb.routing.spans import TRACE_HEADERS, Attributes, Span, SpanKind, Tracer
@@ -160,6 +163,17 @@ class _TlsAdapter(HTTPAdapter):
         return super().send(*arguments, **(more if self._ca is None else {**more, "verify": self._ca}))
 
 
+class _EgressSession(Session):
+    """Checks each request by `[bus] egress`, also one that follows a redirect."""
+
+    def send(self, request: PreparedRequest, **more: Any) -> Response:
+        try:
+            check_url_egress(request.url, select_proxy(request.url or "", more.get("proxies")))
+        except Unavailable as error:
+            raise RequestException(str(error)) from error
+        return super().send(request, **more)
+
+
 def _make_exporter(config: Config, settings: Tracing) -> ReportingExporter:
     secrets = Secrets(config.secrets, config.folder)
     headers = {
@@ -167,7 +181,7 @@ def _make_exporter(config: Config, settings: Tracing) -> ReportingExporter:
     }
     address = settings.otlp.rstrip("/").removesuffix(TRACES_PATH) + TRACES_PATH
     ca = None if settings.ca is None else str(config.folder / settings.ca)
-    session = Session()
+    session = _EgressSession()
     session.mount("https://", _TlsAdapter(ca))
     exporter = OTLPSpanExporter(address, headers=headers, timeout=EXPORT_TIMEOUT_S, session=session)
     return ReportingExporter(exporter, address)

@@ -13,6 +13,7 @@ from msgspec import Struct
 from esb.cluster.nodes.consumer import DeliveryConsumer
 from esb.cluster.nodes.key_routing import add_owner_targets
 from esb.config.lint.component_files import check_component_files
+from esb.config.lint.remotes import find_unlisted_hosts
 from esb.config.model import Config, RouteSpec, SourceSpec
 from esb.config.tools.hot_reload_rules import find_restart_problems, same_source, targets_to_open
 from esb.delivery.lane import Lane
@@ -20,6 +21,7 @@ from esb.delivery.lane_context import policies_of, replies_of
 from esb.errors import Closing, ConfigError, EsbError, Problem, describe
 from esb.ingress.source_runner import SourceState, declared_encoding, stop_sources
 from esb.plugin.registry import Registry
+from esb.plugin.secret_readers import fetch_secrets
 from esb.routing.component_services import BusServices
 from esb.routing.plan_registry import RoutePlanners
 from esb.routing.reply_correlation import Senders
@@ -89,6 +91,7 @@ async def build_config(
     config = add_owner_targets(config, bus.store.has_waiting)
     problems: list[Problem] = find_restart_problems(bus.config, config, moved)
     services = bus.services.for_config(config, registry)
+    await fetch_secrets(config.secrets)
     try:
         services.open_auths()
         # In a thread: a thousand cases take half a second, which would block the event loop at the first message.
@@ -97,6 +100,7 @@ async def build_config(
         planners = await bus.planners.build(config, services)
         await asyncio.to_thread(services.environment.prepare)
         problems += await asyncio.to_thread(check_component_files, config, services.context)
+        problems += await asyncio.to_thread(find_unlisted_hosts, config, registry, services.context)
         trial = await canary.prepare(bus, config, registry, services, planners) if with_canary else None
     except ConfigError as error:
         raise ConfigError([*problems, *error.problems]) from error

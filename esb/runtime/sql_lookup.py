@@ -14,8 +14,9 @@ from pathlib import Path
 from typing import Any, Final
 from uuid import UUID, uuid4
 
-from esb.config.sections.lookups import SQLITE_PREFIX
-from esb.errors import EsbError, describe
+from esb.config.sections.lookups import SQLITE_PREFIX, postgres_servers
+from esb.errors import EsbError, Unavailable, describe
+from esb.network.egress import check_egress
 from esb.plugin.extras import install_hint
 from esb.redaction import shown
 
@@ -38,7 +39,11 @@ def read_rows(url: str, sql: str, password: str | None, folder: Path) -> bytes:
         if url.startswith(SQLITE_PREFIX):
             columns, rows = _sqlite(folder / url.removeprefix(SQLITE_PREFIX), sql)
         else:
+            for server in postgres_servers(url):
+                check_egress(server.host, server.port)
             columns, rows = asyncio.run(_postgres(url, sql, password))
+    except Unavailable as error:
+        raise LookupUnavailable(str(error)) from error
     except ImportError as error:
         raise LookupUnavailable(f"PostgreSQL needs: {install_hint('postgres')}") from error
     except (OSError, sqlite3.Error, ValueError, TimeoutError) as error:

@@ -130,6 +130,7 @@ def esb_codecs() -> list[Component[Any]]:
             options=Options,
             main="format",
             reach=Options.reach,
+            calls=Options.calls,
             traits=lambda options: ["lists", "record"],
             tree=TreeRules(typed=True),
             writing=frozenset({"subject", "register"}),

@@ -48,7 +48,9 @@ def esb_steps() -> Iterable[Component[Any]]:
             main="target",
             open=_open,
             trusted=True,
-            effect=lambda options: StepEffect(body="same", needs_fields_for="mask" if options.mask else ""),
+            effect=lambda options: StepEffect(
+                body="same", needs_fields_for="mask" if options.mask else "", masks_copies=options.mask
+            ),
             example="""[target.lab]
 file = "lab"
 

@@ -35,6 +35,7 @@ proxy = "env:P"
 our_key = "env:K"
 our_phrase = "env:W"
 bank_key = "env:B"
+field-key = "env:F"
 [target.erp]
 memory = "erp"
 [auth.partners]

@@ -20,7 +20,7 @@ def test_the_public_names_are_sorted_and_complete() -> None:
 
 def test_every_hook_is_documented_and_known_to_the_loader() -> None:
     specs = {name for name in vars(hookspecs) if name.startswith("esb_")}
-    assert specs == {*HOOK_KINDS, "esb_authenticators", "esb_functions"}
+    assert specs == {*HOOK_KINDS, "esb_authenticators", "esb_functions", "esb_secrets"}
     assert all(getattr(hookspecs, name).__doc__ for name in specs)
 
 

@@ -19,14 +19,14 @@ import aiohttp
 import msgspec
 
 from esb.admin.alerts.notification import Notification, compose_mail, pagerduty_bodies, slack_body
-from esb.config.policies.alerts import Channel, mail_addresses
+from esb.config.policies.alerts import PAGERDUTY_URL, Channel, mail_addresses
 from esb.errors import EsbError, describe
+from esb.network.egress import check_url_egress
 from esb.network.tls import Tls
 from esb.redaction import Secrets
 
 log = logging.getLogger("esb.alerts")
 
-PAGERDUTY_URL: Final = "https://events.pagerduty.com/v2/enqueue"
 _LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 
 
@@ -45,12 +45,14 @@ async def send_notification(item: Notification, channel: Channel, secrets: Secre
     try:
         tls = await asyncio.to_thread(Tls(ca=channel.ca).client, folder)
         if channel.smtp is not None:
+            check_url_egress(channel.smtp)
             password = None if channel.password is None else secrets.read(channel.password)
             await asyncio.to_thread(_send_mail, _mail_of(item, channel, now), channel, password, tls)
             return
         url = resolve(channel.webhook or channel.slack or channel.url or PAGERDUTY_URL)
         headers = {name: resolve(value) for name, value in channel.headers.items()}
         proxy = None if channel.proxy is None else resolve(channel.proxy)
+        check_url_egress(url, proxy)
         bodies: list[Any] = [item] if channel.slack is None else [slack_body(item)]
         for body in bodies if channel.pagerduty is None else pagerduty_bodies(item, resolve(channel.pagerduty)):
             async with asyncio.timeout(channel.timeout):
@@ -101,6 +103,8 @@ def _send_mail(mail: EmailMessage, channel: Channel, password: str | None, tls: 
 
 def _describe_failure(error: Exception, channel: Channel) -> str:
     match error:
+        case EsbError(code="D680"):
+            return "its host or its proxy is not in [bus] egress"
         case EsbError():
             return describe(error)
         case TimeoutError():

@@ -254,7 +254,7 @@ class BodyFlow:
         """Warns of paths that reach nothing, and of texts that the format would not take apart."""
         effect, rules, known = step.effect, TreeRules.of(body.format), body.fields
         for path in filter(None, map(body_path, effect.edits)):
-            shape = known.shape if known is not None and path.text in effect.removes else None
+            shape = known.shape if known is not None and path.text not in effect.sets else None
             self._advise(option_place(step, path.text), unreachable(path, rules, shape, known.origin if known else ""))
         if effect.contract is not None and rules.resolve is not None:
             for path in self._fields.paths_of_contract(effect.contract):

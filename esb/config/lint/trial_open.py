@@ -27,7 +27,7 @@ async def try_open_steps(config: Config, opener: ComponentOpener) -> list[Proble
     target or source is opened. Returns the problems, ordered by place."""
     found: list[Problem] = []
     results: dict[str, ConfigError | Sequence[Program]] = {}
-    for place, spec in _distinct_steps(config):
+    for place, spec in distinct_steps(config):
         key = f"{spec.component.name} {spec.folder} {spec.options}"
         if key not in results:
             results[key] = await _try_open(spec, place, opener)
@@ -51,7 +51,7 @@ async def _try_open(spec: StepSpec, place: str, opener: ComponentOpener) -> Conf
         return [program for program in StepMembers.of(opened).programs if isinstance(program, Program)]
 
 
-def _distinct_steps(config: Config) -> Iterator[tuple[str, StepSpec]]:
+def distinct_steps(config: Config) -> Iterator[tuple[str, StepSpec]]:
     """Every step of the configuration once, with the name of its place."""
     seen = set()
     for name, step in _all_steps(config):

@@ -46,7 +46,13 @@ class KnownFields(Struct, frozen=True):
             return None if "own names" in step.codec_traits else self
         if effect.body not in ("same", "written"):
             return None
-        return self._with_fields([path for path in effect.sets if path.startswith("body")]) if effect.edits else self
+        retyped = [path for path in (*effect.protects, *effect.reveals) if self._has_type(path)]
+        changed = [path for path in (*effect.sets, *retyped) if path.startswith("body")]
+        return self._with_fields(changed) if effect.edits else self
+
+    def _has_type(self, path: str) -> bool:
+        found = self.shape.at(_path_keys(path))
+        return found is not None and bool(found.type)
 
     def _with_fields(self, paths: Sequence[str]) -> KnownFields | None:
         """Adds fields that a step sets. Removed fields stay, since a read of one is only reported at run time."""

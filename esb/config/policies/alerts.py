@@ -14,6 +14,7 @@ from esb.plugin.option_types import Duration, DurationOrOff, Percent, Secret, Si
 Count = Annotated[int, Meta(ge=1)]
 ChannelKind = Literal["webhook", "slack", "pagerduty", "smtp"]
 
+PAGERDUTY_URL: Final = "https://events.pagerduty.com/v2/enqueue"
 CHANNEL_KINDS: Final[tuple[ChannelKind, ...]] = ("webhook", "slack", "pagerduty", "smtp")
 CONDITIONS: Final = (
     "down", "errors", "age", "dead", "parked", "quarantined", "silent", "lag", "volume", "certificate", "disk",

@@ -13,6 +13,7 @@ from esb.config.toml import keys
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
 from esb.plugin.extras import install_hint
+from esb.plugin.secret_readers import SecretReader, reference_to
 
 _REFERENCE: Final = re.compile(r"(env|file|credential):.+")
 _KINDS: Final = ("bearer", "basic", "oauth2", "header", "ntlm", *CALLER_KEYS)
@@ -47,11 +48,16 @@ _REQUIRED_KEYS: Final = {
 }
 
 
-def read_secrets(value: Mapping[str, Any], diagnostics: Diagnostics) -> Mapping[str, str]:
-    """Reads the secrets: name to reference."""
+def read_secrets(
+    value: Mapping[str, Any], diagnostics: Diagnostics, readers: Mapping[str, SecretReader] = {}
+) -> Mapping[str, str]:
+    """Reads the secrets: name to reference. `readers` are those of plugins, by scheme."""
     result: dict[str, str] = {}
     for name, reference in value.items():
-        if isinstance(reference, str) and _REFERENCE.fullmatch(reference):
+        scheme, _, location = str(reference).partition(":")
+        if scheme in readers and location:
+            result[name] = reference_to(reference, readers[scheme])
+        elif isinstance(reference, str) and _REFERENCE.fullmatch(reference):
             result[name] = _resolve_file(reference, ("secrets", name), diagnostics)
         else:
             result[name] = ""

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Final
+from urllib.parse import parse_qsl, unquote, urlsplit
 
 import msgspec
 from msgspec import Struct
@@ -22,6 +24,7 @@ from esb.config.toml.diagnostics import Diagnostics, SourceMap, TomlFile, messag
 from esb.errors import DecodeError
 from esb.plugin.option_types import Duration, Secret, decode_option
 from esb.plugin.registry import Registry
+from esb.plugin.remote import Remote
 
 SQLITE_PREFIX: Final = "sqlite:"
 POSTGRES_PREFIXES: Final = ("postgresql://", "postgres://")
@@ -61,6 +64,18 @@ class LookupQuery(Struct, frozen=True):
     def result_file(self, folder: Path) -> Path:
         """The file with the rows of the last query."""
         return folder / LOOKUPS_FOLDER / f"{self.name}{QUERY_RESULT_SUFFIX}"
+
+
+def postgres_servers(url: str) -> list[Remote]:
+    """The servers that the driver may try for a URL, without local sockets. One that is not certain has no host. Raises
+    ValueError."""
+    parts = urlsplit(url)
+    query = dict(parse_qsl(parts.query))
+    named = parts.netloc.split("@", 1)[-1]
+    port = (not named and query.get("port")) or os.environ.get("PGPORT") or "5432"
+    hosts = [unquote(host) for host in (named or query.get("host", "")).split(",")]
+    addresses = [host if re.search(r":\d+$", host) else f"{host}:{port}" for host in hosts if not host.startswith("/")]
+    return [Remote.of_url(f"postgres://{address}", "url") for address in addresses]
 
 
 def read_queries(raw_values: Mapping[str, Any]) -> list[LookupQuery]:

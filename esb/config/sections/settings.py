@@ -21,6 +21,7 @@ from esb.config.sections.tracing import check_tracing
 from esb.config.sections.users import check_groups, check_rights, check_users
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
+from esb.network.egress import EgressRule
 
 _ADDRESS: Final = re.compile(r"(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]*):(\d{1,5})")
 _BROKER: Final = re.compile(r"amqps?://[^/@\s]+(/[^/\s]*)?|amqps?://[^/\s]*@[^/\s]+(/[^/\s]*)?")
@@ -90,6 +91,7 @@ class SettingsChecker:
             hint = "names are a-z 0-9 _ -, at most 48, and begin with a-z or 0-9"
             self._diagnostics.add(("bus", "name"), "E114", f'"{bus.name}" cannot be a name', hint)
         self._check_broker(bus)
+        self._check_egress(bus)
         self._check_approvals(bus)
         self._check_unmasking(bus)
         self._check_digests()
@@ -107,6 +109,14 @@ class SettingsChecker:
             check_reference(bus.encrypt, self._config.secrets, ("bus", "encrypt"), self._diagnostics)
         if bus.admin_key is not None:
             check_reference(bus.admin_key, self._config.secrets, ("bus", "admin_key"), self._diagnostics)
+
+    def _check_egress(self, bus: BusSettings) -> None:
+        for index, text in enumerate(bus.egress or ()):
+            try:
+                EgressRule.parse(text)
+            except ValueError:
+                hint = 'write "HOST", "HOST:PORT", "*.DOMAIN" or a network such as "192.0.2.0/24"'
+                self._diagnostics.add(("bus", "egress", index), "E681", "this entry of egress names no hosts", hint)
 
     def _check_approvals(self, bus: BusSettings) -> None:
         """Approvals need the keys of the approvers, and a reload that waits for them."""

@@ -30,6 +30,7 @@ from esb.message.topic_names import TOPIC_NAME
 from esb.plugin import option_types as units
 from esb.plugin.interfaces import Component
 from esb.plugin.registry import Registry
+from esb.plugin.secret_readers import BUILT_IN_SCHEMES
 
 Schema = dict[str, Any]
 _REPLY: Final[Schema] = {"$ref": "#/definitions/reply"}
@@ -71,12 +72,13 @@ def build_schema(registry: Registry) -> Schema:
     """The whole schema, in draft 7, which editors support."""
     named = {"type": "object", "propertyNames": {"pattern": f"^{NAME_PATTERN.pattern}$"}}
     descriptions = read_words()["top"]
+    schemes = "|".join((*BUILT_IN_SCHEMES, *registry.secret_readers))
     properties: Schema = {
         "esb": {"const": 1, "description": descriptions["esb"]["about"]},
         "include": {**_one_or_list(_TEXT), "description": descriptions["include"]["about"]},
         "bus": {**type_schema(model.BusSettings), "description": "settings of the whole bus; main file only"},
         "defaults": type_schema(model.Defaults),
-        "secrets": {"type": "object", "additionalProperties": {"type": "string", "pattern": "^(env|file|credential):"}},
+        "secrets": {"type": "object", "additionalProperties": {"type": "string", "pattern": f"^({schemes}):"}},
         "namespaces": {"type": "object", "additionalProperties": _TEXT},
         "var": {"type": "object"},
         "map": {"type": "object", "additionalProperties": {"type": "object"}},

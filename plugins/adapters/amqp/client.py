@@ -24,6 +24,8 @@ from msgspec import Struct
 from pamqp import commands, frame
 from pamqp.base import Frame
 
+from esb import check_egress
+
 M = TypeVar("M", bound=Frame)
 
 METHOD, HEADER, BODY, HEARTBEAT = 1, 2, 3, 8
@@ -151,7 +153,8 @@ class Client(asyncio.Protocol):
     # Opening and closing
 
     async def open(self, login: Login) -> None:
-        """Connects, logs in and opens the channel. Raises ConnectionEnded or OSError."""
+        """Connects, logs in and opens the channel. Raises ConnectionEnded, OSError or Unavailable."""
+        check_egress(login.host, login.port)
         tcp_transport, _ = await self._loop.create_connection(lambda: self, login.host, login.port)
         self._tcp_transport = tcp_transport
         if login.tls is not None:

@@ -22,6 +22,7 @@ from esb import (
     Context,
     OptionError,
     Reach,
+    Remote,
     Sample,
     Secret,
 )
@@ -132,6 +133,7 @@ SOURCE = Component(
     about="Reads messages from a RabbitMQ queue (AMQP 0-9-1) and acknowledges them when they are stored",
     options=AmqpSource,
     main="url",
+    calls=lambda options, context: [Remote.of_url(options.url)],
     reach=lambda options: Reach(reads=[options.ca, options.cert, options.key]),
     open=_open,
     trusted=True,

@@ -15,8 +15,9 @@ from esb_plugins.adapters.aws import (
     sqs_source,
     sqs_target,
 )
+from esb_plugins.adapters.aws.options import place_of, remotes_of
 from esb_plugins.adapters.aws.s3_objects import check_bucket, probe_bucket
-from esb_plugins.adapters.aws.sqs_queue import check_queue, is_fifo, probe_queue, queue_lag
+from esb_plugins.adapters.aws.sqs_queue import check_queue, is_fifo, probe_queue, queue_lag, queue_place
 from msgspec.structs import replace
 
 from esb import Component, Reach, Sample
@@ -49,6 +50,7 @@ SQS_SOURCE: Final = Component(
     about="Reads a queue of Amazon SQS, and deletes each message when it is stored",
     options=sqs_source.QueueOptions,
     main="queue",
+    calls=lambda options, context: remotes_of(queue_place(options.queue, options), options),
     open=sqs_source.open_source,
     trusted=True,
     needs=_NEEDS,
@@ -68,6 +70,7 @@ SQS_TARGET: Final = Component(
     about="Sends to a queue of Amazon SQS, standard or FIFO",
     options=sqs_target.SqsTargetOptions,
     main="queue",
+    calls=lambda options, context: remotes_of(queue_place(options.queue, options), options),
     open=sqs_target.open_target,
     trusted=True,
     needs=_NEEDS,
@@ -95,6 +98,7 @@ EVENTBRIDGE_TARGET: Final = Component(
     about="Puts each delivery as an event on a bus of Amazon EventBridge",
     options=eventbridge_target.EventBridgeOptions,
     main="bus",
+    calls=lambda options, context: remotes_of(place_of("events", options), options),
     open=eventbridge_target.open_target,
     trusted=True,
     needs=_NEEDS,
@@ -115,6 +119,7 @@ S3_SOURCE: Final = Component(
     about="Fetches objects from a folder in a bucket of Amazon S3 or a compatible store",
     options=s3_source.S3SourceOptions,
     main="url",
+    calls=s3_source.calls,
     open=s3_source.open_source,
     trusted=True,
     needs=_NEEDS,
@@ -132,6 +137,7 @@ S3_TARGET: Final = Component(
     about="Writes each delivery as an object into a bucket of Amazon S3 or a compatible store",
     options=s3_target.S3TargetOptions,
     main="url",
+    calls=lambda options, context: remotes_of(place_of("s3", options), options),
     open=s3_target.open_target,
     trusted=True,
     needs=_NEEDS,

@@ -8,12 +8,13 @@ from urllib.parse import urlsplit
 
 from msgspec import Struct
 
-from esb import Duration, OptionError, Secret, Tls
+from esb import Duration, OptionError, Remote, Secret, Tls
 
 OTHER_MAKERS_REGION: Final = "us-east-1"
 """The region that servers without regions expect in a signature."""
 _REGION: Final = re.compile(r"[A-Za-z0-9]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?")
 _REGION_IN_HOST: Final = re.compile(r"(?:^|\.)([a-z]{2,4}(?:-[a-z]+)+-\d+)\.(?:[\w-]+\.)*amazonaws\.")
+_USUAL_REGION: Final = re.compile(r"(?!cn-)[a-z]{2}-(?!iso)[a-z]+-\d+")
 _KEYS_HINT: Final = 'write access_key = "secret:NAME" and secret_key = "secret:NAME"'
 
 
@@ -53,6 +54,16 @@ def place_of(service: Literal["sqs", "events", "s3"], options: AwsOptions, endpo
         raise OptionError("", "the region is missing", hint)
     named = _REGION_IN_HOST.search(urlsplit(endpoint).hostname or "")
     return Place(service, named[1] if named else OTHER_MAKERS_REGION, endpoint)
+
+
+def remotes_of(place: Place, options: AwsOptions) -> list[Remote]:
+    """The library chooses the host of a bucket, and the domain of a separate cloud such as that in China."""
+    if place.endpoint is not None:
+        server = Remote.of_url(place.endpoint, "endpoint" if options.endpoint else "")
+    else:
+        is_known = place.service != "s3" and _USUAL_REGION.fullmatch(place.region)
+        server = Remote(f"{place.service}.{place.region}.amazonaws.com" if is_known else "", 443, is_encrypted=True)
+    return [server, *Remote.of_proxy(options.proxy)]
 
 
 def check_url(option: str, url: str, hint: str) -> None:

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import aclosing, asynccontextmanager
 from typing import Literal
 
-from esb_plugins.adapters.aws.options import AwsOptions, place_of
+from esb_plugins.adapters.aws.options import AwsOptions, place_of, remotes_of
 from esb_plugins.adapters.aws.s3_notifications import NotifiedSource
 from esb_plugins.adapters.aws.s3_objects import (
     BucketOptions,
@@ -18,7 +18,7 @@ from esb_plugins.adapters.aws.s3_objects import (
 )
 from esb_plugins.adapters.aws.s3_session import S3Session
 from esb_plugins.adapters.aws.sqs_leases import open_leases
-from esb_plugins.adapters.aws.sqs_queue import check_queue, probe_queue
+from esb_plugins.adapters.aws.sqs_queue import check_queue, probe_queue, queue_place
 from esb_plugins.adapters.remote_files import options as file_options
 from esb_plugins.adapters.remote_files import source as file_source
 from esb_plugins.adapters.remote_files.address import Address
@@ -27,7 +27,7 @@ from esb_plugins.file_kit.archives import Unpack
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb import Accept, Accepted, Context, Duration, Incoming, OptionError, Size, Source
+from esb import Accept, Accepted, Context, Duration, Incoming, OptionError, Remote, Size, Source
 
 
 class S3SourceOptions(BucketOptions, frozen=True, kw_only=True):
@@ -68,6 +68,14 @@ def check_options(options: S3SourceOptions) -> None:
         check_queue("notifications", options.notifications, _queue_options(options))
         if options.order != "name":
             raise OptionError("order", "notifications come in no order", "leave out one of them")
+
+
+def calls(options: S3SourceOptions, context: Context) -> list[Remote]:
+    found = remotes_of(place_of("s3", options), options)
+    if options.notifications is not None:
+        queue = remotes_of(queue_place(options.notifications, _queue_options(options)), options)[0]
+        found.append(replace(queue, option="notifications"))
+    return found
 
 
 def exclusive_names(options: S3SourceOptions) -> list[str]:

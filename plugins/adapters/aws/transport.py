@@ -13,7 +13,7 @@ from aiobotocore.awsrequest import AioAWSResponse
 from esb_plugins.adapters.aws.options import AwsOptions, Place
 from yarl import URL
 
-from esb import Context, Tls, Unavailable
+from esb import Context, Remote, Tls, Unavailable, check_egress
 
 MAX_CONNECTIONS: Final = 256
 """The `concurrency` of a target is the lower limit."""
@@ -34,6 +34,8 @@ class Transport:
 
     async def send(self, request: Any, **_: Any) -> Any:
         """Raises Unavailable for a redirect, unless it names the region of a bucket: then the library signs again."""
+        for remote in (Remote.of_url(request.url), *Remote.of_proxy(self._proxy)):
+            check_egress(remote.host, remote.port)
         body = request.body.read() if isinstance(request.body, io.IOBase) else request.body
         sent = {name: text.decode() if isinstance(text, bytes) else text for name, text in request.headers.items()}
         response = await self._http.request(

@@ -26,7 +26,7 @@ from esb_plugins.adapters.http.unpacking import unpack
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb import Rejected, Tls, Unavailable, unreachable
+from esb import Rejected, Tls, Unavailable, check_egress, unreachable
 
 IDLE_TIMEOUT_S: Final = 4.0
 """Time after which an idle connection is closed, unless the server sends Keep-Alive. Many servers close theirs after
@@ -175,6 +175,8 @@ class Client:
         connection = ClientConnection(origin.authority, needs_close_notify=self._settings.close_notify)
         proxy = None if self._settings.proxy is None else parse_origin(self._settings.proxy)
         peer, name = (origin, origin.authority) if proxy is None else (proxy, f"the proxy {proxy.authority}")
+        check_egress(origin.host, origin.port)
+        check_egress(peer.host, peer.port)
         try:
             async with asyncio.timeout(seconds):
                 if proxy is None or origin.scheme == "http":

@@ -12,7 +12,7 @@ from typing import Final
 from esb_plugins.adapters.http.peers import poll_peer
 from esb_plugins.adapters.http.poll_options import HttpPoll, check_options
 
-from esb import Component, Context, Reach, Sample, Source
+from esb import Component, Context, Reach, Remote, Sample, Source
 
 
 @asynccontextmanager
@@ -48,6 +48,7 @@ POLL: Final = Component(
     options=HttpPoll,
     main="poll",
     reach=lambda options: Reach(reads=[options.ca, options.cert, options.key]),
+    calls=lambda options, context: [Remote.of_url(options.poll.partition(" ")[2]), *Remote.of_proxy(options.proxy)],
     open=open_source,
     trusted=True,
     traits=lambda options: ["http"],

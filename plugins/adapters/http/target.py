@@ -11,7 +11,7 @@ from typing import Final, Literal
 
 from esb_plugins.adapters.http.address import parse_origin
 from esb_plugins.adapters.http.body import MAX_INLINE_BYTES, peek
-from esb_plugins.adapters.http.client import Client, ClientSettings, post_form
+from esb_plugins.adapters.http.client import Client, ClientSettings, parse_url, post_form
 from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.outcome import OutcomeClass, OutcomeClassifier, classify, delivery_error
 from esb_plugins.adapters.http.peers import target_peer
@@ -33,10 +33,13 @@ from esb import (
     Reach,
     Receipt,
     Rejected,
+    Remote,
     Sample,
     Secret,
     Size,
+    Unavailable,
     UrlTemplate,
+    check_egress,
 )
 
 MAX_IN_PROGRESS_ATTEMPTS: Final = 8
@@ -101,6 +104,7 @@ class HttpCaller:
         self._auth = None if isinstance(context.auth, NtlmAuth) else context.auth
         self._classifier = classifier
         self._has_warned = False
+        self._has_host_from_message = not Remote.of_url(split_call(options.http)[1]).host
         self._seconds = max(context.timeout * 0.95, context.timeout - 0.5)
         self._limit = int(options.max_reply)
         ours = (context.id_header or "").lower()
@@ -118,6 +122,8 @@ class HttpCaller:
         method, url = split_call(delivery.values.get("http", self._options.http))
         if self._options.hosts:
             check_host(url, self._options.hosts)
+            if self._has_host_from_message:
+                check_chosen_host(url)
         if "/." in url:
             check_path(url, self._options.http)
         attributes: dict[str, str] = {}
@@ -250,6 +256,20 @@ def check_host(url: str, hosts: tuple[str, ...]) -> None:
     raise Rejected(f'the host "{host[:80]}" is not in `hosts`', code="D444")
 
 
+def check_chosen_host(url: str) -> None:
+    """Raises Rejected when a message has chosen a host outside `[bus] egress`. As Unavailable, one such message would
+    pause the target for all others."""
+    origin = parse_url(url)[0]
+    try:
+        check_egress(origin.host, origin.port)
+    except Unavailable as error:
+        raise Rejected(str(error), code=error.code) from None
+
+
+def calls(options: HttpTarget, context: Context) -> list[Remote]:
+    return [Remote.of_url(options.http.partition(" ")[2]), *Remote.of_proxy(options.proxy)]
+
+
 def check_options(options: HttpTarget) -> None:
     """Raises OptionError for invalid options, without connecting."""
     match = _METHOD_AND_URL.fullmatch(options.http)
@@ -323,6 +343,7 @@ TARGET: Final = Component(
     options=HttpTarget,
     main="http",
     reach=lambda options: Reach(reads=[options.ca, options.cert, options.key]),
+    calls=calls,
     open=open_target,
     traits=lambda options: ["http"],
     trusted=True,

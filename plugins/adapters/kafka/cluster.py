@@ -23,7 +23,7 @@ from confluent_kafka.admin import AdminClient, OffsetSpec  # type: ignore[attr-d
 from esb_plugins.adapters.kafka.offsets import Commit, Topic
 from esb_plugins.adapters.kafka.options import PASSWORD_MECHANISMS, Connection
 
-from esb import Context, DeliveryError, EsbError, Tls, Unauthorized, Unavailable, access_token, one_line
+from esb import Context, DeliveryError, EsbError, Tls, Unauthorized, Unavailable, access_token, check_egress, one_line
 
 ANSWER_TIMEOUT_S: Final = 10.0
 """Time limit for an answer of the cluster."""
@@ -86,6 +86,8 @@ class Cluster:
         options, context = self._options, self._context
         if options.user is not None and context.auth is not None:
             raise Unauthorized(f"{context.name} has both user and auth; keep one", code="D910")
+        for broker in options.calls(context):
+            check_egress(broker.host, broker.port)
         try:
             self.settings = _settings(options, context)
             if options.user is None and (context.auth is not None or options.mechanism):
@@ -105,11 +107,14 @@ class Cluster:
         await asyncio.to_thread(self._admins.clear)  # the end of a client waits for its threads
 
     async def log_in(self) -> None:
-        await self._answers([self._admins[0].describe_cluster(request_timeout=self._timeout_s)], "the cluster")
+        asked = self._admins[0].describe_cluster(request_timeout=self._timeout_s)
+        [found] = await self._answers([asked], "the cluster")
+        _check_announced(found.nodes)
 
     async def describe(self, name: str) -> Topic:
         asked = self._admins[0].describe_topics(TopicCollection([name]), request_timeout=self._timeout_s)
         [found] = await self._answers(asked.values(), f'topic "{name}"')
+        _check_announced(node for partition in found.partitions for node in (partition.leader, *partition.replicas))
         return Topic(name, str(found.topic_id), len(found.partitions))
 
     async def offsets(
@@ -224,6 +229,13 @@ class Cluster:
 
         self.settings["oauth_cb"] = lambda _: (token, time.time() + 4 * TOKEN_INTERVAL_S)
         self._renewal = asyncio.ensure_future(renew())
+
+
+def _check_announced(nodes: Iterable[Any]) -> None:
+    """The library connects by itself to the brokers that the cluster names, so they are checked before any record is
+    sent or read. A broker that is down has no host."""
+    for host, port in {(node.host, node.port) for node in nodes if node is not None and node.host}:
+        check_egress(host, port)
 
 
 def _settings(options: Connection, context: Context) -> dict[str, Any]:

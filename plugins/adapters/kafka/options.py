@@ -9,7 +9,7 @@ from typing import Final, Literal
 
 from msgspec import Struct
 
-from esb import Duration, OptionError, Secret, Template, Tls, read_moment, split_address
+from esb import Context, Duration, OptionError, Remote, Secret, Template, Tls, read_moment, split_address
 
 NEEDS: Final = {"confluent_kafka": "kafka"}
 PASSWORD_MECHANISMS: Final = ("SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN")
@@ -25,6 +25,9 @@ class Connection(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     user: str | None = None
     password: Secret | None = None
     mechanism: str | None = None
+
+    def calls(self, context: Context) -> list[Remote]:
+        return [Remote(*split_address(address), bool(self.tls)) for address in self.brokers.split(",")]
 
 
 class KafkaSource(Connection, frozen=True, kw_only=True):

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from typing import Any
 
-from esb_plugins.adapters.kafka.options import NEEDS, KafkaSource, check_source, warnings_of
+from esb_plugins.adapters.kafka.options import NEEDS, Connection, KafkaSource, check_source, warnings_of
 from esb_plugins.adapters.kafka.peers import source_peer
 
 from esb import Component, Consumer, Context, Lag, Reach, Sample, Seek
@@ -47,6 +47,7 @@ SOURCE = Component(
     about="Reads a Kafka topic in a consumer group, and commits each offset when its record is stored",
     options=KafkaSource,
     main="brokers",
+    calls=Connection.calls,
     open=_open,
     trusted=True,
     traits=lambda options: ["login"],

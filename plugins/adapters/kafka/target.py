@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from esb_plugins.adapters.kafka.options import NEEDS, KafkaTarget, check_target, warnings_of
+from esb_plugins.adapters.kafka.options import NEEDS, Connection, KafkaTarget, check_target, warnings_of
 from esb_plugins.adapters.kafka.peers import target_peer
 
 from esb import Component, Context, Reach, Sample, Target
@@ -39,6 +39,7 @@ TARGET = Component(
     about="Writes records to a Kafka topic, in the order of their key and confirmed by all replicas in sync",
     options=KafkaTarget,
     main="brokers",
+    calls=Connection.calls,
     open=_open,
     trusted=True,
     traits=lambda options: ["appends"],

@@ -15,7 +15,7 @@ from esb_plugins.adapters.mail.folders import Namespaces, spelled
 from esb_plugins.adapters.mail.oauth import token_login
 from esb_plugins.adapters.mail.options import ImapSource
 
-from esb import Context, Rejected, Tls, Unauthorized, Unavailable, describe, one_line, unreachable
+from esb import Context, Rejected, Tls, Unauthorized, Unavailable, check_egress, describe, one_line, unreachable
 
 _UID: Final = re.compile(rb"\bUID (\d+)")
 _SIZE: Final = re.compile(rb"\bRFC822\.SIZE (\d+)")
@@ -115,6 +115,7 @@ class Mailbox:
         server, tls = self._server, self._options.tls or Tls()
         name = tls.server_name or server.host
         secure = None if server.security == "none" else tls.client(self._context.folder)
+        check_egress(server.host, server.port)
         wire = socket.create_connection((server.host, server.port), self._options.answer_timeout)
         wire.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._wire = wire.dup()  # the TLS socket replaces the plain one

@@ -21,6 +21,7 @@ from esb import (
     NameTemplate,
     OptionError,
     PortOptions,
+    Remote,
     Secret,
     Size,
     Template,
@@ -43,6 +44,10 @@ class Server(Struct, frozen=True):
     port: int
     security: Literal["tls", "starttls", "none"]
     path: str = ""
+
+    @property
+    def remote(self) -> Remote:
+        return Remote(self.host, self.port, self.security != "none")
 
     def __str__(self) -> str:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"

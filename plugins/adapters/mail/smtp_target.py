@@ -26,6 +26,7 @@ from esb import (
     Unauthorized,
     Unavailable,
     access_token,
+    check_egress,
     describe,
     one_line,
     unreachable,
@@ -135,6 +136,7 @@ class MailSender:
     async def _connect(self) -> SMTP:
         """Connects, starts TLS and logs in. Raises Unavailable or Unauthorized."""
         options, server, tls = self._options, self._server, self._options.tls or Tls()
+        check_egress(server.host, server.port)
         client = SMTP(
             local_hostname=options.helo or socket.gethostname(),
             timeout=None,

@@ -26,7 +26,7 @@ from paho.mqtt import client as paho
 from paho.mqtt.enums import MQTTErrorCode
 from paho.mqtt.subscribeoptions import SubscribeOptions
 
-from esb import Context, DeliveryError, Unavailable, describe, unreachable
+from esb import Context, DeliveryError, Unavailable, check_egress, describe, unreachable
 
 CONNECT_TIMEOUT_S: Final = 10.0
 CLOSE_TIMEOUT_S: Final = 2.0
@@ -276,6 +276,7 @@ async def open_client(
     on_message: Callable[[Received], None] = lambda message: None,
 ) -> AsyncIterator[Client]:
     """Opens a client that is logged in. Raises Unauthorized or Unavailable; the text never has the password."""
+    check_egress(*split_url(options.url))
     client = Client(options, new_client(options, context, request), on_message)
     seconds = min(CONNECT_TIMEOUT_S, context.timeout * 0.8)
     try:

@@ -8,7 +8,7 @@ from typing import Final, Literal
 from esb_plugins.adapters.mqtt.topics import text_fault, topic_fault
 from msgspec import Struct
 
-from esb import Duration, OptionError, Secret, Tls
+from esb import Context, Duration, OptionError, Remote, Secret, Tls
 
 NEEDS: Final = {"paho": "mqtt"}
 _URL: Final = re.compile(r"mqtt(s?)://(?:\[([0-9A-Fa-f:.]+)\]|([\w-]{1,63}(?:\.[\w-]{1,63})*\.?))(?::([0-9]{1,5}))?/?")
@@ -32,6 +32,9 @@ class BrokerOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tru
     tls: Tls | None = None
     keep_alive: Duration = Duration(30)
     will: Will | None = None
+
+    def calls(self, context: Context) -> list[Remote]:
+        return [Remote(*split_url(self.url), self.url.startswith("mqtts:"))]
 
 
 def split_url(url: str) -> tuple[str, int]:

@@ -319,6 +319,7 @@ SOURCE = Component(
     about="Subscribes to topics of an MQTT broker, and acknowledges messages when they are stored",
     options=MqttSource,
     main="url",
+    calls=BrokerOptions.calls,
     open=_open,
     trusted=True,
     needs=NEEDS,

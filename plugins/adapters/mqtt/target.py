@@ -278,6 +278,7 @@ TARGET = Component(
     about="Publishes to a topic of an MQTT broker, and waits for its acknowledgement",
     options=MqttTarget,
     main="url",
+    calls=BrokerOptions.calls,
     open=_open,
     trusted=True,
     needs=NEEDS,

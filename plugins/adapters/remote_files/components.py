@@ -28,11 +28,13 @@ from esb_plugins.adapters.remote_files.options import (
 )
 from esb_plugins.adapters.remote_files.session import Refused, Session, Sessions
 
-from esb import Component, Context, OptionError, Sample, Source, Target, Unavailable, describe
+from esb import Component, Context, OptionError, Remote, Sample, Source, Target, Unavailable, check_egress, describe
 
 
 async def log_in(options: ServerOptions, context: Context) -> Session:
     """Raises Unavailable or Unauthorized."""
+    address = address_of(options)
+    check_egress(address.host, address.port)
     protocol_login = await context.thread(_import_login, options, context)  # the import would block the event loop
     session: Session = await protocol_login()
     return session
@@ -82,6 +84,12 @@ async def probe(options: ServerOptions, context: Context) -> str:
     return f"logged in at {address.server} as {address.user}"
 
 
+def _calls(options: ServerOptions, context: Context) -> list[Remote]:
+    address = address_of(options)
+    is_encrypted = options.encrypt if isinstance(options, SmbOptions) else address.scheme != "ftp"
+    return [Remote(address.host, address.port, is_encrypted)]
+
+
 def _warn_of_repeats(options: TargetOptions) -> Iterator[OptionError]:
     if options.receipts is None:
         text = "after a crash, a file that the receiver has taken away is uploaded again"
@@ -112,6 +120,7 @@ def _source(name: str, about: str, options: type[Any], library: str, server: str
         about=f"Fetches files from a folder on an {about} server",
         options=options,
         main="url",
+        calls=_calls,
         open=open_source,
         traits=lambda options: ["waits"],  # some servers let a file be read only once
         trusted=True,
@@ -132,6 +141,7 @@ def _target(name: str, about: str, options: type[Any], library: str, server: str
         about=f"Writes each delivery as a file into a folder on an {about} server",
         options=options,
         main="url",
+        calls=_calls,
         responds=lambda options: "no",
         open=open_target,
         trusted=True,

@@ -16,7 +16,7 @@ from esb_plugins.adapters.soap.sample import BODY, OTHER_BODY, SECRET, WSDL
 from esb_plugins.adapters.soap.source import answer_closed, open_source, remove_route
 from esb_plugins.adapters.soap.target import open_target, prepare
 
-from esb import Component, Context, Reach, Sample, hook
+from esb import Component, Context, Reach, Remote, Sample, hook
 
 
 async def probe(options: SoapTarget, context: Context) -> str:
@@ -39,6 +39,11 @@ SAMPLE: Final = Sample(
     target_peer=target_peer,
     source_peer=source_peer,
 )
+
+
+def _calls(options: SoapTarget, context: Context) -> list[Remote]:
+    server = Remote.of_url(options.url, "url") if options.url else Remote.of_url(prepare(options, context)[1].url)
+    return [server, *Remote.of_proxy(options.proxy)]
 
 
 def _reach(options: SoapSource | SoapTarget) -> Reach:
@@ -86,6 +91,7 @@ TARGET: Final[Component[SoapTarget]] = Component(
     options=SoapTarget,
     main="soap",
     reach=_reach,
+    calls=_calls,
     open=open_target,
     trusted=True,
     traits=lambda options: ["http"],

@@ -6,12 +6,13 @@ Only this module and the options are imported before a component is opened.
 
 from __future__ import annotations
 
+import re
 from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 from typing import Any, Final
 
-from esb_plugins.adapters.sql.address import kind_of
+from esb_plugins.adapters.sql.address import kind_of, parse_address
 from esb_plugins.adapters.sql.options import (
     SqlSource,
     SqlTarget,
@@ -24,7 +25,7 @@ from esb_plugins.adapters.sql.options import (
 )
 from msgspec.structs import astuple
 
-from esb import Component, Context, Reach, Sample, Script, Source, SourcePeer, Target, hook
+from esb import Component, Context, Reach, Remote, Sample, Script, Source, SourcePeer, Target, hook
 
 
 @asynccontextmanager
@@ -75,6 +76,17 @@ SAMPLE_ROW: Final = b'{"sku":"A-1"}'
 OTHER_ROW: Final = b'{"sku":"B-2"}'
 NO_TABLE: Final = {"table": None, "id_column": None}
 TARGET_MOVES: Final = ("yes", "no", "later", "silence", "close", "late")
+_ODBC_TLS: Final = re.compile(
+    r"\b(encrypt ?= ?(yes|true|strict|mandatory)|sslmode ?= ?(require|verify))", re.IGNORECASE
+)
+
+
+def _calls(options: SqlSource | SqlTarget, context: Context) -> list[Remote]:
+    """Without `tls` PostgreSQL uses TLS only when the server offers it, and checks no certificate."""
+    address = parse_address(options.sql)
+    if address.kind == "odbc":
+        return [Remote("", is_encrypted=_ODBC_TLS.search(address.name) is not None)]
+    return [Remote(address.host, address.port, options.tls is not None)] if address.is_remote else []
 
 
 def _reach(options: SqlSource | SqlTarget) -> Reach:
@@ -93,6 +105,7 @@ SOURCE: Final = Component(
     options=SqlSource,
     main="sql",
     reach=_reach,
+    calls=_calls,
     open=open_source,
     trusted=True,
     check=check_source,
@@ -127,6 +140,7 @@ TARGET: Final = Component(
     options=SqlTarget,
     main="sql",
     reach=_reach,
+    calls=_calls,
     open=open_target,
     trusted=True,
     check=check_target,

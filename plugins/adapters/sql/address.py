@@ -34,6 +34,11 @@ class Address(Struct, frozen=True):
     port: int = 0
     user: str = ""
 
+    @property
+    def is_remote(self) -> bool:
+        """Whether it names a host on the network."""
+        return bool(self.host) and not self.host.startswith("/")
+
     def __str__(self) -> str:
         if self.kind == "odbc":
             return "the ODBC database"  # a connection string may have tokens under any name

@@ -12,7 +12,7 @@ from esb_plugins.adapters.sql.address import Address, parse_address
 from esb_plugins.adapters.sql.database import CONNECT_TIMEOUT_S, Database
 from esb_plugins.adapters.sql.options import SqlOptions, SqlSource, SqlTarget, only_reads
 
-from esb import Context, unreachable
+from esb import Context, check_egress, unreachable
 
 if TYPE_CHECKING:
     from esb_plugins.adapters.sql.mariadb import Mariadb
@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 async def connect(options: SqlOptions, context: Context) -> Database:
     """Connects and logs in. Raises Unavailable or Unauthorized."""
     address = parse_address(options.sql)
+    if address.is_remote:
+        check_egress(address.host, address.port)
     try:
         async with asyncio.timeout(CONNECT_TIMEOUT_S):
             database = await _connect(address, options, context)

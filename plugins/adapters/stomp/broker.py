@@ -21,6 +21,7 @@ from esb import (
     Frames,
     OptionError,
     Rejected,
+    Remote,
     Secret,
     Size,
     Tls,
@@ -62,6 +63,9 @@ class BrokerOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tru
             problem = "an address takes no login" if "@" in self.url else f'"{self.url}" is not the address of a broker'
             raise OptionError("url", problem, 'write "stomp://HOST:61613", with user and password beside it')
         return f"{found[2]}:{port}"
+
+    def calls(self, context: Context) -> list[Remote]:
+        return [Remote(*split_address(self.address), self.url.startswith("stomps:"))]
 
     def check_connection(self) -> None:
         """Raises OptionError for a wrong address, and for options that have no effect."""

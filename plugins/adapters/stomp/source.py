@@ -252,6 +252,7 @@ SOURCE = Component(
     about="Reads a queue or a durable topic of ActiveMQ or Artemis (STOMP), and acknowledges what is stored",
     options=StompSource,
     main="url",
+    calls=BrokerOptions.calls,
     reach=Reach.nothing,
     open=_open,
     trusted=True,

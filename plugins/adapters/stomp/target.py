@@ -179,6 +179,7 @@ TARGET = Component(
     about="Sends persistent messages to a queue or topic of ActiveMQ or Artemis (STOMP), and can wait for a reply",
     options=StompTarget,
     main="url",
+    calls=BrokerOptions.calls,
     reach=Reach.nothing,
     responds=lambda options: "yes" if options.answer else "no",
     response_hint='write answer = true and reply_to = "QUEUE"',

@@ -22,6 +22,7 @@ from esb import (
     OptionError,
     PoolOptions,
     PortOptions,
+    Remote,
     Sample,
     Script,
     Source,
@@ -60,6 +61,10 @@ class TcpTargetOptions(PoolOptions, frozen=True, kw_only=True):
     on_nak: OnNak = "retry"
     answer: bool = False
     dial: bool = True
+
+    def calls(self, context: Context) -> list[Remote]:
+        """Without `dial` it uses the connection that the analyser has opened to a source."""
+        return PoolOptions.calls(self, context) if self.dial else []
 
     def check(self) -> None:
         if self.dial:
@@ -138,6 +143,7 @@ TCP_SOURCE: Final = Component(
     open=_open_source,
     trusted=True,
     check=TcpSourceOptions.check,
+    calls=TcpSourceOptions.calls,
     exclusive_names=TcpSourceOptions.exclusive_names,
     single_node=TcpSourceOptions.single_node,
     traits=source_traits,
@@ -157,6 +163,7 @@ TCP_TARGET: Final = Component(
     open=_open_target,
     trusted=True,
     check=TcpTargetOptions.check,
+    calls=TcpTargetOptions.calls,
     probe=_probe,
     traits=target_traits,
     example="""[target.host]

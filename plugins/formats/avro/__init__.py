@@ -53,6 +53,7 @@ def esb_codecs() -> list[Component[Any]]:
             options=Options,
             main="format",
             reach=Options.reach,
+            calls=Options.calls,
             traits=lambda options: ["rows"] if options.framing == "file" else ["record"],
             needs={"fastavro": "avro"},
             reading=frozenset({"max_size"}),

@@ -38,6 +38,7 @@ def esb_codecs() -> list[Component[Any]]:
             options=Options,
             main="format",
             reach=Options.reach,
+            calls=Options.calls,
             traits=lambda options: ["record"],
             tree=TreeRules(typed=True),
             needs={"google.protobuf": "protobuf", "grpc_tools": "protobuf"},

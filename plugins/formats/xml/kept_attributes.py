@@ -42,6 +42,8 @@ def _keep_in_list(old: list[Any], new: Any, place: str, keep_null: bool) -> Any:
     values = {repr(item) for item in items if not isinstance(item, Mapping)}
     if not values or not any(map(_attributes, old)):
         return new
+    if [bool(_attributes(item)) for item in old] == [bool(_attributes(item)) for item in items]:
+        return new  # each element with attributes has some again
     before, after = {repr(item) for item in old}, {repr(item) for item in items}
     if not values <= before and any(_attributes(item) and repr(item) not in after for item in old):
         message = (

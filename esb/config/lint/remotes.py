@@ -1,0 +1,106 @@
+"""Lists the systems that a configuration calls, and compares them with `[bus] egress`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+
+from esb.config.lint.trial_open import distinct_steps
+from esb.config.model import ComponentSpec, Config, Place, StepSpec
+from esb.config.policies.alerts import PAGERDUTY_URL
+from esb.config.sections.lookups import POSTGRES_PREFIXES, postgres_servers
+from esb.config.sections.option_values import leaves
+from esb.config.toml.diagnostics import message_prefix
+from esb.errors import ConfigError, Problem
+from esb.network.egress import Egress
+from esb.plugin.interfaces import Context
+from esb.plugin.option_types import decode_option
+from esb.plugin.registry import Registry
+from esb.plugin.remote import Remote
+
+ContextOf = Callable[[ComponentSpec, str], Context]
+
+_URL_KEYS: Final = {
+    "auth": ("oauth2",),
+    "bus": ("otlp",),
+    "notify": ("webhook", "url", "smtp", "proxy"),
+}
+"""The keys of the bus's own sections whose values are URLs that it calls."""
+
+
+def remotes_of(spec: ComponentSpec, context_of: ContextOf) -> list[Remote]:
+    """The systems that a component declares; none when its options are invalid, which is reported elsewhere."""
+    if spec.component.calls is not None:
+        with suppress(ConfigError, ValueError):
+            return list(spec.component.calls(spec.options, context_of(spec, ".".join(map(str, spec.place[:2])))))
+    return []
+
+
+def find_unlisted_hosts(config: Config, registry: Registry, context_of: ContextOf) -> list[Problem]:
+    """An error for each host that the configuration names and `[bus] egress` does not allow."""
+    if config.bus.egress is None:
+        return []
+    egress, problems = Egress(config.bus.egress), []
+    named = [
+        ((*spec.place, remote.option or spec.component.name), remote)
+        for spec in (*_adapters(config), *_steps_and_codecs(config, registry))
+        for remote in remotes_of(spec, context_of)
+    ]
+    for place, remote in (*named, *_of_sections(config)):
+        if remote.host and not egress.allows(remote.host, remote.port):
+            message = f"{message_prefix(place)}{remote} is not in [bus] egress"
+            problems.append(config.locate(place, Problem("E680", message, f'add "{remote}" there, or correct it')))
+    return problems
+
+
+def find_unchecked_adapters(config: Config) -> Iterator[Problem]:
+    """A warning for each source and target whose connections `[bus] egress` cannot check."""
+    for spec in () if config.bus.egress is None else filter(_is_unchecked, _adapters(config)):
+        message = f"{message_prefix(spec.place)}[bus] egress cannot check the connections of {spec.component.name}"
+        problem = Problem("W681", message, "limit them by a firewall", severity="warning")
+        yield config.locate((*spec.place, spec.component.name), problem)
+
+
+def _adapters(config: Config) -> list[ComponentSpec]:
+    return [*config.targets.values(), *(source for route in config.routes.values() for source in route.sources)]
+
+
+def _is_unchecked(spec: ComponentSpec) -> bool:
+    """Whether it runs a program or a driver, or is a plugin that says nothing about its connections."""
+    component = spec.component
+    if component.reach is not None and component.reach(spec.options).programs:
+        return True
+    return component.calls is None and not component.trusted
+
+
+def _steps_and_codecs(config: Config, registry: Registry) -> Iterator[ComponentSpec]:
+    for _, step in distinct_steps(config):
+        yield step
+        if step.effect.has_codec:
+            yield from _codec_of(step, registry)
+
+
+def _codec_of(step: StepSpec, registry: Registry) -> Iterator[ComponentSpec]:
+    codec = registry.get("codec", str(step.main_value))
+    if codec is not None and codec.calls is not None:
+        values = {codec.main: step.main_value, **step.option("codec_options")}
+        options = msgspec.convert(values, codec.options, dec_hook=decode_option)
+        yield ComponentSpec(component=codec, options=options, place=step.place, folder=step.folder)
+
+
+def _of_sections(config: Config) -> Iterator[tuple[Place, Remote]]:
+    """An address in a secret is only checked at the connection."""
+    for section, keys in _URL_KEYS.items():
+        for place, value in leaves(config.raw_values.get(section), (section,)):
+            if place[-1] in keys and "://" in str(value):
+                yield place, Remote.of_url(str(value))
+    for name, channel in config.channels.items():
+        if channel.pagerduty is not None and channel.url is None:
+            yield ("notify", name, "pagerduty"), Remote.of_url(PAGERDUTY_URL)
+    for place, value in leaves(config.raw_values.get("lookup"), ("lookup",)):
+        if place[2:] == ("url",) and str(value).startswith(POSTGRES_PREFIXES):
+            with suppress(ValueError):
+                yield from ((place, server) for server in postgres_servers(value))

@@ -1,0 +1,181 @@
+"""Warns where a field with a data class goes to a target without TLS."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.config.contracts import Contract
+from esb.config.contracts.contract import field_path
+from esb.config.contracts.field_list_parser import read_field_list
+from esb.config.lint.body_state import expressions_in
+from esb.config.lint.classified_fields import ANYWHERE, SAFE, Classified, Keys, Labels, merge
+from esb.config.lint.contract_shape import Shape, read_shape
+from esb.config.lint.remotes import ContextOf, remotes_of
+from esb.config.model import ComponentSpec, Config, Place, RecipientSpec, RouteSpec, StepSpec
+from esb.errors import EsbError, Problem
+from esb.message.topic_names import topic_matches
+from esb.plugin.option_types import Template
+from esb.plugin.remote_steps import requested_route
+
+MAX_NAMED_FIELDS: Final = 3
+_SOME_ITEMS: Final = re.compile(r"""\[(?!\s*\*\s*\]|["'])""")
+"""Brackets that choose only some items of a list."""
+_PLACEHOLDERS: Final = re.compile(r"(?<=\{).*(?=\})", re.DOTALL)
+
+
+class _Way(Struct, frozen=True):
+    """The route that a message is in, and the routes and targets that it has passed."""
+
+    route: RouteSpec
+    through: tuple[str, ...]
+
+
+class UnencryptedFields:
+    """Follows each route to its targets, also through other routes and topics."""
+
+    def __init__(self, config: Config, contract_of: Callable[[str], Contract], context_of: ContextOf) -> None:
+        self._config = config
+        self._contract_of = contract_of
+        self._context_of = context_of
+        self._folder = (config.snapshot_folder or config.folder) / "contracts"
+        self._visited: set[object] = set()
+        self._found: dict[tuple[Place, str], set[str]] = {}
+
+    def check(self) -> list[Problem]:
+        for route in self._config.routes.values():
+            self._follow_route(route, Classified(), ())
+        return [self._warning(*key, sorted(labels)) for key, labels in self._found.items()]
+
+    def _warning(self, place: Place, target: str, labels: Sequence[str]) -> Problem:
+        more = f" and {len(labels) - MAX_NAMED_FIELDS} more" if len(labels) > MAX_NAMED_FIELDS else ""
+        message = f'{place[0]} "{place[1]}": target "{target}" gets {", ".join(labels[:MAX_NAMED_FIELDS])}{more}'
+        hint = "use TLS, or tokenize, encrypt, hash or remove such fields before"
+        return self._config.locate(place, Problem("W680", f"{message} without TLS", hint, severity="warning"))
+
+    def _follow_route(self, route: RouteSpec | None, state: Classified, through: tuple[str, ...]) -> None:
+        if route is None or route.name in through:
+            return
+        if (visit := (route.name, frozenset(state.labels.items()))) in self._visited:
+            return
+        self._visited.add(visit)
+        way = _Way(route, (*through, route.name))
+        state = self._after_steps(route.do, state, way)
+        for to in route.to:
+            self._follow_recipient(to, state, way)
+        for case in route.cases:
+            after = self._after_steps(case.do, state, way)
+            for to in case.to:
+                self._follow_recipient(to, after, way)
+
+    def _follow_recipient(self, to: RecipientSpec, state: Classified, way: _Way) -> None:
+        state = self._after_steps(to.do, state, way)
+        if to.topic is None:
+            return self._send(to.name, to.place, state, way)
+        for route in self._config.routes.values():
+            subscriptions = (source for source in route.sources if "subscription" in source.traits)
+            if any(topic_matches(source.options.topic, to.topic) for source in subscriptions):
+                self._follow_route(route, state, way.through)
+        return None
+
+    def _send(self, name: str, place: Place, state: Classified, way: _Way) -> None:
+        """Follows a message to a target, or to `route:NAME`."""
+        if (route := requested_route(name)) is not None:
+            return self._follow_route(self._config.routes.get(route), state, way.through)
+        if (target := self._config.targets.get(name)) is None or f"target {name}" in way.through:
+            return None
+        state = self._after_steps(target.do, state, replace(way, through=(*way.through, f"target {name}")))
+        for part in filter(None, (target, *map(self._config.targets.get, target.members))):
+            labels = state.exposed(("body", "header"), _expressions(part))
+            if labels and not all(remote.is_encrypted for remote in remotes_of(part, self._context_of)):
+                self._found.setdefault((place, part.name), set()).update(labels)
+        return None
+
+    def _after_steps(self, steps: Sequence[StepSpec], state: Classified, way: _Way) -> Classified:
+        for step in steps:
+            self._follow_requests(step, state, way)
+            branches = [self._after_steps(inner, state, way) for inner in step.inner]
+            if not branches or step.effect.body != "inner":
+                branches.append(self._after_step(step, state))
+            may_be_skipped = step.condition is not None or (step.bad or way.route.bad).kind == "note"
+            state = merge([*branches, state] if may_be_skipped else branches)
+        return state
+
+    def _follow_requests(self, step: StepSpec, state: Classified, way: _Way) -> None:
+        """A lookup sends only its key, and a masked copy has no hidden values."""
+        if step.effect.lookup is not None:
+            state = state.with_values(("body",), _read_by(step, state))
+        for name in () if step.effect.masks_copies else (*step.callees, *step.target_names):
+            self._send(name, step.place, state, way)
+
+    def _after_step(self, step: StepSpec, state: Classified) -> Classified:
+        effect, before = step.effect, state
+        if effect.body == "read":
+            state = replace(state, format=str(step.main_value))
+        elif effect.body == "parts":
+            path = str(step.main_value)
+            state = state.with_parts(state.keys_of(path) or ("body", path))
+        elif effect.body not in ("same", "written", "mapped"):
+            state = replace(state, names=None)
+        if effect.map is not None:
+            state = self._after_map(effect.map, next(iter(effect.sets), "body"), state)
+        for text, place in expressions_in(step):
+            if (path := str(place[-1])) in effect.sets:
+                keys = state.keys_of(path)
+                values = before.in_expression(text, state.keys_of(path.rpartition("[")[0]))
+                changed = state.with_values(keys, values)
+                state = merge([changed, state]) if _SOME_ITEMS.search(path) else changed
+        for path in (*effect.removes, *effect.protects):
+            state = state if _SOME_ITEMS.search(path) else state.with_values(state.keys_of(path), {(): SAFE})
+        for path in effect.reveals:
+            state = state.with_values(state.keys_of(path), {(): f"{path} (decrypted)"})
+        return state if effect.contract is None else state.with_contract(self._fields_of(effect.contract, state))
+
+    def _after_map(self, name: str, into: str, state: Classified) -> Classified:
+        fields = self._config.maps[name].fields if name in self._config.maps else {}
+        state = state.with_values(state.keys_of(into), state.in_map(fields, self._config.maps))
+        names = frozenset(key.partition(".")[0] for key in fields)
+        return replace(state, format="", names=names) if into == "body" else state
+
+    def _fields_of(self, contract: str, state: Classified) -> Labels:
+        """The classified fields of a contract, or of all its versions."""
+        versions = [contract] if "@" in contract else [file.stem for file in self._folder.glob(f"{contract}@*")]
+        found: dict[Keys, str] = {}
+        for name in versions or [contract]:
+            with suppress(EsbError):
+                for keys, data_class in self._classes_of(self._contract_of(name), state):
+                    shown = keys[-1] if ANYWHERE in keys else field_path(keys[1:])
+                    found[keys] = f"{shown} ({data_class})"
+        return found
+
+    def _classes_of(self, contract: Contract, state: Classified) -> Iterator[tuple[Keys, str]]:
+        if contract.kind == "toml":
+            for line in read_field_list(contract.files[0], None).lines if contract.secret else ():
+                if line.field.spec.data_class is not None and line.path.keys:
+                    yield state.keys_of_path(line.path), line.field.spec.data_class
+            return
+        shape = read_shape(self._folder, contract.name) if contract.secret else None
+        for name in sorted(contract.secret):
+            places = [] if shape is None else list(_places_of(name, shape, ("body",)))
+            for keys in places or [("body", ANYWHERE, name)]:
+                yield keys, self._config.field_classes.get(name, "secret")
+
+
+def _places_of(name: str, shape: Shape, above: Keys) -> Iterator[Keys]:
+    for key, inner in shape.item_shape().fields.items():
+        yield from [(*above, key)] if key == name else _places_of(name, inner, (*above, key))
+
+
+def _expressions(spec: ComponentSpec) -> list[str]:
+    """The expressions among the options of a component, and the placeholders of its templates."""
+    texts = [text for text, _ in expressions_in(spec)]
+    return [" ".join(_PLACEHOLDERS.findall(text)) if isinstance(text, Template) else text for text in texts]
+
+
+def _read_by(step: StepSpec, state: Classified) -> Labels:
+    return {(str(at),): label for at, label in enumerate(state.exposed((), _expressions(step)))}

@@ -1,0 +1,41 @@
+"""The declaration of a system that a component connects to."""
+
+from __future__ import annotations
+
+from typing import Final
+from urllib.parse import urlsplit
+
+from msgspec import Struct
+
+_PLAIN_PORTS: Final = {"http": 80, "amqp": 5672, "smtp": 25, "ldap": 389, "postgresql": 5432, "postgres": 5432}
+_TLS_PORTS: Final = {"https": 443, "amqps": 5671, "smtps": 465, "ldaps": 636}
+
+
+class Remote(Struct, frozen=True):
+    """A system that a component connects to. `host` is "" when it is not known before the connection. `is_encrypted`:
+    nobody on the way can read the messages. `option` has the address; "" is the main option."""
+
+    host: str
+    port: int = 0
+    is_encrypted: bool = False
+    option: str = ""
+
+    @classmethod
+    def of_url(cls, url: str, option: str = "") -> Remote:
+        """The server of a URL. Its host is "" when the URL is not valid, or has a placeholder in host or port."""
+        scheme = url.partition(":")[0].strip().lower()
+        try:
+            parts = urlsplit(url.strip())
+            host, port = parts.hostname or "", parts.port or _TLS_PORTS.get(scheme) or _PLAIN_PORTS.get(scheme, 0)
+        except ValueError:
+            host, port = "", 0
+        return cls("" if "{" in host else host, port, scheme in _TLS_PORTS, option)
+
+    @classmethod
+    def of_proxy(cls, url: str | None) -> list[Remote]:
+        """The server of the option `proxy`, if there is one. It counts as encrypted: the server behind it decides."""
+        return [] if url is None else [cls((found := cls.of_url(url)).host, found.port, True, "proxy")]
+
+    def __str__(self) -> str:
+        host = f"[{self.host}]" if ":" in self.host else self.host or "an unknown host"
+        return f"{host}:{self.port}" if self.port else host

@@ -1,0 +1,97 @@
+"""Secrets that a plugin reads (`esb_secrets`). A plugin may wait for the network, and a secret is read for each use. So
+its value is kept, and renewed in a thread."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import threading
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from functools import lru_cache
+from typing import Final
+
+from esb.errors import EsbError, SecretMissing
+from esb.redaction import PluginReference
+
+log = logging.getLogger("esb.secrets")
+
+SecretReader = Callable[[str], str]
+"""Gets the text behind `SCHEME:`, and returns the secret."""
+
+BUILT_IN_SCHEMES: Final = ("env", "file", "credential")
+RENEW_AFTER_S: Final = 60.0
+RETRY_AFTER_S: Final = 5.0
+
+
+def reference_to(text: str, reader: SecretReader) -> PluginReference:
+    """The reference for `[secrets]`. The reader is not called yet."""
+    reference = PluginReference(text)
+    reference.read = _cached_secret(reader, text).read
+    return reference
+
+
+class CachedSecret:
+    """The last value of one reference."""
+
+    def __init__(self, reader: SecretReader, reference: str, now: Callable[[], float] = time.monotonic) -> None:
+        self._reader = reader
+        self._reference = reference
+        self._now = now
+        self._value: str | None = None
+        self._failure = ""
+        self._due: float | None = None
+        self._asking = threading.Lock()
+
+    def read(self) -> str:
+        """Only the first call waits for the plugin. When the plugin fails later, the last value stays in use. Raises
+        SecretMissing while there is none."""
+        if self._due is None:
+            with self._asking:
+                if self._due is None:
+                    self._ask()
+        elif self._now() >= self._due and self._asking.acquire(blocking=False):
+            threading.Thread(target=self._renew, name="esb-secret", daemon=True).start()
+        if self._value is None:
+            raise SecretMissing(self._failure)
+        return self._value
+
+    def _renew(self) -> None:
+        try:
+            self._ask()
+        finally:
+            self._asking.release()
+
+    def _ask(self) -> None:
+        try:
+            value: object = self._reader(self._reference.partition(":")[2])
+            if not isinstance(value, str) or not value.strip():
+                raise SecretMissing("its plugin returned no text")
+        except Exception as error:
+            # The text of a foreign error may have the secret, or the token for the vault.
+            reason = str(error) if isinstance(error, EsbError) else f"its plugin raised {type(error).__name__}"
+            failure = f"{self._reference}: {reason}"
+            if self._value is not None and failure != self._failure:
+                log.warning("E180 %s; its last value stays in use", failure, extra={"event": "secret.stale"})
+            self._failure, self._due = failure, self._now() + RETRY_AFTER_S
+        else:
+            self._value, self._failure, self._due = value, "", self._now() + RENEW_AFTER_S
+
+
+@lru_cache(1024)
+def _cached_secret(reader: SecretReader, reference: str) -> CachedSecret:
+    """All configurations of a process share it, so that a reload or a plan does not wait for the plugin again."""
+    return CachedSecret(reader, reference)
+
+
+async def fetch_secrets(references: Mapping[str, str]) -> None:
+    """Reads each secret of a plugin in a thread, so that its use never waits and finds a recent value. An error is left
+    to that use."""
+
+    def fetch(reference: PluginReference) -> None:
+        with suppress(SecretMissing):
+            reference.read()
+
+    if remote := [item for item in references.values() if isinstance(item, PluginReference)]:
+        await asyncio.gather(*(asyncio.to_thread(fetch, reference) for reference in remote))
