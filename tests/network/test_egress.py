@@ -14,13 +14,14 @@ from support.http_peer import answer, peer
 from support.plugin_context import FakeAccept
 from support.waiting import until
 
-from esb import ConfigError, Script, Unavailable, check_egress
+from esb import ConfigError, EsbError, Script, Tls, Unavailable, check_egress
 from esb.admin.alerts.channels import NotSent, send_notification
 from esb.admin.alerts.notification import describe_test
 from esb.clock import SystemClock
 from esb.config.loader import load
 from esb.config.model import Config
 from esb.config.sections.lookups import postgres_servers
+from esb.network.callers.provider import ProviderEndpoint
 from esb.network.egress import Egress, EgressRule, enforce_egress
 from esb.network.tokens import post_form
 from esb.plugin.registry import load_plugins
@@ -250,6 +251,34 @@ async def test_a_lookup_is_read_only_from_listed_hosts(tmp_path: Path, url: str)
             assert seen
 
 
+async def test_the_provider_of_a_login_is_asked_only_at_a_listed_host() -> None:
+    async with peer(answer(200, "{}")) as server:
+        with enforce_egress([ALLOWED]):
+            with pytest.raises(EsbError):
+                await ProviderEndpoint(server.url(host=REFUSED), "keys").ask()
+            assert server.connections == 0
+            assert await ProviderEndpoint(server.url(), "keys").ask() == {}
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+async def test_a_directory_is_asked_only_at_a_listed_host() -> None:
+    from esb.network.callers.ldap_session import open_session
+
+    async with closing_server() as (port, seen):
+
+        def connect(host: str) -> None:
+            with open_session(f"ldap://{host}:{port}", Tls().client(Path()), "dc=example"):
+                pass
+
+        with enforce_egress([ALLOWED]):
+            with pytest.raises(Unavailable, match="egress"):
+                connect(REFUSED)
+            assert seen == []
+            with pytest.raises(Unavailable):
+                await asyncio.to_thread(connect, ALLOWED)
+            assert seen
+
+
 def test_a_database_without_a_host_fits_no_entry_and_a_local_socket_needs_none() -> None:
     assert [server.host for server in postgres_servers("postgresql:///db")] == [""]
     assert postgres_servers("postgresql://u@%2Frun%2Fpg/db") == []
@@ -287,6 +316,9 @@ async def test_kafka_is_not_used_when_it_names_a_broker_that_is_not_listed(tmp_p
     "section",
     [
         '[auth.a]\noauth2 = "https://@/token"\nid = "a"\nsecret = "secret:key"',
+        '[auth.a]\njwks = "https://@/keys"\nissuer = "https://id.example.org"\naudience = "a"\nalgorithms = ["RS256"]',
+        '[auth.a]\nintrospection = "https://@/"\nid = "a"\nsecret = "secret:key"',
+        '[auth.a]\nldap = "ldaps://@"',
         '[notify.a]\nwebhook = "https://@/hook"',
         '[bus.tracing]\notlp = "https://@"',
         '[lookup.a]\nsql = "SELECT 1"\nurl = "postgresql://@/db"\nkey = "a"',

@@ -7,11 +7,14 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 from support.dry_runs import run_command
 from support.waiting import block_until
 
 from esb import SecretMissing, hook
+from esb.config.loader import load
+from esb.config.tools.diff import compare_configs
 from esb.config.tools.json_schema import build_schema
 from esb.plugin.registry import load_plugins
 from esb.plugin.secret_readers import RENEW_AFTER_S, RETRY_AFTER_S, CachedSecret
@@ -91,6 +94,13 @@ async def test_a_bus_reads_the_secrets_of_plugins_outside_its_event_loop_and_hid
         assert "hunter2" in harness.bus.services.secrets.known_values()
     assert len(store.threads) == 2
     assert threading.current_thread() not in store.threads
+
+
+def test_a_plan_shows_a_changed_reference(tmp_path: Path) -> None:
+    registry = load_plugins(extra=[Store("hunter2")])
+    before, after = (load(write_config(tmp_path, f'esb = 1\nsecrets.a = "store:{at}"', {}), registry) for at in "ab")
+    [difference] = compare_configs(before, after)
+    assert b"store:b" in msgspec.json.encode(difference)
 
 
 def test_a_scheme_is_known_only_with_its_plugin(tmp_path: Path) -> None:

@@ -24,7 +24,7 @@ from esb.plugin.remote import Remote
 ContextOf = Callable[[ComponentSpec, str], Context]
 
 _URL_KEYS: Final = {
-    "auth": ("oauth2",),
+    "auth": ("oauth2", "jwks", "introspection", "ldap", "oidc"),
     "bus": ("otlp",),
     "notify": ("webhook", "url", "smtp", "proxy"),
 }
@@ -95,7 +95,8 @@ def _of_sections(config: Config) -> Iterator[tuple[Place, Remote]]:
     """An address in a secret is only checked at the connection."""
     for section, keys in _URL_KEYS.items():
         for place, value in leaves(config.raw_values.get(section), (section,)):
-            if place[-1] in keys and "://" in str(value):
+            key = place[-2] if isinstance(place[-1], int) else place[-1]
+            if key in keys and "://" in str(value):
                 yield place, Remote.of_url(str(value))
     for name, channel in config.channels.items():
         if channel.pagerduty is not None and channel.url is None:

@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from esb.errors import Unavailable
 from esb.network.callers.claims import is_caller_id
+from esb.network.egress import check_egress
 from esb.redaction import one_line
 
 TIMEOUT_S: Final = 5
@@ -129,6 +130,7 @@ def open_session(url: str, context: ssl.SSLContext, base: str) -> Iterator[Sessi
     address = urlsplit(url)
     host, is_tls = address.hostname or "", address.scheme == "ldaps"
     port = address.port or (636 if is_tls else 389)
+    check_egress(host, port)
     connection = None
     try:
         server = ldap3.Server(
