@@ -96,6 +96,19 @@ class JournalRequest(Limited, total=False):
     until: str
 
 
+class RecordsRequest(JournalRequest, total=False):
+    """`after` has the `position` of each store in the response before. With `newest` the newest records come first."""
+
+    after: list[str]
+    newest: Flag
+
+
+class VerifyRequest(TypedDict, total=False):
+    """Each of `heads` is `STORE:NUMBER:HASH` of an earlier response."""
+
+    heads: list[str]
+
+
 class ActivityRequest(TypedDict):
     scope: Scope
     name: str

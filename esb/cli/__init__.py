@@ -55,6 +55,7 @@ COMMANDS = {
     "trace": CommandEntry("messages:trace", "Show the way of one message over all nodes"),
     "waiting": CommandEntry("waiting:waiting", "List waiting deliveries and the reasons"),
     "actions": CommandEntry("actions:actions", "List the journal of actions: who did what, and why"),
+    "audit": CommandEntry("audit:audit", "List, verify and export the journal as a hash chain"),
     "sources": CommandEntry("sources:sources", "Show the position and lag of sources, or reset a position"),
     "topics": CommandEntry("topics:topics", "List topics and their subscriptions"),
     "counters": CommandEntry("counters:counters", "Show or set the counters of control numbers and other numbers"),

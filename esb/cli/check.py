@@ -15,6 +15,7 @@ from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError
 from esb.cli.terminal import print_document, print_json, print_line, print_text
 from esb.clock import SystemClock
+from esb.config.house_rules.verdict import check_rules
 from esb.config.lint.review_days import check_review_days, check_source_sunsets
 from esb.config.loader import load_with_problems
 from esb.config.locations import find_config
@@ -80,6 +81,9 @@ def check_config(file: Path, registry: Registry) -> tuple[Config | None, list[Pr
     problems += check_review_days(config, today)
     problems += check_source_sunsets(config, today)
     remaining, waived = apply_waivers(problems, config, today)
+    if not _select_errors(problems):  # rules would misjudge a configuration that is read only in part
+        verdict = check_rules(config, SystemClock().now())
+        remaining, waived = [*remaining, *verdict.problems], [*waived, *verdict.waived]
     remaining.sort(key=lambda problem: (problem.file or "", problem.line or 0, problem.column or 0))
     return config, remaining, waived
 

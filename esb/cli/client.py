@@ -3,23 +3,30 @@
 from __future__ import annotations
 
 import asyncio
-import getpass
 import json
 import os
 import ssl
 import time
 from base64 import b64encode
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
-from esb.admin.api.addresses import Address, admin_addresses, format_address, short_socket_path
+from esb.admin.api.addresses import (
+    ACTOR_HEADER,
+    JOURNAL_PATH,
+    Address,
+    admin_addresses,
+    format_address,
+    short_socket_path,
+)
 from esb.admin.request_parsing import check_unicode
 from esb.cli.config_files import load_config, load_last_good
 from esb.cli.local_time import read_typed_times, with_local_times
 from esb.cli.output import CommandError
-from esb.cli.terminal import print_line, print_text
+from esb.cli.terminal import current_user, print_line, print_text
 from esb.config.model import Config
 from esb.errors import EsbError, SecretMissing, StoreError
 from esb.network.tls import client_context
@@ -44,7 +51,7 @@ class ApiError(EsbError):
         self.code = code
 
 
-REQUEST_TIMEOUT_S = {"/backup": None, "/subject/erase": None}
+REQUEST_TIMEOUT_S = {"/backup": None, "/subject/erase": None, "/audit/verify": None}
 """The time for a response where it is not five minutes; None means no limit."""
 WAIT_NOTICE_S = 1.0
 """Seconds of waiting for a bus after which a notice is printed."""
@@ -94,6 +101,20 @@ def call_api(
         raise CommandError(f"{error.code} {text}", 2 if error.code in USAGE_CODES else 1) from error
 
 
+def record_view(config: Config, command: str, ids: Sequence[str] = ()) -> None:
+    """Writes to the journal that a command shows payloads which it has read from the stores itself."""
+    from esb.admin.access.payload_audit import VIEW_ACTION, list_ids
+    from esb.cli.offline_store import record_offline
+
+    view = {"what": VIEW_ACTION, "actor": current_user(), "object": " ".join([command, *list_ids(ids)])}
+    try:
+        asyncio.run(call_http(config, "POST", JOURNAL_PATH, view))
+    except NotConnected:
+        record_offline(config, VIEW_ACTION, view["object"])
+    except (ConnectionError, EsbError) as error:
+        print_line(f"! this is not recorded in the journal: {error}", err=True)
+
+
 def describe_absent(response: Mapping[str, Any]) -> list[str]:
     """One sentence for each worker or node whose data is missing in the response."""
     broker_away = ["the broker is not available: data of other nodes is missing here"] if response.get("alone") else []
@@ -127,14 +148,6 @@ def load_reachable_config(file: Path | None) -> tuple[Config, list[str]]:
         print_text(error.message, err=True)
         print_line("the configuration on disk is invalid: the last valid one is used for this request", err=True)
         return last_good[0], error.message.splitlines()
-
-
-def current_user() -> str:
-    """The account of the operating system, as the journal names it."""
-    try:
-        return getpass.getuser()
-    except (KeyError, OSError):
-        return str(os.getuid())
 
 
 async def _call(
@@ -239,6 +252,7 @@ async def _request(
         {"json": _select_fields(path, fields)} if method == "POST" else {"params": _query_pairs(fields)}
     )
     headers = {} if login is None else {"Authorization": login}
+    headers[ACTOR_HEADER] = quote(os.fsencode(current_user()))
     timeout = aiohttp.ClientTimeout(total=REQUEST_TIMEOUT_S.get(path, 300))
     try:
         with short_socket_path(address) if isinstance(address, Path) else nullcontext("") as socket:
@@ -267,8 +281,6 @@ def _parse_response(status: int, body: bytes) -> Any:
 
 def _fill_path(path: str, request: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
     """Moves path parameters from the request into the path."""
-    from urllib.parse import quote
-
     fields = {name: value for name, value in request.items() if value is not None}
     filled = path
     for name in list(fields):
@@ -283,7 +295,7 @@ def _select_fields(path: str, fields: dict[str, Any]) -> dict[str, Any]:
     from esb.admin.endpoints import ENDPOINTS
 
     names = {item.name for endpoint in ENDPOINTS if endpoint.path == path for item in endpoint.parameters}
-    return {name: value for name, value in fields.items() if name in names}
+    return {name: value for name, value in fields.items() if name in names or path == JOURNAL_PATH}
 
 
 def _query_pairs(fields: Mapping[str, Any]) -> list[tuple[str, str]]:

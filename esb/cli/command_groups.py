@@ -47,7 +47,7 @@ GROUPS: Final = {
     "Control": (
         "Each action is written to the journal of actions, with its reason and the person. `actions`, `now`, "
         "`release`, `replay`, `discard` and `edit` also work on a stopped bus. The others need a running bus.",
-        ("run", "page", "send", "now", "reclaim", "pause", "resume", "drain", "actions", "probe"),
+        ("run", "page", "send", "now", "reclaim", "pause", "resume", "drain", "actions", "audit", "probe"),
     ),
     "Backup": (
         "The backup contains the store. Back up the configuration, its folders and its secrets as files.",
@@ -90,7 +90,6 @@ COMMAND_HINTS: Final = {
     "release": "esb dead release ID, or parked or quarantine instead of dead",
     "replay": "esb dead replay for failed deliveries, esb messages replay for delivered ones",
     "journal": "esb actions",
-    "audit": "esb actions",
     "log": "esb run prints the log: journalctl -u esb; esb tail shows new messages",
     "logs": "esb run prints the log: journalctl -u esb; esb tail shows new messages",
 }

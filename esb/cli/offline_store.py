@@ -8,6 +8,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from esb.admin.access.payload_audit import VIEW_ACTION, describe_view, has_payloads
 from esb.admin.api.merge_responses import merge_values
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import ENDPOINTS, Endpoint
@@ -16,13 +17,16 @@ from esb.admin.operation.source_seek import RELEASE_PATH, SEEK_PATH
 from esb.admin.request_parsing import NotFound, SourceNotClosed
 from esb.admin.serializers import to_plain
 from esb.admin.store_access import open_read_access, writable_access
+from esb.cli.terminal import current_user, print_line
 from esb.clock import SystemClock
 from esb.cluster.nodes.member_list import Member, MemberList
 from esb.config.model import Config
-from esb.errors import StoreLocked
-from esb.store import open_reader, open_store
+from esb.errors import StoreError, StoreLocked, Unauthorized
+from esb.runtime.refusal_journal import REQUEST_REFUSED
+from esb.store import OperatorAction, open_reader, open_store
 from esb.store.backup import back_up
 from esb.store.cluster import members
+from esb.store.operator.journal_offline import log_offline
 from esb.store.sqlite import migrations
 from esb.store.sqlite.locations import find_stores
 from esb.store.sqlite.open_checks import lock_folder
@@ -45,11 +49,31 @@ async def call_stores(config: Config, method: str, path: str, request: Mapping[s
             responses.append(await _call_store(store, method, path, request))
         except NotFound as error:
             not_found = error
+        except Unauthorized as error:
+            record_offline(config, REQUEST_REFUSED, f"{method} {path}", str(error))
+            raise
     if not responses and not_found is not None:
         raise not_found
     response = responses[0] if len(responses) == 1 else merge_values(responses)
+    if has_payloads(endpoint := _find_endpoint(method, path), request, response):
+        record_offline(config, VIEW_ACTION, describe_view(endpoint, request, response))
     others = read_other_nodes(config.data_folder)
     return {**response, "others": others} if others and isinstance(response, dict) else response
+
+
+def record_offline(config: Config, what: str, object: str, why: str = "") -> None:
+    """Writes a view or a refusal to the first store. When that fails it only says so: this account can read the files
+    anyway, and must be able to inspect a full disk."""
+    action = OperatorAction(what=what, actor=current_user(), why=why)
+    try:
+        for folder in list(find_stores(config.data_folder).values())[:1]:
+            log_offline(folder, action, object, SystemClock().now())
+    except (StoreError, OSError) as error:
+        print_line(f"! this is not recorded in the journal: {error}", err=True)
+
+
+def _find_endpoint(method: str, path: str) -> Endpoint:
+    return next(endpoint for endpoint in ENDPOINTS if endpoint.method == method and endpoint.path == path)
 
 
 async def _seek_source(config: Config, stores: Sequence[Config], request: Mapping[str, Any]) -> Any:
@@ -82,7 +106,7 @@ def read_other_nodes(data: Path) -> list[str]:
 
 
 async def _call_store(config: Config, method: str, path: str, request: Mapping[str, Any]) -> Any:
-    endpoint = next(endpoint for endpoint in ENDPOINTS if endpoint.method == method and endpoint.path == path)
+    endpoint = _find_endpoint(method, path)
     request = _parse_request(endpoint, request)
     if method == "GET" and not request.get("unmask"):  # each view of hidden values is recorded
         with open_read_access(config.data_folder) as access:

@@ -10,10 +10,10 @@ from typing import Any
 import click
 
 from esb.admin.api.addresses import LINK_PATH, page_address
-from esb.cli.client import call_api, call_http, current_user
+from esb.cli.client import call_api, call_http
 from esb.cli.options import config_option, json_option
 from esb.cli.output import print_response
-from esb.cli.terminal import print_line
+from esb.cli.terminal import current_user, print_line
 from esb.config.model import LOCAL_ADMIN, Config
 
 log = logging.getLogger("esb")

@@ -21,6 +21,7 @@ from esb.admin.changes.config_plan import (
     describe_warnings,
     parse_moves,
 )
+from esb.cli.client import record_view
 from esb.cli.config_files import load_config
 from esb.cli.message_names import read_names, typed_file
 from esb.cli.offline_store import read_other_nodes
@@ -73,6 +74,8 @@ def make_plan(file: Path | None, moves: tuple[str, ...], last: int = DEFAULT_LAS
         raise CommandError(str(error), 2) from error
     except (BadMove, StoreError) as error:
         raise CommandError(f"{error.code} {error}", 2 if isinstance(error, BadMove) else 3) from error
+    if shown := [name for group in response["impact"]["groups"] if group["details"] for name in group["examples"]]:
+        record_view(config, "esb plan", shown)
     return {**response, "others": read_other_nodes(config.data_folder)}
 
 

@@ -11,6 +11,7 @@ from typing import Literal
 
 import click
 
+from esb.cli.client import record_view
 from esb.cli.config_files import load_config
 from esb.cli.options import config_option
 from esb.cli.output import CommandError, print_next
@@ -59,6 +60,7 @@ def record(
         if not messages:
             cause = "" if traffic else "; the store has none of it (see `retain`), and batches are not recorded"
             raise CommandError(f"no message of {kind} {name} was recorded{cause}", 1)
+        record_view(config, f"esb record {kind} {name}")
         write_recording(Recording(kind, name, messages), folder)
     except (StoreError, OSError) as error:
         raise CommandError(str(error), 3) from error

@@ -32,7 +32,7 @@ from esb.admin.held.replay_trials import (
     targets_of,
     trial_json,
 )
-from esb.cli.client import call_api, load_reachable_config
+from esb.cli.client import call_api, load_reachable_config, record_view
 from esb.cli.config_files import load_config
 from esb.cli.local_time import read_typed_times
 from esb.cli.message_names import read_names
@@ -181,6 +181,7 @@ def run_replay(
         "not_kept": unstored,
     }
     if options.diff:
+        record_view(load_reachable_config(file)[0], f"{command} --diff", [item.id for item in trials])
         response["replaces_edits"] = 0 if request["kind"] == "waiting" else count_replaced_edits(ready, options.through)
         response["next"] = f"{command} --through {options.through}" if ready else "esb status"
         if request["kind"] not in ("delivered", "waiting") and all(item.verdict == "same" for item in ready):

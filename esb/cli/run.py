@@ -32,6 +32,8 @@ from esb.cli.page import announce_page
 from esb.cli.terminal import print_line, print_text
 from esb.cluster.workers.backup import refuse_unfinished_restore
 from esb.cluster.workers.worker_group import WorkerGroup
+from esb.config.house_rules.policy_file import has_policy
+from esb.config.house_rules.verdict import check_rules, require_no_new_breach
 from esb.config.locations import data_folder, find_config, rejection_reason, save_last_good
 from esb.config.model import LOCAL_ADMIN, Config
 from esb.config.store_key import store_cipher
@@ -57,6 +59,7 @@ from esb.testing.scheduled_probes import run_probes
 log = logging.getLogger("esb")
 
 UNSIGNED_REASON = "the configuration on disk lacks signatures: esb plan, esb approve"
+BREACH_REASON = "the configuration on disk does not pass policy.toml: esb check"
 
 SWITCH_INTERVAL_S = 0.0001
 """Seconds after which a busy thread gives way to a waiting one."""
@@ -228,7 +231,7 @@ def _select_config(file: Path | None, use_last_good: bool) -> tuple[Config, Regi
         if file is not None and (last_good := _load_last_signed(file, config)) is not None:
             print_line(f"THE CONFIGURATION ON DISK IS NOT USED: {UNSIGNED_REASON}", err=True)
             return *last_good, UNSIGNED_REASON
-        return config, registry, ""
+        return _select_by_rules(config, registry)
     except CommandError as error:
         last_good = _load_wanted_last_good(file, use_last_good)
         if last_good is None:
@@ -236,6 +239,24 @@ def _select_config(file: Path | None, use_last_good: bool) -> tuple[Config, Regi
         print_text(error.message, err=True)
         print_line("THE CONFIGURATION ON DISK IS INVALID: running the last valid one", err=True)
         return *last_good, "the configuration on disk is invalid: the last valid one is running"
+
+
+def _select_by_rules(config: Config, registry: Registry) -> tuple[Config, Registry, str]:
+    """A start is no way around `policy.toml`, and a bus that has run always starts again. So changed files with a new
+    breach give way to the last good configuration, and only a first start ends with 2."""
+    if not has_policy(config):
+        return config, registry, ""
+    last_good = load_last_good(config.file)
+    try:
+        require_no_new_breach(config, None if last_good is None else last_good[0])
+    except ConfigError as error:
+        if last_good is not None:
+            print_text(str(error), err=True)
+            print_line(f"THE CONFIGURATION ON DISK IS NOT USED: {BREACH_REASON}", err=True)
+            return *last_good, BREACH_REASON
+        if not find_stores(config.data_folder):
+            raise CommandError(str(error), 2) from error
+    return config, registry, ""
 
 
 def _load_last_signed(file: Path, config: Config) -> tuple[Config, Registry] | None:
@@ -283,6 +304,8 @@ async def _run_bus(
     for plugin in registry.plugins:
         if plugin.refused:
             log.warning("the plugin %s was not loaded: %s", plugin.name, plugin.refused)
+    for problem in check_rules(config, time.time()).errors:
+        log.warning("the bus starts, but no change can be applied until this is solved: %s", problem)
     async with AsyncExitStack() as stack:
         tracer = await _open_tracer(config, stack)
         bus = await stack.enter_async_context(

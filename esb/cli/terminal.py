@@ -3,6 +3,7 @@ sender can neither control the terminal nor imitate a line of esb."""
 
 from __future__ import annotations
 
+import getpass
 import json
 import os
 import re
@@ -15,6 +16,14 @@ from esb.redaction import printable
 
 _UNSAFE_IN_DOCUMENTS: Final = re.compile(r"[\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]")
 """Control characters, direction marks and line separators that JSON and TOML allow in a string."""
+
+
+def current_user() -> str:
+    """The account of the operating system, as the journal names it."""
+    try:
+        return getpass.getuser()
+    except (KeyError, OSError):
+        return str(os.getuid())
 
 
 def escape_document(text: str) -> str:

@@ -457,6 +457,7 @@ class BusSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     start: Literal["strict", "last-good"] = "strict"
     reload: Literal["plan", "watch"] = "plan"
     canary: Canary | None = None
+    audit_key: str | None = None
     approve: int = 0
     approvers: str = ""
     drafts_allow: tuple[str, ...] = ()

@@ -57,6 +57,7 @@ from esb.runtime.lane_manager import LaneManager, limit_backlogs
 from esb.runtime.maintenance import Job, Maintenance, check_clock
 from esb.runtime.outbound import Outbound
 from esb.runtime.pauses import Pauses
+from esb.runtime.refusal_journal import open_refusal_journal
 from esb.runtime.row_uses import RowUses
 from esb.runtime.running_config import RunningConfig
 from esb.runtime.sender_digests import SenderDigests
@@ -382,6 +383,7 @@ async def open_bus(
             adapt_config=lambda config: add_owner_targets(adapt_config(config), store.has_waiting),
         )  # fmt: skip
         services.gate.count_refusal = bus.counters.refused
+        services.gate.journal_refusal = (await stack.enter_async_context(open_refusal_journal(store, clock))).add_caller
         await bus.build(stack)
         if before_start is not None:
             before_start(bus)

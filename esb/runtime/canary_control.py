@@ -12,6 +12,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
+from esb.config.house_rules.verdict import require_no_new_breach
 from esb.config.locations import read_companion_files
 from esb.config.model import Canary, Config
 from esb.config.tools.affected_routes import affected_routes
@@ -123,6 +124,8 @@ async def prepare(
     if spec is None:
         return None
     tried = await load_candidate(bus, config, spec, registry, "" if record is None else record.tried)
+    if record is None:
+        await asyncio.to_thread(require_no_new_breach, tried, config)
     beside = services.for_config(tried, registry)
     built = await bus.planners.build(tried, beside)
     await bus.planners.store_config(tried)

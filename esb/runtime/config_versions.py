@@ -11,6 +11,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from esb.config.house_rules.verdict import require_rules
 from esb.config.loader import load
 from esb.config.locations import (
     ConfigSnapshot,
@@ -277,6 +278,8 @@ async def _apply(
 ) -> None:  # fmt: skip
     """Switches to a configuration and writes it to the history. `notice` is the notice for a configuration that does
     not come from the files on disk; such a one starts no canary. `trial` is the canary that it comes from."""
+    if act.what not in ("rollback", LOOKUP_CHANGE):  # an ended waiver must not hold up a way back, or new rows
+        await asyncio.to_thread(require_rules, config, bus.clock.now())
     if dry:
         await build_config(bus, config, registry, plan.moved, with_canary=not notice)
         return

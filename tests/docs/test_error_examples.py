@@ -57,6 +57,7 @@ WITHOUT = {
     "M780": "needs an analyser; tests/plugins/adapters/stream/astm/test_source.py has one",
     "M781": "needs a source; tests/plugins/adapters/mllp/test_source.py has one",
     "M820": "needs a megabyte; tests/routing/test_variables.py has one",
+    "W871": "tells of days to come; tests/config/test_house_rules.py has one",
     "W356": "tells of days to come; tests/config/contracts/test_contract_versions.py has some",
     **dict.fromkeys(("M340", "M341", "M342", "M343", "M344", "M345"), "found when a stored message is planned on"),
 }

@@ -473,6 +473,14 @@ def test_the_page_of_contracts(reader: Reader) -> None:
     walk(DOCS / "tasks" / "contracts.md", reader, {})
 
 
+def test_the_page_of_the_journal(reader: Reader) -> None:
+    walk(DOCS / "tasks" / "audit.md", reader, {})
+
+
+def test_the_page_of_house_rules(reader: Reader) -> None:
+    walk(DOCS / "tasks" / "house-rules.md", reader, {})
+
+
 def test_the_page_of_templates(reader: Reader) -> None:
     walk(DOCS / "tasks" / "templates.md", reader, {})
 

@@ -72,6 +72,8 @@ ENDS = {
     'esb subject erase customer=4711 --reason "request 2026-14" --yes': 2,
     'esb subject hold customer=4711 --name case-12 --reason "lawsuit"': 2,
     'esb subject release case-12 --reason "the case is closed"': 1,
+    "esb audit verify --save-head head.json": 2,
+    "esb audit verify --head head.json": 2,
     "esb canary start": 1,
     "esb canary undo": 1,
     'esb canary undo --why "wrong prices"': 1,

@@ -79,8 +79,11 @@ to = ["faulty"]
 
 
 def count_rows(db: sqlite3.Connection) -> dict[str, int]:
+    """The records of retention itself are counted apart: they begin in the third year, and then stay for two."""
     tables = [name for (name,) in db.execute("SELECT name FROM sqlite_master WHERE type = 'table'")]
-    return {name: db.execute(f"SELECT count(*) FROM {name}").fetchone()[0] for name in tables}
+    rows = {name: name for name in tables} | {"action": "action WHERE what <> 'retention'"}
+    rows["retention"] = "action WHERE what = 'retention'"
+    return {name: db.execute(f"SELECT count(*) FROM {source}").fetchone()[0] for name, source in rows.items()}
 
 
 def write_side_records(transaction: Transaction, name: str) -> None:
@@ -174,6 +177,8 @@ async def test_every_table_is_bounded_over_five_years(tmp_path: Path, monkeypatc
         assert (await store.check_accounting()).balanced
     third_year, last = counts[3 * ROUNDS_A_YEAR], counts[-1]
     assert {name for name, rows in last.items() if not rows} == UNUSED_TABLES, "the traffic must fill each table"
+    assert last.pop("retention") <= 2 * (2 * ROUNDS_A_YEAR + 1)
+    assert last.pop("action_gap") <= 1 + old_records.RETAINED_CHANGES, "one after each old record that stays"
     assert {name: (third_year[name], rows) for name, rows in last.items() if rows > third_year[name]} == {}
     assert sizes[-1] <= 1.05 * sizes[3 * ROUNDS_A_YEAR]
 

@@ -17,6 +17,8 @@ from esb.store.operator.dead_letters import log_action
 from esb.store.operator.journal_chain import Link, redact_record
 from esb.store.operator.journal_check import Progress, verify_step
 from esb.store.outbox.transaction import Transaction
+from esb.store.subjects.subject import Subject
+from esb.store.subjects.traces import erase_from_journal
 
 YEARS_S = 731 * 86400.0
 
@@ -226,3 +228,13 @@ async def test_a_transaction_that_fails_leaves_no_hole(journal: Journal) -> None
     await journal.add(1)
     progress = await journal.verify()
     assert (progress.fault, progress.records) == (None, 11)
+
+
+@pytest.mark.parametrize("value", ["Grete Samsa", "7"])
+async def test_an_erasure_removes_a_key_from_the_path_of_a_view(journal: Journal, tmp_path: Path, value: str) -> None:
+    for object in (f"/trace/{value}", "/waiting and 7 more"):
+        await journal.store.write(partial(log_action, act=OperatorAction(what="view payloads"), thing=object))
+    await journal.store.write(partial(erase_from_journal, subject=Subject("customer", value), uids=(), actor="dora"))
+    objects = rows_of(tmp_path, "SELECT object FROM action WHERE what = 'view payloads'")
+    assert objects == [("/trace/(erased)",), ("/waiting and 7 more",)]
+    assert await journal.fault() is None

@@ -38,7 +38,7 @@ READABLE = {
     "waiting": "target",
     "crash": "kind key",
     "pause": "scope name by",
-    "action": "actor what salt digest hash",
+    "action": "actor what digest hash",
     "action_head": "hash",
     "action_gap": "before before_last actor what digest",
     "receipt": "node",

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from esb.admin.access.rights import Principal
 from esb.admin.endpoints import Endpoint
 from esb.clock import Clock
 from esb.errors import Busy, EsbError
+from esb.runtime.refusal_journal import WriteAction
+from esb.store import OperatorAction
 
 log = logging.getLogger("esb.admin")
 
@@ -21,32 +23,37 @@ _SUBJECT_PARAMETERS: Final = ("route", "target", "name")
 
 
 class PayloadAudit:
-    """`write` commits one record with its actor and its object."""
+    """Records the views of the API, the page and the commands. The supervisor records those that it relays."""
 
-    def __init__(self, write: Callable[[str, str], Awaitable[None]], clock: Clock) -> None:
+    def __init__(self, write: WriteAction, clock: Clock) -> None:
         self._write = write
         self._clock = clock
         self._recorded: dict[tuple[str, str], float] = {}
 
     async def record(self, caller: Principal, endpoint: Endpoint, parameters: Mapping[str, Any], response: Any) -> None:
         """Records a response with payloads. Raises Busy when it must not be shown for lack of a record. The admin key
-        is then only logged: an operator must be able to inspect a bus with a full disk."""
-        if endpoint.payloads == "never" or "withhold" in parameters or not caller.is_remote:
-            return
-        if _is_empty(response) or (endpoint.payload_field and not _has_field(response, endpoint.payload_field)):
+        and the socket are then only logged: an operator must be able to inspect a bus with a full disk."""
+        if not (caller.is_remote or caller.account) or not has_payloads(endpoint, parameters, response):
             return
         view, now = (caller.actor, describe_view(endpoint, parameters, response)), self._clock.now()
         self._recorded = {known: at for known, at in self._recorded.items() if now - at < REPEAT_S}
         if view in self._recorded:
             return
         try:
-            await self._write(*view)
+            await self._write(OperatorAction(what=VIEW_ACTION, actor=caller.actor), view[1])
         except EsbError as error:
             if caller.name:
                 raise Busy(f"payloads are not shown, because the view cannot be recorded: {error}") from error
-            log.warning("the admin key views %r without a record: %s", view[1], error)
+            log.warning("%r views %r without a record: %s", *view, error)
         else:
             self._recorded[view] = now
+
+
+def has_payloads(endpoint: Endpoint, parameters: Mapping[str, Any], response: Any) -> bool:
+    """Whether a response shows content of messages."""
+    if endpoint.payloads == "never" or "withhold" in parameters or _is_empty(response):
+        return False
+    return not endpoint.payload_field or _has_field(response, endpoint.payload_field)
 
 
 def describe_view(endpoint: Endpoint, parameters: Mapping[str, Any], response: Mapping[str, Any]) -> str:
@@ -55,8 +62,12 @@ def describe_view(endpoint: Endpoint, parameters: Mapping[str, Any], response: M
     rows = [row for value in response.values() if isinstance(value, list) for row in value if isinstance(row, Mapping)]
     lists_items = "id" not in parameters and "log" not in response  # the ids of log lines name no message
     ids = list(dict.fromkeys(str(row["id"]) for row in rows if "id" in row)) if lists_items else []
-    more = [f"and {len(ids) - MAX_NAMED_IDS} more"] if len(ids) > MAX_NAMED_IDS else []
-    return " ".join([endpoint.path.format_map(parameters), *subjects, *ids[:MAX_NAMED_IDS], *more])
+    return " ".join([endpoint.path.format_map(parameters), *subjects, *list_ids(ids)])
+
+
+def list_ids(ids: Sequence[str]) -> list[str]:
+    """The first ids, and the number of the others."""
+    return [*ids[:MAX_NAMED_IDS], *([f"and {len(ids) - MAX_NAMED_IDS} more"] if len(ids) > MAX_NAMED_IDS else [])]
 
 
 def _is_empty(response: Mapping[str, Any]) -> bool:

@@ -16,6 +16,7 @@ from aiohttp.typedefs import Handler
 
 from esb.admin.access.logins import Login, LoginCheck, NoGroup, ProviderDown
 from esb.admin.access.openid_sign_in import OpenIdSignIn
+from esb.admin.access.refusal_audit import CLAIMED_USER
 from esb.admin.access.rights import CSRF_FIELD, FIND_PRINCIPAL, Principal, is_from_other_site, with_grants
 from esb.admin.access.sessions import Sessions, cookie_name, is_secure
 from esb.admin.access.sign_in_links import LINKS, TOKEN_FIELD
@@ -59,8 +60,8 @@ class SignIn:
             return await handler(request)
         token, key = session_token(request), request.headers.get("Authorization")
         if (principal := self._find_in_session(token)) is not None:
-            await _refuse_forgery(request, principal)
             request[FIND_PRINCIPAL] = lambda: self._find_in_session(token)
+            await _refuse_forgery(request, principal)
         elif key is not None and (login := await self._logins.authenticate(_read_credentials(request))):
             request[FIND_PRINCIPAL] = lambda: self._find_principal(login)
         elif request.path == "/logout":
@@ -128,6 +129,8 @@ class SignIn:
         form = parse_qs((await request.clone(client_max_size=MAX_FORM_BYTES).read()).decode("utf-8", "replace"))
         name, secret, page = (form.get(field, [""])[0] for field in ("user", "key", "next"))
         page = page if _PAGE_ADDRESS.fullmatch(page) else "/"
+        if name.strip().lower() in self._logins.users():
+            request[CLAIMED_USER] = name.strip().lower()
         try:
             login = await self._logins.check(secret, _address(request), name.strip().lower())
         except (ProviderDown, NoGroup) as error:

@@ -15,6 +15,10 @@ Address = Path | str
 LOCAL_HOST = "127.0.0.1"
 PORT_FILE = "page.port"
 """The file in the data folder with the port that `admin = "local"` has chosen."""
+ACTOR_HEADER = "Esb-Actor"
+"""The account that runs a command, for the journal. It counts only on the socket."""
+JOURNAL_PATH = "/worker/journal"
+"""Takes a record from a supervisor, or from a command that has read the store itself. Only on the socket."""
 LINK_PATH = "/page/link/{actor}"
 """The path that gives a link to the page. Only the socket in the data folder grants it."""
 

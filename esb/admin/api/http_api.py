@@ -17,12 +17,14 @@ from typing import Any
 import msgspec
 from aiohttp import web
 from aiohttp.typedefs import Handler
+from msgspec.structs import replace
 from prometheus_client import Counter
 
 from esb.admin.access.logins import LoginCheck
-from esb.admin.access.payload_audit import VIEW_ACTION, PayloadAudit
+from esb.admin.access.payload_audit import PayloadAudit
 from esb.admin.access.providers import Accounts, Answer, Question, ask_provider, read_accounts
 from esb.admin.access.quoted_values import hide_in_reasons
+from esb.admin.access.refusal_audit import RefusalAudit, socket_actor
 from esb.admin.access.rights import (
     FIND_PRINCIPAL,
     SOCKET_OWNER,
@@ -37,6 +39,8 @@ from esb.admin.access.sign_in import FORM_PATHS, SignIn
 from esb.admin.access.sign_in_links import LINKS, SignInLinks, refuse_link
 from esb.admin.alerts.gauges import read_details
 from esb.admin.api.addresses import (
+    ACTOR_HEADER,
+    JOURNAL_PATH,
     LINK_PATH,
     LOCAL_HOST,
     Address,
@@ -51,6 +55,7 @@ from esb.admin.api.problem_responses import error_response, problem
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import ENDPOINTS, Endpoint
 from esb.admin.endpoints.openapi import openapi_document
+from esb.admin.monitoring.journal import parse_record
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.status import read_status
 from esb.admin.page.site import add_pages
@@ -64,13 +69,14 @@ from esb.config.sections.expressions import bus_time_zone
 from esb.errors import ConfigError, EsbError, Problem, describe
 from esb.network.server_tls import ServerTls
 from esb.runtime.bus import Bus
+from esb.runtime.refusal_journal import RefusalJournal
 from esb.store import OperatorAction
 
 log = logging.getLogger("esb.admin")
 
 MAX_BODY_BYTES = 64_000_000
 PROVIDER_PATH = "/worker/provider"
-USERS_PATH, VIEWS_PATH = "/worker/users", "/worker/views"
+USERS_PATH = "/worker/users"
 """The paths for the supervisor of a worker, on the socket only: it has neither the running configuration
 nor a store."""
 _SECURITY_HEADERS = {
@@ -98,7 +104,8 @@ class AdminApi:
         clock = SystemClock()
         self._name = config.bus.name
         self._hosts = hosts
-        self._audit = PayloadAudit(self._record_view, clock)
+        self._audit = PayloadAudit(self._record, clock)
+        self._refusals = RefusalAudit(RefusalJournal(self._record, clock))
         self._sign_in = None
         if key is not None or hosts:
             logins = LoginCheck(key, self._read_accounts, clock, failed.inc, self._ask_provider)
@@ -109,10 +116,11 @@ class AdminApi:
         if self._sign_in is None:
             app.router.add_get(USERS_PATH, self._serve_users)
             app.router.add_post(PROVIDER_PATH, self._serve_provider)
-            app.router.add_post(VIEWS_PATH, self._serve_view)
+            app.router.add_post(JOURNAL_PATH, self._serve_record)
         else:
             self._sign_in.add_to(app)
         app.middlewares.append(self._check_request)
+        self._refusals.add_to(app)
         for endpoint in ENDPOINTS:
             app.router.add_route(endpoint.method, endpoint.path, self._handler(endpoint))
         app.router.add_get("/metrics", self._serve_metrics)
@@ -157,7 +165,9 @@ class AdminApi:
     async def _check_request(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         """Checks the content type, after the login."""
         if self._sign_in is None:
-            request[FIND_PRINCIPAL] = lambda: SOCKET_OWNER
+            is_relayed = SCOPE_HEADER in request.headers and ACTOR_HEADER not in request.headers
+            owner = SOCKET_OWNER if is_relayed else replace(SOCKET_OWNER, account=socket_actor(request))
+            request[FIND_PRINCIPAL] = lambda: owner
         is_form = request.path in FORM_PATHS or request.path.startswith("/ui/")
         if request.method == "POST" and request.content_type != "application/json" and not is_form:
             raise web.HTTPUnsupportedMediaType
@@ -189,11 +199,11 @@ class AdminApi:
     async def _query(self, endpoint: Endpoint, fields: Mapping[str, Any], scope: str) -> tuple[int, Any]:
         return await self._cluster.query(endpoint, fields, scope)
 
-    async def _record_view(self, actor: str, object: str) -> None:
-        await self._control.record_action(OperatorAction(what=VIEW_ACTION, actor=actor), object)
+    async def _record(self, action: OperatorAction, object: str) -> None:
+        await self._control.record_action(action, object)
 
-    async def _serve_view(self, request: web.Request) -> web.Response:
-        await self._record_view(*msgspec.json.decode(await request.read(), type=tuple[str, str]))
+    async def _serve_record(self, request: web.Request) -> web.Response:
+        await self._record(*parse_record(await request.read()))
         return json_response(200, {})
 
     async def _serve_users(self, request: web.Request) -> web.Response:

@@ -19,12 +19,11 @@ from yarl import URL
 
 from esb.admin.access.providers import Accounts, Answer, Question, read_accounts
 from esb.admin.access.rights import principal_of, require_role
-from esb.admin.api.addresses import admin_addresses
+from esb.admin.api.addresses import JOURNAL_PATH, admin_addresses
 from esb.admin.api.cluster_query import SCOPE_HEADER
 from esb.admin.api.http_api import (
     PROVIDER_PATH,
     USERS_PATH,
-    VIEWS_PATH,
     AdminApi,
     serve_application,
 )
@@ -45,6 +44,7 @@ from esb.errors import Busy, ConfigError
 from esb.redaction import Secrets
 from esb.runtime.approvals import NotApproved
 from esb.runtime.config_versions import CANNOT_PROMOTE, NoCanary
+from esb.store import OperatorAction
 
 REQUEST_TIMEOUTS: Final = {"GET": aiohttp.ClientTimeout(total=10), "POST": aiohttp.ClientTimeout(total=40)}
 """The time that a worker has to respond. A read gives up sooner than a change."""
@@ -214,11 +214,10 @@ class WorkersClient:
             return Answer("unavailable")
         return msgspec.convert(response, Answer)
 
-    async def record_view(self, actor: str, object: str) -> None:
-        """Writes a view of payloads to the journal of one worker. Raises Busy."""
-        status, response = merge_responses(
-            await self._request_any("POST", VIEWS_PATH, json.dumps([actor, object]).encode())
-        )
+    async def record(self, action: OperatorAction, object: str) -> None:
+        """Writes a view or a refusal to the journal of one worker. Raises Busy."""
+        fields = {"what": action.what, "actor": action.actor, "why": action.why, "object": object}
+        status, response = merge_responses(await self._request_any("POST", JOURNAL_PATH, json.dumps(fields).encode()))
         if status != 200:
             raise Busy(response["title"])
 
@@ -262,7 +261,7 @@ class WorkersClient:
         """Status and response of one worker; (0, None) when it does not respond."""
         timeout = (
             _PLAN_TIMEOUT
-            if path.partition("?")[0] == "/plan" or path.startswith(("/tables", "/drafts", "/subject/"))
+            if path.partition("?")[0] == "/plan" or path.startswith(("/tables", "/drafts", "/subject/", "/audit"))
             else REQUEST_TIMEOUTS[method]
         )
         try:
@@ -299,8 +298,8 @@ class WorkersApi(AdminApi):
             return 200, await back_up_workers(self._data, fields)
         return await self._client.request(endpoint.method, *encode_request(endpoint, fields), here=scope == "here")
 
-    async def _record_view(self, actor: str, object: str) -> None:
-        await self._client.record_view(actor, object)
+    async def _record(self, action: OperatorAction, object: str) -> None:
+        await self._client.record(action, object)
 
     def _read_accounts(self) -> Accounts:
         return self._client.accounts

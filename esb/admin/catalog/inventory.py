@@ -15,7 +15,7 @@ from esb.config.lint.review_days import review_day
 from esb.config.model import ComponentSpec, Config, RouteSpec
 from esb.config.policies.alerts import AlertSpec
 from esb.config.sections.class_retention import find_classes
-from esb.config.tools.graph import build_graph
+from esb.config.tools.graph import build_graph, list_targets
 from esb.message.masking import mask
 from esb.redaction import mask_login
 
@@ -75,7 +75,7 @@ def list_routes(bus: str, config: Config, load_contract: Callable[[str], Contrac
     classes = find_classes(config, config.folder / "contracts")
     entries = []
     for links in graph.routes:
-        route, targets = config.routes[links.name], _list_targets(links.to, config)
+        route, targets = config.routes[links.name], list_targets(links.to, config)
         ends = [
             *(item for item in route.sources if "subscription" not in item.traits),
             *map(config.targets.get, targets),
@@ -95,14 +95,6 @@ def list_routes(bus: str, config: Config, load_contract: Callable[[str], Contrac
             )
         )
     return entries
-
-
-def _list_targets(names: Iterable[str], config: Config) -> list[str]:
-    """The targets among these names, with the members of groups."""
-    found = [name for name in names if name in config.targets]
-    for name in found:
-        found += [item for item in config.targets[name].members if item in config.targets and item not in found]
-    return found
 
 
 def _name_system(bus: str, spec: ComponentSpec) -> str:

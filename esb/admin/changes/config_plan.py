@@ -14,6 +14,8 @@ from msgspec import Struct, to_builtins
 from esb.admin.changes.impact_view import ChangeJson, ImpactJson
 from esb.admin.changes.plan_basis import PlanBasis
 from esb.admin.serializers import TargetWaiting, WithNext
+from esb.clock import SystemClock
+from esb.config.house_rules.verdict import require_rules
 from esb.config.locations import read_companion_files
 from esb.config.model import Config
 from esb.config.sections.topics import local_subscriptions
@@ -120,6 +122,8 @@ def parse_moves(moves: Sequence[str], before: Config, after: Config) -> dict[str
 
 def build_plan(running: PlanBasis, config: Config, registry: Registry, last: int, moves: Mapping[str, str]) -> PlanJson:
     """The whole response: changes, backlog, impact and hash. Raises BadMove, ConfigError and StoreError."""
+    if running.config.hash != config.hash:
+        require_rules(config, SystemClock().now())
     files = compare_files(read_companion_files(running.config), read_companion_files(config))
     differences = [*compare_configs(running.config, config), *files]
     folders = list(find_stores(config.data_folder).values())

@@ -18,6 +18,7 @@ from esb.admin.request_parsing import DraftOutdated
 from esb.config.drafts.guard import guard_draft
 from esb.config.drafts.hidden_texts import HiddenTexts, WrittenValue
 from esb.config.drafts.template_form import write_form_route
+from esb.config.house_rules.verdict import check_rules
 from esb.config.loader import load, load_with_problems
 from esb.config.locations import plugins_folder, read_disk_texts
 from esb.config.model import Config
@@ -114,7 +115,10 @@ def _load(bus: Bus, draft: Draft, disk: dict[str, str]) -> tuple[Config, list[Pr
     config, problems = load_with_problems(file, registry, texts)
     if config is None or any(item.severity == "error" for item in problems):
         config = load(file, registry, text_overrides=texts)  # raises, unless only this machine lacks something
-    return config, problems
+    verdict = check_rules(config, bus.clock.now())
+    if verdict.errors:
+        raise ConfigError(verdict.errors)
+    return config, [*problems, *verdict.problems]
 
 
 def _build_text(bus: Bus, draft: Draft, disk: dict[str, str]) -> str:

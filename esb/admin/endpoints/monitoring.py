@@ -10,6 +10,7 @@ from esb.admin.alerts.figures import read_figures
 from esb.admin.endpoints import scopes
 from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.monitoring.accounting import check_accounting
+from esb.admin.monitoring.audit import list_records, verify_chains
 from esb.admin.monitoring.data_quality import accept_drift, score_routes
 from esb.admin.monitoring.health import read_health, read_readiness
 from esb.admin.monitoring.journal import list_actions
@@ -106,6 +107,22 @@ MONITORING_ENDPOINTS: Final = (
         about="The journal of operator actions",
         handler=list_actions,
         request=requests.JournalRequest,
+    ),
+    Endpoint(
+        method="GET",
+        path="/audit",
+        role="admin",
+        about="The records of the journal with their hashes, by store",
+        handler=list_records,
+        request=requests.RecordsRequest,
+    ),
+    Endpoint(
+        method="GET",
+        path="/audit/verify",
+        role="admin",
+        about="Verifies the hash chain of each store's journal",
+        handler=verify_chains,
+        request=requests.VerifyRequest,
     ),
     Endpoint(
         method="GET",

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
-from typing import TypedDict
+from typing import Literal, TypedDict
+
+import msgspec
+from msgspec import Struct
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.request_parsing import parse_limit, parse_time
+from esb.admin.request_parsing import BadRequest, parse_limit, parse_time
 from esb.admin.request_types import JournalRequest
 from esb.admin.serializers import format_time
+from esb.store import OperatorAction
 from esb.store.operator import message_queries
 
 
@@ -21,6 +25,22 @@ class ActionJson(TypedDict):
 
 class Journal(TypedDict):
     actions: list[ActionJson]
+
+
+class _Attempt(Struct, frozen=True):
+    what: Literal["view payloads", "refused login", "refused request"]
+    actor: str
+    object: str
+    why: str = ""
+
+
+def parse_record(body: bytes) -> tuple[OperatorAction, str]:
+    """A view or a refusal that another process hands in, with its object. Raises BadRequest."""
+    try:
+        given = msgspec.json.decode(body, type=_Attempt)
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise BadRequest(f"this is no record of the journal: {error}") from None
+    return OperatorAction(what=given.what, actor=given.actor, why=given.why), given.object
 
 
 async def list_actions(control: ControlBus, request: JournalRequest) -> Journal:

@@ -10,6 +10,7 @@ from typing import Any, Final, Literal
 from aiohttp import web
 from msgspec import Struct
 
+from esb.admin.access.refusal_audit import PAGE_REFUSAL
 from esb.admin.access.rights import Principal, authorize, principal_of, require_access
 from esb.admin.api.problem_responses import error_response
 from esb.admin.endpoints import ENDPOINTS, Endpoint
@@ -83,6 +84,8 @@ class Visit:
             status, response = await self.site.call(self.principal, endpoint, fields)
         except EsbError as error:
             status, response = error_response(error)
+        if status in (401, 403) and method == "POST":
+            self.request[PAGE_REFUSAL] = response["title"]
         if status >= 400:
             raise Refused(status, response)
         return response

@@ -107,6 +107,8 @@ class SettingsChecker:
         self._check_admin(bus.admin, bus.admin_key)
         if bus.encrypt is not None:
             check_reference(bus.encrypt, self._config.secrets, ("bus", "encrypt"), self._diagnostics)
+        if bus.audit_key is not None:
+            check_reference(bus.audit_key, self._config.secrets, ("bus", "audit_key"), self._diagnostics)
         if bus.admin_key is not None:
             check_reference(bus.admin_key, self._config.secrets, ("bus", "admin_key"), self._diagnostics)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
@@ -75,6 +75,14 @@ def list_recipients(route: RouteSpec, config: Config) -> set[str]:
     return {item.name for item in route.recipients} | {
         name for step in steps for name in (*step.target_names, *step.callees)
     }
+
+
+def list_targets(names: Iterable[str], config: Config) -> list[str]:
+    """The targets among these names, with the members of groups."""
+    found = [name for name in names if name in config.targets]
+    for name in found:
+        found += [item for item in config.targets[name].members if item in config.targets and item not in found]
+    return found
 
 
 def _route_links(route: RouteSpec, config: Config, topics: Sequence[str]) -> RouteLinks:

@@ -26,11 +26,12 @@ _TOO_MANY: Final = "too many refused logins from this address"
 
 class Gate:
     """One for all sources of a process. `refusals` are counted for each route since the start; `count_refusal` gets
-    the route and the code of each."""
+    the route and the code of each, `journal_refusal` also the address and the reason."""
 
     def __init__(self, clock: Clock) -> None:
         self.refusals: Counter[str] = Counter()
         self.count_refusal: Callable[[str, str], None] = lambda route, code: None
+        self.journal_refusal: Callable[[str, str, str, str], None] = lambda route, code, address, reason: None
         self._clock = clock
         self._slowdown = Slowdown(clock, REFUSAL_DELAY_S)
         self._outages: dict[str, tuple[str, float]] = {}
@@ -108,6 +109,7 @@ class Gate:
         route, now = _route_of(component), self._clock.now()
         self.refusals[route] += 1
         self.count_refusal(route, code)
+        self.journal_refusal(route, code, address or "the socket", reason)
         since, lines = self._logged.get(route, (now, 0))
         self._logged[route] = since, lines = (since, lines + 1) if now - since < LOG_PERIOD_S else (now, 1)
         if lines <= MAX_LOG_LINES:

@@ -62,7 +62,7 @@ SEALED: Final[Mapping[str, Mapping[str, Sealer]]] = {
     "counted": {"numbers": sealed},
     "awaited": {"key": indexed, "envelope": indexed, "title": sealed, "reason": sealed, "answer": sealed},
     "pause": {"reason": sealed},
-    "action": {"object": _object, "why": sealed},
+    "action": {"object": _object, "why": sealed, "salt": sealed},
     "definition": {"body": sealed},
     "draft": {"about": sealed, "content": sealed},
     "table_change": {"about": sealed, "content": sealed},

@@ -16,7 +16,7 @@ STEP_RECORDS: Final = 20_000
 """A reader that stays would keep the WAL from shrinking."""
 _CLOCK_TOLERANCE_S: Final = 86400.0
 
-FaultKind = Literal["changed", "removed", "inserted", "cut", "rewritten"]
+FaultKind = Literal["changed", "removed", "inserted", "cut", "rewritten", "unproven"]
 
 
 class Fault(Struct, frozen=True):
@@ -50,6 +50,8 @@ def verify_step(db: sqlite3.Connection, progress: Progress, kept: Link | None, n
     """Advances `progress` by some records. `kept` is a head from an earlier verification."""
     db.execute("SAVEPOINT verify")
     try:
+        if not chain.is_chained(db):
+            raise _Broken(0, "unproven", "the journal has no chain: the store is of an earlier release; start esb once")
         _Step(db, progress, kept, now).run()
     except _Broken as broken:
         progress.fault, progress.is_done = broken.fault, True
@@ -139,6 +141,9 @@ class _Step:
         if not are_recorded(self._db, self._gaps):
             first = self._gaps[0].first if self._gaps else 1
             raise _Broken(first, "removed", f"from record {first} on, the gaps are not those that retention has left")
+        if self._kept is not None and self._kept.number and not self._progress.passed_kept:
+            text = f"record {self._kept.number} of the signed head is gone; use a head that is newer than the retention"
+            raise _Broken(self._kept.number, "unproven", text)
 
 
 def _were_removed(first: int, last: int) -> str:

@@ -16,6 +16,8 @@ from esb.store.subjects.family import Family, Member
 from esb.store.subjects.subject import ERASED, Subject
 
 MIN_DISTINCT_CHARS = 4
+_REQUESTS = ("view payloads", "refused login", "refused request")
+"""The kinds of records whose object has the path of a request, such as `/trace/KEY`."""
 
 _IN = "(SELECT value FROM json_each(:listed))"
 _KEYS = f"""SELECT scope, key FROM ledger WHERE message IN (:uid, 'faulty:' || :uid) AND {IS_KEY}
@@ -87,17 +89,21 @@ def erase_reports(transaction: Transaction, uids: Collection[str]) -> None:
 
 
 def erase_from_journal(transaction: Transaction, subject: Subject, uids: Collection[str], actor: str) -> int:
-    """Removes the value from the reasons that people have given. Returns the number of records. A short value is in
-    many texts by chance, and is removed only from the records about these messages."""
-    records = [
-        item
-        for item in journal_chain.read_records(transaction.db, f"why <> '' AND NOT {journal_chain.IS_CHAIN_ACTION}")
-        if subject.is_in(item.why)
-        and (len(subject.value) >= MIN_DISTINCT_CHARS or item.object.partition(" ")[2][:36] in uids)
-    ]
-    for item in records:
-        journal_chain.redact_record(transaction, item.row, item.object, subject.removed_from(item.why), actor)
-    return len(records)
+    """Removes the value from the reasons that people have given, and from the paths of views and refused requests.
+    Returns the number of records. A short value is in many reasons by chance, and is removed only from those about
+    these messages."""
+    count, condition = 0, f"(why <> '' OR what IN {_REQUESTS}) AND NOT {journal_chain.IS_CHAIN_ACTION}"
+    for item in journal_chain.read_records(transaction.db, condition):
+        is_distinct = len(subject.value) >= MIN_DISTINCT_CHARS
+        has_reason = subject.is_in(item.why) and (is_distinct or item.object.partition(" ")[2][:36] in uids)
+        has_path = item.what in _REQUESTS and subject.is_in(item.object)
+        has_path = has_path and (is_distinct or f"/{subject.value} " in f"{item.object} ")
+        if has_reason or has_path:
+            object = subject.removed_from(item.object) if has_path else item.object
+            why = subject.removed_from(item.why) if has_reason else item.why
+            journal_chain.redact_record(transaction, item.row, object, why, actor)
+            count += 1
+    return count
 
 
 def find_positions(db: sqlite3.Connection, subject: Subject) -> list[str]:

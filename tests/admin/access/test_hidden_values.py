@@ -196,7 +196,7 @@ def test_unmasking_needs_a_reason_which_is_recorded(stopped: dict[str, str], tmp
     assert '"Grete Samsa"' in json.dumps(found).replace("\\", "")
     with open_read_access(tmp_path / "var") as access:
         acts = asyncio.run(access.query(message_queries.actions, 10))
-    assert [(act.what, act.object, act.why) for act in acts if act.actor] == [
+    assert [(act.what, act.object, act.why) for act in acts if act.what == "unmask"] == [
         ("unmask", f"message {stopped['done']}", "again"), ("unmask", f"message {stopped['done']}", "a complaint")
     ]  # fmt: skip
 
@@ -228,8 +228,9 @@ def test_only_the_keys_that_the_configuration_names_may_unmask(stopped: dict[str
     assert (refused.exit_code, seen_in(refused.output)) == (1, [])
     assert seen_in(run_command(tmp_path, show, ESB_KEY=key).output) == list(VALUES)
     with open_read_access(tmp_path / "var") as access:
-        acts = asyncio.run(access.query(message_queries.actions, 1))
-    assert [(act.actor, act.why) for act in acts] == [(key.partition(".")[0], "a complaint")]
+        acts = asyncio.run(access.query(message_queries.actions, 3))
+    assert [act.what for act in acts] == ["view payloads", "unmask", "refused request"]
+    assert (acts[1].actor, acts[1].why) == (key.partition(".")[0], "a complaint")
 
 
 async def test_one_value_has_one_pseudonym_in_every_message_and_format(

@@ -125,7 +125,11 @@ async def test_the_position_of_a_source_is_a_payload(tmp_path: Path) -> None:
 
 
 async def test_every_form_needs_the_token_and_a_viewer_changes_nothing(bus: PageBus) -> None:
-    ids, before = await list_ids(bus), await read(bus, "vera", "/actions")
+    async def list_changes() -> list[Any]:
+        actions = (await read(bus, "vera", "/actions?limit=1000"))["actions"]
+        return [item for item in actions if not item["what"].startswith("refused ")]
+
+    ids, before = await list_ids(bus), await list_changes()
     token = await sign_in(bus.client, "", "vera")
     form = {"csrf": token, "reason": "try", "all": "1", "route": "orders", "target": "erp", "id": ids[0]}
     try:
@@ -135,7 +139,7 @@ async def test_every_form_needs_the_token_and_a_viewer_changes_nothing(bus: Page
                 assert (await bus.client.post(path, data=form, allow_redirects=False)).status < 500, path
     finally:
         bus.client.session.cookie_jar.clear()
-    assert await read(bus, "vera", "/actions") == before
+    assert await list_changes() == before
 
 
 @pytest.mark.slow

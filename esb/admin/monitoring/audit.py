@@ -1,0 +1,175 @@
+"""The endpoints that read and verify the journal's chain. Each store has its own chain, so each has its own entry."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import socket
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Any, Final, TypedDict, TypeVar
+
+from msgspec import Struct
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.request_parsing import BadRequest, parse_limit, parse_time
+from esb.admin.request_types import RecordsRequest, VerifyRequest
+from esb.admin.serializers import format_time
+from esb.admin.store_access import Query
+from esb.cluster.workers.retired_stores import RETIRED_FOLDER
+from esb.config.locations import bus_data_folder
+from esb.store import open_reader
+from esb.store.operator import journal_chain
+from esb.store.operator.journal_chain import Link, Record
+from esb.store.operator.journal_check import STEP_RECORDS, Progress, verify_step
+from esb.store.sqlite.open_checks import DATABASE_NAME
+
+T = TypeVar("T")
+
+_POSITION: Final = re.compile(r"(.+):(-?\d{1,18}|end)", re.ASCII)
+_HEAD: Final = re.compile(r"(.+):(\d{1,18}):([0-9a-f]{64})", re.ASCII)
+
+
+class RecordJson(TypedDict):
+    """`time` is `at` as the hash has it."""
+
+    number: int
+    at: str
+    actor: str
+    what: str
+    hash: str
+    time: str
+    digest: str
+    salt: str
+    object: str
+    why: str
+
+
+class StoreRecords(TypedDict):
+    """`position` continues the reading; it ends with `:end` after the last record."""
+
+    id: str
+    host: str
+    records: list[RecordJson]
+    position: str
+
+
+class Records(TypedDict):
+    stores: list[StoreRecords]
+
+
+class FaultJson(TypedDict):
+    number: int
+    kind: str
+    text: str
+
+
+class VerifiedStore(TypedDict):
+    """`number` and `hash` are those of the last intact record."""
+
+    id: str
+    folder: str
+    records: int
+    expired: int
+    redacted: list[int]
+    number: int
+    hash: str
+    fault: FaultJson | None
+
+
+class Verified(TypedDict):
+    stores: list[VerifiedStore]
+
+
+class _Store(Struct, frozen=True):
+    id: str
+    folder: Path
+    query: Query
+
+
+async def list_records(control: ControlBus, request: RecordsRequest) -> Records:
+    """One page of each store's records. A page may be empty although more follow."""
+    positions = {found[0]: found[1] for found in _parse(_POSITION, request.get("after", ()), "after")}
+    stores = await _find_stores(control)
+    return {"stores": [await _read_page(store, positions.get(store.id, ""), request) for store in stores]}
+
+
+async def _read_page(store: _Store, position: str, request: RecordsRequest) -> StoreRecords:
+    limit, is_back, matches = parse_limit(request, 100), "newest" in request, _build_filter(request)
+    is_filtered = any(request.get(name) for name in ("who", "what", "q", "since", "until"))
+    wanted, read = STEP_RECORDS if is_filtered else limit, list[Record]()
+    if position != "end":
+        condition = (f"rowid {'<' if is_back else '>'} ?", int(position)) if position else ("1",)
+        read = list(await store.query(journal_chain.read_records, *condition, limit=wanted, newest_first=is_back))
+    found = list(filter(matches, read))[:limit]
+    last = found[-1].row if len(found) == limit else read[-1].row if len(read) == wanted else "end"
+    records = [_record_json(record) for record in found]
+    return {"id": store.id, "host": socket.gethostname(), "records": records, "position": f"{store.id}:{last}"}
+
+
+def _build_filter(request: RecordsRequest) -> Callable[[Record], bool]:
+    since, until = parse_time(request.get("since")), parse_time(request.get("until"))
+    who, what, text = request.get("who"), request.get("what"), request.get("q", "").lower()
+    return lambda record: (
+        (not who or record.actor == who)
+        and (not what or record.what == what)
+        and (text in record.object.lower() or text in record.why.lower())
+        and (since is None or record.at >= since)
+        and (until is None or record.at < until)
+    )
+
+
+def _record_json(record: Record) -> RecordJson:
+    return {
+        "number": record.number, "at": format_time(record.at), "actor": record.actor, "what": record.what,
+        "hash": record.hash.hex(), "time": f"{record.at:.6f}", "digest": record.digest.hex(), "salt": record.salt.hex(),
+        "object": record.object, "why": record.why,
+    }  # fmt: skip
+
+
+async def verify_chains(control: ControlBus, request: VerifyRequest) -> Verified:
+    """The state of each store's chain, also against the heads of an earlier verification."""
+    given = _parse(_HEAD, request.get("heads", ()), "heads")
+    heads = {store: Link(int(number), bytes.fromhex(digits)) for store, number, digits in given}
+    return {"stores": [await _verify(store, heads, control.current_time) for store in await _find_stores(control)]}
+
+
+async def _verify(store: _Store, heads: Mapping[str, Link], now: float) -> VerifiedStore:
+    progress = Progress()
+    while not progress.is_done:
+        await store.query(verify_step, progress, heads.get(store.id), now)
+    fault = progress.fault
+    return {
+        "id": store.id, "folder": str(store.folder), "records": progress.records, "expired": progress.expired,
+        "redacted": progress.redacted, "number": progress.link.number, "hash": progress.link.hash.hex(),
+        "fault": None if fault is None else {"number": fault.number, "kind": fault.kind, "text": fault.text},
+    }  # fmt: skip
+
+
+def _parse(pattern: re.Pattern[str], texts: Sequence[str], name: str) -> list[tuple[str, ...]]:
+    found = [match.groups() for text in texts if (match := pattern.fullmatch(text))]
+    if len(found) < len(texts):
+        raise BadRequest(f"{name} must have values of an earlier response")
+    return found
+
+
+async def _find_stores(control: ControlBus) -> list[_Store]:
+    """The own store. The first member of a machine also answers for the stores of former workers."""
+    folder = control.config.data_folder
+    data = bus_data_folder(folder)
+    is_first = folder == data or folder.name == "1"
+    retired = sorted((data / RETIRED_FOLDER).glob(f"*/{DATABASE_NAME}")) if is_first else []
+    others = [await asyncio.to_thread(_open_retired, file.parent) for file in retired]
+    return [_Store(control.access.node, folder, control.query), *others]
+
+
+def _open_retired(folder: Path) -> _Store:
+    def read(call: Callable[..., T], /, *arguments: Any, **options: Any) -> T:
+        with open_reader(folder) as reader:
+            return reader.query(call, *arguments, **options)
+
+    async def query(call: Callable[..., T], /, *arguments: Any, **options: Any) -> T:
+        return await asyncio.to_thread(read, call, *arguments, **options)
+
+    with open_reader(folder) as reader:
+        return _Store(reader.node()[0], folder, query)

@@ -1,0 +1,39 @@
+"""Adds one record to the journal of a stopped bus. Opening the store would also start it: a restored copy would get its
+generation, and a jump of the clock would be forgotten."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+
+from esb.errors import StoreError
+from esb.store.encryption import key_records
+from esb.store.encryption.sealing import SealingConnection, connection_class
+from esb.store.operator.dead_letters import OperatorAction, log_action
+from esb.store.outbox.rows import RowNumbers
+from esb.store.outbox.transaction import Transaction
+from esb.store.sqlite import migrations
+from esb.store.sqlite.open_checks import DATABASE_NAME, as_store_error, check_header, find_store_cipher, lock_folder
+
+
+def log_offline(folder: Path, action: OperatorAction, object: str, now: float) -> None:
+    """Commits the record. Raises StoreError, also for a store of an earlier release, which stays as it is."""
+    file = folder / DATABASE_NAME
+    check_header(file)
+    cipher, cause = find_store_cipher(folder)
+    connect = partial(sqlite3.connect, file, isolation_level=None, factory=connection_class(cipher))
+    try:
+        with lock_folder(folder), closing(connect()) as db:
+            migrations.check_version(db, file)
+            if migrations.needs_migration(db):
+                raise StoreError("the store is of an earlier release")
+            key_records.unlock(db, cipher, file, cause)
+            if isinstance(db, SealingConnection):
+                db.cipher = db.indexer  # a new key of the configuration counts only after a start
+            db.execute("BEGIN IMMEDIATE")
+            log_action(Transaction(db, RowNumbers(*migrations.last_row_numbers(db)), now), action, object)
+            db.execute("COMMIT")
+    except sqlite3.Error as error:
+        raise as_store_error(error, file) from error
