@@ -81,6 +81,7 @@ async def test_a_journal_that_nobody_has_touched_is_intact(journal: Journal) -> 
         *((f"UPDATE action SET {name} = 'x' WHERE number IN (4, 7)", (4, "changed")) for name in ("actor", "what", "why")),
         *((f"UPDATE action SET {name} = x'00' WHERE number = 4", (4, "changed")) for name in ("salt", "digest", "hash")),
         ("UPDATE action SET at = at + 0.001 WHERE number = 10", (10, "changed")),
+        ("UPDATE action SET why = CAST(x'ff' AS TEXT) WHERE number = 5", (5, "changed")),
         ("UPDATE action SET number = 40 WHERE number = 4", (4, "changed")),
         ("UPDATE action SET object = object || 'f', why = 'or Müller' WHERE number = 1", (1, "changed")),
         ("DELETE FROM action WHERE number = 1", (1, "removed")),

@@ -129,7 +129,7 @@ class SignIn:
         form = parse_qs((await request.clone(client_max_size=MAX_FORM_BYTES).read()).decode("utf-8", "replace"))
         name, secret, page = (form.get(field, [""])[0] for field in ("user", "key", "next"))
         page = page if _PAGE_ADDRESS.fullmatch(page) else "/"
-        if name.strip().lower() in self._logins.users():
+        if name.strip().lower() in self._logins.accounts().users:
             request[CLAIMED_USER] = name.strip().lower()
         try:
             login = await self._logins.check(secret, _address(request), name.strip().lower())

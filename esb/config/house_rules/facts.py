@@ -5,14 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
-from msgspec.structs import replace
-
 from esb.config.house_rules.policy_file import Subject
 from esb.config.model import ComponentSpec, Config, Place, RouteSpec, TargetSpec
+from esb.config.sections.class_retention import find_classes
 from esb.config.sections.unavailable import steps_before_delivery, with_inner_steps
 from esb.config.tools.graph import RouteLinks, build_graph, list_targets
-from esb.config.sections.class_retention import find_classes
-from esb.message.topic_names import TOPIC_PREFIX
 
 
 class Checked(NamedTuple):

@@ -8,15 +8,12 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from esb.config.contracts.field_list import RULE_VARIABLES
-from esb.config.contracts.folder import ContractFolder
-from esb.config.contracts.sensitive_fields import contract_classes
 from esb.config.house_rules.facts import Checked, list_checked
 from esb.config.house_rules.policy_file import POLICY_NAME, Policy, Rule, has_policy, read_policy
 from esb.config.model import Config
 from esb.config.sections.expressions import bus_time_zone
-from esb.errors import ConfigError, EsbError, ExpressionError, Problem
-from esb.expressions import Environment, Program
+from esb.errors import ConfigError, ExpressionError, Problem
+from esb.expressions import Program
 
 NOTICE: Final = timedelta(days=14)
 """`esb check` warns this long before a waiver ends."""

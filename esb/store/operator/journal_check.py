@@ -8,6 +8,7 @@ from typing import Final, Literal
 
 from msgspec import Struct
 
+from esb.errors import StoreError
 from esb.store.operator import journal_chain as chain
 from esb.store.operator.journal_chain import Link, Record
 from esb.store.operator.journal_gaps import MIN_AGE_S, Gap, are_recorded, read_gaps
@@ -74,13 +75,29 @@ class _Step:
         for gap in self._gaps:  # retention may have run since the last step
             if gap.first <= progress.link.number < gap.last:
                 self._pass_gap(gap)
-        records = list(chain.read_records(self._db, "rowid > ?", progress.row, limit=STEP_RECORDS))
+        limit = STEP_RECORDS
+        while (records := self._read_after(progress.row, limit)) is None and limit > 1:
+            limit //= 2
+        if records is None:
+            self._pass_gaps()
+            raise _Broken(progress.link.number + 1, "changed", f"record {progress.link.number + 1} was changed")
         for record in records:
             self._pass_gaps()
             self._pass_record(record)
-        if len(records) < STEP_RECORDS:
+        if len(records) < limit:
             self._check_end()
             progress.is_done = True
+
+    def _read_after(self, row: int, limit: int) -> list[Record] | None:
+        """None when one of the records cannot be decrypted, or is no UTF-8."""
+        try:
+            return list(chain.read_records(self._db, "rowid > ?", row, limit=limit))
+        except StoreError:
+            return None
+        except sqlite3.OperationalError as error:
+            if hasattr(error, "sqlite_errorcode"):
+                raise
+            return None
 
     def _pass_gaps(self) -> None:
         while (gap := self._gap_at.get((link := self._progress.link).number + 1)) is not None:
@@ -119,8 +136,7 @@ class _Step:
 
     def _is_followed(self, record: Record) -> bool:
         """Whether the chain goes on from the hash of this record."""
-        following = next(chain.read_records(self._db, "rowid > ?", record.row, limit=1), None)
-        return following is None or following.follows(record.link)
+        return all(item.follows(record.link) for item in self._read_after(record.row, 1) or ())
 
     def _advance(self, link: Link) -> None:
         self._progress.link = link
