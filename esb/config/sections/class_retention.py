@@ -26,7 +26,7 @@ def with_class_retention(config: Config, contracts: Path, diagnostics: Diagnosti
     classes = find_classes(config, contracts)
     for name in sorted(by_class.keys() - set[str]().union(*classes.values())):
         message, hint = f"no route has data of the class {name}", "add a check with a contract that has the class"
-        diagnostics.add(("defaults", "retain_by_class", name), "W810", message, hint, key=True)
+        diagnostics.warn(("defaults", "retain_by_class", name), "W810", message, hint, key=True)
     limits = {name: tuple(by_class[kind] for kind in sorted(own & by_class.keys())) for name, own in classes.items()}
     return replace(config, class_limits={name: found for name, found in limits.items() if found})
 

@@ -266,3 +266,19 @@ async def test_a_slip_in_the_subject_is_refused(tmp_path: Path, subject: str, er
     async with open_subject_bus(tmp_path, small()) as bus:
         with pytest.raises(error):
             await call(bus, "erase", subject=subject)
+
+
+async def test_an_erasure_amid_splits_and_groups_loses_no_row_of_another_person(tmp_path: Path) -> None:
+    steps = '{ split = "body.rows" }, { gather = "all", until = { count = "50", idle = "1m" } }'
+    async with open_subject_bus(tmp_path, small(steps=steps)) as bus:
+        for number in range(3):
+            uids = [await send(bus, mark, rows=[f"{mark} {number} {n}" for n in range(620)]) for mark in (BOB, ANN)]
+            planned = asyncio.create_task(bus.bus.staged.wait_planned(uids[1]))
+            await call(bus, "erase", subject=SUBJECT)
+            assert (await planned).state in ("dropped", "split")
+        await bus.advance(120)
+        await finish(bus)
+        rows = [row for body in bus.targets["erp"].bodies for row in json.loads(body) if BOB in row]
+        assert len(rows) == len(set(rows)) == 3 * 620
+        assert (await bus.bus.store.check_accounting()).balanced
+        assert files_with(tmp_path / "var", ANN) == []
