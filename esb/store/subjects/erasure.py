@@ -23,7 +23,7 @@ from esb.store.outbox.accounting import IS_PROBE, WAITING_STATES
 from esb.store.outbox.rows import HELD_STATES, MAYBE_SENT_NOTE, unpack_keys
 from esb.store.outbox.transaction import Transaction
 from esb.store.subjects import groups, holds, traces
-from esb.store.subjects.family import GATHERED_INTO, Family, FamilySearch, Member, Sources
+from esb.store.subjects.family import Family, FamilySearch, Member, Sources
 from esb.store.subjects.subject import ERASED, Subject
 
 _IN = "(SELECT value FROM json_each(:ids))"
@@ -259,7 +259,7 @@ def _end_deliveries(transaction: Transaction, messages: Sequence[int]) -> None:
 
 
 def _end_message(transaction: Transaction, member: Member) -> None:
-    """Blanks the row of a message. One that is open or held ends as dropped. A member keeps the name of its group."""
+    """Blanks the row of a message. One that is open or held ends as dropped."""
     state = member.state
     if state == "open" or state in HELD_STATES:
         (accepted_at,) = transaction.db.execute(
@@ -270,9 +270,7 @@ def _end_message(transaction: Transaction, member: Member) -> None:
         transaction.entries.add_message(member.route, accepted_at, state := "dropped")
         if member.made != "source":
             transaction.reply_notices.append((member.row, None, ""))
-    group = GATHERED_INTO.search(member.reason) if state == "gathered" else None
-    reason = ERASED if group is None else f"{ERASED}; {group[0]}"
-    transaction.db.execute(_BLANK_MESSAGE, (state, reason, transaction.now, member.row))
+    transaction.db.execute(_BLANK_MESSAGE, (state, ERASED, transaction.now, member.row))
 
 
 def _save_rest(db: sqlite3.Connection, subject: Subject, plan: Plan, receipt: str) -> None:

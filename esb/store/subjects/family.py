@@ -23,7 +23,7 @@ from esb.store.sqlite import body_table
 from esb.store.sqlite.body_files import BodyFiles
 from esb.store.subjects.subject import ERASED, Subject
 
-GATHERED_INTO: Final = re.compile(r"gathered into (\S+)$")
+_GATHERED_INTO: Final = re.compile(r"gathered into (\S+)$")
 MAX_SEARCHED_BYTES: Final = 64_000_000
 """A larger body without the key is not searched for the value."""
 
@@ -59,7 +59,7 @@ class Member(NamedTuple):
 
     @property
     def is_erased(self) -> bool:
-        return self.reason.partition(";")[0] == ERASED
+        return self.reason == ERASED
 
 
 class Family(Struct, frozen=True):
@@ -261,5 +261,5 @@ def _as_set(value: str | Sequence[str] | None) -> frozenset[str] | None:
 
 def _group_of(member: Member) -> str:
     """The uid of the message into which this one is gathered; "" for none."""
-    found = GATHERED_INTO.search(member.reason) if member.state == "gathered" else None
+    found = _GATHERED_INTO.search(member.reason) if member.state == "gathered" else None
     return "" if found is None else found[1]

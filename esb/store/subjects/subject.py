@@ -12,7 +12,7 @@ from urllib.parse import quote, quote_plus
 from msgspec import Struct
 
 ERASED: Final = "erased"
-"""The reason of an erased message or delivery begins with this word."""
+"""The reason of an erased message or delivery."""
 
 
 class Subject(Struct, frozen=True):
