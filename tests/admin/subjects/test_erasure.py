@@ -17,6 +17,7 @@ from esb import Delivery
 from esb.admin.request_parsing import BadRequest, UnknownName
 from esb.runtime.erasures import FINISH_INTERVAL_S
 from esb.store import OperatorAction
+from esb.store.encryption.key_names import read_names
 from esb.store.operator import dead_letters, journal_check, message_queries
 from esb.store.sqlite import purge
 from esb.testing.harness import Harness
@@ -52,6 +53,13 @@ def outcomes(messages: dict[str, Any]) -> dict[str, Any]:
         uid: (item["state"], item["body"], [one["state"] for one in item["deliveries"]])
         for uid, item in messages.items()
     }
+
+
+def read_all_rows(db: sqlite3.Connection) -> str:
+    """The rows of all tables, decrypted."""
+    tables = [name for (name,) in db.execute("SELECT name FROM sqlite_schema WHERE type = 'table'")]
+    keys = read_names(db, "SELECT scope, key FROM ledger")
+    return repr([keys, *(db.execute(f"SELECT * FROM {name}").fetchall() for name in tables)])
 
 
 async def test_no_file_of_the_data_folder_or_of_a_later_backup_has_a_value_of_the_subject(tmp_path: Path) -> None:
@@ -106,7 +114,9 @@ async def test_an_encrypted_store_is_searched_and_erased_like_a_plain_one(
             await send_all(bus, (BOB, ANN))
             await call(bus, "hold", subject="customer=Qzcat7", name="case-1", reason="lawsuit")
             receipts.append(await call(bus, "erase", subject=SUBJECT))
-            assert await export(bus, ANN) == {}
+            opened = await bus.bus.store.query(read_all_rows)
+            assert (ANN in opened, "Qzcat7" in opened) == (False, True)
+            assert bool(files_with(tmp_path / name / "var", "Qzcat7")) == (name == "plain")
             assert BOB in json.dumps(await export(bus, BOB))
             await bus.advance(2 * 3600)
             assert (await bus.bus.store.check_accounting()).balanced
