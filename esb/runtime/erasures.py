@@ -97,9 +97,7 @@ class Erasures:
                 plan, effects = await self._store.write(change)
             under_way = await self._notify(plan, effects)
             self._not_purged = await self._purge()
-            if self._store.bodies.has_removals:
-                return Outcome(plan, effects, under_way, "a backup is copying the large bodies; they go when it ends")
-            return Outcome(plan, effects, under_way, self._not_purged)
+            return Outcome(plan, effects, under_way, self._store.bodies.removal_problem or self._not_purged)
 
     async def _notify(self, plan: Plan, effects: Effects) -> Counter[str]:
         """Wakes all that waits for the erased messages. Returns the attempts that have begun before, by target."""

@@ -72,6 +72,7 @@ class BodyFiles:
         self._durable = durable
         self._unreferenced: dict[str, float] = {}
         self._to_remove: list[str] = []
+        self._removal_error = ""
         folder.mkdir(mode=0o700, exist_ok=True)
 
     async def write(self, body: bytes | Path | AsyncIterator[bytes], limit: int | None = None) -> NewBody:
@@ -200,11 +201,12 @@ class BodyFiles:
             except OSError as error:
                 # Its row is gone: the next start deletes the file.
                 log.warning("the body %s cannot be removed: %s", self.folder / name, error)
+                self._removal_error = f"the body {name} cannot be removed ({error.strerror}); the next start removes it"
 
     @property
-    def has_removals(self) -> bool:
-        """Whether files without a row wait for the end of a copy."""
-        return bool(self._to_remove)
+    def removal_problem(self) -> str:
+        """The reason why files without a row are still there; "" when all are removed."""
+        return "a backup is copying the large bodies; they go when it ends" if self._to_remove else self._removal_error
 
     @contextmanager
     def locked(self) -> Iterator[None]:

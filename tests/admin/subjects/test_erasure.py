@@ -255,6 +255,16 @@ async def test_a_purge_that_a_reader_blocks_is_reported_and_repeated(
         assert files_with(tmp_path / "var", ANN) == []
 
 
+async def test_a_body_file_that_cannot_be_removed_is_named_in_the_receipt(tmp_path: Path) -> None:
+    async with open_subject_bus(tmp_path, small()) as bus:
+        await send(bus, ANN, text=f"{ANN} " * 20_000)
+        await bus.settled()
+        file = next((tmp_path / "var" / "bodies").iterdir())
+        file.unlink()
+        file.mkdir()
+        assert f"the body {file.name} cannot be removed" in (await call(bus, "erase", subject=SUBJECT))["not_purged"][0]
+
+
 async def test_a_value_in_other_capitals_or_under_another_name_is_another_subject(tmp_path: Path) -> None:
     keys = 'keys = { customer = "{body.customer}", order = "{body.order}" }'
     async with open_subject_bus(tmp_path, small(route=keys)) as bus:
