@@ -43,3 +43,8 @@ def save(db: sqlite3.Connection, owner: str, name: str, value: bytes) -> None:
 def delete(db: sqlite3.Connection, owner: str, *names: str) -> None:
     """Deletes these values of an owner."""
     db.executemany("DELETE FROM cursor WHERE source = ? AND name = ?", [(owner, index_of(db, name)) for name in names])
+
+
+def read_values(db: sqlite3.Connection) -> list[tuple[str, bytes]]:
+    """Each value with its owner."""
+    return db.execute("SELECT source, value FROM cursor").fetchall()

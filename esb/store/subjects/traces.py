@@ -12,6 +12,7 @@ from esb.store.encryption.key_names import read_names, stored_name, stored_names
 from esb.store.operator import journal_chain, replay_runs
 from esb.store.outbox.idempotency import IS_KEY
 from esb.store.outbox.transaction import Transaction
+from esb.store.sqlite import cursor_table
 from esb.store.subjects.family import Family, Member
 from esb.store.subjects.subject import ERASED, Subject
 
@@ -108,7 +109,7 @@ def erase_from_journal(transaction: Transaction, subject: Subject, uids: Collect
 
 def find_positions(db: sqlite3.Connection, subject: Subject) -> list[str]:
     """The owners of stored positions and states that have the value. A source would read everything again without."""
-    rows = db.execute("SELECT source, value FROM cursor WHERE source NOT GLOB 'drift.*'")
+    rows = [row for row in cursor_table.read_values(db) if not row[0].startswith("drift.")]
     return sorted({source for source, value in rows if subject.is_in(value)})
 
 
