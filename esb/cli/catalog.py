@@ -20,7 +20,7 @@ from esb.errors import EsbError, describe
 from esb.routing.component_services import BusServices
 
 
-@click.command(epilog="Example: esb catalog; esb catalog site/bus; esb catalog -f shop/routes.toml -f lab/routes.toml")
+@click.command(epilog="Example: esb catalog; esb catalog site/bus")
 @click.argument("folder", type=click.Path(file_okay=False, path_type=Path), default="catalog")
 @click.option(
     "-f",

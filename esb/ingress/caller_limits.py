@@ -121,19 +121,21 @@ class CallerLimits:
 
     def headers(self, grant: Grant) -> dict[str, str]:
         """`RateLimit` and `RateLimit-Policy`, and the three older headers for the limit of which least is left."""
-        allowance = self._allowance
-        states: list[tuple[str, int, int, int]] = []
-        if allowance.quota:
-            states.append(("day", allowance.quota, grant.quota, math.ceil(self._day_ends - self._now())))
+        allowance, state = self._allowance, ""
+        size = left = reset = 0
         if allowance.rate:
-            left = max(0, int(grant.tokens + 1e-4))
-            seconds = (allowance.burst - grant.tokens) / allowance.rate if left else self._seconds_to_token(grant)
-            states.append(("rate", self._count, left, math.ceil(seconds)))
-        _, count, left, reset = states[0] if states[0][2] <= states[-1][2] else states[-1]
+            size, left = self._count, int(grant.tokens + 1e-4)
+            reset = math.ceil(((allowance.burst if left else 1.0) - grant.tokens) / allowance.rate)
+            state = f'"rate";r={left};t={reset}'
+        if allowance.quota:
+            seconds = math.ceil(self._day_ends - self._now())
+            state = f'{state}{state and ", "}"day";r={grant.quota};t={seconds}'
+            if not allowance.rate or grant.quota <= left:
+                size, left, reset = allowance.quota, grant.quota, seconds
         return {
             "RateLimit-Policy": self._policy,
-            "RateLimit": ", ".join([f'"{name}";r={rest};t={wait}' for name, _, rest, wait in reversed(states)]),
-            "RateLimit-Limit": str(count),
+            "RateLimit": state,
+            "RateLimit-Limit": str(size),
             "RateLimit-Remaining": str(left),
             "RateLimit-Reset": str(reset),
         }

@@ -23,6 +23,7 @@ WITHOUT = {
     "E731": "needs a bus that starts; tests/admin/access/test_users.py has one",
     "E900": "a fault of esb has no input",
     "M200": "the root of others",
+    "M632": "needs a sender over HTTP; tests/plugins/adapters/http/test_http_terms.py has one",
     "M890": "needs a workbook from a spreadsheet; tests/plugins/formats/xlsx/test_cells.py has some",
     "M910": "needs a broker; tests/plugins/adapters/kafka/test_kafka.py has one",
     "M921": "needs a registry; tests/network/test_registry_framing.py has one",

@@ -259,6 +259,18 @@ async def test_a_stop_does_not_wait_for_the_quota_and_the_files_come_after_it(tm
     assert sorted(bodies) == [b"0", b"1", b"2"]
 
 
+async def test_a_higher_quota_lets_the_waiting_files_pass_at_the_reload():
+    files, text = (
+        {f"in/{number}": str(number) for number in range(3)},
+        CONFIG.format(source='file = "in", quota = "1/d"'),
+    )
+    async with open_harness(text, files=files, sources=True, clock=VirtualClock(MIDNIGHT)) as bus:
+        await until(lambda: bus.clock.advance(1) or bus.targets["out"].bodies)
+        await bus.apply_config(text.replace("1/d", "3/d"))
+        await until(lambda: bus.clock.advance(1) or len(bus.targets["out"].bodies) == 3)
+        assert sorted(bus.targets["out"].bodies) == [b"0", b"1", b"2"]
+
+
 async def test_rows_of_a_database_arrive_once_each(tmp_path: Path):
     with closing(sqlite3.connect(tmp_path / "shop.db")) as db, db:
         db.execute("CREATE TABLE orders (id INTEGER PRIMARY KEY)")
