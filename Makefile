@@ -14,7 +14,7 @@ PACKAGES := $(or $(PYTHON),python3) tests/support/servers/catalog.py
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: demo demo-rabbit test test-slow test-servers test-all test-rest test-rabbitmq-4 test-newest-python servers
-.PHONY: server-packages check fix bench docs site soak wheel wheelhouse lock clean
+.PHONY: server-packages check fix bench docs site soak wheel wheelhouse sbom lock clean
 
 demo: $(RUN)
 	@$(PY) examples/demo/demo.py $(if $(KEEP),--keep)
@@ -115,6 +115,12 @@ wheelhouse: $(RUN)
 	$(PY) -m pip wheel --disable-pip-version-check --no-deps --no-build-isolation -w dist/wheelhouse .
 	cp $(LOCK) dist/wheelhouse/requirements.lock
 	tar -c --exclude deploy/secrets README.md CHANGELOG.md LICENSE docker-compose.yml deploy docs | tar -x -C dist/wheelhouse
+
+# A CycloneDX list of what the image and the wheelhouse install, or of another installation: OF=/opt/esb.
+sbom: $(DEV)
+	$(if $(OF),,rm -rf .build/sbom && .ci/venv .build/sbom .ci/requirements-extras.lock)
+	$(VENV)/bin/cyclonedx-py environment --no-validate --output-reproducible --pyproject pyproject.toml \
+		-o $(or $(TO),dist/esb.cdx.json) $(or $(OF),.build/sbom)
 
 lock: $(DEV)
 	.ci/lock
