@@ -19,6 +19,8 @@ from esb.store.operator.message_queries import QUEUE_STATES
 KINDS: tuple[HeldQueue, ...] = tuple(QUEUE_STATES)
 ONLY_ROUTES: Final = "only_routes"
 """The field of a request with the names of the routes that it is limited to. No caller can send it."""
+WITHHELD: Final = "payloads_withheld"
+"""The field in which a limited response says that it has no payloads."""
 
 _EPOCH_SECONDS = re.compile(r"0(\.0)?|\d{9,11}(\.\d*)?", re.ASCII)
 _TIME = re.compile(

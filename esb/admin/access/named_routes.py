@@ -96,12 +96,8 @@ async def of_selection(limit: Limit, request: Fields) -> Collection[str] | None:
 async def of_trace(limit: Limit, request: Fields) -> Collection[str]:
     """A trace crosses routes, and may begin with a business key."""
     await _check_ids(limit, [request["id"]])
-    bare: Any = {
-        "id": request["id"],
-        "actor": request.get("actor", ""),
-        ONLY_ROUTES: sorted(limit.routes),
-        "withhold": "1",
-    }
+    bare: Any = {"id": request["id"], "actor": request.get("actor", ""), "withhold": "1"}
+    bare |= {} if limit.patterns == ALL_ROUTES else {ONLY_ROUTES: sorted(limit.routes)}
     journeys = (await trace_message(limit.control, bare))["journeys"]
     return {item["route"] for item in journeys}
 

@@ -109,7 +109,15 @@ async def in_target(limit: Limit, request: Fields, response: Fields) -> Fields:
 
 
 async def in_message(limit: Limit, request: Fields, response: Fields) -> Fields:
-    return {**response, "handed": _of_routes(limit, response["handed"], "route")}
+    handed = [item for item in response["handed"] if limit.covers([item["route"]])]
+    return {**await in_explanation(limit, request, response), "handed": handed}
+
+
+async def in_explanation(limit: Limit, request: Fields, response: Fields) -> Fields:
+    """Checks the message that the handler has found, however it has read the id."""
+    if not limit.covers([response["route"]]):
+        raise limit.refuse("the route of this message")
+    return response
 
 
 async def in_trace(limit: Limit, request: Fields, response: Fields) -> Fields:

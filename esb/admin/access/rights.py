@@ -9,9 +9,9 @@ from aiohttp import web
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.access.route_scope import ALL_ROUTES, PAYLOADS_WITHIN, WITHHELD, WITHIN, matches
+from esb.admin.access.route_scope import ALL_ROUTES, PAYLOADS_WITHIN, WITHIN, matches
 from esb.admin.endpoints import Endpoint
-from esb.admin.request_parsing import Forbidden
+from esb.admin.request_parsing import WITHHELD, Forbidden
 from esb.config.model import Grant, Right, Role
 from esb.errors import Unauthorized
 
@@ -47,7 +47,8 @@ class Principal(Struct, frozen=True, kw_only=True):
 
     def list_patterns(self, *rights: Right) -> list[str]:
         """The patterns of the routes for which the caller has one of these rights. Each right includes "see"."""
-        return sorted({pattern for pattern, right in self.rights if right in rights or "see" in rights})
+        patterns = {pattern for pattern, right in self.rights if right in rights or "see" in rights}
+        return [ALL_ROUTES] if ALL_ROUTES in patterns else sorted(patterns)
 
     @property
     def sees_routes(self) -> bool:
@@ -130,8 +131,8 @@ def _limit_to_routes(principal: Principal, endpoint: Endpoint) -> dict[str, str]
 
 def shows_payloads(principal: Principal, parameters: Mapping[str, Any], response: Any) -> bool:
     """Whether a response may have payloads. For a request within routes the stores have decided that."""
-    if WITHIN in parameters and WITHHELD in response:
-        return not response[WITHHELD]
+    if WITHIN in parameters:
+        return bool(parameters.get(PAYLOADS_WITHIN)) and not response.get(WITHHELD)
     return principal.sees_payloads
 
 

@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from esb.admin.access.quoted_values import hide_in_reasons
 from esb.admin.control_bus import ControlBus
-from esb.admin.request_parsing import ONLY_ROUTES, Forbidden
+from esb.admin.request_parsing import ONLY_ROUTES, WITHHELD, Forbidden
 from esb.admin.serializers import to_plain
 from esb.config.model import Right
 from esb.config.tools.affected_routes import routes_by_target
@@ -21,8 +21,6 @@ WITHIN: Final = "within"
 """The parameter with the patterns of the routes that a request is limited to, with commas between them."""
 PAYLOADS_WITHIN: Final = "payloads_within"
 """The same for the routes whose payloads may be shown."""
-WITHHELD: Final = "payloads_withheld"
-"""The field in which a limited response says that it has no payloads."""
 ALL_ROUTES: Final = "*"
 
 Fields = Mapping[str, Any]
@@ -78,7 +76,8 @@ class RouteScope(Struct, frozen=True):
         shows = bool(routes) and not self.is_mixed and _match_all(routes, request.get(PAYLOADS_WITHIN, ""))
         if routes and not shows and (payloads == "always" or "unmask" in request):
             raise Forbidden('this needs the right "payloads" for each route of the request')
-        limited = {**request, ONLY_ROUTES: sorted(routes)}
+        is_unlimited = named is None and limit.patterns == ALL_ROUTES and not shows
+        limited = {**request} if is_unlimited else {**request, ONLY_ROUTES: sorted(routes)}
         if not shows:
             limited["withhold"] = "1"
             limited.pop("unmask", None)

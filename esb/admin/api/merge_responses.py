@@ -7,6 +7,7 @@ from typing import Any, Final, get_args
 
 from msgspec import Struct
 
+from esb.admin.request_parsing import WITHHELD
 from esb.store.operator.replay_runs import Phase
 from esb.store.outbox.positions import highest
 
@@ -113,11 +114,13 @@ def _merge_searches(responses: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
     end = max((item["before"] for item in pages if item["before"]), key=_rank, default=None)
     rows = [row for item in pages for row in item["found"] if end is None or _rank(row["position"]) >= _rank(end)]
     rows.sort(key=lambda row: _rank(row["position"]), reverse=True)
+    withheld = [item[WITHHELD] for item in pages if WITHHELD in item]
     unsearched = [item["unsearched"] for item in pages if "unsearched" in item]
     return {
         "found": rows[:limit], "incomplete": any(item["incomplete"] for item in pages),
         "before": rows[limit - 1]["position"] if len(rows) > limit else end, "limit": limit, "by_key": by_key,
         **({"unsearched": sum(unsearched)} if unsearched else {}),
+        **({WITHHELD: all(withheld)} if withheld else {}),
     }  # fmt: skip
 
 

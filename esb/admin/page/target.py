@@ -9,13 +9,13 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from esb.admin.access.route_scope import WITHHELD
 from esb.admin.page.backlog_chart import RANGES, draw_backlog
 from esb.admin.page.formats import format_count, format_duration, format_number
 from esb.admin.page.parts import done, part_url, pause_part, read_part
 from esb.admin.page.rendering import command
 from esb.admin.page.visit import Notice, Refused, Visit
 from esb.admin.page.waiting_update import read_outdated
+from esb.admin.request_parsing import WITHHELD
 
 SHOWN_ROWS: Final = 10
 

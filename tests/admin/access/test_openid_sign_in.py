@@ -239,6 +239,17 @@ def test_a_login_that_cannot_work_is_an_error(tmp_path: Path, section: str, said
     assert [said in f"{item.code} {item.message}" for item in raised.value.problems] == [True]
 
 
+async def test_a_person_of_a_provider_edits_the_table_that_names_it(tmp_path: Path, provider: IdentityProvider) -> None:
+    text = CONFIG.format(issuer=provider.issuer) + '[lookup.lands]\ncsv = "lookups/lands.csv"\nkey = "code"\n'
+    files = {"lookups/lands.csv": "code,name\nDE,Germany\n"}
+    async with open_page_bus(tmp_path, text + 'editors = ["ann@sso"]', files) as bus:
+        provider.now = bus.harness.bus.clock.now
+        for name in ("ann", "bob"):
+            headers = {"Authorization": f"Bearer {provider.token(**{**ANN, 'preferred_username': name})}"}
+            (table,) = (await (await bus.client.get("/tables", headers=headers)).json())["tables"]
+            assert table["may_edit"] == (name == "ann")
+
+
 @pytest.mark.slow
 async def test_with_workers_a_browser_and_a_command_have_the_rights_of_their_group_by_route(
     tmp_path: Path, provider: IdentityProvider, monkeypatch: pytest.MonkeyPatch

@@ -6,6 +6,7 @@ import base64
 import json
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, get_args
 
 import pytest
@@ -14,7 +15,11 @@ from support.users import SECTIONS, bearer, limited_user, sign_in
 
 from esb import Reply
 from esb.admin.access.rights import Principal, with_grants
+from esb.admin.api.cluster_query import ClusterQuery, find_endpoint
+from esb.admin.api.http_api import create_control_bus
+from esb.admin.api.merge_responses import merge_values
 from esb.admin.endpoints import ENDPOINTS, Endpoint
+from esb.admin.request_parsing import WITHHELD, NotFound
 from esb.config.loader import load
 from esb.config.model import Right, UserSpec
 from esb.errors import ConfigError, Rejected
@@ -217,6 +222,33 @@ async def test_the_right_to_apply_holds_for_changes_of_own_routes_only(
         assert ((await call(bus, "approve", "/approve", plan=plan, key="k.k"))[0] == 403) == (status == 403)
         assert (await call(bus, "apply", "/apply", plan=plan))[0] == status
         assert (bus.harness.bus.config.hash != running.hash) == (status == 200)
+
+
+def test_the_merged_search_of_several_stores_says_whether_it_has_payloads() -> None:
+    page = {"found": [], "incomplete": False, "before": None, "limit": 1, "by_key": False}
+    for states in ((True, True), (True, False)):
+        assert merge_values([{**page, WITHHELD: state} for state in states])[WITHHELD] == all(states)
+
+
+async def test_another_node_applies_the_limit_and_one_of_an_earlier_version_knows_no_such_request(bus: PageBus) -> None:
+    async def ask_itself(method: str, path: str, body: bytes, include_workers: bool) -> Any:
+        with pytest.raises(NotFound):
+            find_endpoint(method, path)
+        return SimpleNamespace(replies={"b": await peers.handle_request(method, path, body)}, missing=[], away=False)
+
+    peers = SimpleNamespace(request=ask_itself)
+    cluster = SimpleNamespace(membership=peers, node=SimpleNamespace(is_clustered=True))
+    query = ClusterQuery(create_control_bus(bus.harness.bus), cluster)
+    _, response = await query.query(find_endpoint("GET", "/messages"), {"within": "shop"}, "others")
+    assert {item["route"] for item in response["found"][0].answer["messages"]} == {"shop"}
+
+
+@pytest.mark.slow
+async def test_the_page_shows_the_plan_of_an_own_route_and_nothing_of_another(bus: PageBus, tmp_path: Path) -> None:
+    write_config(tmp_path, CONFIG.replace('to = ["shop-erp"]', 'to = ["shop-erp", "archive"]'), {})
+    await sign_in(bus.client, "", "all")
+    text = await bus.text("/ui/config/plan")
+    assert ("/ui/config/apply" in text, "payroll" in text, OTHER in text) == (True, False, False)
 
 
 def test_the_payloads_of_a_limited_section_do_not_spread_to_the_routes_of_another() -> None:
