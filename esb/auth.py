@@ -22,10 +22,10 @@ from esb.config.model import AuthSpec
 from esb.errors import Busy, ConfigError, NoCredentials, Problem, SecretMissing, Unauthorized
 from esb.network.callers.certificates import ClientCertificates
 from esb.network.callers.claims import ClaimRules
-from esb.network.callers.directory import Directory
+from esb.network.callers.directory import Directory, DirectorySettings
 from esb.network.callers.introspection import Introspection
 from esb.network.callers.jwt_verifier import DEFAULT_ALGORITHMS, JwtVerifier
-from esb.network.callers.openid import OpenIdClient
+from esb.network.callers.openid import OpenIdClient, OpenIdSettings
 from esb.network.callers.passwords import Passwords
 from esb.network.callers.plugin_check import PluginCheck
 from esb.network.callers.provider import Outage, ProviderEndpoint, Report
@@ -289,13 +289,31 @@ def open_auth(
             )
             return CallerLogin(spec, _open_token_check(spec, secrets, endpoint, clock_or_system).authenticate)
         case "ldap":
-            return CallerLogin(spec, Directory(spec, secrets.secret, folder, report).authenticate)
+            return CallerLogin(spec, Directory(_directory_settings(spec), secrets.secret, folder, report).authenticate)
         case "oidc":
-            return OpenIdLogin(spec, OpenIdClient(spec, secrets.secret, folder, clock_or_system, report))
+            client = OpenIdClient(_openid_settings(spec), secrets.secret, folder, clock_or_system, report)
+            return OpenIdLogin(spec, client)
         case "plugin":
             outage = Outage(f'the authenticator "{spec.value}"', report)
             check = PluginCheck(authenticators.get(spec.value), spec.check.options, secrets.secret, outage)
             return CallerLogin(spec, check.authenticate)
+
+
+def _directory_settings(spec: AuthSpec) -> DirectorySettings:
+    check = spec.check
+    return DirectorySettings(
+        name=spec.name, url=spec.value, base=check.base, user=spec.user, password=spec.password, domain=check.domain,
+        filter=check.filter, caller_claim=check.caller_claim, ca=check.ca,
+    )  # fmt: skip
+
+
+def _openid_settings(spec: AuthSpec) -> OpenIdSettings:
+    check = spec.check
+    return OpenIdSettings(
+        name=spec.name, issuer=spec.value, id=spec.id, secret=spec.secret, scope=spec.scope, audience=check.audience,
+        algorithms=check.algorithms, caller_claim=check.caller_claim, scope_claim=check.scope_claim,
+        groups_claim=check.groups_claim, ca=check.ca,
+    )  # fmt: skip
 
 
 def _open_token_check(

@@ -49,6 +49,7 @@ IMPORTED_LATE = (
     "esb.config.contracts.json_checker",
     "esb.config.contracts.xsd_checker",
     "esb.config.contracts.xsd_converter",
+    "esb.network.callers.ldap_session",
     "esb.testing.config_tests",
     "esb.testing.harness",
 )

@@ -144,6 +144,11 @@ async def in_replays(limit: Limit, request: Fields, response: Fields) -> Fields:
     return {"replays": [item for item in response["replays"] if item["name"] in own]}
 
 
+async def in_plan(limit: Limit, request: Fields, response: Fields) -> Fields:
+    """The changes are those of own routes. `targets` are the choices for a move, which needs an admin."""
+    return {**response, "targets": []} if "targets" in response else response
+
+
 async def in_applied(limit: Limit, request: Fields, response: Fields) -> Fields:
     return {**response, "back": [], "next": "esb status"}
 

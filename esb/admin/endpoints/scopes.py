@@ -41,6 +41,6 @@ PAUSE_PART: Final = RouteScope(("pause",), named.of_own_part)
 PAUSE_TARGET: Final = RouteScope(("pause",), named.of_own_target)
 
 SEE_VERSIONS: Final = RouteScope(("apply", "approve"))
-SEE_CHANGE: Final = RouteScope(("apply", "approve"), named.of_change, is_mixed=True)
+SEE_CHANGE: Final = RouteScope(("apply", "approve"), named.of_change, own.in_plan, is_mixed=True)
 APPLY_CHANGE: Final = RouteScope(("apply",), named.of_change, own.in_applied)
 APPROVE_CHANGE: Final = RouteScope(("approve",), named.of_change)

@@ -9,7 +9,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from esb.config.model import AuthSpec
+from msgspec import Struct
+
 from esb.errors import EsbError, NoCredentials, Unauthorized
 from esb.network.callers.claims import is_caller_id
 from esb.network.callers.provider import Outage, Report
@@ -27,18 +28,34 @@ _DN_TOKEN: Final = re.compile(rb"\\[0-9a-fA-F]{2}|\\.| *[,+=] *", re.DOTALL)
 WRONG_LOGIN: Final = "the user or the password is wrong"
 
 
-class Directory:
-    """An `[auth.NAME]` with `ldap`. Each login has a connection of its own, and nothing is cached."""
+class DirectorySettings(Struct, frozen=True, kw_only=True):
+    """The keys of an `[auth.NAME]` with `ldap`. Secrets stay references."""
 
-    def __init__(self, spec: AuthSpec, secret: Callable[[str], str], folder: Path, report: Report | None) -> None:
+    name: str
+    url: str
+    base: str
+    user: str | None
+    password: str | None
+    domain: str
+    filter: str
+    caller_claim: str | None
+    ca: str | None
+
+
+class Directory:
+    """Each login has a connection of its own, and nothing is cached."""
+
+    def __init__(
+        self, settings: DirectorySettings, secret: Callable[[str], str], folder: Path, report: Report | None
+    ) -> None:
         with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # ldap3 uses old names of pyasn1
             from esb.network.callers.ldap_session import open_session
 
         self._open_session = open_session
-        self._spec = spec
+        self._settings = settings
         self._secret = secret
         self._folder = folder
-        self._outage = Outage(f"ldap of [auth.{spec.name}]", report)
+        self._outage = Outage(f"ldap of [auth.{settings.name}]", report)
         self._turns = asyncio.Semaphore(MAX_LOGINS)
 
     async def authenticate(self, credentials: Credentials, /) -> Caller:
@@ -62,7 +79,7 @@ class Directory:
         return caller
 
     def _read_account(self) -> tuple[str, str] | None:
-        user, password = self._spec.user, self._spec.password
+        user, password = self._settings.user, self._settings.password
         if user is None or password is None:
             return None
         return self._secret(user) if user.startswith("secret:") else user, self._secret(password)
@@ -70,14 +87,14 @@ class Directory:
     def _log_in(self, name: str, password: str, account: tuple[str, str] | None) -> Caller | None:
         """Blocks. The password is always proven for the entry that was found: a name may fit another one than the
         bind by `user@domain` has meant. Raises Unavailable."""
-        check = self._spec.check
-        attributes = _NAME_ATTRIBUTES if check.caller_claim is None else (check.caller_claim,)
-        with self._open_session(self._spec.value, Tls(ca=check.ca).client(self._folder), check.base) as session:
+        settings = self._settings
+        attributes = _NAME_ATTRIBUTES if settings.caller_claim is None else (settings.caller_claim,)
+        with self._open_session(settings.url, Tls(ca=settings.ca).client(self._folder), settings.base) as session:
             if account is not None:
                 session.bind_account(*account)
-            elif check.domain and not session.bind(name if "@" in name else f"{name}@{check.domain}", password):
+            elif settings.domain and not session.bind(name if "@" in name else f"{name}@{settings.domain}", password):
                 return None
-            person = session.find_person(check.filter or DEFAULT_FILTER, name, attributes)
+            person = session.find_person(settings.filter or DEFAULT_FILTER, name, attributes)
             if person is None or not session.bind(person.dn, password):
                 return None
             if account is not None:

@@ -41,8 +41,8 @@ class Entry(Struct, frozen=True):
 
 
 class _VerifiedTls(ldap3.Tls):  # type: ignore[misc]
-    """Uses the context of all clients of esb, which checks the host name in the handshake. That of ldap3 checks nothing
-    by default."""
+    """Uses the context of all clients of esb, which checks the host name in the handshake. The default of ldap3
+    checks nothing."""
 
     def __init__(self, context: ssl.SSLContext, host: str) -> None:
         super().__init__(validate=ssl.CERT_REQUIRED)

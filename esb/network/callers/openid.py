@@ -10,11 +10,9 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import quote, urlencode
 
-import msgspec
 from msgspec import Struct
 
 from esb.clock import Clock
-from esb.config.model import AuthSpec
 from esb.errors import ProviderUnavailable, SecretMissing, Unauthorized
 from esb.network.callers.claims import ClaimRules, check_binding, claim_at, sent_token
 from esb.network.callers.jwt_verifier import DEFAULT_ALGORITHMS, JwtVerifier
@@ -26,6 +24,22 @@ DISCOVERY_S: Final = 3600.0
 """The document of the provider is read again after this time."""
 SIGN_IN_DISCOVERY_S: Final = 5.0
 """The same before a browser is sent there: a provider that is down is then reported on our page."""
+
+
+class OpenIdSettings(Struct, frozen=True, kw_only=True):
+    """The keys of an `[auth.NAME]` with `oidc`. Secrets stay references."""
+
+    name: str
+    issuer: str
+    id: str | None
+    secret: str | None
+    scope: str | None
+    audience: tuple[str, ...]
+    algorithms: tuple[str, ...]
+    caller_claim: str | None
+    scope_claim: str | None
+    groups_claim: str | None
+    ca: str | None
 
 
 class Attempt(Struct, frozen=True):
@@ -56,17 +70,19 @@ class _Provider(Struct, frozen=True):
 
 
 class OpenIdClient:
-    """An `[auth.NAME]` with `oidc`. Each method raises ProviderUnavailable when the provider cannot be asked."""
+    """Each method raises ProviderUnavailable when the provider cannot be asked."""
 
     def __init__(
-        self, spec: AuthSpec, secret: Callable[[str], str], folder: Path, clock: Clock, report: Report | None
+        self, settings: OpenIdSettings, secret: Callable[[str], str], folder: Path, clock: Clock, report: Report | None
     ) -> None:
-        self._spec = spec
+        self._settings = settings
         self._secret = secret
         self._folder = folder
         self._clock = clock
         self._report = report
-        self._document = self._endpoint(f"{spec.value.rstrip('/')}/.well-known/openid-configuration", "oidc", report)
+        self._document = self._endpoint(
+            f"{settings.issuer.rstrip('/')}/.well-known/openid-configuration", "oidc", report
+        )
         self._provider: _Provider | None = None
         self._asked_at = -math.inf
 
@@ -75,8 +91,8 @@ class OpenIdClient:
         token = sent_token(credentials)
         if token.count(".") != 2:
             raise Unauthorized("the token is no signed JWT")
-        if not self._spec.check.audience:
-            raise Unauthorized(f"[auth.{self._spec.name}] has no audience, so that it takes no tokens")
+        if not self._settings.audience:
+            raise Unauthorized(f"[auth.{self._settings.name}] has no audience, so that it takes no tokens")
         claims = await (await self._discover(DISCOVERY_S)).access_tokens.verify(token)
         if _is_id_token(claims):
             raise Unauthorized("the token is no access token")
@@ -87,10 +103,11 @@ class OpenIdClient:
     async def begin(self, attempt: Attempt) -> str:
         """The address at which the person signs in."""
         address = (await self._discover(SIGN_IN_DISCOVERY_S)).discovery.authorization_endpoint
+        client = self._resolve(self._settings.id)
         challenge = urlsafe_b64encode(hashlib.sha256(attempt.verifier.encode()).digest()).rstrip(b"=").decode()
         fields = {
-            "response_type": "code", "client_id": self._resolve(self._spec.id), "redirect_uri": attempt.redirect_uri,
-            "scope": " ".join(dict.fromkeys(["openid", *(self._spec.scope or DEFAULT_SCOPE).split()])),
+            "response_type": "code", "client_id": client, "redirect_uri": attempt.redirect_uri,
+            "scope": " ".join(dict.fromkeys(["openid", *(self._settings.scope or DEFAULT_SCOPE).split()])),
             "state": attempt.state, "nonce": attempt.nonce, "code_challenge": challenge,
             "code_challenge_method": "S256",
         }  # fmt: skip
@@ -99,7 +116,7 @@ class OpenIdClient:
     async def finish(self, attempt: Attempt, code: str, issuer: str) -> Caller:
         """The person to whom the provider has given this code. `issuer` came with the code, and keeps the code of one
         provider from being sent to another (RFC 9207). Raises Unauthorized."""
-        provider, client = await self._discover(DISCOVERY_S), self._resolve(self._spec.id)
+        provider, client = await self._discover(DISCOVERY_S), self._resolve(self._settings.id)
         discovery = provider.discovery
         if issuer != discovery.issuer and (issuer or discovery.authorization_response_iss_parameter_supported):
             raise Unauthorized("the response is of another issuer")
@@ -119,7 +136,7 @@ class OpenIdClient:
         return self._to_caller(claims)
 
     async def _redeem(self, discovery: Discovery, attempt: Attempt, code: str) -> Mapping[str, Any]:
-        client, secret = self._resolve(self._spec.id), self._resolve(self._spec.secret)
+        client, secret = self._resolve(self._settings.id), self._resolve(self._settings.secret)
         form = {
             "grant_type": "authorization_code", "code": code, "redirect_uri": attempt.redirect_uri,
             "code_verifier": attempt.verifier,
@@ -140,16 +157,16 @@ class OpenIdClient:
 
     def _read_groups(self, claims: Mapping[str, Any]) -> Any:
         """None when the claims say nothing about groups. Raises Unauthorized where the provider has left them out."""
-        name = self._spec.check.groups_claim or "groups"
+        name = self._settings.groups_claim or "groups"
         groups, left_out = claim_at(claims, name), claims.get("_claim_names")
         if groups is None and isinstance(left_out, dict) and name in left_out:
             raise Unauthorized("the person is in more groups than the provider puts into a token")
         return groups
 
     def _to_caller(self, claims: Mapping[str, Any]) -> Caller:
-        check = self._spec.check
-        name = check.caller_claim or ("preferred_username" if claims.get("preferred_username") else None)
-        rules = ClaimRules(caller_claim=name, scope_claim=check.scope_claim)
+        settings = self._settings
+        name = settings.caller_claim or ("preferred_username" if claims.get("preferred_username") else None)
+        rules = ClaimRules(caller_claim=name, scope_claim=settings.scope_claim)
         return rules.caller({**claims, "groups": self._read_groups(claims) or []})
 
     async def _discover(self, max_age_s: float) -> _Provider:
@@ -165,7 +182,7 @@ class OpenIdClient:
             self._document.succeed()
             self._asked_at = self._clock.now()
             if self._provider is None or self._provider.discovery != discovery:
-                client, audience = (self._resolve(self._spec.id),), self._spec.check.audience
+                client, audience = (self._resolve(self._settings.id),), self._settings.audience
                 self._provider = _Provider(discovery, *(self._verifier(discovery, one) for one in (client, audience)))
         return self._provider
 
@@ -174,24 +191,24 @@ class OpenIdClient:
             found = msgspec.convert(document, Discovery)
         except msgspec.ValidationError as error:
             raise self._document.fail(f"its document is not that of OpenID Connect: {error}") from None
-        if found.issuer.rstrip("/") != self._spec.value.rstrip("/"):
+        if found.issuer.rstrip("/") != self._settings.issuer.rstrip("/"):
             raise self._document.fail(f"its document names another issuer: {found.issuer!r:.200}")
-        schemes = ("https://", "http://") if self._spec.value.startswith("http://") else ("https://",)
+        schemes = ("https://", "http://") if self._settings.issuer.startswith("http://") else ("https://",)
         for url in (found.authorization_endpoint, found.token_endpoint, found.jwks_uri, found.userinfo_endpoint):
             if url is not None and not (url.startswith(schemes) and url.isprintable()):
                 raise self._document.fail(f"its document has an address without TLS: {url!r:.200}")
         return found
 
     def _verifier(self, discovery: Discovery, audience: tuple[str, ...]) -> JwtVerifier:
-        rules, algorithms = ClaimRules(issuer=discovery.issuer, audience=audience), self._spec.check.algorithms
+        rules, algorithms = ClaimRules(issuer=discovery.issuer, audience=audience), self._settings.algorithms
         keys = self._endpoint(discovery.jwks_uri, "jwks_uri", self._report)
         return JwtVerifier(keys, rules, self._clock, algorithms or DEFAULT_ALGORITHMS)
 
     def _endpoint(self, url: str, title: str, report: Report | None = None) -> ProviderEndpoint:
         """The failure of one sign-in is no outage to `report`: its code may just be too old."""
-        spec = self._spec
+        settings = self._settings
         return ProviderEndpoint(
-            url, f"{title} of [auth.{spec.name}]", ca=spec.check.ca, folder=self._folder, report=report
+            url, f"{title} of [auth.{settings.name}]", ca=settings.ca, folder=self._folder, report=report
         )
 
     def _resolve(self, value: str | None) -> str:

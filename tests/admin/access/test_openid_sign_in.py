@@ -240,7 +240,7 @@ def test_a_login_that_cannot_work_is_an_error(tmp_path: Path, section: str, said
 
 
 async def test_a_person_of_a_provider_edits_the_table_that_names_it(tmp_path: Path, provider: IdentityProvider) -> None:
-    text = CONFIG.format(issuer=provider.issuer) + '[lookup.lands]\ncsv = "lookups/lands.csv"\nkey = "code"\n'
+    text = CONFIG.format(issuer=provider.issuer) + '[lookup.lands]\ncsv = "lands.csv"\nkey = "code"\n'
     files = {"lookups/lands.csv": "code,name\nDE,Germany\n"}
     async with open_page_bus(tmp_path, text + 'editors = ["ann@sso"]', files) as bus:
         provider.now = bus.harness.bus.clock.now
