@@ -41,7 +41,7 @@ REGISTRY = load_plugins()
 
 def codes() -> set[str]:
     files = [*(ROOT / "esb").rglob("*.py"), *(ROOT / "plugins").rglob("*.py")]
-    return {code for file in files for code in CODE.findall(file.read_text())}
+    return {code for file in files for code in CODE.findall(file.read_text())} - {"S256"}  # a method of PKCE
 
 
 def whole(block: str, code: str) -> str:
