@@ -100,7 +100,8 @@ site: $(DEV)
 	$(PY) docs/site/build.py docs .build/site
 
 soak: $(DEV)
-	.ci/packages strace openssl rabbitmq-server
+	.ci/packages strace openssl rabbitmq-server default-jre-headless maven
+	.ci/download keycloak
 	ESB_TEST_FORK=0 $(PYTEST) -q --tier soak --timeout=0
 	ESB_TEST_FORK=0 .ci/rabbitmq-4 $(PYTEST) -q -m rabbitmq
 

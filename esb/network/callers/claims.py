@@ -19,7 +19,7 @@ LEEWAY_S: Final = 30.0
 MAX_TOKEN_CHARS: Final = 16_384
 MAX_ID_CHARS: Final = 255
 MAX_CACHED_TOKENS: Final = 4096
-_ID_CLAIMS: Final = ("sub", "client_id", "azp")
+_ID_CLAIMS: Final[tuple[str, ...]] = ("sub", "client_id", "azp")
 _SCOPE_CLAIMS: Final = ("scope", "scp")
 
 

@@ -39,7 +39,8 @@ class Introspection:
     async def authenticate(self, credentials: Credentials, /) -> Caller:
         """The caller of a bearer token. Raises Unauthorized and ProviderUnavailable."""
         token = sent_token(credentials)
-        caller = self._cache.get(token) or await asyncio.shield(self._question(token))
+        if (caller := self._cache.get(token)) is None:
+            caller = await asyncio.shield(self._question(token))
         check_binding(caller, credentials)
         return caller
 

@@ -90,7 +90,7 @@ class KeySet:
 
 
 def _signing_keys(published: list[Any]) -> Iterator[Key]:
-    """A set may have keys for encryption, and of unknown types (RFC 7517, 5). Those are skipped, as is a weak key."""
+    """A set may have keys for encryption, and of unknown types (RFC 7517, 5). These keys are skipped, as are weak ones."""
     from joserfc import jwk
     from joserfc.errors import JoseError, SecurityWarning
 

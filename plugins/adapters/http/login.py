@@ -45,7 +45,7 @@ class Login:
 
     def _challenge(self, credentials: Credentials, error: Unauthorized) -> str:
         """Clients of OAuth 2 fetch a new token when they read `invalid_token` (RFC 6750, 3.1)."""
-        schemes = getattr(self._context.auth, "security_schemes", dict)()
+        schemes: Mapping[str, object] = getattr(self._context.auth, "security_schemes", dict)()
         if "basic" in schemes:
             return _BASIC_CHALLENGE
         is_token = credentials.bearer and schemes and "key" not in schemes and not isinstance(error, NoCredentials)

@@ -25,6 +25,8 @@ class Server(NamedTuple):
     """Fixtures that give a test this server's mark."""
     download: str = ""
     """The name of a server that `.ci/download` puts into DOWNLOADS, after the packages are installed."""
+    is_for_soak: bool = False
+    """Only `make soak` and `NEEDS` install it."""
 
     @property
     def needs(self) -> str:
@@ -49,6 +51,7 @@ SERVERS = {
     "dovecot": Server("dovecot-imapd", "usr/lib/dovecot/imap", ("dovecot",), ("imap_server",)),
     "gnupg": Server("gnupg", "usr/bin/gpg", ("gpg", "gpgconf")),
     "kafka": Server(JAVA, "usr/bin/mvn", (), ("kafka",), "kafka"),
+    "keycloak": Server(JAVA, "usr/bin/mvn", ("kc.sh",), ("keycloak",), "keycloak", is_for_soak=True),
     "libreoffice": Server("libreoffice-calc-nogui", "usr/lib/libreoffice/program/libsclo.so", ("soffice",)),
     "mariadb": Server("mariadb-server", "usr/sbin/mariadbd", ("mariadb-install-db", "mariadbd"), ("mariadb",)),
     "mosquitto": Server("mosquitto", "usr/sbin/mosquitto", ("mosquitto",), ("mosquitto",)),
@@ -79,10 +82,11 @@ def main(arguments: list[str]) -> None:
     names = [name for name in arguments if name != "--downloads"]
     if unknown := [name for name in names if name not in SERVERS]:
         sys.exit(f"no server is named {', '.join(unknown)}; the names: {' '.join(SERVERS)}")
+    chosen = names or [name for name, server in SERVERS.items() if not server.is_for_soak]
     if names != arguments:
-        print(*(SERVERS[name].download for name in names or SERVERS if SERVERS[name].download))
+        print(*(SERVERS[name].download for name in chosen if SERVERS[name].download))
         return
-    wanted = [name for name in names or SERVERS if not SERVERS[name].has_packages()]
+    wanted = [name for name in chosen if not SERVERS[name].has_packages()]
     if not names and Path("/usr/sbin/rsyslogd").exists() and "syslog_ng" in wanted:
         print("syslog-ng would remove rsyslog, and is left out; make servers NEEDS=syslog_ng", file=sys.stderr)
         wanted.remove("syslog_ng")
