@@ -9,6 +9,8 @@ from pathlib import Path
 import pytest
 from support.crash_flows import FLOWS
 from support.crash_run import CrashRun, Verdict
+from support.encryption import NEW_KEY, OLD_KEY
+from support.marked_files import marks_in_files
 
 SABOTAGE = """
 import asyncio, sys
@@ -53,7 +55,8 @@ async def test_acknowledged_messages_reach_every_target_through_three_kills(tmp_
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 async def test_acknowledged_messages_reach_every_target_through_thirty_kills(tmp_path: Path) -> None:
-    run = CrashRun(tmp_path, kills=30)
+    """The store is plain at first. Kills then hit its conversion, the encrypted store, and a rotation."""
+    run = CrashRun(tmp_path, kills=30, keys={8: [OLD_KEY], 20: [NEW_KEY, OLD_KEY]})
     verdict = await run.run()
     tally = verdict.tally
     print(f"acknowledged {len(tally.acknowledged)}, rows {len(tally.rows)}, kills {tally.kills}")
@@ -64,6 +67,7 @@ async def test_acknowledged_messages_reach_every_target_through_thirty_kills(tmp
     assert run.patterns.sent.keys() == FLOWS.keys(), "every flow had its share"
     assert tally.held == {"unmatched": 0, **run.patterns.held}, "who waits for a person, and nobody else"
     assert run.patterns.heard, "no sender has heard an answer"
+    assert marks_in_files(tmp_path / "var") == {}
 
 
 @pytest.mark.timeout(600)
@@ -76,5 +80,6 @@ async def test_the_harness_catches_a_build_that_acknowledges_before_the_commit(t
 
 @pytest.mark.soak
 async def test_a_long_crash_run(tmp_path: Path) -> None:
-    """`make soak`: as many kills as ESB_SOAK_KILLS says (default 300)."""
-    judge(await CrashRun(tmp_path, kills=int(os.environ.get("ESB_SOAK_KILLS", "300")), seed=11).run())
+    """`make soak`: as many kills as ESB_SOAK_KILLS says (default 300), the second half with `[bus] encrypt`."""
+    kills = int(os.environ.get("ESB_SOAK_KILLS", "300"))
+    judge(await CrashRun(tmp_path, kills=kills, seed=11, keys={kills // 2: [OLD_KEY]}).run())

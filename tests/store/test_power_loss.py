@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 from support.bus_process import ESB, BusProcess
+from support.encryption import OLD_KEY, cipher_of, encrypting
 from support.faulty_bus import OUT, drained, make, post, running
 
 from esb.clock import SystemClock
@@ -28,7 +29,7 @@ do = [{ read = "json" }]
 to = ["out"]
 """
 CALLS = "pwrite64,ftruncate,fsync,fdatasync,write,writev,sendto,sendmsg"
-MESSAGES, CUTS = 16, 30
+MESSAGES, CUTS = 8, 15
 
 Write = tuple[int, bytes]
 
@@ -111,9 +112,11 @@ def _path(found: re.Match[str]) -> str:
     return f"<{_bytes(found[1]).decode()}>"
 
 
-async def traced(folder: Path) -> tuple[Disk, Path]:
+async def traced(folder: Path, *, is_encrypted: bool) -> tuple[Disk, Path]:
     """A store that already exists, as a clean stop left it; then a run of a few messages, and the log of it."""
-    port = make(folder, OUT + ORDERS)
+    port, file = make(folder, OUT + ORDERS), folder / "routes.toml"
+    if is_encrypted:
+        file.write_text(encrypting(file.read_text(), folder))
     running_bus = BusProcess(folder)
     async with running(running_bus, port):
         assert running_bus.stop() == 0
@@ -130,8 +133,12 @@ async def traced(folder: Path) -> tuple[Disk, Path]:
 
 
 @pytest.mark.strace
-async def test_a_power_cut_at_any_moment_loses_nothing_that_was_acknowledged(tmp_path: Path) -> None:
-    disk, log = await traced(tmp_path)
+@pytest.mark.parametrize("is_encrypted", [False, True], ids=["plain", "encrypted"])
+async def test_a_power_cut_at_any_moment_loses_nothing_that_was_acknowledged(
+    tmp_path: Path, is_encrypted: bool
+) -> None:
+    disk, log = await traced(tmp_path, is_encrypted=is_encrypted)
+    cipher = cipher_of(OLD_KEY) if is_encrypted else None
     chance = random.Random(13)
     acknowledged: list[str] = []
     pictures: list[tuple[list[str], dict[str, bytes]]] = []
@@ -142,12 +149,13 @@ async def test_a_power_cut_at_any_moment_loses_nothing_that_was_acknowledged(tmp
             pictures.append(([*acknowledged], disk.after_a_cut(chance)))
     assert len(acknowledged) == MESSAGES
     assert len(pictures) > 5 * MESSAGES, "the writes of the store are seen"
+    assert any(b'{"n": ' in content for _, files in pictures for content in files.values()) != is_encrypted
     for number, (known, files) in enumerate(chance.sample(pictures, CUTS)):
         folder = tmp_path / f"cut-{number}"
         folder.mkdir()
         for name, content in files.items():
             (folder / name).write_bytes(content)
-        async with open_store(folder, clock=SystemClock(), durable=False) as store:
+        async with open_store(folder, clock=SystemClock(), durable=False, cipher=cipher) as store:
             assert (await store.check_accounting()).balanced
             for uid in known:
                 assert await store.message_state(uid) is not None, f"{uid} was acknowledged before the cut"

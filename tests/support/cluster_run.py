@@ -14,6 +14,7 @@ from pathlib import Path
 
 import aiohttp
 from support.bus_process import ESB, BusProcess, Peer, typed
+from support.encryption import encrypting
 from support.ports import free_port
 from support.servers.rabbit import Rabbit
 from support.waiting import delay_fault, pace, prolong_fault, until
@@ -64,6 +65,7 @@ class ClusterRun:
     pause: float = PAUSE
     enough: int = 10_000
     program: Sequence[str] = (*ESB, "run")
+    is_encrypted: bool = False
     acknowledged: dict[str, float] = field(default_factory=dict)
     unbalanced: list[str] = field(default_factory=list)
     events: int = 0
@@ -82,7 +84,7 @@ class ClusterRun:
             place.mkdir(parents=True)
             one, two = (self.peers[peer].address for peer in ("one", "two"))
             text = CONFIG.format(group=group, http=self.ports[name], one=one, two=two)
-            (place / "routes.toml").write_text(text)
+            (place / "routes.toml").write_text(encrypting(text, place) if self.is_encrypted else text)
             command = [*self.program, "-f", str(place / "routes.toml"), "--broker", self.url]
             self.buses[name] = BusProcess(place, command)
 

@@ -7,14 +7,17 @@ import asyncio
 import json
 import random
 import time
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
 import aiohttp
 from support.bus_process import BusProcess, Peer, typed
 from support.crash_patterns import Patterns
+from support.encryption import encrypting, is_converted
+from support.marked_bus import marked
 from support.ports import free_port
-from support.waiting import delay_fault, pace
+from support.waiting import delay_fault, pace, until
 
 from esb.store.outbox.rows import HELD_STATES
 
@@ -98,7 +101,10 @@ class CrashRun:
         command: list[str] | None = None,
         patience: float = 300,
         fork: bool = True,
+        keys: Mapping[int, Sequence[str]] = {},
     ) -> None:
+        """`keys` has the keys of `[bus] encrypt` by the first start that gets them. With keys some bodies are large."""
+        self.keys = keys
         self.folder = folder
         self.kills = kills
         self.random = random.Random(seed)
@@ -115,7 +121,8 @@ class CrashRun:
         """Kills, counts, drains, and checks."""
         one, two = self.peers["one"], self.peers["two"]
         config = CONFIG.format(http=self.port, one=one.address, two=two.address)
-        (self.folder / "routes.toml").write_text(config + self.patterns.table(self.folder))
+        self._config = config + self.patterns.table(self.folder)
+        self.running_bus.table.write_text(self._config)
         async with one.serving(), two.serving(), self.patterns.serving():
             through = asyncio.ensure_future(self.patterns.send())
             senders = [asyncio.ensure_future(self._send(number)) for number in range(8)]
@@ -131,11 +138,15 @@ class CrashRun:
                 await through
                 await self._drained()
                 await self._ended()
+                if self.keys:
+                    await until(lambda: is_converted(self.folder / "var"), seconds=self.patience)
         return self._verdict()
 
     async def _kill_again_and_again(self) -> None:
         """A slow machine has more time a life: else what came first is under way at each death, and set aside (R15)."""
         for number in range(self.kills):
+            if number in self.keys:
+                self.running_bus.table.write_text(encrypting(self._config, self.folder, *self.keys[number]))
             begun = time.monotonic()
             self.running_bus.start()
             await self.running_bus.ready()
@@ -155,7 +166,8 @@ class CrashRun:
                 count += 1
                 name = f"s{sender}-{count}"
                 route, kind = ("keyed", "") if count % 2 else ("orders", "refuse" if count % 10 == 0 else "")
-                body = json.dumps({"id": name, "kind": kind, "pad": "x" * self.random.randint(0, 300)}).encode()
+                pad = "x" * (70_000 if self.keys and count % 50 == 7 else self.random.randint(0, 300))
+                body = json.dumps({"id": name, "kind": kind, "who": marked("sender"), "pad": pad}).encode()
                 await self._until_known(session, route, name, body)
                 await pace(self.random.uniform(0, 0.04))
 

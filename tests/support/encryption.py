@@ -2,16 +2,28 @@
 
 from __future__ import annotations
 
+import sqlite3
+from contextlib import closing
 from pathlib import Path
 
 from esb.cipher import KeyedCipher
 from esb.keys import parse_keys
+from esb.store.sqlite.locations import find_stores
 
 OLD_KEY, NEW_KEY = "the-old-key-of-the-tests-00000000", "the-new-key-of-the-tests-00000000"
 
 
 def cipher_of(*keys: str) -> KeyedCipher:
     return KeyedCipher(parse_keys(",".join(keys), "store-key"))
+
+
+def is_converted(data: Path) -> bool:
+    """Whether each store in the data folder needs only one key."""
+    for folder in find_stores(data).values():
+        with closing(sqlite3.connect(f"file:{folder}/esb.db?mode=ro", uri=True)) as db:
+            if db.execute("SELECT count(*) FROM store_key").fetchone() != (1,):
+                return False
+    return True
 
 
 def encrypting(config: str, folder: Path, *keys: str) -> str:

@@ -24,7 +24,10 @@ from esb.testing.harness import Harness, open_config_harness, write_config
 
 HEAD = 'esb = 1\n[bus]\nplugins = "adapters"\n[defaults]\nowner = "tests@example.org"\n'
 OUTCOMES = """
+[retry.careful]
+unknown = { as = "park" }
 [target.once]
+retry = "careful"
 http = "POST http://127.0.0.1:1/{body.id}"
 order_by = "{body.id}"
 [route.outcomes]
@@ -100,8 +103,8 @@ async def plant_flows(bus: Harness) -> None:
         double.answer(*[_fail if name == "once" else _answer] * 200)
     for route, flow in crash_flows.FLOWS.items():
         for number in (1, 2, 3):
-            bodies = flow(number)[0]
-            for body in bodies[: max(1, len(bodies) - (number == 3))]:
+            bodies = sorted(flow(number)[0], key=lambda body: body["id"])
+            for body in bodies[1:] if number == 3 and len(bodies) > 1 else bodies:
                 await _send(bus, route, json.dumps(_with_marks(body, route, is_large=number == 2)))
     await _send(bus, "outcomes", f"no JSON: {marked('invalid')}")
     for fate in ("dead", "parked", "waiting"):

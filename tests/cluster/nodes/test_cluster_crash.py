@@ -52,7 +52,7 @@ async def test_kills_of_nodes_and_crashes_of_the_broker_lose_nothing_and_keep_th
     """Messages of 100 keys for a target that fails a tenth of the time, delivered by whichever node has the partition.
     Each time twelve nodes and three brokers die; nodes die while the broker is there, and while it is not."""
     with rabbit(tmp_path / "broker") as own:
-        run = ClusterRun(tmp_path / "nodes", own.url, enough=count)
+        run = ClusterRun(tmp_path / "nodes", own.url, enough=count, is_encrypted=True)
         deaths = [broker_dies(own, by=by, meanwhile=killing("a")) for by in ("kill", "kill", "stop") * times]
         rounds = [[killing("b"), killing("a", "b"), death] for death in deaths]
         await run.run([*(event for each in rounds for event in each), lambda run: run.acknowledging(count)])

@@ -18,6 +18,9 @@ import aiohttp
 import pytest
 from aiohttp import web
 from support.bus_process import ESB, BusProcess, Peer, typed
+from support.encryption import encrypting
+from support.marked_bus import marked
+from support.marked_files import marks_in_files
 from support.ports import free_port
 from support.waiting import be_slow, delay_fault, pace, until
 
@@ -119,7 +122,7 @@ class Locked(Peer):
 class Crew:
     """A supervisor with its workers, and the targets."""
 
-    def __init__(self, folder: Path, workers: int) -> None:
+    def __init__(self, folder: Path, workers: int, *, is_encrypted: bool = False) -> None:
         self.folder = folder
         self.port = free_port() if not (folder / "port").exists() else int((folder / "port").read_text())
         (folder / "port").write_text(str(self.port))
@@ -128,7 +131,8 @@ class Crew:
         self.one, self.line, self.narrow, self.locked = Peer(), Peer(), Narrow(), Locked()
         peers = {"one": self.one.address, "line": self.line.address, "narrow": self.narrow.address}
         peers["locked"] = self.locked.address
-        (folder / "routes.toml").write_text(CONFIG.format(http=self.port, **peers))
+        text = CONFIG.format(http=self.port, **peers)
+        (folder / "routes.toml").write_text(encrypting(text, folder) if is_encrypted else text)
         self.running_bus = BusProcess(
             folder, [*ESB, "run", "-f", str(folder / "routes.toml"), "--workers", str(workers)]
         )
@@ -306,9 +310,9 @@ async def test_any_worker_tells_a_sender_the_state_of_its_message_r6(tmp_path: P
 
 
 async def test_a_large_body_goes_to_its_owner_as_a_file_that_is_gone_afterwards_r7(tmp_path: Path) -> None:
-    crew = Crew(tmp_path, 2)
+    crew = Crew(tmp_path, 2, is_encrypted=True)
     async with crew.running() as session:
-        text = "x" * 300_000
+        text = marked("large") + "x" * 300_000
         for n in range(12):
             status, _ = await crew.post(session, "keyed", id=f"large-{n}", text=text)
             assert status == 202
@@ -316,6 +320,7 @@ async def test_a_large_body_goes_to_its_owner_as_a_file_that_is_gone_afterwards_
         assert {body["id"] for body in arrived(crew.one)} == {f"large-{n}" for n in range(12)}
         assert all(body["text"] == text for body in arrived(crew.one))
         assert len(list((tmp_path / "var" / "workers").glob("*/bodies/*"))) == 12, "one copy of each, at its owner"
+        assert marks_in_files(tmp_path / "var") == {}
 
 
 async def test_a_dead_worker_is_started_again_and_nothing_is_lost_whatever_the_configuration_on_disk_is(
@@ -499,7 +504,7 @@ async def test_workers_beside_a_running_bus_are_refused_and_not_started_for_ever
 async def test_the_stores_of_all_workers_are_backed_up_under_load_and_restored_paused_with_a_list_of_possible_repeats_r29(
     tmp_path: Path,
 ) -> None:
-    crew, acknowledged = Crew(tmp_path, 2), set[int]()
+    crew, acknowledged = Crew(tmp_path, 2, is_encrypted=True), set[int]()
     stop = asyncio.Event()
 
     async def send(session: aiohttp.ClientSession, start: int) -> None:
@@ -507,7 +512,7 @@ async def test_the_stores_of_all_workers_are_backed_up_under_load_and_restored_p
             if stop.is_set():
                 return
             with suppress(aiohttp.ClientError, OSError):
-                status, _ = await crew.post(session, "orders", id=n, pad="x" * (100_000 if n % 10 == 0 else 1))
+                status, _ = await crew.post(session, "orders", id=n, pad=marked("pad") * (3_000 if n % 10 == 0 else 1))
                 if status == 202:
                     acknowledged.add(n)
             await pace(0.05)
@@ -557,6 +562,7 @@ async def test_the_stores_of_all_workers_are_backed_up_under_load_and_restored_p
         assert await asyncio.to_thread(crew.running_bus.stop, 30) == 0, crew.running_bus.tail()
     assert (await typed(tmp_path, "backup", "stopped"))[0] == 0
     assert {path.parent.name for path in (tmp_path / "stopped").rglob("esb.db")} == {"1", "2"}
+    assert [marks_in_files(tmp_path / name) for name in ("copy", "stopped", "var")] == [{}, {}, {}]
 
 
 async def _are_free(data: Path) -> bool:

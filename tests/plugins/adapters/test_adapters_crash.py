@@ -15,6 +15,7 @@ from email.message import EmailMessage
 import pytest
 from hl7.mllp import open_hl7_connection, start_hl7_server
 from support.bus_process import BusProcess, Peer, release_until
+from support.encryption import encrypting
 from support.ports import free_port
 from support.servers import databases, dovecot
 from support.servers.file_server import ACCOUNT
@@ -241,7 +242,7 @@ async def test_twenty_kills_lose_nothing_between_mllp_sftp_smb_sql_and_mail_and_
         running_bus = BusProcess(tmp_path, env=systems.secrets())
         lab = await start_hl7_server(systems.be_lab, "127.0.0.1", systems.ports["lab"])
         async with lab, systems.witness.serving(), smtp_server() as postbox:
-            running_bus.table.write_text(systems.config(postbox))
+            running_bus.table.write_text(encrypting(systems.config(postbox), tmp_path))
             async with running_bus.running(), asyncio.TaskGroup() as tasks:
                 senders = [tasks.create_task(systems.keep_sending(source)) for source in SOURCES]
                 await kill_at_random(running_bus, systems)

@@ -14,6 +14,7 @@ from typing import Any
 import aiohttp
 import pytest
 from support.bus_process import ESB, BusProcess, Peer
+from support.encryption import encrypting
 from support.ports import free_port
 from support.servers.rabbit import Rabbit
 from support.waiting import delay_fault, pace, until
@@ -179,7 +180,7 @@ async def test_groups_are_made_once_and_whole_on_two_nodes_that_both_get_lines_o
     for name, port in ports.items():
         (tmp_path / name).mkdir()
         text = CONFIG.format(http=port, groups=groups.address, moves=moves.address)
-        (tmp_path / name / "routes.toml").write_text(text)
+        (tmp_path / name / "routes.toml").write_text(encrypting(text, tmp_path / name))
         command = [*ESB, "run", "-f", str(tmp_path / name / "routes.toml"), "--broker", broker.url]
         buses[name] = BusProcess(tmp_path / name, command, {"ESB_NODE": name})
     senders = Senders(*ports.values())
