@@ -32,6 +32,7 @@ from esb.network.callers.provider import Outage, ProviderEndpoint, Report
 from esb.oauth2 import Tokens
 from esb.plugin.callers import Authenticator, Caller, Credentials
 from esb.plugin.interfaces import Auth, PostForm
+from esb.store.sealed_files import TOKENS_FOLDER
 
 log = logging.getLogger("esb.auth")
 
@@ -271,7 +272,7 @@ def open_auth(
     match spec.kind:
         case "oauth2":
             resolve = partial(_resolve, secrets, spec.name)
-            return OAuth2Login(Tokens(spec, resolve, clock_or_system, bus_data_folder(data) / "tokens"), post)
+            return OAuth2Login(Tokens(spec, resolve, clock_or_system, bus_data_folder(data) / TOKENS_FOLDER), post)
         case "ntlm":
             return NtlmLogin(spec, secrets)
         case "api-key":

@@ -48,6 +48,7 @@ from esb.routing.spans import Tracer
 from esb.routing.stateful.stage_context import StageContext
 from esb.runtime.backlog_trend import BacklogTrend
 from esb.runtime.canary_slot import CanarySlot
+from esb.runtime.data_encryption import encrypt_data_folder
 from esb.runtime.disk_sampler import DiskSampler
 from esb.runtime.drift_detector import DriftDetector
 from esb.runtime.erasures import Erasures, RunningParts
@@ -302,7 +303,7 @@ class Bus:
         for name, (route, source) in self.inbound.local_sources(self.config).items():
             self.inbound.start_source(name, route, source, self.pauses.for_source(route))
         start(self.cluster.membership.run(), name="membership")
-        start(self.store.conversion.run(), name="encryption")
+        start(encrypt_data_folder(self.store, self.services.health), name="encryption")
         start(self.cluster.counters.run(), name="counters")
         start(self.cluster.counters.owner.run(), name="owner of the counters")
 

@@ -16,6 +16,10 @@ from esb.store.sqlite.open_checks import as_disk_error
 
 TOKENS_FOLDER: Final = "tokens"
 DEAD_FRAMES_FOLDER: Final = "dead-frames"
+_DEAD_FRAMES: Final = f"{DEAD_FRAMES_FOLDER}/{'?' * 64}"
+_FILES: Final = ("leases/*.checkpoint", f"{TOKENS_FOLDER}/*.json", _DEAD_FRAMES, f"workers/*/{_DEAD_FRAMES}")
+_UNFINISHED_FILES: Final = (f"leases/*.{'?' * 32}", f"{TOKENS_FOLDER}/*.part")
+"""The temporary names of these files, which a killed process leaves behind."""
 
 
 def seal_for(path: Path, content: bytes) -> bytes:
@@ -39,21 +43,29 @@ def _key_id(stored: bytes) -> str | None:
     return stored[len(BYTES_MARK) : BYTES_PREFIX].hex() if stored.startswith(BYTES_MARK) else None
 
 
-def find_sealed_files(store: Path) -> list[Path]:
-    """The files of the store in this folder, and those that all workers share."""
+def convert_sealed_files(store: Path, cipher: Cipher) -> None:
+    """Encrypts the files of the whole bus with the current key. Blocks. Raises StoreError."""
     data = bus_data_folder(store)
-    return [
-        *(data / "leases").glob("*.checkpoint"),
-        *(data / TOKENS_FOLDER).glob("*.json"),
-        *(store / DEAD_FRAMES_FOLDER).glob("?" * 64),
-    ]
+    for path in [path for pattern in _FILES for path in data.glob(pattern)]:
+        _convert(path, cipher)
+    for path in [path for pattern in _UNFINISHED_FILES for path in data.glob(pattern)]:
+        _remove_if_plain(path)
 
 
-def convert_sealed_file(path: Path, cipher: Cipher) -> None:
-    """Encrypts a file with the current key. Blocks. Raises StoreError."""
+def _remove_if_plain(path: Path) -> None:
+    """An empty or encrypted one may be written by another worker now."""
+    try:
+        with suppress(FileNotFoundError):
+            if (stored := path.read_bytes()) and _key_id(stored) is None:
+                path.unlink()
+    except OSError as error:
+        raise as_disk_error(error, f"{path} cannot be removed") from error
+
+
+def _convert(path: Path, cipher: Cipher) -> None:
     try:
         with ExitStack() as stack, suppress(FileNotFoundError):
-            if _key_id(path.read_bytes()) == cipher.key_id:
+            if not (stored := path.read_bytes()) or _key_id(stored) == cipher.key_id:
                 return
             # Other workers convert the file too, and a refresh token may be renewed meanwhile.
             fcntl.flock(stack.enter_context(path.with_suffix(".lock").open("ab")), fcntl.LOCK_EX)

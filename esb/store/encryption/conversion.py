@@ -22,7 +22,7 @@ from esb.store.encryption.row_conversion import Position
 from esb.store.encryption.sealing import SealingConnection
 from esb.store.outbox.transaction import Transaction
 from esb.store.reader import Readers
-from esb.store.sealed_files import convert_sealed_file, find_sealed_files
+from esb.store.sealed_files import convert_sealed_files
 from esb.store.sqlite.body_files import BodyFiles
 from esb.store.sqlite.purge import empty_wal, purge_database
 from esb.store.writer import Writer
@@ -87,8 +87,7 @@ class Conversion:
     async def _convert_files(self) -> None:
         self.activity = "looking for files"
         jobs = [partial(self._bodies.convert, name) for name in await asyncio.to_thread(self._bodies.unconverted)]
-        small = await asyncio.to_thread(find_sealed_files, self._folder)
-        jobs += [partial(convert_sealed_file, path, self._cipher) for path in small]
+        jobs.append(partial(convert_sealed_files, self._folder, self._cipher))
         for done, job in enumerate(jobs):
             self.activity = f"{done} of {len(jobs)} files"
             await _run_to_its_end(job)
