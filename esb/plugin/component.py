@@ -75,7 +75,7 @@ TRAITS: Final[Mapping[Trait, str]] = {
     "each other, and the `raw` of a part is JSON",
 }
 
-BusOption = Literal["codec_options", "listener", "tls", "miss", "cron", "attributes", "share_ids", "compare"]
+BusOption = Literal["codec_options", "listener", "tls", "miss", "cron", "attributes", "share_ids", "compare", "scopes"]
 """An option of a component that the bus reads too, whichever component has it. `BUS_OPTIONS` has the meanings."""
 BUS_OPTIONS: Final[Mapping[BusOption, str]] = {
     "codec_options": "steps: gets all keys that belong to the format in the main option",
@@ -86,6 +86,7 @@ BUS_OPTIONS: Final[Mapping[BusOption, str]] = {
     "attributes": 'steps with a map: `None` becomes `"warn"` when no later step can use XML attributes',
     "share_ids": "groups of targets: all members know a delivery that one of them accepted",
     "compare": "groups of targets: the answers of its `shadow_targets` are compared",
+    "scopes": "sources: what a caller needs to send",
 }
 
 O = TypeVar("O", bound=Struct)  # noqa: E741

@@ -350,7 +350,7 @@ class StepRunner:
         self, step: CompiledStep, message: Message, error: MessageError, context: PlanContext
     ) -> Sequence[Message]:
         outcome = worst_outcome(error, step.bad or self._default_outcome)
-        if outcome.kind == "note":
+        if outcome.kind == "note" and not step.effect.protects:  # the values are still readable
             mask = self.mask_for(message)
             first = mask.values(str(error))
             more = [f"{step.name}: {found.place}: {mask.values(found.message)}" for found in error.errors[1:]]

@@ -7,6 +7,7 @@ import gzip
 import json
 import re
 import sqlite3
+import zlib
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, closing, suppress
 from pathlib import Path
@@ -129,7 +130,7 @@ def marks_in(text: str, pattern: re.Pattern[str] = _MARK) -> set[str]:
 def _decoded(text: str) -> Iterator[str]:
     for word in re.findall(r"[A-Za-z0-9+/]{24,}", text):
         data = base64.b64decode(word[: len(word) // 4 * 4])
-        with suppress(OSError, EOFError):
+        with suppress(OSError, EOFError, ValueError, zlib.error):
             data = gzip.decompress(base64.b64decode(word + "=="[: -len(word) % 4])) if data[:1] == b"\x1f" else data
         yield data.replace(b"\0", b"").decode("latin-1")
 

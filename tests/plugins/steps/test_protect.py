@@ -187,6 +187,12 @@ def test_a_message_stops_when_a_value_would_stay_readable(
     assert f"=> quarantined {code}" in explain(tmp_path, f'{{ encrypt = ["{path}"] }}', content, format)
 
 
+@pytest.mark.parametrize("step", ["tokenize", "encrypt", "hash"])
+def test_bad_note_does_not_pass_a_readable_value_on(tmp_path: Path, step: str) -> None:
+    said = explain(tmp_path, f'{{ {step} = ["body.a.b"], bad = "note" }}', '{"a": "Ann"}')
+    assert "=> quarantined M282" in said
+
+
 def test_a_path_that_reaches_nothing_is_reported(tmp_path: Path) -> None:
     assert "done; nothing at body.mail" in explain(tmp_path, '{ hash = ["body.mail"] }', '{"id":1}')
 
