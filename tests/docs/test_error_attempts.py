@@ -39,7 +39,7 @@ from = {{ http = "POST /{name}" }}
 do = [{{ read = "json" }}]
 to = ["{name}"]
 """
-MESSAGE = json.dumps({"id": "4711", "host": "169.254.169.254"}).encode()
+MESSAGE = json.dumps({"id": "4711", "host": "127.0.0.2"}).encode()
 
 
 @dataclass

@@ -498,7 +498,7 @@ async def test_a_cancelled_delivery_closes_its_connection() -> None:
 # --- a message may choose only a listed host ------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("host", ["169.254.169.254", "2130706433", "evil.example.net", "example.org.evil.net", ""])
+@pytest.mark.parametrize("host", ["127.0.0.2", "2130706433", "evil.invalid", "example.org.evil.invalid", ""])
 async def test_a_message_cannot_choose_a_host_that_is_not_listed(host: str) -> None:
     async with target("https://{body.host}/x", hosts=["*.example.org", "erp.local"]) as made:
         with pytest.raises(Rejected) as caught:
