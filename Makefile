@@ -118,10 +118,11 @@ wheelhouse: $(RUN)
 	tar -c --exclude deploy/secrets README.md CHANGELOG.md LICENSE docker-compose.yml deploy docs | tar -x -C dist/wheelhouse
 
 # A CycloneDX list of what the image and the wheelhouse install, or of another installation: OF=/opt/esb.
+sbom: TO := dist/esb.cdx.json
 sbom: $(DEV)
 	$(if $(OF),,rm -rf .build/sbom && .ci/venv .build/sbom .ci/requirements-extras.lock)
-	$(VENV)/bin/cyclonedx-py environment --no-validate --output-reproducible --pyproject pyproject.toml \
-		-o $(or $(TO),dist/esb.cdx.json) $(or $(OF),.build/sbom)
+	mkdir -p $(dir $(TO))
+	$(VENV)/bin/cyclonedx-py environment --output-reproducible --pyproject pyproject.toml -o $(TO) $(or $(OF),.build/sbom)
 
 lock: $(DEV)
 	.ci/lock

@@ -53,6 +53,7 @@ UID = "0197713f-2f60-7a3c-9b1e-5d0c2f8e4a71"
 READ = '{ read = "xml", arrays = ["Order.Lines.Line"] }'
 WRITE = '{ write = "json" }'
 EVENT = "{ cloudevent_write = { type = 'order', source = '/shop' } }"
+TOKENIZE = "{ tokenize = ['body.Order.Customer.Name'] }"
 ENCRYPT, SIGN = "{ pgp_encrypt = 'secret:public' }", "{ pgp_sign = 'secret:private' }"
 
 
@@ -106,11 +107,14 @@ LINES: Mapping[str, Line] = {
     "cloudevent_read": Line("{ cloudevent_read = true }", EVENT, ""),
     "cloudevent_write": Line(EVENT, "", ""),
     "decide": Line("{ decide = 'terms', into = 'body.terms' }"),
+    "decrypt": Line("{ decrypt = ['body.Order.Customer.Name'] }", f"{READ}, {TOKENIZE}"),
     "delay": Line("{ delay = '1s' }"),
+    "encrypt": Line("{ encrypt = ['body.Order.Customer.Name'] }"),
     "enrich": Line("{ enrich = 'countries', with = '{body.Order.Country}', into = 'body.country' }"),
     "expire": Line("{ expire = '1h' }"),
     "fetch_body": Line("{ fetch_body = true }", "{ store_body_over = '100B' }", ""),
     "gather": Line("""{ gather = '{body.Order["@id"].substring(0, 31)}', until = { count = "10", max_age = "1h" } }"""),
+    "hash": Line("{ hash = ['body.Order.Customer.Name'] }"),
     "hl7_ack": Line("{ hl7_ack = 'AA' }", "", "", body=b"MSH|^~\\&|A|B|C|D|20260301||ADT^A01|1|P|2.5\rPID|1||7\r"),
     "keep": Line("{ keep = 'decimal(body.Order.Total) > 100', reason = 'too small' }"),
     "log": Line(
@@ -137,6 +141,7 @@ LINES: Mapping[str, Line] = {
     "store_body_over": Line("{ store_body_over = '100B' }", "", ""),
     "tap": Line("{ tap = 'x' }"),
     "template": Line("{ template = 'text', text = 'Dear {body.Order.Customer.Name}', into = 'body.letter' }"),
+    "tokenize": Line(TOKENIZE),
     "use": Line("{ use = 'few' }"),
     "write": Line(WRITE, READ, ""),
     "xslt": Line("{ xslt = 'maps/order.xsl' }", "", "", bare=lambda: parsed(etree.XSLT(etree.XML(SHEET)))),
@@ -148,6 +153,7 @@ plugins = "adapters"
 [defaults]
 owner = "bench@example.org"
 [secrets]
+field-key = "file:field.key"
 private = "file:private.asc"
 public = "file:public.asc"
 [target.x]
@@ -175,6 +181,7 @@ do = [{do}]
 to = ["x"]
 """
 FILES = {
+    "field.key": "a key that protects nothing but this benchmark",
     "lookups/countries.csv": "code,name\nDE,Germany\nAT,Austria\n",
     "lookups/terms.csv": "country,total,discount\nDE,>= 1000,5\nAT,>= 100,3\n,,0\n",
     "contracts/order@1.json": """{"type": "object", "required": ["Order"], "properties": {"Order": {"type": "object",

@@ -1,4 +1,4 @@
-"""`esb doctor`: checks the machine, the configuration, the stores, the broker, the nodes and the targets."""
+"""`esb doctor`: checks the machine, the configuration, the stores, the broker, the nodes, the targets and safety."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ from esb.admin.monitoring.incidents import component_name
 from esb.cli.config_files import load_config, load_last_good
 from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, print_response, print_table
+from esb.cli.safety_checklist import RULES, find_gaps
 from esb.clock import SystemClock
 from esb.cluster.rabbitmq.connect import Server, check_host
 from esb.cluster.rabbitmq.server_settings import parse_server
@@ -40,21 +41,24 @@ WAL_BUG_FIXED = (3, 51, 3)
 @table_options
 def doctor(file: Path | None, as_json: bool) -> None:
     """Check the machine, the configuration, the stores and the broker, and for a running bus also the other nodes and
-    the targets. Each finding says what to do. Without a configuration only the machine is checked.
+    the targets. Each finding says what to do. Without a configuration only the machine is checked. The checklist for a
+    safe installation follows; its open items are warnings.
 
     Exits with 1 when a check has failed."""
-    findings, config = _check_config(file)
+    findings, loaded = _check_config(file)
+    config = None if loaded is None else loaded[0]
     findings += _check_machine(
         Path() if config is None else config.data_folder if config.data_folder.exists() else config.folder
     )
     if config is not None:
         findings += [*_check_stores(config), *_check_broker(config), *_check_bus(config)]
-    print_response({"findings": findings}, as_json, _print_findings)
+    checklist = [] if loaded is None else _check_safety(*loaded)
+    print_response({"findings": findings, "checklist": checklist}, as_json, _print_findings)
     if any(item["state"] == "bad" for item in findings):
         raise CommandError("esb doctor has found problems", 1)
 
 
-def _check_config(file: Path | None) -> tuple[list[dict[str, str]], Config | None]:
+def _check_config(file: Path | None) -> tuple[list[dict[str, str]], tuple[Config, Registry] | None]:
     """Findings about the configuration, and the configuration itself. When the one on disk is invalid, that is the last
     one that ran, if there is one."""
     try:
@@ -62,21 +66,27 @@ def _check_config(file: Path | None) -> tuple[list[dict[str, str]], Config | Non
     except ConfigError as error:
         return [_finding("configuration", False, str(error), warn=file is None)], None
     try:
-        return [], load_config(file)[0]
+        return [], load_config(file)
     except CommandError as failed:
-        last_good = load_last_good(file)
         findings = [_finding("configuration", False, line) for line in failed.message.splitlines()]
-        return findings, None if last_good is None else last_good[0]
+        return findings, load_last_good(file)
 
 
 def _print_findings(response: Any) -> None:
-    print_table(
-        [[item["state"], item["what"], item["said"]] for item in response["findings"]], ["state", "check", "result"]
-    )
+    rows = [[item["state"], item["what"], item["said"]] for item in response["findings"]]
+    rows += [[item["state"], f"safety: {item['what']}", item["said"]] for item in response["checklist"]]
+    print_table(rows, ["state", "check", "result"])
 
 
 def _finding(subject: str, good: bool, text: str, *, warn: bool = False) -> dict[str, str]:
     return {"what": subject, "state": "good" if good else "warning" if warn else "bad", "said": text}
+
+
+def _check_safety(config: Config, registry: Registry) -> list[dict[str, str]]:
+    return [
+        _finding(name, not gaps, f"{', '.join(gaps)}: {RULES[name]}" if gaps else "met", warn=True)
+        for name, gaps in find_gaps(config, registry).items()
+    ]
 
 
 def _check_machine(folder: Path) -> list[dict[str, str]]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from ipaddress import ip_address
 from typing import Final
 
 from esb.errors import OptionError
@@ -17,3 +18,11 @@ def split_address(address: str, option: str = "", *, example: str = "127.0.0.1:2
         problem = "an address takes no login" if "@" in address else f'"{address}" is not an address'
         raise OptionError(option, problem, f'write "HOST:PORT", for example "{example}"')
     return found[1] or found[2], int(found[3])
+
+
+def is_loopback(host: str) -> bool:
+    """Whether a name or an address can only mean this machine."""
+    try:
+        return ip_address(host.strip("[]")).is_loopback
+    except ValueError:
+        return host.lower() == "localhost"

@@ -16,6 +16,8 @@ from esb.plugin.option_types import Duration, Size
 from esb.plugin.remote import Remote
 
 LISTENER_PREFIX: Final = "listener:"
+PORT_PREFIX: Final = "port "
+"""Begins the exclusive name of a port, which no component of another name may have either."""
 
 
 @renamed(claims="exclusive_names", alone="single_node")
@@ -59,7 +61,7 @@ class PortOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
 
     def exclusive_names(self) -> list[str]:
         """The port, which no other source may use."""
-        return [] if self.dial or self.address.endswith(":0") else [f"port {self.address}"]
+        return [] if self.dial or self.address.endswith(":0") else [f"{PORT_PREFIX}{self.address}"]
 
     def single_node(self) -> bool:
         """Only one node dials, since the peer would send each message to both."""

@@ -46,6 +46,7 @@ YIELDING_KEYS: Final[Mapping[str, frozenset[str]]] = {"source": frozenset({"limi
 Trait = Literal[
     "subscription", "files", "http", "ordered", "line", "texts", "rows", "lists", "elements", "inferred columns",
     "own names", "packed", "internal", "login", "appends", "delimited", "record", "waits", "callers",
+    "guarded",
 ]  # fmt: skip
 """A property of a source, target or codec that the bus acts on. `TRAITS` has the meanings."""
 TRAITS: Final[Mapping[Trait, str]] = {
@@ -57,6 +58,7 @@ TRAITS: Final[Mapping[Trait, str]] = {
     "waits": "sources: `accept` waits for as long as `limit` or `quota` needs, and does not answer with `OverLimit`",
     "callers": "sources: checks its senders with `Context.authenticate`. `esb check` tests its options `scopes` and "
     "`listener`, where it has them",
+    "guarded": "sources: admits only known senders without `auth`, for example by a signature",
     "ordered": "targets: the receiver relies on the order, so `esb check` asks for `order_by`",
     "line": "sources and targets: two with the same main option share one connection, and run in one worker",
     "appends": "trusted targets: writes many deliveries at the cost of one, so that each call of its "
@@ -75,7 +77,10 @@ TRAITS: Final[Mapping[Trait, str]] = {
     "each other, and the `raw` of a part is JSON",
 }
 
-BusOption = Literal["codec_options", "listener", "tls", "miss", "cron", "attributes", "share_ids", "compare", "scopes"]
+BusOption = Literal[
+    "codec_options", "listener", "tls", "miss", "cron", "attributes", "share_ids", "compare", "scopes", "allow",
+    "require_tls",
+]  # fmt: skip
 """An option of a component that the bus reads too, whichever component has it. `BUS_OPTIONS` has the meanings."""
 BUS_OPTIONS: Final[Mapping[BusOption, str]] = {
     "codec_options": "steps: gets all keys that belong to the format in the main option",
@@ -87,6 +92,8 @@ BUS_OPTIONS: Final[Mapping[BusOption, str]] = {
     "share_ids": "groups of targets: all members know a delivery that one of them accepted",
     "compare": "groups of targets: the answers of its `shadow_targets` are compared",
     "scopes": "sources: what a caller needs to send",
+    "allow": "sources that listen: `esb doctor` takes it for the list of known senders",
+    "require_tls": "sources that listen: when it is false, `esb doctor` does not count their `tls`",
 }
 
 O = TypeVar("O", bound=Struct)  # noqa: E741

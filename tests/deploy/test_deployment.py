@@ -616,7 +616,7 @@ def test_the_wheelhouse_is_made_and_installed_as_the_page_says(tmp_path: Path) -
         "docs/tasks/troubleshooting.md",
         "docs/reference/errors/S567.md",
     } <= carried
-    assert not any("secrets" in name for name in carried), "keys of this machine stay here"
+    assert not any("secrets" in Path(name).parts for name in carried), "keys of this machine stay here"
     made, typed = re.findall(
         r"```text\n(.*?)```", (ROOT / "docs" / "tasks" / "install-offline.md").read_text(), re.DOTALL
     )

@@ -12,7 +12,7 @@ from contextlib import closing, suppress
 from email.message import EmailMessage
 from email.utils import formatdate
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 from urllib.parse import urlsplit
 
 import aiohttp
@@ -21,13 +21,12 @@ import msgspec
 from esb.admin.alerts.notification import Notification, compose_mail, pagerduty_bodies, slack_body
 from esb.config.policies.alerts import PAGERDUTY_URL, Channel, mail_addresses
 from esb.errors import EsbError, describe
+from esb.network.addresses import is_loopback
 from esb.network.egress import check_url_egress
 from esb.network.tls import Tls
 from esb.redaction import Secrets
 
 log = logging.getLogger("esb.alerts")
-
-_LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 
 
 class NotSent(EsbError):
@@ -89,7 +88,7 @@ def _send_mail(mail: EmailMessage, channel: Channel, password: str | None, tls: 
     else:
         client = smtplib.SMTP(host, server.port or 25, timeout=channel.timeout)
     with closing(client):
-        is_local = host in _LOOPBACK_HOSTS and channel.ca is None
+        is_local = is_loopback(host) and channel.ca is None
         if not is_implicit and (not is_local if channel.starttls is None else channel.starttls):
             client.starttls(context=tls)
         if channel.user is not None and password is not None:

@@ -10,15 +10,13 @@ from typing import Final
 
 from esb.config.model import ComponentSpec, Config, Place, ReplySpec, TargetSpec
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
-from esb.network.options import LISTENER_PREFIX, PortOptions
+from esb.network.options import LISTENER_PREFIX, PORT_PREFIX, PortOptions
 
 _URL: Final = re.compile(r"(?:([A-Z]+) )?https?://([^/:{}]+|\[[^\]]+\]):(\d+)(/[^?#]*)")
 _FOLDER_MARK: Final = "{here}"
 """In an exclusive name: the folder where relative paths start."""
 _IN_FOLDER: Final = " in folder "
 """In an exclusive name: stands between the pattern of a file and the pattern of its folder."""
-_PORT: Final = "port "
-"""Begins the exclusive name of a port, which no component of another name may have either."""
 _LOOPBACK_HOSTS: Final = frozenset({"localhost", "127.0.0.1", "[::1]"})
 _ALL_INTERFACES: Final = frozenset({"", "0.0.0.0", "[::]"})
 
@@ -39,13 +37,13 @@ class ExclusiveNames:
         component = spec.component
         for declared in patterns:
             pattern = declared.replace(_FOLDER_MARK, self._folder(spec))
-            key = (component.kind, "" if pattern.startswith(_PORT) else component.name, pattern)
+            key = (component.kind, "" if pattern.startswith(PORT_PREFIX) else component.name, pattern)
             first = self._first.setdefault(key, spec.place)
             if first != spec.place:
                 message = f"{message_prefix(spec.place)}{pattern} is already used by {_section_name(first)}"
                 self._diagnostics.add((*spec.place, component.name), "E182", message, "change one of them")
-            elif pattern.startswith(_PORT) and component.kind == "source":
-                self._ports.append((spec, pattern.removeprefix(_PORT)))
+            elif pattern.startswith(PORT_PREFIX) and component.kind == "source":
+                self._ports.append((spec, pattern.removeprefix(PORT_PREFIX)))
             elif "*" in pattern or "?" in pattern or _IN_FOLDER in pattern:
                 self._check_overlap(pattern, spec)
 

@@ -68,6 +68,7 @@ SMTP_SOURCE: Final = Component(
     main="smtp",
     open=open_smtp_source,
     trusted=True,
+    traits=lambda options: [] if options.user is None else ["guarded"],
     check=SmtpSource.check,
     exclusive_names=lambda options: options.port().exclusive_names(),
     needs={"aiosmtpd": "mail"},

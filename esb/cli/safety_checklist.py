@@ -1,0 +1,145 @@
+"""The checklist for a safe installation. docs/tasks/security.md explains each item."""
+
+from __future__ import annotations
+
+import os
+import stat
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from esb.clock import SystemClock
+from esb.cluster.rabbitmq.server_settings import parse_server
+from esb.config.house_rules.policy_file import POLICY_NAME
+from esb.config.lint.remotes import remotes_of
+from esb.config.model import LOCAL_ADMIN, Config, SourceSpec, TlsOptions
+from esb.errors import EsbError
+from esb.network.addresses import is_loopback
+from esb.network.options import LISTENER_PREFIX, PORT_PREFIX
+from esb.network.tls import Tls
+from esb.plugin.registry import Registry
+from esb.routing.component_services import BusServices
+
+RULES: Final[Mapping[str, str]] = {
+    "own account": "run the bus as a user of its own, not as root",
+    "data folder": "only the user of the bus may open the data folder: chmod 700",
+    "configuration files": "not everybody may write the configuration and its plugins: chmod o-w",
+    "secret files": "not everybody may read a secret, and none is in the data folder: chmod o-r",
+    "store encryption": "set [bus] encrypt",
+    "TLS for senders": "give each port that other machines reach a tls",
+    "known senders": "such a port admits only known senders: auth, a signature, client_ca or allow",
+    "limits": "give each source on such a port a limit or a quota",
+    "TLS for people": "set [bus] admin_tls, or keep [bus] admin on 127.0.0.1",
+    "personal logins": "give each person a [user] or a [group], and remove [bus] admin_key",
+    "TLS to other systems": "call the broker, sources and targets on other machines with TLS",
+    "egress": "list the hosts that the bus may call in [bus] egress",
+    "signed journal": "set [bus] audit_key, and save a head every day",
+    "alert for refused logins": "add an [alert] with refused_logins and notify",
+}
+"""The name of each item, with what it asks for."""
+_NOT_SET: Final = ("not set",)
+
+
+class _OpenPort(NamedTuple):
+    """A source that other machines can reach."""
+
+    route: str
+    source: SourceSpec
+    tls: Tls | TlsOptions | None
+
+    @property
+    def is_encrypted(self) -> bool:
+        return self.tls is not None and self.source.option("require_tls", True)
+
+    @property
+    def knows_senders(self) -> bool:
+        traits = self.source.traits
+        has_login = self.source.auth is not None and "callers" in traits
+        has_client_ca = self.is_encrypted and self.tls is not None and self.tls.client_ca is not None
+        return has_login or has_client_ca or "guarded" in traits or bool(self.source.option("allow"))
+
+
+def find_gaps(config: Config, registry: Registry) -> dict[str, list[str]]:
+    """The places that break each item of `RULES`."""
+    bus, ports = config.bus, list(_open_ports(config))
+    has_admin_port = bus.admin not in ("", LOCAL_ADMIN) and not bus.admin.startswith("unix:")
+    is_admin_plain = has_admin_port and _is_reachable(bus.admin) and bus.admin_tls is None
+    has_alert = any(alert.spec.refused_logins and alert.spec.notify for alert in config.alerts.values())
+    data = config.data_folder
+    gaps: dict[str, Iterable[str]] = {
+        "own account": ["root"] if (data.stat().st_uid if data.exists() else os.geteuid()) == 0 else [],
+        "data folder": _with_mode([data], stat.S_IRWXG | stat.S_IRWXO),
+        "configuration files": _with_mode(_configuration_files(config), stat.S_IWOTH),
+        "secret files": _exposed_secrets(config),
+        "store encryption": () if bus.encrypt else _NOT_SET,
+        "TLS for senders": (port.route for port in ports if not port.is_encrypted),
+        "known senders": (port.route for port in ports if not port.knows_senders),
+        "limits": (port.route for port in ports if not port.source.limit_policies),
+        "TLS for people": [bus.admin] if is_admin_plain else [],
+        "personal logins": ["admin_key does not show who acts"] if has_admin_port and bus.admin_key else [],
+        "TLS to other systems": _plain_remotes(config, BusServices(config, registry, SystemClock())),
+        "egress": _NOT_SET if bus.egress is None else (),
+        "signed journal": () if bus.audit_key else _NOT_SET,
+        "alert for refused logins": _NOT_SET if (ports or has_admin_port) and not has_alert else (),
+    }
+    return {name: list(dict.fromkeys(gaps[name])) for name in RULES}
+
+
+def _is_reachable(address: str) -> bool:
+    """Whether other machines can connect to a HOST:PORT that the bus listens on."""
+    return not is_loopback(address.strip().rpartition(":")[0])
+
+
+def _open_ports(config: Config) -> Iterator[_OpenPort]:
+    for route in config.routes.values():
+        for source in route.sources if route.off is None else ():
+            declare = source.component.exclusive_names
+            names = () if declare is None else declare(source.options)
+            port = next((name.removeprefix(PORT_PREFIX) for name in names if name.startswith(PORT_PREFIX)), "")
+            named = port.removeprefix(LISTENER_PREFIX) if port.startswith(LISTENER_PREFIX) else None
+            listener = config.listeners.get(named or source.option("listener") or "")
+            address, tls = (port, source.option("tls")) if listener is None else (listener.bind, listener.tls)
+            if address and _is_reachable(address):
+                yield _OpenPort(f"route.{route.name}", source, tls)
+
+
+def _plain_remotes(config: Config, services: BusServices) -> Iterator[str]:
+    sources = (source for route in config.routes.values() for source in route.sources)
+    for spec in (*sources, *config.targets.values()):
+        if any(not (item.is_encrypted or is_loopback(item.host)) for item in remotes_of(spec, services.context)):
+            yield ".".join(map(str, spec.place[:2]))
+    if config.bus.broker.startswith("amqp://"):
+        try:
+            hosts = [host for host, _ in parse_server(config.bus, services, config.folder).hosts]
+        except EsbError:
+            hosts = [""]  # the check of the broker says why
+        if not all(map(is_loopback, hosts)):
+            yield "[bus] broker"
+
+
+def _configuration_files(config: Config) -> Iterator[Path]:
+    yield from (config.folder, config.folder / POLICY_NAME, *(config.folder / name for name in config.file_texts))
+    if config.bus.plugins is not None:
+        yield (folder := config.folder / config.bus.plugins)
+        yield from sorted(folder.rglob("*.py"))
+
+
+def _exposed_secrets(config: Config) -> Iterator[str]:
+    for name, place in config.secrets.items():
+        if place.startswith("file:"):
+            file = (config.folder / place.removeprefix("file:")).resolve()
+            is_reachable = all(_mode(folder) & stat.S_IXOTH for folder in file.parents)
+            if file.is_relative_to(config.data_folder.resolve()) or (is_reachable and _mode(file) & stat.S_IROTH):
+                yield f"secret:{name}"
+
+
+def _with_mode(paths: Iterable[Path], bits: int) -> Iterator[str]:
+    return (str(path) for path in paths if _mode(path) & bits)
+
+
+def _mode(path: Path) -> int:
+    """No rights for a file that is missing, or that this account cannot reach."""
+    try:
+        return path.stat().st_mode
+    except OSError:
+        return 0
