@@ -122,7 +122,8 @@ sbom: TO := dist/esb.cdx.json
 sbom: $(DEV)
 	$(if $(OF),,rm -rf .build/sbom && .ci/venv .build/sbom .ci/requirements-extras.lock)
 	mkdir -p $(dir $(TO))
-	$(VENV)/bin/cyclonedx-py environment --output-reproducible --pyproject pyproject.toml -o $(TO) $(or $(OF),.build/sbom)
+	$(VENV)/bin/cyclonedx-py environment --no-validate --output-reproducible --pyproject pyproject.toml \
+		-o $(TO) $(or $(OF),.build/sbom)
 
 lock: $(DEV)
 	.ci/lock
