@@ -23,7 +23,7 @@ USUAL_NAMES = {"tell", "look_up", "look_up_local"}
 ROWS_AND_COLUMNS = {
     "print_table", "table_options", "cursor_table", "DecisionTable", "_find_unused_tables", "TableConflict",
     "TABLES_ENDPOINTS", "TABLE_CHANGE", "_TABLE_ROW", "_has_table", "check_table_rights", "keep_tables",
-    "read_stored_tables", "stored_tables", "table_history", "table_lock", "find_table_uses",
+    "read_stored_tables", "stored_tables", "table_history", "table_lock", "find_table_uses", "body_table",
 }  # fmt: skip
 """Names of real tables that are used in many files."""
 FILES_WITH_TABLES = (
