@@ -21,6 +21,8 @@ TEXT_MARK: Final = "\x1eesb"
 BYTES_PREFIX: Final = len(BYTES_MARK) + 4
 TEXT_PREFIX: Final = len(TEXT_MARK) + 8
 """The lengths of the mark with the key's id."""
+GROUP_END: Final = "."
+"""Stands between the index of a group and that of its member. Base64 has no such character."""
 NONCE_BYTES: Final = 12
 OVERHEAD_BYTES: Final = BYTES_PREFIX + NONCE_BYTES + 16
 """`seal` makes a value longer by this."""
@@ -68,12 +70,17 @@ class Cipher:
         """Seals a text so that equal texts stay equal."""
         return text
 
+    def index_in(self, group: str, text: str, /) -> str:
+        """As `index`. The result begins with the index of `group`, so that a database finds all texts of a group."""
+        return text
+
     def open_text(self, text: S, /) -> S:
         """Opens the result of `seal_text` or `index`. Raises StoreCorrupt for one that was changed."""
         return text
 
-    def index_forms(self, text: str, /) -> list[str]:
-        """All values that `index` has made of a text: with each key, the current one first, and without a key."""
+    def index_forms(self, text: str, group: str = "", /) -> list[str]:
+        """All values that `index` or `index_in` has made of a text: with each key, the current one first, and without
+        a key."""
         return [text]
 
 
@@ -91,8 +98,9 @@ class _KeyCipher:
         self.gcm = AESGCM(key.derive("store values"))
         self.siv = AESSIV(key.derive("store index", 64))
 
-    def index(self, text: str) -> str:
-        return f"{self.text_prefix}={b2a_base64(self.siv.encrypt(text.encode(), None), newline=False).decode()}"
+    def index(self, text: str, group: str = "") -> str:
+        head = f"{self.index(group)}{GROUP_END}" if group and group != text else f"{self.text_prefix}="
+        return head + b2a_base64(self.siv.encrypt(text.encode(), None), newline=False).decode()
 
 
 class KeyedCipher(Cipher):
@@ -135,19 +143,22 @@ class KeyedCipher(Cipher):
     def index(self, text: S, /) -> S:
         return self._current.index(text) if text else text
 
+    def index_in(self, group: str, text: str, /) -> str:
+        return self._current.index(text, group) if text else text
+
     def open_text(self, text: S, /) -> S:
         if not text or (key := self._for_texts.get(text[:TEXT_PREFIX])) is None:
             return text
         try:
-            sealed = a2b_base64(text[TEXT_PREFIX + 1 :])
+            sealed = a2b_base64(text[TEXT_PREFIX + 1 :].rpartition(GROUP_END)[2])
             if text[TEXT_PREFIX : TEXT_PREFIX + 1] == "=":
                 return key.siv.decrypt(sealed, None).decode()
             return key.gcm.decrypt(sealed[:NONCE_BYTES], sealed[NONCE_BYTES:], None).decode()
         except self._faults:
             raise _changed() from None
 
-    def index_forms(self, text: str, /) -> list[str]:
-        return [*(key.index(text) for key in self._all), text] if text else [text]
+    def index_forms(self, text: str, group: str = "", /) -> list[str]:
+        return [*(key.index(text, group) for key in self._all), text] if text else [text]
 
 
 _DATA_AT: Final = BYTES_PREFIX + NONCE_BYTES

@@ -11,6 +11,7 @@ from typing import Any, Protocol, TypeVar
 from msgspec import Struct
 
 from esb.admin.request_parsing import BusNotRunning
+from esb.errors import BodyDamaged
 from esb.message.encoding import cut_bytes
 from esb.store import Store, open_reader
 from esb.store.outbox.engine_queries import body_sha256
@@ -65,11 +66,15 @@ class StoreAccess(Struct, frozen=True, kw_only=True):
         self, data: bytes | None, file: str | None, cut: int | None = 0, searched: int = BEGINNING_BYTES
     ) -> bytes | None:
         """Reads enough of a body to search that many bytes and to show `cut` characters; the whole body for None.
-        A body in a file may be larger than the memory."""
+        A body in a file may be larger than the memory. A damaged encrypted one has no beginning and gives None: its
+        message must stay in reach."""
         if cut is None or data is not None or file is None:
             return await self.read_body(data, file)
         most = searched + 4 * cut + 4
-        return cut_bytes(await asyncio.to_thread(self.bodies.read_beginning, file, most + 1), most)
+        try:
+            return cut_bytes(await asyncio.to_thread(self.bodies.read_beginning, file, most + 1), most)
+        except BodyDamaged:
+            return None
 
 
 def writable_access(store: Store) -> StoreAccess:

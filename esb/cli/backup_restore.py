@@ -17,8 +17,7 @@ from esb.clock import SystemClock
 from esb.cluster.workers.backup import restore_all
 from esb.errors import StoreError
 from esb.store import Restored
-from esb.store.sqlite.locations import find_stores, read_worker_count
-from esb.store.sqlite.open_checks import DATABASE_NAME, check_store_keys, find_store_cipher
+from esb.store.sqlite.locations import check_bus_keys, read_worker_count
 
 
 @click.command(epilog="Example: esb backup nightly --keep 14")
@@ -53,8 +52,7 @@ def restore(place: Path, file: Path | None, as_json: bool) -> None:
     """
     config, _ = load_config(file)
     try:
-        for folder in find_stores(place).values():
-            check_store_keys(folder / DATABASE_NAME, *find_store_cipher(config.data_folder))
+        check_bus_keys(place, config.data_folder)
         restored = restore_all(place, config.data_folder, SystemClock().now())
     except StoreError as error:
         raise CommandError(f"{error.code} {error}", 3) from error

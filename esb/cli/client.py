@@ -28,7 +28,7 @@ from esb.cli.local_time import read_typed_times, with_local_times
 from esb.cli.output import CommandError
 from esb.cli.terminal import current_user, print_line, print_text
 from esb.config.model import Config
-from esb.errors import EsbError, SecretMissing, StoreError
+from esb.errors import EsbError, SecretMissing, StoreError, StoreKeyMissing
 from esb.network.tls import client_context
 from esb.redaction import Secrets, printable
 from esb.store.sqlite.locations import find_stores
@@ -92,6 +92,8 @@ def call_api(
         raise CommandError(str(error), 3) from error
     except (ConnectionError, FileNotFoundError) as error:
         raise CommandError(f"the bus cannot be reached ({error}); is it running? esb run", 3) from error
+    except StoreKeyMissing as error:
+        raise CommandError(f"{error.code} {error}", 3) from error
     except StoreError as error:
         raise CommandError(str(error), 3) from error
     except SecretMissing as error:

@@ -16,13 +16,14 @@ from esb.errors import EsbError
 from esb.plugin.registry import Registry
 from esb.store import open_reader
 from esb.store.operator.config_history import find_applied, requested_plan
-from esb.store.sqlite.locations import find_stores
+from esb.store.sqlite.locations import check_bus_keys, find_stores
 
 
 @contextmanager
 def open_running_config(file: Path | None, wanted: Config, registry: Registry) -> Iterator[PlanBasis]:
     """Gives the running configuration for the duration of the block. Ends with 1 when no configuration ever ran
-    here."""
+    here. Raises StoreKeyMissing when the wanted one could not start: the running one would lend it the key."""
+    check_bus_keys(wanted.data_folder, wanted.data_folder)
     try:
         with open_plan_basis(file, wanted, registry, *_query_running(wanted)) as basis:
             yield basis

@@ -162,9 +162,9 @@ async def test_a_search_finds_keys_their_beginnings_file_names_and_reasons(tmp_p
             return len((await store.query(message_search.find_messages, Search(**criteria), 100, 60.0)).rows)
 
         assert await store.query(message_keys.find_keys, "jane-3") == [("customer", "Jane-3")]
-        assert await store.query(message_keys.find_spellings, "jAN") == ["jAN", "Jan"]
+        [start] = await store.query(message_keys.find_spellings, "jAN")
         assert await count(keys=(KeyMatch("customer", "Jane-3"),)) == 1
-        assert await count(key_starts=(KeyStart(("customer",), "Jan"),)) == 10
+        assert await count(key_starts=(KeyStart(("customer",), start),)) == 10
         assert [await count(text=text) for text in ("jane.csv", "is unknown", "jane?", "john")] == [10, 1, 1, 0]
 
 

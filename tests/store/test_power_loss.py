@@ -29,7 +29,6 @@ do = [{ read = "json" }]
 to = ["out"]
 """
 CALLS = "pwrite64,ftruncate,fsync,fdatasync,write,writev,sendto,sendmsg"
-MESSAGES, CUTS = 8, 15
 
 Write = tuple[int, bytes]
 
@@ -112,7 +111,7 @@ def _path(found: re.Match[str]) -> str:
     return f"<{_bytes(found[1]).decode()}>"
 
 
-async def traced(folder: Path, *, is_encrypted: bool) -> tuple[Disk, Path]:
+async def traced(folder: Path, messages: int, *, is_encrypted: bool) -> tuple[Disk, Path]:
     """A store that already exists, as a clean stop left it; then a run of a few messages, and the log of it."""
     port, file = make(folder, OUT + ORDERS), folder / "routes.toml"
     if is_encrypted:
@@ -125,7 +124,7 @@ async def traced(folder: Path, *, is_encrypted: bool) -> tuple[Disk, Path]:
     traced = ["strace", "-D", "-f", "-y", "-xx", "-s", "70000", "-o", str(log), "-e", f"trace={CALLS}", *ESB, "run"]
     running_bus = BusProcess(folder, [*traced, "-f", str(folder / "routes.toml")])
     async with running(running_bus, port):
-        for number in range(MESSAGES):
+        for number in range(messages):
             assert await post(port, b'{"n": %d}' % number) == 202
         await drained(running_bus)
         running_bus.kill()
@@ -134,10 +133,11 @@ async def traced(folder: Path, *, is_encrypted: bool) -> tuple[Disk, Path]:
 
 @pytest.mark.strace
 @pytest.mark.parametrize("is_encrypted", [False, True], ids=["plain", "encrypted"])
+@pytest.mark.parametrize(("messages", "cuts"), [(8, 15), pytest.param(16, 30, marks=pytest.mark.soak)])
 async def test_a_power_cut_at_any_moment_loses_nothing_that_was_acknowledged(
-    tmp_path: Path, is_encrypted: bool
+    tmp_path: Path, is_encrypted: bool, messages: int, cuts: int
 ) -> None:
-    disk, log = await traced(tmp_path, is_encrypted=is_encrypted)
+    disk, log = await traced(tmp_path, messages, is_encrypted=is_encrypted)
     cipher = cipher_of(OLD_KEY) if is_encrypted else None
     chance = random.Random(13)
     acknowledged: list[str] = []
@@ -147,10 +147,10 @@ async def test_a_power_cut_at_any_moment_loses_nothing_that_was_acknowledged(
             acknowledged.append(uid)
         if acknowledged:
             pictures.append(([*acknowledged], disk.after_a_cut(chance)))
-    assert len(acknowledged) == MESSAGES
-    assert len(pictures) > 5 * MESSAGES, "the writes of the store are seen"
+    assert len(acknowledged) == messages
+    assert len(pictures) > 5 * messages, "the writes of the store are seen"
     assert any(b'{"n": ' in content for _, files in pictures for content in files.values()) != is_encrypted
-    for number, (known, files) in enumerate(chance.sample(pictures, CUTS)):
+    for number, (known, files) in enumerate(chance.sample(pictures, cuts)):
         folder = tmp_path / f"cut-{number}"
         folder.mkdir()
         for name, content in files.items():

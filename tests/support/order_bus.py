@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner
+from support.encryption import encrypting
 
 from esb.admin.api.http_api import create_control_bus
 from esb.admin.messages.message_view import show_message
@@ -46,9 +47,10 @@ HOUR_S = 3600
 
 @asynccontextmanager
 async def open_bus(folder: Path, target: str = "", **parts: str) -> AsyncIterator[Harness]:
-    """A bus with this real target, or with a double."""
+    """A bus with this real target, or with a double. `keys` encrypt its store."""
     usual = {"retain": "", "steps": MAPPED, "route": 'to = ["erp"]', "target": target or 'memory = "erp"'}
-    (folder / "routes.toml").write_text(CONFIG.format_map(usual | parts))
+    text = CONFIG.format_map(usual | parts)
+    (folder / "routes.toml").write_text(encrypting(text, folder, parts["keys"]) if parts.get("keys") else text)
     registry = load_plugins()
     config = load(folder / "routes.toml", registry)
     async with open_config_harness(config, registry, folder, real=["erp"] if target else []) as bus:

@@ -12,6 +12,7 @@ from esb.admin.access.redactor import Redactor
 from esb.admin.control_bus import ControlBus
 from esb.config.sections.part_keys import part_keys
 from esb.message.ids import UID_PATTERN
+from esb.store.encryption.columns import fold_key
 from esb.store.operator import message_keys
 from esb.store.operator.message_search import KeyMatch, KeyStart, Search
 from esb.store.outbox.file_names import fold_text
@@ -84,7 +85,7 @@ async def find_key_starts(control: ControlBus, query: str, redactor: Redactor) -
 def shows_key_start(starts: Sequence[KeyStart], stored: Mapping[str, str], shown: Mapping[str, str]) -> bool:
     """Whether a key that is shown as it is stored has one of the beginnings. A list has commas between its values."""
     return any(
-        name in item.names and f", {item.start}" in f", {value}"
+        name in item.names and (f", {item.start}" in f", {value}" or f", {item.start}" in f", {fold_key(value)}")
         for name, value in stored.items() & shown.items()
         for item in starts
     )

@@ -7,6 +7,7 @@ from typing import Literal, TypedDict
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.cluster_status import dead_node_problems
+from esb.admin.monitoring.encryption import encryption_problems
 from esb.admin.monitoring.subscription_lag import overdue_problems
 from esb.admin.operation.acknowledgements import acknowledgement_problems
 from esb.admin.operation.counters import counter_problems
@@ -14,7 +15,6 @@ from esb.admin.request_types import NoParameters
 from esb.admin.serializers import ProblemJson
 from esb.config.locations import rejection_reason
 from esb.runtime.unapplied_files import describe_unapplied
-from esb.store.encryption.conversion import describe_progress
 from esb.store.quality import field_profile
 
 
@@ -60,24 +60,13 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
         *(() if control.bus is None else [*_component_problems(control), *dead_node_problems(control.bus)]),
         *_login_problems(control),
         *_maintenance_problems(control),
-        *await _conversion_problems(control),
+        *await encryption_problems(control),
         *await overdue_problems(control.config, control.query, control.current_time),
         *await _disk_config_problems(control),
         *await _drift_problems(control),
         *await counter_problems(control),
         *await acknowledgement_problems(control),
     ]
-
-
-async def _conversion_problems(control: ControlBus) -> list[ProblemJson]:
-    """The progress of the store's encryption. The bus stays ready."""
-    conversion = None if control.bus is None else control.bus.store.conversion
-    if control.config.bus.encrypt is None or (conversion is not None and not conversion.is_pending):
-        return []
-    reason = await control.query(describe_progress, "" if conversion is None else conversion.activity)
-    if reason and conversion is not None and conversion.error:
-        reason += f"; it waits: {conversion.error}"
-    return [{"component": "encryption", "state": "degraded", "reason": reason}] if reason else []
 
 
 async def _drift_problems(control: ControlBus) -> list[ProblemJson]:

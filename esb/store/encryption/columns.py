@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import unicodedata
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
@@ -23,6 +24,16 @@ def sealed(cipher: Cipher, value: Any) -> Any:
 def indexed(cipher: Cipher, text: Any) -> Any:
     """Equal texts stay equal, for an index or a grouping."""
     return cipher.index(text)
+
+
+def fold_key(value: str) -> str:
+    """The spelling that a business key has in common with its other spellings. Most keys have it already."""
+    return value.upper() if value.isascii() else unicodedata.normalize("NFC", value.lower().upper())
+
+
+def business_key(cipher: Cipher, value: Any) -> Any:
+    """The spellings of one key stand together in the index."""
+    return cipher.index_in(fold_key(value), value)
 
 
 def _order_key(cipher: Cipher, key: Any) -> Any:
@@ -47,7 +58,7 @@ SEALED: Final[Mapping[str, Mapping[str, Sealer]]] = {
     "delivery": {"order_key": _order_key, "params": sealed, "error": sealed, "note": sealed, "fingerprint": indexed},
     "sent": {"record": sealed},
     "attempt": {"place": sealed, "params": sealed},
-    "keyed": {"value": indexed},
+    "keyed": {"value": business_key},
     "file_name": {"name": sealed},
     "ledger": {"sha256": sealed, "answer_body": sealed},
     "keyring": {"sha256": sealed},

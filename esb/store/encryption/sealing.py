@@ -12,7 +12,7 @@ from typing import Any
 from esb.cipher import BYTES_MARK, NO_CIPHER, TEXT_MARK, Cipher, KeyedCipher
 from esb.keys import Keys
 from esb.store.encryption import statements
-from esb.store.encryption.columns import SEALED, Sealer
+from esb.store.encryption.columns import SEALED, Sealer, business_key, fold_key
 
 CACHED_STATEMENTS = 512
 
@@ -37,7 +37,8 @@ class SealingConnection(sqlite3.Connection):
         self._prepare = lru_cache(CACHED_STATEMENTS)(partial(statements.prepare, columns_of=self._columns_of))
         self.row_factory = partial(_open_row, cipher)
         self.create_function("esb_open", 1, partial(open_cell, cipher), deterministic=True)
-        self.create_function("esb_forms", 1, lambda text: json.dumps(cipher.index_forms(text)), deterministic=True)
+        self.create_function("esb_fold", 1, lambda text: fold_key(cipher.open_text(text)), deterministic=True)
+        self.create_function("esb_forms", 1, partial(_list_forms, cipher), deterministic=True)
         self.create_function(
             "esb_seal", 3, lambda table, column, value: SEALED[table][column](cipher, open_cell(cipher, value))
         )
@@ -86,11 +87,16 @@ def index_of(db: sqlite3.Connection, text: str) -> str:
     return db.indexer.index(text) if isinstance(db, SealingConnection) else text
 
 
-def stored_forms(db: sqlite3.Connection, text: str) -> list[str]:
-    """The forms that a text can have in an `indexed` column, for the writing connection."""
+def key_forms(db: sqlite3.Connection, text: str) -> list[str]:
+    """The forms that a business key can have in `keyed`, for the writing connection."""
     if not isinstance(db, SealingConnection):
         return [text]
-    return db.cipher.index_forms(text) if db.is_converting else [db.cipher.index(text)]
+    return db.cipher.index_forms(text, fold_key(text)) if db.is_converting else [business_key(db.cipher, text)]
+
+
+def _list_forms(cipher: Cipher, text: str | None) -> str:
+    """The forms of a text in an `indexed` column, and as a business key."""
+    return json.dumps([*cipher.index_forms(text), *cipher.index_forms(text, fold_key(text))] if text else [text])
 
 
 def open_cell(cipher: Cipher, cell: Any) -> Any:

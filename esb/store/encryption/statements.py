@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from esb.errors import StoreError
 from esb.store.encryption.columns import SEALED, Sealer
 
-_OPEN, _FORMS, _END_FORMS = "/*open*/", "/*forms*/", "/*end*/"
+_OPEN, _FOLD, _FORMS, _END_FORMS = "/*open*/", "/*fold*/", "/*forms*/", "/*end*/"
 _TOKEN: Final = re.compile(r"--[^\n]*|/\*.*?\*/|x?'(?:[^']|'')*'|\"[^\"]*\"|\?\d*|[:@$]?\w+|\S", re.DOTALL)
 _END_OF_LIST: Final = frozenset(
     ("FROM", "WHERE", "RETURNING", "ON", "LIMIT", "ORDER", "GROUP", "UNION", "EXCEPT", "INTERSECT", ")", ";", "")
@@ -22,6 +22,11 @@ _EMPTY: Final = frozenset(("NULL", "''", "x''"))
 def opened(column: str) -> str:
     """SQL for the plain value of a sealed column, for LIKE, `instr` and the like. It uses no index."""
     return f"{_OPEN}({column})"
+
+
+def folded_if_sealed(column: str) -> str:
+    """As `opened`. In an encrypted store the value is that of `fold_key`."""
+    return f"{_FOLD}({column})"
 
 
 def any_form(parameter: str) -> str:
@@ -48,7 +53,7 @@ _Write = tuple[str, str, int, int]
 
 def prepare(sql: str, columns_of: Callable[[str], Sequence[str]]) -> Statement:
     """Raises StoreError for a write of a shape that is not known here: it could store a plain value."""
-    sql = sql.replace(_OPEN, " esb_open").replace(_END_FORMS, "))")
+    sql = sql.replace(_OPEN, " esb_open").replace(_FOLD, " esb_fold").replace(_END_FORMS, "))")
     sql = sql.replace(_FORMS, "(SELECT value FROM json_each(esb_forms")
     tokens = [_Token(item[0], *item.span()) for item in _TOKEN.finditer(sql) if not item[0].startswith(("--", "/*"))]
     words = [token.text.upper() if token.text.isalpha() else token.text for token in tokens] + [""]

@@ -5,18 +5,14 @@ from __future__ import annotations
 import json
 import sqlite3
 import unicodedata
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
-from esb.store.encryption.sealing import cipher_of
+from esb.cipher import GROUP_END
+from esb.store.encryption.columns import fold_key
+from esb.store.encryption.sealing import cipher_of, read_stored
 from esb.store.encryption.statements import any_form
 from esb.store.operator.message_queries import MESSAGE, MessageRow, message_row
 from esb.store.outbox.file_names import fold_text
-from esb.store.sqlite.bulk_select import select_rows
-
-SPELLED_MESSAGES = 5000
-"""In an encrypted store, the newest messages whose keys are found in any capitals."""
-_NEWEST_KEYS = f"""SELECT DISTINCT value FROM keyed WHERE message >= (SELECT min(id) FROM
-(SELECT id FROM message ORDER BY id DESC LIMIT {SPELLED_MESSAGES}))"""
 
 
 def read_messages(db: sqlite3.Connection, uids: Sequence[str]) -> list[MessageRow]:
@@ -26,10 +22,14 @@ def read_messages(db: sqlite3.Connection, uids: Sequence[str]) -> list[MessageRo
 
 
 def find_spellings(db: sqlite3.Connection, text: str) -> list[str]:
-    """The spellings of a text, in any capitals, with which stored keys begin. It walks the index of the keys letter by
-    letter. An index of its own would cost time whenever a message is accepted."""
-    if cipher_of(db).is_on:
-        return _newest_spellings(db, text)
+    """The spellings of a text, in any capitals, with which stored keys begin. An encrypted index has no order of
+    letters: there a search folds each key, and one spelling stands for all."""
+    return [fold_key(text)] if cipher_of(db).is_on else _plain_spellings(db, text)
+
+
+def _plain_spellings(db: sqlite3.Connection, text: str) -> list[str]:
+    """Walks the index of the keys letter by letter. An index of its own would cost time whenever a message is
+    accepted."""
     found: dict[str, None] = {}
     for form in dict.fromkeys((text, unicodedata.normalize("NFC", text), unicodedata.normalize("NFD", text))):
         starts = [""]
@@ -42,18 +42,15 @@ def find_spellings(db: sqlite3.Connection, text: str) -> list[str]:
     return list(found)
 
 
-def _newest_spellings(db: sqlite3.Connection, text: str) -> list[str]:
-    """An encrypted index has no order of letters: the text as it is, and as the keys of the newest messages have it."""
-    folded = fold_text(text)
-    starts = (value[: len(text)] for (value,) in select_rows(db, "value", _NEWEST_KEYS))
-    return list(dict.fromkeys((text, *(start for start in starts if fold_text(start) == folded))))
-
-
-def _usual_spellings(text: str) -> list[str]:
-    cases = (text, text.lower(), text.upper(), text.title(), text.capitalize())
-    return list(
-        dict.fromkeys((text, *(unicodedata.normalize(form, case) for case in cases for form in ("NFC", "NFD"))))
-    )
+def _sealed_spellings(db: sqlite3.Connection, text: str) -> Iterator[str]:
+    """The encrypted keys that are this text in any capitals."""
+    query = "SELECT min(value) FROM keyed WHERE value >= ? AND value < ?"
+    for group in cipher_of(db).index_forms(fold_key(text))[:-1]:
+        start, end = group, f"{group}{GROUP_END}~"
+        while (stored := read_stored(db, query, (start, end))[0][0]) is not None:
+            value, start = cipher_of(db).open_text(stored), f"{stored} "
+            if fold_text(value) == fold_text(text) or value == text.upper():
+                yield value
 
 
 def _begins_key(db: sqlite3.Connection, start: str) -> bool:
@@ -65,7 +62,7 @@ def find_keys(db: sqlite3.Connection, text: str) -> list[tuple[str, str]]:
     """Name and value of the stored keys that have this value, in any capitals."""
     keys = []
     query = f"SELECT min(name) FROM keyed WHERE value IN {any_form('?')} AND name > ?"
-    for value in _usual_spellings(text) if cipher_of(db).is_on else find_spellings(db, text):
+    for value in dict.fromkeys((*_plain_spellings(db, text), *_sealed_spellings(db, text))):
         name = ""
         while (name := db.execute(query, (value, name)).fetchone()[0]) is not None:
             keys.append((name, value))

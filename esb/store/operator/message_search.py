@@ -15,7 +15,8 @@ from typing import Any, Final
 from msgspec import Struct
 
 from esb.plugin.remote_steps import requested_route
-from esb.store.encryption.statements import any_form, opened
+from esb.store.encryption.sealing import cipher_of
+from esb.store.encryption.statements import any_form, folded_if_sealed, opened
 from esb.store.operator.message_queries import IN_ROUTES, MESSAGE, MessageRow, list_routes, message_row
 from esb.store.outbox.file_names import fold_text
 from esb.store.outbox.rows import HELD_STATES, IS_HELD, unpack_texts, unpack_values
@@ -29,6 +30,8 @@ MAX_LISTED_ROWS = 5000
 """Rows up to which a criterion becomes a list."""
 _STEPS_PER_CHECK = 1_000_000
 """SQLite's steps between two checks of the time. Each check waits for the interpreter lock of a busy bus."""
+_SEALED_STEPS_PER_CHECK = 1000
+"""In an encrypted store each decrypted value waits for that lock too."""
 
 _DELIVERY_STATES: Final[Mapping[str, str]] = {
     "open": "'due', 'forwarded', 'parked'", "done": "'delivered'", "dead": "'dead'", "parked": "'parked'",
@@ -46,7 +49,7 @@ SELECT message FROM delivery WHERE target = :target AND state IN ('dead', 'parke
 ) ORDER BY +message DESC"""
 """The open deliveries of a target, by the indexes of its lane. One without a due time waits in the line of its key."""
 _KEY_START = f"""SELECT message FROM keyed WHERE +name IN (SELECT value FROM json_each(:names{{n}}))
-AND {opened("value")} BETWEEN :start{{n}} AND :end{{n}}"""
+AND {folded_if_sealed("value")} BETWEEN :start{{n}} AND :end{{n}}"""
 _FILE_NAME = f"instr({opened('f.name')}, :folded)"
 _MESSAGE_REASON = f"r.reason <> '' AND {opened('r.reason')} LIKE :pattern ESCAPE '\\'"
 _DELIVERY_REASON = f"d.error <> '' AND {opened('d.error')} LIKE :pattern ESCAPE '\\'"
@@ -134,7 +137,8 @@ def find_messages(db: sqlite3.Connection, search: Search, limit: int, seconds: f
     """The newest messages that meet the criteria, as far as they are found within the time."""
     deadline, timed_out = time.monotonic() + seconds, False
     numbers: list[int] = []
-    db.set_progress_handler(lambda: int(time.monotonic() >= deadline), _STEPS_PER_CHECK)
+    steps = _SEALED_STEPS_PER_CHECK if cipher_of(db).is_on else _STEPS_PER_CHECK
+    db.set_progress_handler(lambda: int(time.monotonic() >= deadline), steps)
     try:
         numbers.extend(_select(db, search, limit))  # the rows before an interruption stay
     except sqlite3.Error as error:

@@ -11,6 +11,7 @@ import msgspec
 from msgspec import Struct
 
 from esb.store.encryption.key_names import scope_forms, stored_name
+from esb.store.encryption.sealing import cipher_of
 from esb.store.encryption.statements import opened
 from esb.store.outbox.idempotency import IS_KEY
 from esb.store.outbox.part_keys import change_held
@@ -33,8 +34,11 @@ AND NOT {HAS_RECIPIENTS} ORDER BY part"""
 _SAVE = "INSERT OR IGNORE INTO ledger (scope, key, sha256, message, answer_body, expires) VALUES (?, ?, ?, ?, ?, ?)"
 _OF_ORIGIN = "scope IN (SELECT value FROM json_each(?2))"
 _KEY = opened("l.key")
-_BY_ROW = f"""SELECT l.message FROM json_each(?1) j CROSS JOIN ledger l ON l.{_OF_ORIGIN} AND {_KEY} > j.value || '/'
-AND {_KEY} < j.value || '0' WHERE l.expires > ?3 ORDER BY l.expires DESC LIMIT ?4"""
+_BY_ROW = f"""SELECT l.message FROM json_each(?1) j CROSS JOIN ledger l ON l.{_OF_ORIGIN} AND l.key > j.value || '/'
+AND l.key < j.value || '0' WHERE l.expires > ?3 ORDER BY l.expires DESC LIMIT ?4"""
+_SEALED_BY_ROW = f"""SELECT message FROM ledger l WHERE {_OF_ORIGIN} AND expires > ?3
+AND substr({_KEY}, 1, {2 * DIGEST_BYTES}) IN (SELECT value FROM json_each(?1)) ORDER BY expires DESC LIMIT ?4"""
+"""Sealed keys have no ranges. This decrypts each key once, not once for each row of the file."""
 _BY_REASON = f"""SELECT message FROM ledger WHERE instr(?1, {opened("sha256")}) AND {_OF_ORIGIN} AND expires > ?3
 ORDER BY expires DESC LIMIT ?4"""
 _BY_NAME = f"""SELECT message FROM ledger l WHERE {_OF_ORIGIN} AND expires > ?3
@@ -177,7 +181,8 @@ def read_file(db: sqlite3.Connection, uid: str) -> FaultyFile | None:
 
 def find_by_rows(db: sqlite3.Connection, origin: str, digests: Collection[bytes], now: float) -> list[FaultyFile]:
     """The newest faulty files whose first good row is one of these."""
-    return _find(db, _BY_ROW, msgspec.json.encode({item.hex() for item in digests}).decode(), origin, now)
+    query = _SEALED_BY_ROW if cipher_of(db).is_on else _BY_ROW
+    return _find(db, query, msgspec.json.encode({item.hex() for item in digests}).decode(), origin, now)
 
 
 def find_by_name(db: sqlite3.Connection, origin: str, name: str, now: float) -> list[FaultyFile]:

@@ -12,7 +12,7 @@ from msgspec import Struct
 from esb.config.model import ReplySpec
 from esb.plugin.interfaces import Reply
 from esb.plugin.remote_steps import ROUTE_PREFIX, Answer, requested_route
-from esb.store.encryption.statements import any_form
+from esb.store.encryption.statements import any_form, opened
 from esb.store.outbox import idempotency, step_requests
 from esb.store.outbox.accounting import WAITING_STATES
 from esb.store.outbox.rows import END_SEVERITY, HELD_STATES, fingerprint
@@ -37,7 +37,8 @@ OR EXISTS (SELECT 1 FROM delivery WHERE message = down.id AND target = :target A
 AND ended_at IS NULL)
 LIMIT 1"""
 """Something is still to be planned, waits for other messages, or is on its way to the target."""
-_CAME_TO = f"""{_DOWN} SELECT d.state, min(d.error) FROM down CROSS JOIN delivery d ON d.message = down.id
+_CAME_TO = f"""{_DOWN} SELECT d.state, min({opened("d.error")})
+FROM down CROSS JOIN delivery d ON d.message = down.id
 WHERE d.target = :target AND d.nr < {FIRST_REQUEST_NR} GROUP BY d.state"""
 _SET_ASIDE = f"""{_DOWN} SELECT state, reason FROM down WHERE (state IN ('quarantined', 'unmatched')
 OR (state = 'dead' AND route = :route))

@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 from esb.message.topic_names import TOPIC_PREFIX
-from esb.store.encryption.sealing import stored_forms
+from esb.store.encryption.sealing import key_forms
 from esb.store.outbox import repairs
 from esb.store.outbox.accounting import HOUR_S, ORIGIN_ENTRIES, WAITING_STATES, AccountingEntries, hour_of
 from esb.store.outbox.rows import (
@@ -187,7 +187,7 @@ RunTransaction = Callable[[Callable[[Transaction], Any]], Awaitable[Any]]
 
 def delete_keyed(db: sqlite3.Connection, rows: Iterable[tuple[str, str, int]]) -> None:
     """Deletes business keys from the index: value, name and message."""
-    forms = [(form, name, message) for value, name, message in rows for form in stored_forms(db, value)]
+    forms = [(form, name, message) for value, name, message in rows for form in key_forms(db, value)]
     db.executemany("DELETE FROM keyed WHERE value = ? AND name = ? AND message = ?", forms)
 
 

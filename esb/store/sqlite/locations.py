@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from esb.errors import StoreError
-from esb.store.sqlite.open_checks import DATABASE_NAME
+from esb.store.sqlite.open_checks import DATABASE_NAME, check_store_keys, find_store_cipher
 
 SOCKET_NAME = "admin.sock"
 MAX_SOCKET_PATH_BYTES = 107
@@ -78,3 +78,9 @@ def are_bodies_locked(bodies: Path) -> bool:
     finally:
         os.close(descriptor)
     return False
+
+
+def check_bus_keys(stores: Path, data: Path) -> None:
+    """Raises StoreKeyMissing when a store in a data folder or a backup needs a key that the bus of `data` lacks."""
+    for folder in find_stores(stores).values():
+        check_store_keys(folder / DATABASE_NAME, *find_store_cipher(data))

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.encryption import encrypting
 from support.waiting import until
 
 from esb.admin.api.http_api import create_control_bus
@@ -77,9 +78,15 @@ async def test_an_edited_body_is_sent_whole(tmp_path: Path, kind: str, is_replay
         assert bus.targets["erp"].bodies == [EDITED]
 
 
-@pytest.mark.parametrize(("config", "through"), [(UNREAD, "now"), (READ, "now"), (UNREAD, "sent")], ids=range(3))
-async def test_a_replay_does_not_send_a_damaged_body(tmp_path: Path, config: str, through: str) -> None:
-    async with open_harness(config, folder=tmp_path) as bus:
+@pytest.mark.parametrize(
+    ("config", "through", "is_encrypted"),
+    [(UNREAD, "now", False), (READ, "now", False), (UNREAD, "sent", False), (READ, "now", True)],
+    ids=range(4),
+)
+async def test_a_replay_does_not_send_a_damaged_body(
+    tmp_path: Path, config: str, through: str, is_encrypted: bool
+) -> None:
+    async with open_harness(encrypting(config, tmp_path) if is_encrypted else config, folder=tmp_path) as bus:
         await refuse(bus)
         for file in bus.bus.store.bodies.folder.iterdir():
             file.write_bytes(EDITED)

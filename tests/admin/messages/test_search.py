@@ -7,8 +7,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.encryption import NEW_KEY, OLD_KEY
 from support.http_peer import answer, peer
 from support.order_bus import command, count_rows, open_bus, prune_after, rewrite_in_version_11
+from support.waiting import until
 
 from esb import Incoming
 from esb.admin.api.http_api import create_control_bus
@@ -189,13 +191,13 @@ async def test_file_names_of_an_older_store_are_found_and_go_with_their_messages
 BODIES = {"bodies": "1", "route": "orders", "since": "2020-01-01"}
 
 
-@pytest.mark.parametrize("rows", [0, 100])
+@pytest.mark.parametrize(("rows", "keys"), [(0, ""), (100, ""), (0, OLD_KEY)])
 async def test_a_key_or_an_id_is_found_as_people_type_it(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, rows: int
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, rows: int, keys: str
 ) -> None:
     monkeypatch.setattr(message_search, "NEWEST_ROWS", rows)
     monkeypatch.setattr(message_search, "MAX_LISTED_ROWS", rows)
-    async with open_bus(tmp_path) as bus:
+    async with open_bus(tmp_path, keys=keys) as bus:
         plain, third, fourth, oil = [await send(bus, key) for key in ("4702", "P-4725-3", "p-4725-4", "O\u0308l 7")]
         named = await send(bus, "1", "470.csv")
         expected = {
@@ -206,6 +208,20 @@ async def test_a_key_or_an_id_is_found_as_people_type_it(
         }  # fmt: skip
         assert {text: await find(bus, q=text) for text in expected} == expected
         assert [search.single_hit(await ask(bus, q=text)) for text in ("p-4725-3", "öl")] == [third, None]
+
+
+async def test_a_whole_key_is_found_in_any_capitals_with_each_key_and_goes_with_its_message(tmp_path: Path) -> None:
+    sent: list[str] = []
+    for keys, value in (("", "McRoe"), (OLD_KEY, "mcrOE"), (f"{NEW_KEY},{OLD_KEY}", "MCROE")):
+        async with open_bus(tmp_path, keys=keys, retain='body = "1h", journey = "1h"') as bus:
+            sent += [await send(bus, value), await send(bus, f"{value}s")][:1]
+            for _ in range(2):
+                response = await ask(bus, q="mcroe")
+                assert (sorted(item["id"] for item in response["found"]), response["by_key"]) == (sorted(sent), True)
+                await until(lambda: not bus.bus.store.conversion.is_pending)
+            if len(sent) == 3:
+                await prune_after(bus, 2)
+                assert await count_rows(bus, "keyed") == 0
 
 
 async def test_commands_take_the_part_of_an_id_that_only_one_message_has(tmp_path: Path) -> None:
