@@ -38,7 +38,8 @@ class Keycloak:
         return _ask(Request(f"{self.endpoints}/{endpoint}", body))
 
     def token(self, client: str, scope: str = "") -> str:
-        return str(self.post("token", client, grant_type="client_credentials", scope=scope)["access_token"])
+        asked = {"scope": scope} if scope else {}  # it refuses an empty one
+        return str(self.post("token", client, grant_type="client_credentials", **asked)["access_token"])
 
     def administer(self, method: str, path: str, body: Any = None) -> Any:
         """Calls the admin API below `/admin/realms`."""
