@@ -32,7 +32,8 @@ class Variant(Struct, frozen=True, kw_only=True):
 
 
 def with_jwt() -> Variant:
-    """One token with RS256 and twelve claims, which are stored with each message."""
+    """One token with RS256 and twelve claims, which are stored with each message. Its signature is checked once,
+    and then it is found in the cache, as for a client that keeps its token until that ends."""
     key, now = jwk.RSAKey.generate_key(2048, {"kid": "bench"}), int(time.time())
     claims = {
         "iss": "https://login.example.org/realms/plant", "aud": ["orders-api", "account"], "azp": "shop",

@@ -60,14 +60,13 @@ class CallerLimits:
         self._name = name
         self._spec = spec
         self._slots = slots
-        self._allowance = allowance = allowance_of(spec)
+        self._allowance = allowance_of(spec)
         # The clocks of two workers differ when the machine's clock was set between their starts.
         self._now: Callable[[], float] = time.time if isinstance(clock, SystemClock) else clock.now
         self._zone = zone
         self._day, self._day_begins, self._day_ends = 0, 0.0, 0.0
         self._logged_at = dict.fromkeys(("A630", "A631", "A633"), -math.inf)
         self._policy = ", ".join(spec.limit_policies)
-        self._count = max(1, int(allowance.burst))
 
     def _today(self, now: float) -> int:
         if not self._day_begins <= now < self._day_ends:
@@ -120,22 +119,12 @@ class CallerLimits:
             log.warning("%s: %s %s", self._name, code, text, extra={"component": self._name})
 
     def headers(self, grant: Grant) -> dict[str, str]:
-        """`RateLimit` and `RateLimit-Policy`, and the three older headers for the limit of which least is left."""
+        """`RateLimit` and `RateLimit-Policy`."""
         allowance, state = self._allowance, ""
-        size = left = reset = 0
         if allowance.rate:
-            size, left = self._count, int(grant.tokens + 1e-4)
+            left = int(grant.tokens + 1e-4)
             reset = math.ceil(((allowance.burst if left else 1.0) - grant.tokens) / allowance.rate)
             state = f'"rate";r={left};t={reset}'
         if allowance.quota:
-            seconds = math.ceil(self._day_ends - self._now())
-            state = f'{state}{state and ", "}"day";r={grant.quota};t={seconds}'
-            if not allowance.rate or grant.quota <= left:
-                size, left, reset = allowance.quota, grant.quota, seconds
-        return {
-            "RateLimit-Policy": self._policy,
-            "RateLimit": state,
-            "RateLimit-Limit": str(size),
-            "RateLimit-Remaining": str(left),
-            "RateLimit-Reset": str(reset),
-        }
+            state = f'{state}{state and ", "}"day";r={grant.quota};t={math.ceil(self._day_ends - self._now())}'
+        return {"RateLimit-Policy": self._policy, "RateLimit": state}

@@ -12,7 +12,7 @@ from typing import Any, Final, Generic
 
 from msgspec.structs import replace
 
-from esb.errors import DeliveryError, MessageError, Refusal, StoreError, describe
+from esb.errors import DeliveryError, MessageError, OverLimit, Refusal, StoreError, describe
 from esb.network.broker_session import BrokerSession, Item
 from esb.plugin.interfaces import Accept, Accepted, Context, Incoming, PipelinedAccept
 
@@ -277,7 +277,8 @@ class _Flow(Generic[Item]):
             [outcome] = await self._accept.many([message])
             if not isinstance(outcome, Refusal | StoreError):
                 return isinstance(outcome, Accepted)
-            self._context.health("down", f"{self._name} is not read until there is room: {outcome}")
+            if not isinstance(outcome, OverLimit):
+                self._context.health("down", f"{self._name} is not read until there is room: {outcome}")
             await self._context.clock.sleep(RETRY_DELAY_S)
 
     async def _finish(self, reader: asyncio.Future[None]) -> None:

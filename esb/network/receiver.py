@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import NamedTuple
 
-from esb.errors import EsbError, describe
+from esb.errors import EsbError, OverLimit, describe
 from esb.network.connection import Connection
 from esb.network.frames import BrokenFrame
 from esb.plugin.interfaces import Accept, Context
@@ -54,6 +54,8 @@ class Receiver:
                 describe(error),
                 extra={"component": self._context.name},
             )
+        except OverLimit:
+            pass  # the limit has logged it, and only this sender must wait
         except Exception as error:  # the sender gets no answer, and repeats its message
             self.report(f"a message of {connection.peer} was not accepted: {describe(error)}")
             if not isinstance(error, EsbError):

@@ -13,7 +13,7 @@ from msgspec import UNSET, Struct, UnsetType, field
 from msgspec.structs import force_setattr
 
 from esb.clock import Clock
-from esb.errors import ScopeMissing
+from esb.errors import Problem, ScopeMissing
 from esb.keys import Keys, parse_keys
 from esb.message.message import Message
 from esb.plugin.callers import ANONYMOUS, Caller, Credentials
@@ -152,6 +152,10 @@ class Services(Protocol):
     async def authenticate(
         self, component: str, auth: Auth, credentials: Credentials, scopes: Collection[str], is_tentative: bool, /
     ) -> Caller: ...
+
+    async def report_login(
+        self, component: str, address: str, refusal: Problem | None, user: str | None, /
+    ) -> None: ...
 
     def count_connections(self, component: str, change: int, /) -> None: ...
 
@@ -330,6 +334,11 @@ class Context(Struct, frozen=True, kw_only=True):
         if scopes:
             raise ScopeMissing("a sender without a login", list(scopes))
         return ANONYMOUS
+
+    async def report_login(self, address: str, refusal: Problem | None, user: str | None = None) -> None:
+        """For a source that checks a signature or a password itself, before it answers: a `refusal` is logged, counted
+        and delayed. Report each password with its `user`, also a right one. Raises TooManyRefusals."""
+        await self.services.report_login(self.name, address, refusal, user)
 
     def count_connections(self, change: int) -> None:
         """Reports that this component has opened (1) or closed (-1) a connection, for `esb status` and the metrics."""

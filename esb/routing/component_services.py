@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from esb.auth import finish_auth, for_component, open_auth
-from esb.clock import Clock
+from esb.clock import Clock, VirtualClock
 from esb.config.contracts import Contract, ContractFolder
 from esb.config.contracts.field_list import RULE_VARIABLES
 from esb.config.model import ComponentSpec, Config, Listener, SourceSpec
@@ -24,7 +24,7 @@ from esb.config.sections.expressions import MESSAGE_VARIABLES, bus_time_zone
 from esb.config.sections.lookups import expression_functions
 from esb.config.tables.decision import Decision, Rule, RuleIndex
 from esb.config.tables.lookup import Lookup
-from esb.errors import MessageError, OptionError, Rejected, Unavailable
+from esb.errors import MessageError, OptionError, Problem, Rejected, Unavailable
 from esb.expressions import Environment, ExpressionProblems, TemplateProgram
 from esb.expressions import Program as Compiled
 from esb.expressions.tree_access import refuse_repeated
@@ -196,7 +196,7 @@ class BusServices(Services):
         self.open_connections: Counter[str] = Counter()
         self.stragglers = Stragglers(self.health)
         self.auths: dict[str, Auth] = {}
-        self.gate = Gate(clock)
+        self.gate = Gate(clock, delays=not isinstance(clock, VirtualClock))
         self.subscriptions: Callable[[str], AbstractAsyncContextManager[Events]] | None = None
         self.checkpoint_writer: Callable[[str, bytes], Awaitable[None]] | None = None
         self.position_reader: Callable[[str], Awaitable[Mapping[str, int]]] | None = None
@@ -249,6 +249,9 @@ class BusServices(Services):
         self, component: str, auth: Auth, credentials: Credentials, scopes: Collection[str], is_tentative: bool, /
     ) -> Caller:
         return await self.gate.admit(component, auth, credentials, scopes, is_tentative)
+
+    async def report_login(self, component: str, address: str, refusal: Problem | None, user: str | None, /) -> None:
+        await self.gate.report_login(component, address, refusal, user)
 
     async def __aenter__(self) -> BusServices:
         self._stack.enter_context(enforce_egress(self.config.bus.egress))

@@ -13,7 +13,7 @@ from esb.config.lint.trial_open import try_open_steps
 from esb.config.lint.unencrypted_fields import UnencryptedFields
 from esb.config.model import Config
 from esb.config.sections.expressions import build_environment
-from esb.errors import Problem
+from esb.errors import ConfigError, Problem
 from esb.plugin.registry import Registry
 from esb.routing.component_services import BusServices
 
@@ -33,3 +33,11 @@ async def open_components(config: Config, registry: Registry, today: date | None
             problems += check_key_files(config)
             problems += find_unchecked_adapters(config)
         return list(dict.fromkeys(problems))
+
+
+async def require_listed_hosts(config: Config, registry: Registry) -> None:
+    """Raises ConfigError for the hosts of a configuration that its `[bus] egress` does not allow."""
+    async with BusServices(config, registry, SystemClock()) as services:
+        services.open_auths()
+        if problems := find_unlisted_hosts(config, registry, services.context):
+            raise ConfigError(problems)

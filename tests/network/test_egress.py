@@ -3,21 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
 
 import pytest
 from esb_plugins.adapters.soap.sample import WSDL
+from support.bus_process import BusProcess
 from support.dry_runs import run_command
 from support.http_peer import answer, peer
 from support.plugin_context import FakeAccept
+from support.ports import free_port
 from support.waiting import until
 
 from esb import ConfigError, EsbError, Script, Tls, Unavailable, check_egress
 from esb.admin.alerts.channels import NotSent, send_notification
 from esb.admin.alerts.notification import describe_test
 from esb.clock import SystemClock
+from esb.cluster.rabbitmq.connect import Server, check_host
 from esb.config.loader import load
 from esb.config.model import Config
 from esb.config.sections.lookups import postgres_servers
@@ -330,6 +334,30 @@ def test_the_check_reports_the_hosts_of_other_sections(tmp_path: Path, section: 
         text = f'{HEAD}[target.out]\nmemory = "out"\n{ROUTE}{section.replace("@", f"{host}:1")}'
         output = run_command("check", "-f", str(write_config(tmp_path, text, FILES)))[1]
         assert ("E680" in output) is (host == REFUSED), output
+
+
+@pytest.mark.slow
+async def test_check_and_plan_report_each_host_of_the_broker_and_of_targets(tmp_path: Path) -> None:
+    head = HEAD.replace("[defaults]", f'http = "{ALLOWED}:{(port := free_port())}"\n[defaults]')
+    route = ROUTE.replace('memory = "a"', 'http = "POST /a"')
+    write_config(tmp_path, f'{head}[target.out]\nmemory = "out"\n{route}', FILES)
+    async with BusProcess(tmp_path).running(port):
+        head = head.replace("[defaults]", f'broker = "amqps://{ALLOWED}:1,{REFUSED}/plant"\n[defaults]')
+        file = write_config(tmp_path, f'{head}[target.out]\nhttp = "PUT http://{REFUSED}:1/"\n{route}', FILES)
+        for command in ("check", "plan"):
+            status, output = await asyncio.to_thread(run_command, command, "-f", str(file))
+            hosts = sorted(re.findall(r"E680 .*?(\S+) is not in", output))
+            assert (bool(status), hosts) == (True, [f"{REFUSED}:1", f"{REFUSED}:5671"]), output
+
+
+async def test_the_broker_of_the_bus_is_called_only_at_a_listed_host() -> None:
+    async with closing_server() as (port, seen):
+        server = Server([(REFUSED, port), (ALLOWED, port)], 10)
+        with enforce_egress([ALLOWED]):
+            assert "D680" in await check_host(server, 0)
+            assert seen == []
+            assert "D680" not in await check_host(server, 1)
+            assert seen
 
 
 async def test_a_bus_neither_starts_with_an_unlisted_host_nor_applies_one() -> None:

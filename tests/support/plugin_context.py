@@ -53,7 +53,8 @@ class FakeServices:
         self.healths: list[tuple[str, str, str]] = []
         self.open_connections = 0
         self.stack = AsyncExitStack()
-        self.authenticate = Gate(SkippingClock()).admit
+        self.gate = Gate(SkippingClock())
+        self.authenticate, self.report_login = self.gate.admit, self.gate.report_login
         self._shared: dict[object, Any] = {}
 
     async def __aenter__(self) -> FakeServices:

@@ -26,6 +26,7 @@ from esb.ingress.topic_subscriptions import subscription_specs
 from esb.plugin.registry import Registry
 from esb.routing.dry_run.impact import DifferenceKind, Impact, impact_on
 from esb.routing.stateful.part_reader import MAX_CHUNK_PARTS
+from esb.routing.trial_components import require_listed_hosts
 from esb.store import open_reader
 from esb.store.operator.config_history import requested_plan
 from esb.store.operator.retarget import count_duplicates
@@ -124,6 +125,8 @@ def build_plan(running: PlanBasis, config: Config, registry: Registry, last: int
     """The whole response: changes, backlog, impact and hash. Raises BadMove, ConfigError and StoreError."""
     if running.config.hash != config.hash:
         require_rules(config, SystemClock().now())
+        if config.bus.egress is not None:
+            asyncio.run(require_listed_hosts(config, registry))
     files = compare_files(read_companion_files(running.config), read_companion_files(config))
     differences = [*compare_configs(running.config, config), *files]
     folders = list(find_stores(config.data_folder).values())

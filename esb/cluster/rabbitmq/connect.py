@@ -20,7 +20,8 @@ import aiormq
 from aio_pika.abc import AbstractChannel, AbstractConnection
 from msgspec import Struct
 
-from esb.errors import describe
+from esb.errors import Unavailable, describe
+from esb.network.egress import check_egress
 
 CONNECT_TIMEOUT_S = 10.0
 """Seconds for one attempt to connect, and for one reply of the broker."""
@@ -62,6 +63,10 @@ async def open_connection(server: Server, number: int, name: str) -> AbstractCon
     """Connects to one host of the cluster: `number` modulo the number of hosts. Raises one of CONNECTION_ERRORS,
     TimeoutError."""
     host, port = server.hosts[number % len(server.hosts)]
+    try:
+        check_egress(host, port)
+    except Unavailable as error:
+        raise ConnectionError(f"{error.code} {error}") from None
     return await aio_pika.connect(
         host=host,
         port=port,

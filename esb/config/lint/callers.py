@@ -13,13 +13,17 @@ _SCOPE: Final = re.compile(r"[!#-\[\]-~]+")
 
 
 def check_callers(config: Config, source: SourceSpec, diagnostics: Diagnostics) -> None:
-    """A source of another author may use `auth` without declaring that."""
+    """A source of another author may use `auth` without declaring that. API keys at a source that ignores them are
+    only a warning, because such configurations are in use."""
     prefix, auth = message_prefix(source.place), config.auth.get(source.auth or "")
     if "callers" not in source.traits:
-        is_inbound = auth is not None and auth.checks_callers and {"http", "login"}.isdisjoint(source.traits)
-        if is_inbound and source.component.trusted:
+        is_inbound = {"http", "login"}.isdisjoint(source.traits)
+        if auth is not None and auth.checks_callers and is_inbound and source.component.trusted:
             message = f"{prefix}the source {source.component.name} does not check senders, so auth has no effect"
-            diagnostics.warn((*source.place, "auth"), "W611", message, "remove auth")
+            if auth.kind == "api-key":
+                diagnostics.warn((*source.place, "auth"), "W611", message, "remove auth")
+            else:
+                diagnostics.add((*source.place, "auth"), "E610", message, "remove auth")
         return
     scopes, place = source.option("scopes") or (), (*source.place, "scopes")
     if scopes and source.auth is None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Final
@@ -98,6 +99,9 @@ def _of_sections(config: Config) -> Iterator[tuple[Place, Remote]]:
             key = place[-2] if isinstance(place[-1], int) else place[-1]
             if key in keys and "://" in str(value):
                 yield place, Remote.of_url(str(value))
+    scheme, _, rest = config.bus.broker.partition("://")
+    for address in filter(None, re.split("[/?]", rest)[0].rpartition("@")[2].split(",")):
+        yield ("bus", "broker"), Remote.of_url(f"{scheme}://{address}")
     for name, channel in config.channels.items():
         if channel.pagerduty is not None and channel.url is None:
             yield ("notify", name, "pagerduty"), Remote.of_url(PAGERDUTY_URL)

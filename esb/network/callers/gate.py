@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Hashable
 from typing import Final
 
 from esb.clock import Clock
-from esb.errors import Busy, EsbError, NoCredentials, ScopeMissing, TooManyRefusals, Unauthorized
+from esb.errors import Busy, EsbError, NoCredentials, Problem, ScopeMissing, TooManyRefusals, Unauthorized
 from esb.network.callers.slowdown import MAX_WAIT_S, REFUSAL_DELAY_S, Slowdown
 from esb.plugin.callers import Caller, Credentials
 from esb.plugin.context import Auth
@@ -26,14 +26,16 @@ _TOO_MANY: Final = "too many refused logins from this address"
 
 class Gate:
     """One for all sources of a process. `refusals` are counted for each route since the start; `count_refusal` gets
-    the route and the code of each, `journal_refusal` also the address and the reason."""
+    the route and the code of each, `journal_refusal` also the address and the reason. Without `delays` a refusal is
+    answered at once: the clock of a test stands still."""
 
-    def __init__(self, clock: Clock) -> None:
+    def __init__(self, clock: Clock, *, delays: bool = True) -> None:
         self.refusals: Counter[str] = Counter()
         self.count_refusal: Callable[[str, str], None] = lambda route, code: None
         self.journal_refusal: Callable[[str, str, str, str], None] = lambda route, code, address, reason: None
         self._clock = clock
-        self._slowdown = Slowdown(clock, REFUSAL_DELAY_S)
+        self._delay_s = REFUSAL_DELAY_S if delays else 0.0
+        self._slowdown = Slowdown(clock, self._delay_s)
         self._outages: dict[str, tuple[str, float]] = {}
         self._logged: dict[str, tuple[float, int]] = {}
 
@@ -67,6 +69,22 @@ class Gate:
             raise
         return caller
 
+    async def report_login(self, component: str, address: str, refusal: Problem | None, user: str | None) -> None:
+        """Implements `Context.report_login`. A password has the rules of Basic."""
+        if user is not None:
+            guessed = (component, address, hash(user))
+            try:
+                wait = self._require_short_wait(guessed)
+            except TooManyRefusals as error:
+                self._record(component, address, error.code, str(error))
+                raise
+            if refusal is not None:
+                self._slowdown.charge(guessed)
+            elif wait:
+                await self._clock.sleep(wait)
+        if refusal is not None:
+            await self._delay(component, address, refusal.code, refusal.message)
+
     async def _withhold_guesses(self, auth: Auth, credentials: Credentials) -> Caller:
         """A password can be guessed. So after wrong ones for a user at an address the right one waits too, and beyond
         the longest wait both get the same answer."""
@@ -92,13 +110,16 @@ class Gate:
                 self._record(component, address, "A312", str(refusal))
         elif not isinstance(refusal, Unauthorized):
             self._record(component, address, refusal.code, str(refusal))
-        elif (wait := self._slowdown.wait_of(address)) >= MAX_WAIT_S:
-            self._record(component, address, TooManyRefusals.code, f"too many refused logins; this one: {refusal}")
-            raise TooManyRefusals(_TOO_MANY, retry_after=MAX_WAIT_S) from None
         else:
-            self._slowdown.charge(address)
-            self._record(component, address, "A312", str(refusal))
-            await self._clock.sleep(wait + REFUSAL_DELAY_S)
+            await self._delay(component, address, "A312", str(refusal))
+
+    async def _delay(self, component: str, address: str, code: str, reason: str) -> None:
+        if (wait := self._slowdown.wait_of(address)) >= MAX_WAIT_S:
+            self._record(component, address, TooManyRefusals.code, f"too many refused logins; this one: {reason}")
+            raise TooManyRefusals(_TOO_MANY, retry_after=MAX_WAIT_S) from None
+        self._slowdown.charge(address)
+        self._record(component, address, code, reason)
+        await self._clock.sleep(wait + self._delay_s)
 
     def _require_short_wait(self, user: Hashable) -> float:
         if (wait := self._slowdown.wait_of(user)) >= MAX_WAIT_S:

@@ -12,7 +12,7 @@ from aiohttp import web
 from esb_plugins.adapters.http.problems import RequestRefused
 from esb_plugins.adapters.http.server import ServerConnection
 
-from esb import Busy, Caller, Context, Credentials, NoCredentials, ScopeMissing, TooManyRefusals, Unauthorized
+from esb import Busy, Caller, Context, Credentials, NoCredentials, Problem, ScopeMissing, TooManyRefusals, Unauthorized
 
 _BASIC_CHALLENGE: Final = 'Basic realm="esb", charset="UTF-8"'
 
@@ -40,8 +40,14 @@ class Login:
             headers = {"WWW-Authenticate": challenge} if credentials.bearer else {}
             raise RequestRefused(error.code, str(error), headers=headers) from error
         except TooManyRefusals as error:
-            headers = {"Retry-After": str(math.ceil(error.retry_after))}
-            raise RequestRefused(error.code, str(error), headers=headers) from error
+            raise _too_many(error) from error
+
+    async def report(self, address: str, refusal: Problem | None, user: str | None = None) -> None:
+        """`Context.report_login`. Raises RequestRefused."""
+        try:
+            await self._context.report_login(address, refusal, user)
+        except TooManyRefusals as error:
+            raise _too_many(error) from error
 
     def _challenge(self, credentials: Credentials, error: Unauthorized) -> str:
         """Clients of OAuth 2 fetch a new token when they read `invalid_token` (RFC 6750, 3.1)."""
@@ -50,6 +56,10 @@ class Login:
             return _BASIC_CHALLENGE
         is_token = credentials.bearer and schemes and "key" not in schemes and not isinstance(error, NoCredentials)
         return 'Bearer error="invalid_token"' if is_token else "Bearer"
+
+
+def _too_many(error: TooManyRefusals) -> RequestRefused:
+    return RequestRefused(error.code, str(error), headers={"Retry-After": str(math.ceil(error.retry_after))})
 
 
 def credentials_of(request: web.BaseRequest, headers: Mapping[str, str]) -> Credentials:

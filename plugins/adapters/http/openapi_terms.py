@@ -14,9 +14,6 @@ def _header(about: str, kind: str = "string", **schema: Any) -> dict[str, Any]:
 
 _LIMIT_HEADERS: Final = {
     "RateLimit": _header("For each limit: `r` messages are left, and more in `t` seconds"),
-    "RateLimit-Limit": _header("The size of the limit of which least is left", "integer"),
-    "RateLimit-Remaining": _header("The messages that are left of that limit", "integer"),
-    "RateLimit-Reset": _header("The seconds until more of that limit is left", "integer"),
 }
 _RETRY_AFTER: Final = {"Retry-After": _header("The seconds to wait", "integer")}
 _END_HEADERS: Final = {

@@ -42,6 +42,7 @@ from esb import (
     DecodeError,
     EsbError,
     Incoming,
+    Problem,
 )
 
 MAX_INLINE_FORM_BYTES: Final = 262_144
@@ -176,7 +177,7 @@ class RouteHandler:
             body = await read_body(request, self._limits)
         else:
             body = await read_whole_body(request, self._limits)
-            signed = verify_signature(rule, self._secrets(rule), headers, body, self._context.clock.now())
+            signed = await self._verify(rule, headers, body, connection.peer)
             key = key or signed
         forwarded = stored_headers(headers)
         if form and self._options.form is None:
@@ -212,6 +213,14 @@ class RouteHandler:
         except DecodeError as error:
             raise RequestRefused("A316", str(error)) from error
         return file.content, file.media_type, file.file or ""
+
+    async def _verify(self, rule: Verify, headers: Mapping[str, str], body: bytes, address: str) -> str | None:
+        """`verify_signature`. A wrong signature is a refused login."""
+        try:
+            return verify_signature(rule, self._secrets(rule), headers, body, self._context.clock.now())
+        except RequestRefused as refused:
+            await self.login.report(address, Problem(refused.code, str(refused)))
+            raise
 
     def _secrets(self, rule: Verify) -> list[str]:
         """Returns the secrets of a signature. Raises Busy when one cannot be read: the request is then neither accepted

@@ -5,9 +5,10 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import math
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, nullcontext, suppress
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, nullcontext
 from itertools import islice
 from typing import Any, Final
 
@@ -25,6 +26,7 @@ from esb import (
     DeliveryError,
     Incoming,
     MessageError,
+    OverLimit,
     Refusal,
     Rejected,
     Unauthorized,
@@ -34,6 +36,7 @@ from esb import (
 )
 
 EVERY_S: Final = 30.0
+MIN_LIMIT_PAUSE_S: Final = 1.0
 LOGIN_PAUSE_S: Final = 300.0
 """The shortest pause after a refused login, so that the account is not locked. A first refused token is only
 replaced."""
@@ -128,7 +131,7 @@ class FolderReader:
             try:
                 async with _open_session(self._options, self._context) as session:
                     was_refused = False
-                    await self._read_folder(session, accept)
+                    pause = min(pause, await self._read_folder(session, accept))
             except DeliveryError as error:
                 self._context.health("down", f"{error.code} {error}")
                 if isinstance(error, Unauthorized):
@@ -136,22 +139,28 @@ class FolderReader:
                     pause, was_refused = pause if has_new_token else max(pause, LOGIN_PAUSE_S), True
             await self._context.clock.sleep(pause)
 
-    async def _read_folder(self, session: Session, accept: Accept) -> None:
-        mailbox = session.mailbox
+    async def _read_folder(self, session: Session, accept: Accept) -> float:
+        """Returns the seconds after which the limit of the source lets the remaining mails pass; infinite if it holds
+        none back."""
+        mailbox, wait_s = session.mailbox, math.inf
         self._problems = {}
         await self._finish_deletions(session)
         waiting = await session.call(mailbox.waiting)
         self._hang_ups = Counter({uid: self._hang_ups[uid] for uid in waiting if uid in self._hang_ups})
-        with suppress(Refusal):  # later mails must not overtake mails that the bus cannot take now
+        try:
             uids = iter([uid for uid in waiting if uid not in self._hang_ups])
             while some := list(islice(uids, BATCH_MAILS)):
                 await self._read_mails(session, some, accept)
             for uid in sorted(self._hang_ups, key=self._hang_ups.__getitem__):
                 await self._read_mails(session, [uid], accept)
+        except Refusal as refusal:  # later mails must not overtake mails that the bus cannot take now
+            if isinstance(refusal, OverLimit):
+                wait_s = max(MIN_LIMIT_PAUSE_S, refusal.retry_after)
         problems = [f"mail {uid} stays: {text}" for uid, text in islice(self._problems.items(), 3)]
         if count := await session.call(mailbox.count, self._options.bad):
             problems.append(f'bad mails in the folder "{self._options.bad}": {count}{self._last_bad}')
         self._context.health("degraded" if problems else "up", "; ".join(problems))
+        return wait_s
 
     async def _finish_deletions(self, session: Session) -> None:
         begun = self._deletions
@@ -250,10 +259,13 @@ class FolderReader:
         now."""
         owners = [uid for uid, messages in mails.items() for _ in messages]
         results = await accept.many([message for messages in mails.values() for message in messages]) if mails else []
+        limited = set()
         for uid, result in zip(owners, results, strict=True):
-            if isinstance(result, Exception):
+            if isinstance(result, OverLimit):
+                limited.add(uid)
+            elif isinstance(result, Exception):
                 self._problems[uid] = describe(result)
-        stored = [uid for uid in mails if uid not in self._problems]
+        stored = [uid for uid in mails if uid not in self._problems and uid not in limited]
         if self._options.after != "mark":
             await self._begin_deletions(session, stored, is_move=self._options.after == "move")
         await self._each_if_refused(session, session.mailbox.finish, stored)

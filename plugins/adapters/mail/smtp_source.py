@@ -20,7 +20,20 @@ from esb_plugins.adapters.mail.options import MailContent, SmtpSource, refuse_au
 from esb_plugins.file_kit.unpacking import remove_stale_scratch
 from msgspec.structs import replace
 
-from esb import Accept, Context, EsbError, Incoming, MessageError, ServerTls, describe, one_line, split_address
+from esb import (
+    Accept,
+    Context,
+    EsbError,
+    Incoming,
+    MessageError,
+    OverLimit,
+    Problem,
+    ServerTls,
+    TooManyRefusals,
+    describe,
+    one_line,
+    split_address,
+)
 
 # The library logs each line that it reads, with texts and logins in it.
 logging.getLogger("mail.log").setLevel(logging.CRITICAL)
@@ -116,15 +129,26 @@ class MailPort:
         problem = self._problem or ("" if self._tls is None else self._tls.warning())
         self._context.health("degraded" if problem else "up", problem)
 
-    def check_login(self, server: SMTP, session: Session, envelope: Envelope, mechanism: str, given: Any) -> AuthResult:
+    def check_login(self, server: Any, session: Session, envelope: Envelope, mechanism: str, given: Any) -> AuthResult:
         user, password = self.options.user, self.options.password
         if user is None or password is None or not isinstance(given, LoginPassword):
             return AuthResult(success=False, handled=False)
+        server.tried_user = given.login.decode("latin-1")
         is_right = hmac.compare_digest(given.password, self._context.secret(password).encode())
         if is_right and given.login == user.encode():
             return AuthResult(success=True)
         self.report(f"a login of {_host(session)} was refused")
         return AuthResult(success=False, handled=False)
+
+    async def answer_login(self, session: Session, user: str, answer: str) -> str:
+        """Returns the answer to a checked login when it may be sent."""
+        refusal = None if session.authenticated else Problem("A312", "the user or the password is wrong")
+        try:
+            await self._context.report_login(_host(session), refusal, user)
+        except TooManyRefusals as error:
+            session.authenticated = False
+            return f"454 4.7.0 {error.code} Too many refused logins; try again later"
+        return answer
 
     async def handle_MAIL(self, server: SMTP, session: Session, envelope: Envelope, sender: str, _: list[str]) -> str:
         if self.options.user is not None and not session.authenticated:
@@ -165,6 +189,8 @@ class MailPort:
             is_large = len(envelope.original_content or b"") > LARGE_BYTES
             async with self._large_mails if is_large else nullcontext():
                 ids = await self._store(session, envelope)
+        except OverLimit as error:
+            return f"451 4.7.0 {error.code} Try again later"
         except Exception as error:  # decides the answer; after 451 the sender still has the mail
             code = error.code if isinstance(error, EsbError) else "E900"
             self.report(f"a mail of {_host(session)} was not accepted: {code} {describe(error)}")
@@ -199,8 +225,15 @@ class MailPort:
         ]
         if len(messages) == 1:
             return [(await self._accept(messages[0])).id]
+        results = list(await self._accept.many(messages))
+        limited = [at for at, result in enumerate(results) if isinstance(result, OverLimit)]
+        if limited and limited[0] and messages[0].source_id is None:
+            # A repeat would not be recognised: it would store the first messages again, and never the others.
+            rest = await self._accept.many([replace(messages[at], urgent=True) for at in limited])
+            for at, result in zip(limited, rest, strict=True):
+                results[at] = result
         ids = []
-        for result in await self._accept.many(messages):
+        for result in results:
             if isinstance(result, Exception):
                 raise result
             ids.append(result.id)
@@ -232,6 +265,7 @@ class _Connection(SMTP):
             loop=asyncio.get_running_loop(),
         )
         self.received = 0
+        self.tried_user: str | None = None
         self._port = port
         self._tail = b""
         self._arriving: MailData | None = None
@@ -281,6 +315,9 @@ class _Connection(SMTP):
             super().connection_lost(error)
 
     async def push(self, status: Any) -> None:
+        if self.tried_user is not None and self.session is not None:
+            user, self.tried_user = self.tried_user, None
+            status = await self._port.answer_login(self.session, user, status)
         if isinstance(status, str) and status.startswith("552"):
             self._note_size()
             self.received = 0

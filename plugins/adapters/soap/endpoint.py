@@ -108,7 +108,8 @@ class Endpoint:
         route, operation = find_route(list(self.routes), envelope, action or envelope.addressing("Action"))
         if route.options.operation is None and operation.name in self.stopped:
             raise Closing("the route is stopped")
-        caller = await route.login.caller(credentials_of(request, headers))
+        credentials = credentials_of(request, headers)
+        caller = await route.login.caller(credentials)
         incoming = Incoming(
             body=b"",
             headers=stored_headers(headers),
@@ -116,7 +117,8 @@ class Endpoint:
             once=idempotency_key(request, headers),
             caller=caller.id,
         )
-        incoming = await compute(route.context, size, route.incoming, envelope, operation, incoming)
+        sender = await route.identify(envelope, operation, size, credentials.address)
+        incoming = await compute(route.context, size, route.incoming, envelope, operation, incoming, sender)
         accept = self.routes.get(route)
         if accept is None:
             raise Closing("the route is stopped")

@@ -21,7 +21,7 @@ from esb import MaybeSent, Script, SourcePeer, Unavailable, Verdict
 
 LOOPBACK: Final = "127.0.0.1"
 CONNECT_ATTEMPTS, CONNECT_INTERVAL_S = 200, 0.025
-_VERDICTS: Final[Mapping[int, Verdict]] = {200: "yes", 503: "later"}
+_VERDICTS: Final[Mapping[int, Verdict]] = {200: "yes", 429: "later", 503: "later"}
 
 
 async def _play(script: Script, request: web.BaseRequest) -> web.Response:

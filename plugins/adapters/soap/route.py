@@ -24,20 +24,23 @@ from esb_plugins.adapters.soap.envelope import (
 from esb_plugins.adapters.soap.operations import Operation, Shape
 from esb_plugins.adapters.soap.options import SoapSource, check_source
 from esb_plugins.adapters.soap.responder import Responder
-from esb_plugins.adapters.soap.security import SECURITY, TokenChecker, read_security
+from esb_plugins.adapters.soap.security import SECURITY, TokenChecker, claimed_user, read_security
 from esb_plugins.adapters.soap.service import read_service
-from esb_plugins.adapters.soap.wire import Wire
+from esb_plugins.adapters.soap.wire import Wire, compute
 from esb_plugins.formats.xml.parser import Element
 
-from esb import Busy, Context, EsbError, Incoming, Invalid, MessageError
+from esb import Busy, Context, EsbError, Incoming, Invalid, MessageError, Problem
 
 MEDIA_TYPE: Final = "application/xml"
 MAX_MESSAGE_ID_CHARS: Final = 255
 _DIRECT_REPLIES: Final = ("", f"{WSA}/anonymous", f"{WSA}/none")
 
+Sender = tuple[str, Sequence[Element]]
+"""The caller, and the header blocks that are as trustworthy as the Body."""
+
 
 class SoapRoute:
-    """One route of the source `soap`. Its methods do not wait, and may run in a thread. Raises OptionError when the
+    """One route of the source `soap`. Its methods that do not wait may run in a thread. Raises OptionError when the
     options do not fit the WSDL."""
 
     def __init__(self, options: SoapSource, context: Context) -> None:
@@ -55,11 +58,24 @@ class SoapRoute:
         reference = self.options.users.get(user)
         return None if reference is None else self.context.secret(reference)
 
-    def incoming(self, envelope: Envelope, operation: Operation, request: Incoming) -> Incoming:
-        """Adds the content of the envelope to the message that HTTP has made of the request. Raises Fault, and Busy
-        when a password or a certificate cannot be read."""
+    async def identify(self, envelope: Envelope, operation: Operation, size: int, address: str) -> Sender:
+        """Checks the signature and the UsernameToken of an envelope of `size` bytes. Raises Fault, RequestRefused after
+        too many wrong ones, and Busy when a password or a certificate cannot be read."""
         self._check_understood(envelope, operation.request)
-        caller, trusted = self._authenticate(envelope)
+        if not (self.options.users or self.options.trust):
+            return self._authenticate(envelope)
+        user = claimed_user(envelope) if self.options.users else None
+        try:
+            sender = await compute(self.context, size, self._authenticate, envelope)
+        except Fault as fault:
+            await self.login.report(address, Problem("A312", fault.reason), user)
+            raise
+        await self.login.report(address, None, user)
+        return sender
+
+    def incoming(self, envelope: Envelope, operation: Operation, request: Incoming, sender: Sender) -> Incoming:
+        """Adds the content of the envelope to the message that HTTP has made of the request. Raises Fault."""
+        caller, trusted = sender
         self.responder.check_has_response(operation)
         if obstacle := self.service.bodies.obstacle(operation.request):
             hint = "correct it, or write check = false"
@@ -113,8 +129,7 @@ class SoapRoute:
                 subcodes = [f"{{{WSA}}}InvalidAddressingHeader", f"{{{WSA}}}OnlyAnonymousAddressSupported"]
                 raise Fault("Sender", "the response is only sent on the connection of the request", subcodes)
 
-    def _authenticate(self, envelope: Envelope) -> tuple[str, Sequence[Element]]:
-        """The caller, and the header blocks that are as trustworthy as the Body."""
+    def _authenticate(self, envelope: Envelope) -> Sender:
         try:
             caller, trusted = self.wire.verify(envelope)
             if self.options.users:

@@ -104,6 +104,12 @@ def read_security(envelope: Envelope, now: float, tolerance: float) -> Element:
     return found[0]
 
 
+def claimed_user(envelope: Envelope) -> str:
+    """The name in the UsernameToken, whether its password is right or not; "" without one."""
+    blocks = (block for block in envelope.blocks if block.tag == SECURITY)
+    return next((str(block.findtext(f"{USERNAME_TOKEN}/{{{WSSE}}}Username", "")) for block in blocks), "")
+
+
 def _seconds(text: str) -> float:
     try:
         moment = datetime.fromisoformat(text.strip())

@@ -14,7 +14,7 @@ from esb_plugins.adapters.sql.options import SqlSource
 from esb_plugins.adapters.sql.pages import in_time
 from esb_plugins.adapters.sql.position import read_position
 
-from esb import Accept, Busy, Context, DeliveryError, EsbError, StoreError, Unauthorized, Unavailable
+from esb import Accept, Busy, Context, DeliveryError, EsbError, OverLimit, StoreError, Unauthorized, Unavailable
 
 DEFAULT_EVERY_S: Final = 10.0
 RETRY_DELAY_S: Final = 1.0
@@ -100,7 +100,8 @@ class RowSource:
             try:
                 problem = await reader.read(database, accept, is_poll=is_poll)
             except (Busy, StoreError) as error:
-                self._context.health("degraded", f"{error.code} {error}")
+                if not isinstance(error, OverLimit):
+                    self._context.health("degraded", f"{error.code} {error}")
                 await clock.sleep(RETRY_DELAY_S)
                 continue
             self._context.health("degraded" if problem else "up", problem)

@@ -19,6 +19,7 @@ from esb import (
     EncodeError,
     Incoming,
     MessageError,
+    OverLimit,
     Problem,
     Refusal,
     Reply,
@@ -46,8 +47,9 @@ async def store_patiently(
             stored += [result for result in results if isinstance(result, Accepted)]
             messages = [item for item, end in zip(messages, results, strict=True) if isinstance(end, Exception)]
             if error := next((result for result in results if isinstance(result, Exception)), None):
-                has_waited = True
-                context.health("degraded", f"messages wait in memory: {describe(error)}")
+                if not isinstance(error, OverLimit):
+                    has_waited = True
+                    context.health("degraded", f"messages wait in memory: {describe(error)}")
                 await asyncio.sleep(RETRY_DELAY_S)
     except asyncio.CancelledError:
         text = "%s ends: %d messages and %d further bytes of %s may not be stored"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import hmac
 import json
 import re
 import ssl
@@ -15,6 +16,7 @@ from typing import Any
 
 import aiohttp
 import pytest
+from esb_plugins.adapters.soap.security import write_security, write_token
 from support.bus_process import is_open
 from support.certificates import Authority
 from support.command_bus import CommandBus
@@ -73,7 +75,6 @@ def bearer(token: str) -> dict[str, str]:
 
 @pytest.fixture(autouse=True)
 def without_delays(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(gate, "REFUSAL_DELAY_S", 0.0)
     monkeypatch.setattr(key_set, "FETCH_INTERVAL_S", 0.0)
 
 
@@ -292,6 +293,32 @@ to = ["soap"]
         assert ["B7" in repr(one) for one in bus.harness.targets["soap"].taken] == [True]
 
 
+async def test_wrong_signatures_and_username_tokens_are_refused_logins(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    text = route("hook", 'verify = { hmac = "secret:acme", header = "X-Signature" }')
+    text += """[route.orders]
+from = { soap = "contracts/orders.wsdl", operation = "PlaceOrder", responses = ["placed.xml"], users.acme = "secret:acme" }
+to = ["out"]
+"""
+    signature = hmac.digest(SECRETS["acme"].encode(), b"{}", "sha256").hex()
+    async with serving(text, tmp_path, {**FILES, "placed.xml": PLACED}) as bus:
+
+        async def statuses(password: str, signature: str) -> list[int]:
+            token = write_security(write_token("acme", password, 0, digest=False), is_mandatory=False).decode()
+            called = await bus.call("/orders", {"Content-Type": "text/xml"}, envelope(ORDER, header=token))
+            return [called, await bus.call("/hook", {"X-Signature": signature})]
+
+        assert await statuses(SECRETS["acme"], signature) == [200, 202]
+        assert await statuses("guess", "guess") == [500, 401]
+        assert bus.harness.bus.services.gate.refusals == {"orders": 1, "hook": 1}
+        assert re.findall(r"login from 127.0.0.1 refused: (A\d+)", caplog.text) == ["A312", "A318"]
+        assert "guess" not in caplog.text
+        monkeypatch.setattr(gate, "MAX_WAIT_S", 0.0)
+        assert await statuses("guess", "guess") == [429, 429]
+        assert await statuses(SECRETS["acme"], signature) == [429, 202]
+
+
 async def test_a_user_that_a_new_configuration_removes_is_refused_at_once(tmp_path: Path) -> None:
     async with serving('auth.basic.users.acme = "secret:acme"\n' + route("orders", 'auth = "basic"'), tmp_path) as bus:
         assert await bus.call("/orders", BASIC) == 202
@@ -355,6 +382,7 @@ async def test_claims_are_the_same_after_a_restart_in_a_replay_and_in_a_plan(
         ('auth.a.plugin = "none"', "no plugin has an authenticator"),
         ('auth.a.certificates.a = "CN=a"\n' + route("r", 'auth = "a"'), "does not ask for client certificates"),
         ('auth.a.api-key = "file:k"\n' + route("r", 'auth = "a", scopes = ["a"]'), "no caller of [auth.a] has scopes"),
+        ('auth.a.users.a = "secret:acme"\nroute.r = { from = { mllp = ":1", auth = "a" }, to = ["out"] }', "no effect"),
         (route("r", 'scopes = ["a"]'), "only a caller that logs in"),
         (route("r", 'scopes = ["a b"]'), "is no scope"),
     ],

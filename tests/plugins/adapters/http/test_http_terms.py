@@ -122,17 +122,14 @@ async def test_each_response_has_the_limits_and_after_retry_after_the_caller_get
         assert terms(await client.post("/limited")) == {
             "RateLimit-Policy": '"rate";q=2;w=60, "day";q=100;w=86400',
             "RateLimit": '"rate";r=1;t=30, "day";r=99;t=43200',
-            "RateLimit-Limit": "2",
-            "RateLimit-Remaining": "1",
-            "RateLimit-Reset": "30",
         }
         invalid = await client.post("/limited", body="garbage")
         assert (invalid.status, invalid.headers["RateLimit"]) == (422, '"rate";r=0;t=30, "day";r=99;t=43200')
         client.bus.clock.advance(0.6)
         refused = await client.post("/limited")
         assert (refused.status, (await refused.json(content_type=None))["code"]) == (429, "A630")
-        assert refused.headers["Retry-After"] == refused.headers["RateLimit-Reset"] == "30"
-        assert (await client.post("/limited", "bob", Connection="close")).headers["RateLimit-Remaining"] == "1"
+        assert (refused.headers["Retry-After"], refused.headers["RateLimit"][:15]) == ("30", '"rate";r=0;t=30')
+        assert (await client.post("/limited", "bob", Connection="close")).headers["RateLimit"][:11] == '"rate";r=1;'
         client.bus.clock.advance(30)
         assert (await client.post("/limited")).status == 202
         assert terms(await client.post("/free")) == {}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import re
 import smtplib
 import ssl
 from collections.abc import AsyncIterator
@@ -15,12 +16,16 @@ import pytest
 import uvloop
 from esb_plugins.adapters.mail import SMTP_SOURCE
 from esb_plugins.adapters.mail.mail_data import MailData
+from support.bus_process import is_open
 from support.certificates import Authority
 from support.mails import mail_with, zip_with
 from support.plugin_context import FakeAccept, FakeServices, make_context, options_of, running
+from support.ports import free_port
 from support.waiting import until
 
 from esb import Busy, Invalid, StoreError
+from esb.network.callers import gate
+from esb.testing.harness import open_harness
 
 
 @asynccontextmanager
@@ -202,3 +207,28 @@ async def test_match_chooses_among_the_files_of_an_archive_and_the_others_are_na
     assert [about["left_out"][-1] for about in taken.values()] == [
         "day.zip/b.txt: it does not fit *.csv (option match)"
     ] * 2
+
+
+async def test_wrong_passwords_are_counted_and_after_too_many_the_right_one_must_wait(monkeypatch: Any) -> None:
+    accept, services, mail = FakeAccept(), FakeServices(secrets={"login": "right"}), mail_with({"a.csv": b"a"})
+    async with listening(accept, services, user="scanner", password="secret:login") as port:
+        assert (await send(port, mail, password="wrong"))[:3] == "535"
+        assert services.gate.refusals.total() == 2  # by PLAIN and by LOGIN
+        assert (await send(port, mail, password="right"))[:3] == "250"
+        monkeypatch.setattr(gate, "MAX_WAIT_S", 0.0)
+        assert (await send(port, mail, password="right"))[:14] == "454 4.7.0 A611"
+
+
+async def test_a_mail_whose_repeat_is_not_recognised_is_not_cut_by_the_limit() -> None:
+    address = f"127.0.0.1:{(port := free_port())}"
+    text = f"""esb = 1
+defaults.owner = "a"
+target.out.memory = "out"
+route.r = {{ from = {{ smtp = "{address}", quota = "1/d" }}, to = ["out"] }}
+"""
+    mail = re.sub(rb"(?im)^Message-ID:.*\n", b"", mail_with({"a.csv": b"a", "b.csv": b"b"}))
+    async with open_harness(text, sources=True) as bus:
+        await until(lambda: is_open(port))
+        assert [(await send(port, mail))[:3] for _ in range(2)] == ["250", "451"]
+        await bus.settled()
+        assert sorted(bus.targets["out"].bodies) == [b"a", b"b"]
