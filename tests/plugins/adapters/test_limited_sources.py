@@ -23,10 +23,12 @@ SOURCES = {
     for (kind, name), item in REGISTRY.components.items()
     if kind == "source" and item.sample is not None and item.sample.source_peer is not None
 }
+TWINS = ("eventbridge", "ftp", "smb")
+"""They hand over their messages by the code of `sqs` and `sftp`."""
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", sorted(SOURCES))
+@pytest.mark.parametrize("name", [pytest.param(name, marks=[pytest.mark.soak] * (name in TWINS)) for name in SOURCES])
 async def test_a_message_over_the_quota_is_not_confirmed_or_set_aside_and_the_bus_stays_ready(
     name: str, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -45,6 +47,7 @@ async def test_a_message_over_the_quota_is_not_confirmed_or_set_aside_and_the_bu
             return example.load(tmp_path, REGISTRY)
 
         async def is_taken(body: bytes) -> bool:
+            await until(lambda: name != "serial" or bus.services.open_connections.total())  # a closed line loses bytes
             with suppress(OSError):  # the source is still starting
                 return await peer.send(body) == "yes"
             return False
