@@ -144,7 +144,7 @@ def convert_chunk(db: sqlite3.Connection) -> Position:
     if keys:
         at = replace(at, after=keys[-1], last=last, rows=at.rows + len(keys))
     else:
-        at = Position((*at.finished, at.table), rows=at.rows, total=at.total)
+        at = Position((*at.finished, table.name), rows=at.rows, total=at.total)
     save_position(db, at)
     return at
 

@@ -22,6 +22,7 @@ from esb.store.outbox.engine_queries import stored_messages
 from esb.store.outbox.rows import DeliveryParams, Draft, add_body, add_deliveries, pack
 from esb.store.outbox.transaction import Transaction
 from esb.store.records import FIRST_REQUEST_NR, NewBody, NewDelivery
+from esb.store.sqlite.body_file import BodyFile
 
 _ROW = "SELECT message, target, nr, state, size FROM delivery WHERE id = ?"
 _NAME = "SELECT m.uid, d.target, d.nr, d.round FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"
@@ -204,7 +205,7 @@ def _redirect(transaction: Transaction, number: int, outputs: Sequence[Output], 
     ]  # fmt: skip
     if not outputs:
         return []
-    (message,) = stored_messages(transaction.db, [row], Path)
+    (message,) = stored_messages(transaction.db, [row], lambda name: BodyFile(Path(), name))  # no body is read
     draft = Draft(None, None)
     add_deliveries(draft, message, made, row, 0, NewBody(), transaction.numbers, transaction.now)
     ordering.assign_places(transaction.db, [draft])

@@ -58,7 +58,7 @@ class BodyFile(Struct, frozen=True):
                 raise self.damaged()
             if (key := find_cipher(self.folder).keys.find(key_id)) is None:
                 raise OSError(errno.ENOKEY, f"[bus] encrypt lacks its key, which has the id {key_id}")
-            body = BufferedReader(Decryptor(file, key, header, self.name, self.damaged))
+            body: BufferedReader = BufferedReader(Decryptor(file, key, header, self.name, self.damaged))
             on_error.pop_all()
         return body
 
