@@ -159,6 +159,7 @@ def with_adapter(folder: Path, name: str, address: str) -> Config:
 async def until_connected(seen: list[object], attempt: Callable[[], Awaitable[object]]) -> None:
     task = asyncio.ensure_future(attempt())
     await until(lambda: seen)
+    await asyncio.wait([task], timeout=1)  # a library that is cancelled while it connects may leave its socket open
     task.cancel()
     await asyncio.gather(task, return_exceptions=True)
 
