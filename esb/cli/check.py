@@ -15,6 +15,7 @@ from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError
 from esb.cli.terminal import print_document, print_json, print_line, print_text
 from esb.clock import SystemClock
+from esb.config.house_rules.policy_file import POLICY_NAME, has_policy
 from esb.config.house_rules.verdict import check_rules
 from esb.config.lint.review_days import check_review_days, check_source_sunsets
 from esb.config.loader import load_with_problems
@@ -64,6 +65,7 @@ def check(named: Path | None, file: Path | None, as_json: bool, code: str | None
         raise SystemExit(2)
     if not as_json and config is not None:
         parts = f"{counted(len(config.routes), 'route')}, {counted(len(config.targets), 'target')}"
+        parts += f", checked against {POLICY_NAME}" if has_policy(config) else ""
         print_line(f"{path}: {parts}, no errors", err=True)
 
 

@@ -10,10 +10,11 @@ from pathlib import Path
 
 from esb.cluster.workers.retired_stores import RETIRED_FOLDER
 from esb.config.model import Config
-from esb.errors import StoreError
+from esb.errors import StoreError, StoreLocked
 from esb.runtime.bus import Bus
 from esb.store import open_reader
 from esb.store.operator import config_history, draft_transfer
+from esb.store.operator.journal_offline import chain_offline
 from esb.store.sqlite.locations import find_stores
 from esb.store.sqlite.open_checks import DATABASE_NAME
 
@@ -24,10 +25,22 @@ async def import_history(bus: Bus) -> None:
     """Copies the newer history and the signatures from the stores of other workers, which exist after a change of their
     number."""
     folder = bus.cluster.workers.folder
+    await asyncio.to_thread(chain_retired_stores, folder)
     known = await bus.store.query(config_history.read_last_change)
     for found in await asyncio.to_thread(_read_other_histories, folder, bus.config, known):
         if found.actions:
             await bus.store.write(partial(config_history.import_changes, found=found))
+
+
+def chain_retired_stores(data: Path) -> None:
+    """Brings the journals of former workers into a hash chain: no worker opens their stores again."""
+    for file in (data / RETIRED_FOLDER).glob(f"*/{DATABASE_NAME}"):
+        try:
+            chain_offline(file.parent)
+        except StoreLocked:
+            continue  # another worker does it
+        except StoreError as error:
+            log.warning("the journal in %s gets no hash chain: %s", file.parent, error)
 
 
 def _read_other_histories(

@@ -22,9 +22,10 @@ REQUEST_REFUSED: Final = "refused request"
 UNKNOWN_ACTOR: Final = "unknown"
 PERIOD_S: Final = 3600.0
 MAX_RECORDS: Final = 20
-"""Records of one kind and one actor in a period. Each actor has its own, so that a flood hides nobody else."""
+"""Records of one kind and one actor in a row; each period gives one back. Each actor has its own, so that a flood hides
+nobody else."""
 MAX_ACTORS: Final = 50
-"""Further actors of a period share the records of the unknown one."""
+"""Further actors at a time share the records of the unknown one."""
 MAX_TEXT_CHARS: Final = 200
 
 WriteAction = Callable[[OperatorAction, str], Awaitable[None]]
@@ -32,24 +33,33 @@ WriteAction = Callable[[OperatorAction, str], Awaitable[None]]
 
 
 class RefusalJournal:
-    """Records the first refusals of a period one by one, and the number of the others when the period ends."""
+    """Records the first refusals one by one, and the number of the others when their period ends."""
 
     def __init__(self, write: WriteAction, clock: Clock) -> None:
         self._write = write
         self._clock = clock
         self._counts: Counter[tuple[str, str]] = Counter()
+        self._restored_at: dict[tuple[str, str], float] = {}
+        """When each actor has all of its records again."""
         self._waiting: list[tuple[OperatorAction, str]] = []
         self._period_end = 0.0
         self._has_work = asyncio.Event()
 
     def add(self, what: str, actor: str, object: str, why: str) -> None:
         """Notes a refusal. It is written in the background, or by `flush`."""
+        now = self._clock.now()
         if not self._counts:
-            self._period_end = self._clock.now() + PERIOD_S
-        key = (what, actor if (what, actor) in self._counts or len(self._counts) < MAX_ACTORS else UNKNOWN_ACTOR)
-        self._counts[key] += 1
-        if self._counts[key] <= MAX_RECORDS:
-            more = "; further ones are only counted for up to an hour" if self._counts[key] == MAX_RECORDS else ""
+            self._period_end = now + PERIOD_S
+            self._restored_at = {key: at for key, at in self._restored_at.items() if at > now}
+            self._has_work.set()
+        known = self._restored_at
+        key = (what, actor if (what, actor) in known or len(known) < MAX_ACTORS else UNKNOWN_ACTOR)
+        restored_at = max(known.get(key, now), now)
+        left = MAX_RECORDS - round((restored_at - now) / PERIOD_S)
+        self._counts[key] += left <= 0
+        if left > 0:
+            known[key] = restored_at + PERIOD_S
+            more = "; further ones are only counted for up to an hour" if left == 1 else ""
             self._waiting.append((OperatorAction(what=what, actor=_cut(actor), why=_cut(why) + more), _cut(object)))
             self._has_work.set()
 
@@ -91,9 +101,9 @@ class RefusalJournal:
         """Writes how many refusals were only counted."""
         counts, self._counts = self._counts, Counter()
         self._waiting += [
-            (OperatorAction(what=what, actor=_cut(actor), why="they were only counted"), f"{count - MAX_RECORDS} more")
+            (OperatorAction(what=what, actor=_cut(actor), why="they were only counted"), f"{count} more")
             for (what, actor), count in counts.items()
-            if count > MAX_RECORDS
+            if count
         ]
         await self.flush()
 

@@ -162,7 +162,8 @@ class StoreMaintenance:
         ):
             await self._write(partial(old_configs.delete_configs, names=names))
         age_s = max([old_records.HISTORY_S, *(max(keep.journey, keep.dead or 0.0) for keep in keeps.values())])
-        await self._repeat(partial(old_records.delete_actions, before=now - age_s), until)
+        before = now - age_s - (now - age_s) % old_records.ACTIONS_STEP_S
+        await self._repeat(partial(old_records.delete_actions, before=before), until)
 
     async def _prune_route(self, route: str, keep: RetentionTimes, now: float, until: float) -> Pruned:
         prune_bodies = partial(retention.prune_bodies, keep_sent=keep.sent_s > keep.body)

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import msgspec
 
 from esb.store.operator.config_history import LOOKUP_CHANGE
-from esb.store.operator.journal_chain import REDACT_ACTION, read_records
+from esb.store.operator.journal_chain import read_records
 from esb.store.operator.journal_gaps import MIN_AGE_S, remove_records
 from esb.store.operator.old_configs import RETAINED_CHANGES
 from esb.store.outbox.accounting import hour_of
@@ -20,6 +20,8 @@ HISTORY_S = MIN_AGE_S
 """Seconds after which the accounting keeps only sums, and actions may be deleted."""
 MIN_RETAINED_ACTIONS = 10_000
 """The newest actions stay, whatever their age."""
+ACTIONS_STEP_S = 30 * 86400.0
+"""Actions leave in steps of this time, or of a tenth of the newest, because each removal adds an action."""
 CHUNK_ACCOUNTS, CHUNK_ACTIONS = 20, 2000
 """Routes or targets, and actions, of one transaction."""
 
@@ -35,9 +37,9 @@ ON CONFLICT DO UPDATE SET n = n + excluded.n"""
 
 _IS_PLAN = "object LIKE 'plan %'"
 _IS_OLD = f"""rowid < min(
-    (SELECT max(rowid) + 1 - ? FROM action),
-    coalesce((SELECT rowid FROM action WHERE at >= ? ORDER BY rowid LIMIT 1), 1 << 62)
-) AND what <> '{REDACT_ACTION}' AND (NOT {_IS_PLAN} OR (what = '{LOOKUP_CHANGE}' AND rowid < (
+    (SELECT (max(rowid) + 1 - ?1) / max(1, ?1 / 10) * max(1, ?1 / 10) FROM action),
+    coalesce((SELECT rowid FROM action WHERE at >= ?2 ORDER BY rowid LIMIT 1), 1 << 62)
+) AND (NOT {_IS_PLAN} OR (what = '{LOOKUP_CHANGE}' AND rowid < (
     SELECT rowid FROM action WHERE {_IS_PLAN} AND what <> 'approve'
     ORDER BY rowid DESC LIMIT 1 OFFSET {RETAINED_CHANGES}
 )))"""
@@ -62,7 +64,7 @@ def merge_accounting(transaction: Transaction, accounts: Sequence[tuple[str, str
 
 def delete_actions(transaction: Transaction, before: float) -> bool:
     """Deletes a chunk of the actions before this time; True when more may be left. Changes of the configuration and
-    their signatures stay, except those that only brought other rows of a lookup database. Redactions stay too."""
+    their signatures stay, except those that only brought other rows of a lookup database."""
     old = list(read_records(transaction.db, _IS_OLD, MIN_RETAINED_ACTIONS, before, limit=CHUNK_ACTIONS))
     objects = [record.object for record in remove_records(transaction, old)] if old else []
     if plans := [name for name in objects if name.startswith("plan ")]:

@@ -7,6 +7,7 @@ import getpass
 import hashlib
 import json
 import re
+import shutil
 import sqlite3
 from contextlib import closing
 from pathlib import Path
@@ -14,11 +15,13 @@ from typing import Any
 
 import pytest
 from support.command_bus import CommandBus
+from support.releases import RELEASE_ARCHIVES, unpack_stores
 from support.store_builders import accept, opened
 from support.waiting import block_until
 
 from esb.cli import audit
 from esb.cli.audit_syslog import format_syslog
+from esb.runtime.other_stores import chain_retired_stores
 from esb.store import OperatorAction
 from esb.store.operator.dead_letters import log_action
 from esb.store.sqlite import migrations
@@ -197,6 +200,29 @@ def test_records_of_an_earlier_release_stay_and_join_the_chain(
     add_records(tmp_path / "var", 1)
     assert [(record["number"], record["actor"]) for record in exported(bus)] == [(1, "old"), (2, "old"), (3, "ann")]
     assert bus.json("audit", "verify")["intact"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("archive", RELEASE_ARCHIVES, ids=lambda archive: archive.name)
+def test_the_journals_that_a_release_has_written_stay_also_of_a_former_worker(
+    bus: CommandBus, tmp_path: Path, archive: Path
+) -> None:
+    async def start() -> None:
+        async with opened(tmp_path / "var/workers/1"):
+            await asyncio.to_thread(chain_retired_stores, tmp_path / "var")
+
+    def read_journals() -> list[Any]:
+        return [
+            [record[name] for name in ("store", "time", "actor", "what", "object", "why")] for record in exported(bus)
+        ]
+
+    stores = unpack_stores(archive, tmp_path / "old")
+    for store, place in zip(stores, ("workers/1", "retired/0-1", "retired/2-1"), strict=True):
+        shutil.copytree(store, tmp_path / "var" / place, ignore=shutil.ignore_patterns("home"))
+    before = read_journals()
+    asyncio.run(start())
+    assert (read_journals(), len({store for store, *_ in before})) == (before, 3)
+    assert sum(store["records"] for store in bus.json("audit", "verify")["stores"]) == len(before)
 
 
 def test_a_command_records_its_view_of_a_stopped_bus(bus: CommandBus, tmp_path: Path) -> None:

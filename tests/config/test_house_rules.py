@@ -108,6 +108,8 @@ def test_a_class_in_a_field_list_counts_too(tmp_path: Path) -> None:
         (RULE + WAIVER.format("2031-01-01").replace('"phi"', '"pii"'), "E251"),
         (RULE + WAIVER.format("2031-01-01").replace("it is being written", " "), "E251"),
         ("[rule", "E101"),
+        ("", "E111"),
+        ("# [rule.phi]\n[rule]", "E111"),
     ],
 )
 def test_a_faulty_policy_lets_nothing_pass(tmp_path: Path, policy: str, code: str) -> None:
@@ -139,6 +141,7 @@ def test_check_fails_and_the_configuration_cannot_waive_a_rule_itself(tmp_path: 
     (tmp_path / "policy.toml").write_text(RULE + 'severity = "warning"')
     output = bus.call("check")
     assert output.exit_code == 0 and "W870 route" in output.stdout
+    assert "2 targets, checked against policy.toml, no errors" in output.stderr
 
 
 def test_a_start_is_no_way_around_a_rule_and_an_ended_waiver_does_not_prevent_it(tmp_path: Path) -> None:

@@ -2,30 +2,17 @@
 
 from __future__ import annotations
 
-import os
-import tarfile
 from pathlib import Path
 
 import pytest
 from support.encryption import OLD_KEY, cipher_of
-from support.paths import ROOT
+from support.releases import RELEASE_ARCHIVES, unpack_stores
 
 from esb.clock import SystemClock
 from esb.store import Store, open_store
-from esb.store.sqlite.locations import find_stores
 
-ARCHIVES = sorted(Path(os.environ.get("ESB_COMPAT", ROOT.parent / "shared" / "compat")).glob("baseline_*.tar.gz"))
 VALUE = 'ä€😀 \\"q\\" <b>'.encode()
 """A part of the orders in each of these stores."""
-
-
-def unpack_stores(archive: Path, folder: Path) -> list[Path]:
-    with tarfile.open(archive) as tar:
-        for member in tar:
-            if member.isfile() and "/var/" in member.name and not member.name.endswith("/reserve"):
-                (folder / member.name).parent.mkdir(parents=True, exist_ok=True)
-                (folder / member.name).write_bytes(tar.extractfile(member).read())
-    return [store for data in folder.glob("baseline/*/var") for store in find_stores(data).values()]
 
 
 async def contents(store: Store) -> tuple[object, ...]:
@@ -39,7 +26,7 @@ def files_with_value(folder: Path) -> list[Path]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("archive", ARCHIVES, ids=lambda archive: archive.name)
+@pytest.mark.parametrize("archive", RELEASE_ARCHIVES, ids=lambda archive: archive.name)
 async def test_a_store_of_an_earlier_release_is_encrypted_and_keeps_all(tmp_path: Path, archive: Path) -> None:
     stores = unpack_stores(archive, tmp_path)
     assert (len(stores), bool(files_with_value(tmp_path))) == (3, True)

@@ -202,13 +202,34 @@ async def test_a_redaction_does_not_hide_an_earlier_change(journal: Journal) -> 
     assert await journal.fault() == (2, "changed")
 
 
-async def test_a_redacted_record_passes_retention(journal: Journal) -> None:
+async def test_a_redacted_record_passes_retention_and_its_redaction_leaves_with_it(
+    journal: Journal, tmp_path: Path
+) -> None:
     await journal.redact(2)
     await journal.store.write(partial(redact_record, row=5, object="plan b", why="(erased)", actor="dora"))
     await journal.expire()
     await journal.expire()
     progress = await journal.verify()
     assert (progress.fault, progress.redacted) == (None, [5])
+    assert rows_of(tmp_path, "SELECT object FROM action WHERE what = 'redact'") == [("record 5",)]
+
+
+@pytest.mark.parametrize("retained", [2, 40])
+async def test_retention_that_runs_often_seldom_adds_a_record_of_its_own(
+    journal: Journal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, retained: int
+) -> None:
+    """Records leave for their age, or because the newest ones have pushed them out."""
+    monkeypatch.setattr(old_records, "MIN_RETAINED_ACTIONS", retained)
+    monkeypatch.setattr(old_records, "CHUNK_ACTIONS", 100)
+    for _ in range(40):
+        await journal.add(1)
+        journal.clock.advance(86400)
+    journal.clock.advance(YEARS_S - 40 * 86400 if retained == 2 else 2 * YEARS_S)
+    for _ in range(30):
+        journal.clock.advance(86400)
+        await journal.store.run_maintenance({})
+    assert 1 <= len(rows_of(tmp_path, "SELECT 1 FROM action WHERE what = 'retention'")) <= 2
+    assert await journal.fault() is None
 
 
 async def test_changes_from_the_store_of_another_worker_join_the_chain_once(journal: Journal) -> None:

@@ -53,7 +53,7 @@ async def test_old_actions_are_deleted_except_the_newest_and_the_changes_by_peop
         clock.advance(731 * DAY)
         await store.run_maintenance({"orders": Retention(journey=Duration(800 * DAY))})
         assert rows_of(tmp_path, counts) == [("apply", 1), ("approve", 1), ("lookup", 30), ("view", 10)]
-        clock.advance(70 * DAY)
+        clock.advance(70 * DAY + old_records.ACTIONS_STEP_S)
         await store.run_maintenance({})
         assert rows_of(tmp_path, counts) == [("apply", 1), ("approve", 1), ("lookup", 21)]
         assert rows_of(tmp_path, "SELECT count(*) FROM definition") == [(23,)]

@@ -55,10 +55,11 @@ async def open_page_bus(
 
 
 @asynccontextmanager
-async def open_tab(browser: Browser, url: str, **options: Any) -> AsyncIterator[Page]:
-    """A tab for paths of this origin. Fails at its end after a request to another origin, an error of a script, or a
-    breach of the Content-Security-Policy. `options` are those of Playwright's `new_context`."""
+async def open_tab(browser: Browser, url: str, *others: str, **options: Any) -> AsyncIterator[Page]:
+    """A tab for paths of this origin. Fails at its end after a request to an origin that is not among the `others`, an
+    error of a script, or a breach of the Content-Security-Policy. `options` are those of Playwright's `new_context`."""
     faults: list[str] = []
+    origins = tuple(f"{origin}/" for origin in (url, *others))
 
     def check_console(message: ConsoleMessage) -> None:
         is_of_page = "/static/" not in message.location["url"] and "Failed to load resource" in message.text
@@ -68,7 +69,7 @@ async def open_tab(browser: Browser, url: str, **options: Any) -> AsyncIterator[
     options.setdefault("viewport", {"width": 1440, "height": 900})
     async with await browser.new_context(base_url=url, **options) as context:
         context.set_default_timeout(WAIT_MS)
-        context.on("request", lambda request: request.url.startswith(f"{url}/") or faults.append(request.url))
+        context.on("request", lambda request: request.url.startswith(origins) or faults.append(request.url))
         context.on("weberror", lambda error: faults.append(str(error.error)))
         context.on("console", check_console)
         yield await context.new_page()

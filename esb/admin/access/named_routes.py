@@ -10,14 +10,15 @@ from typing import Any
 from esb.admin.access.route_scope import ALL_ROUTES, Fields, Limit
 from esb.admin.messages.message_trace import trace_message
 from esb.admin.request_parsing import ONLY_ROUTES, Forbidden
+from esb.config.house_rules.verdict import check_rules
 from esb.config.locations import decode_companion_files, plugins_folder, read_companion_files
 from esb.config.model import Config
-from esb.config.tools.affected_routes import changed_routes
+from esb.config.tools.affected_routes import changed_routes, changed_targets, list_connections, routes_by_target
 from esb.errors import ConfigError
 from esb.plugin.registry import is_unchanged
 from esb.runtime import config_versions
 from esb.runtime.bus import Bus
-from esb.store.operator import message_keys, replay_runs
+from esb.store.operator import dead_letter_queries, message_keys, message_queries, replay_runs, waiting_queries
 
 
 def _check_route(limit: Limit, name: str) -> set[str]:
@@ -65,6 +66,23 @@ async def of_message(limit: Limit, request: Fields) -> Collection[str]:
 async def of_own_target(limit: Limit, request: Fields) -> Collection[str]:
     """An action on a target affects all routes that send to it."""
     return _check_own_target(limit, request["target"])
+
+
+async def has_other_backlog(limit: Limit, target: str) -> bool:
+    """Whether deliveries of other routes wait for a target. They stay when their route no longer sends to it."""
+    others = [
+        item.route for item in await limit.control.query(message_queries.routes) if item.route not in limit.routes
+    ]
+    return bool(
+        others and await limit.control.query(waiting_queries.open_deliveries, target=target, routes=others, limit=1)
+    )
+
+
+async def of_own_backlog(limit: Limit, request: Fields) -> Collection[str]:
+    routes = _check_own_target(limit, name := request["target"])
+    if await has_other_backlog(limit, name):
+        raise limit.refuse(f"every route whose deliveries wait for the target {name!r:.60}")
+    return routes
 
 
 async def of_shown_target(limit: Limit, request: Fields) -> None:
@@ -121,13 +139,42 @@ async def of_change(limit: Limit, request: Fields) -> Collection[str]:
     bus = limit.control.require_bus()
     if any(request.get(name) for name in ("moved", "move", "break_glass")):
         raise Forbidden("only an admin applies without signatures, or moves deliveries")
+    if bus.config.bus.canary is not None:
+        raise Forbidden("each change starts the canary anew from its file; this needs the role admin")
     config = await _load_change(bus, request)
     routes = await asyncio.to_thread(changed_routes, bus.config, config)
     if routes is None or await _differs_in_files(bus, config):
         raise Forbidden("the change on disk concerns more than routes and their targets; it needs the role admin")
     if not limit.covers(routes):
         raise limit.refuse("every route that the change on disk affects")
+    if await asyncio.to_thread(_connects_to_others, limit, bus.config, config):
+        raise Forbidden("the change on disk connects to another route, its target or a topic; it needs the role admin")
+    await _check_changed_targets(limit, changed_targets(bus.config, config))
+    errors = (await asyncio.to_thread(check_rules, config, bus.clock.now())).errors
+    if errors and config.hash != bus.config.hash:  # their texts may be about any route
+        raise Forbidden("the configuration on disk does not pass policy.toml; esb check shows why")
     return routes
+
+
+def _connects_to_others(limit: Limit, before: Config, after: Config) -> bool:
+    """Whether the caller's routes begin to use a topic, another route, or a target of another route."""
+    old, new = (
+        list_connections(config, [name for name in config.routes if limit.covers([name])]) for config in (before, after)
+    )
+    senders = routes_by_target(after)
+    return not all(
+        kind in ("route", "target") and limit.covers([name] if kind == "route" else senders[name])
+        for kind, name in new - old
+    )
+
+
+async def _check_changed_targets(limit: Limit, targets: Collection[str]) -> None:
+    """Waiting and held deliveries go to the new address of their target, whichever route has made them."""
+    held = await limit.control.query(dead_letter_queries.count_held_deliveries)
+    mixed = {target for route, target, _, count in held if count and route not in limit.routes}
+    for name in targets:
+        if name in mixed or await has_other_backlog(limit, name):
+            raise limit.refuse(f"every route that has deliveries for the target {name!r:.60}")
 
 
 async def _load_change(bus: Bus, request: Fields) -> Config:

@@ -1,16 +1,28 @@
-"""Removes the entries of other routes from responses."""
+"""Removes the entries of other routes from responses. Of a response about the whole bus, or about a shared target, only
+the fields that are named here remain."""
 
 from __future__ import annotations
 
 from collections import Counter
 from typing import Any, Final
 
-from esb.admin.access.named_routes import covers_replay, read_routes
-from esb.admin.access.route_scope import Fields, Limit
+from esb.admin.access.named_routes import covers_replay, has_other_backlog, read_routes
+from esb.admin.access.route_scope import ALL_ROUTES, Fields, Limit
 from esb.store.operator import dead_letter_queries, part_activity, replay_runs
 
 _OF_ROUTE: Final = frozenset({"route", "source", "drift", "review", "subscription"})
 """Kinds of components whose name begins with a route's name."""
+_STATUS_FIELDS: Final = (
+    "bus", "running", "started", "accepting", "table", "hash", "totals_balance", "nodes", "queues_gone",
+    "log_lines_lost", "disk_free",
+)  # fmt: skip
+_CONFIG_FIELDS: Final = (
+    "hash", "file", "environment", "reload", "approve", "approvers", "routes", "targets", "changed", "alarm"
+)  # fmt: skip
+_PLAN_FIELDS: Final = (
+    "running", "wanted", "hash", "changes", "next", "exact", "waiting", "begins", "events", "as_planned", "impact",
+    "refused", "moved", "stable", "signed",
+)  # fmt: skip
 
 
 def _shows_component(limit: Limit, component: str) -> bool:
@@ -41,16 +53,19 @@ def _of_components(limit: Limit, entries: list[Fields], field: str) -> list[Fiel
     return [item for item in entries if _shows_component(limit, item[field])]
 
 
+async def in_health(limit: Limit, request: Fields, response: Fields) -> Fields:
+    return _only(response, "state", "bus")
+
+
 async def in_status(limit: Limit, request: Fields, response: Fields) -> Fields:
-    """A list that is not named here is emptied."""
     return {
-        **{name: [] if isinstance(value, list) else value for name, value in response.items()},
+        **_only(response, *_STATUS_FIELDS),
+        **{name: [] for name in ("probes", "connections", "compared")},
         **{name: _of_routes(limit, response[name]) for name in ("routes", "held")},
         **{name: _of_routes(limit, response[name], "route") for name in ("rounds", "subscriptions", "lags")},
         "targets": _of_targets(limit, response["targets"]),
         "problems": _of_components(limit, response["problems"], "component"),
         "alerts": [{**item, "also": []} for item in response["alerts"] if _shows_incident(limit, item)],
-        "nodes": response["nodes"],
         "canary": None,
     }
 
@@ -84,7 +99,12 @@ async def in_summary(limit: Limit, request: Fields, response: Fields) -> Fields:
 
 async def in_alerts(limit: Limit, request: Fields, response: Fields) -> Fields:
     incidents = [{**item, "also": []} for item in response["incidents"] if _shows_incident(limit, item)]
-    return {"incidents": incidents, "watched": response["watched"]}
+    watched = [
+        name
+        for name, alert in limit.control.config.alerts.items()
+        if any(map(alert.spec.covers_route, limit.routes)) or any(map(limit.shows_target, alert.spec.targets))
+    ]
+    return {"incidents": incidents, "watched": sorted(watched)}
 
 
 async def in_quality(limit: Limit, request: Fields, response: Fields) -> Fields:
@@ -92,20 +112,38 @@ async def in_quality(limit: Limit, request: Fields, response: Fields) -> Fields:
 
 
 async def in_activity(limit: Limit, request: Fields, response: Fields) -> Fields:
+    figures = _only(response, "hours", "pause", "open_circuits", "shrinkage_per_s", "backlog", "started")
     if "failed_attempts" not in response:
-        return response
-    return {**response, "failed_attempts": await _of_messages(limit, response["failed_attempts"])}
+        return figures
+    return {**figures, "failed_attempts": await _of_messages(limit, response["failed_attempts"])}
 
 
 async def in_last_answer(limit: Limit, request: Fields, response: Fields) -> Fields:
     """The attempt may be one of a route that no longer sends to the target."""
     attempts = await limit.control.query(part_activity.read_failed_attempts, request["target"], 1)
     routes = await read_routes(limit, [delivery for delivery, _ in attempts])
-    return response if limit.covers(routes.values()) else {"failed_attempts": []}
+    return {"failed_attempts": response["failed_attempts"] if limit.covers(routes.values()) else []}
+
+
+async def in_route(limit: Limit, request: Fields, response: Fields) -> Fields:
+    """The route's own settings may name other routes."""
+    senders = [name for name in response["from_routes"] if name in limit.routes]
+    return {**_only(response, "why", "sources", "steps", "cases", "to", "settings"), "from_routes": senders}
 
 
 async def in_target(limit: Limit, request: Fields, response: Fields) -> Fields:
-    return {**response, "routes": [name for name in response["routes"] if name in limit.routes]}
+    """Among the `senders`, `*` stands for other routes."""
+    return {
+        **_only(response, "kind", "main", "options", "has_probe", "members", "steps", "settings"),
+        "groups": [name for name in response["groups"] if limit.shows_target(name)],
+        "routes": [name for name in response["routes"] if name in limit.routes],
+        "senders": sorted({name if name in limit.routes else ALL_ROUTES for name in response["senders"]}),
+    }
+
+
+async def in_resumed(limit: Limit, request: Fields, response: Fields) -> Fields:
+    is_mixed = response["outdated"] and await has_other_backlog(limit, request["name"])
+    return {**_only(response, "resumed", "next"), "outdated": None if is_mixed else response["outdated"]}
 
 
 async def in_message(limit: Limit, request: Fields, response: Fields) -> Fields:
@@ -136,7 +174,7 @@ async def in_waiting(limit: Limit, request: Fields, response: Fields) -> Fields:
         for item in _of_targets(limit, response["groups"], "target")
     ]
     rounds = _of_routes(limit, response["rounds"], "route")
-    return {**response, "groups": groups, "rounds": rounds, "next": "esb status"}
+    return {**_only(response, "deliveries", "messages"), "groups": groups, "rounds": rounds, "next": "esb status"}
 
 
 async def in_replays(limit: Limit, request: Fields, response: Fields) -> Fields:
@@ -144,13 +182,31 @@ async def in_replays(limit: Limit, request: Fields, response: Fields) -> Fields:
     return {"replays": [item for item in response["replays"] if item["name"] in own]}
 
 
+async def in_config(limit: Limit, request: Fields, response: Fields) -> Fields:
+    """The remark on the files may quote any of their sections."""
+    return {**_only(response, *_CONFIG_FIELDS), "files": [], "notice": response["notice"] and "esb check has a remark"}
+
+
+async def in_history(limit: Limit, request: Fields, response: Fields) -> Fields:
+    fields = ("at", "actor", "what", "table", "before", "plan")
+    changes = [{**_only(item, *fields), "why": "", "moved": {}} for item in response["changes"]]
+    return {"running": response["running"], "changes": changes, "next": "esb plan"}
+
+
+async def in_nodes(limit: Limit, request: Fields, response: Fields) -> Fields:
+    return _only(response, "nodes", "next")
+
+
 async def in_plan(limit: Limit, request: Fields, response: Fields) -> Fields:
-    """The changes are those of own routes. `targets` are the choices for a move, which needs an admin."""
-    return {**response, "targets": []} if "targets" in response else response
+    """The changes are those of own routes. `targets` are the choices for a move, which needs an admin. An error, such
+    as a broken rule of the house, may be about any route."""
+    if "errors" in response:
+        return {"errors": ["the configuration on disk has errors; esb check shows them"]}
+    return {**_only(response, *_PLAN_FIELDS), **({"targets": []} if "targets" in response else {})}
 
 
 async def in_applied(limit: Limit, request: Fields, response: Fields) -> Fields:
-    return {**response, "back": [], "next": "esb status"}
+    return {**_only(response, "table", "before", "disk", "waiting"), "back": [], "next": "esb status"}
 
 
 async def _of_messages(limit: Limit, entries: list[Fields]) -> list[Fields]:
@@ -159,4 +215,4 @@ async def _of_messages(limit: Limit, entries: list[Fields]) -> list[Fields]:
 
 
 def _only(entry: Fields, *names: str) -> dict[str, Any]:
-    return {name: entry[name] for name in names}
+    return {name: entry[name] for name in names if name in entry}

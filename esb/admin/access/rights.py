@@ -55,6 +55,10 @@ class Principal(Struct, frozen=True, kw_only=True):
         """Whether the caller sees any route."""
         return self.has_role("viewer") or bool(self.rights)
 
+    def may(self, role: Role, right: Right, route: str) -> bool:
+        """Whether the caller has the role, or else the right for the route."""
+        return self.has_role(role) or matches(route, self.list_patterns(right))
+
     def sees_payloads_of(self, *routes: str) -> bool:
         """Whether the caller sees the payloads of these routes; without names, of any route."""
         patterns = self.list_patterns("payloads")
@@ -113,7 +117,8 @@ def require_access(principal: Principal, endpoint: Endpoint, route: str = "") ->
         raise Forbidden(f"this concerns the whole bus, and needs the role {role}")
     patterns = principal.list_patterns(*rights)
     if not (matches(route, patterns) if route else patterns):
-        raise Forbidden(f'this needs the role {role}, or the right "{rights[0]}" for the route {route}'.rstrip())
+        routes = "each route that it affects" if route == ALL_ROUTES else f"the route {route}".rstrip()
+        raise Forbidden(f'this needs the role {role}, or the right "{rights[0]}" for {routes}')
 
 
 def _limit_to_routes(principal: Principal, endpoint: Endpoint) -> dict[str, str]:

@@ -95,12 +95,16 @@ def _match_all(routes: Iterable[str], patterns: str) -> bool:
     return all(matches(route, listed) for route in routes)
 
 
+async def read_senders(control: ControlBus) -> Mapping[str, frozenset[str]]:
+    """The routes that reach each target."""
+
+    async def find() -> Mapping[str, frozenset[str]]:
+        return routes_by_target(control.config)
+
+    return await control.remember("routes by target", find)
+
+
 async def _read_limit(control: ControlBus, right: Right, patterns: str) -> Limit:
-    config = control.config
-
-    async def find_senders() -> Mapping[str, frozenset[str]]:
-        return routes_by_target(config)
-
-    known = {*config.routes, *(item.route for item in await control.query(message_queries.routes))}
+    known = {*control.config.routes, *(item.route for item in await control.query(message_queries.routes))}
     routes = frozenset(name for name in known if _match_all([name], patterns))
-    return Limit(control, right, patterns, routes, await control.remember("routes by target", find_senders))
+    return Limit(control, right, patterns, routes, await read_senders(control))

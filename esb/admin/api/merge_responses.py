@@ -7,7 +7,7 @@ from typing import Any, Final, get_args
 
 from msgspec import Struct
 
-from esb.admin.request_parsing import WITHHELD
+from esb.admin.request_parsing import WITHHELD, Forbidden
 from esb.store.operator.replay_runs import Phase
 from esb.store.outbox.positions import highest
 
@@ -42,7 +42,12 @@ def merge_responses(
     responses: Sequence[MemberResponse], absent: Sequence[AbsentMember] = (), limit: Any = None, *, alone: bool = False
 ) -> tuple[int, Any]:
     """Status and response of all members. `absent` in the response names the missing ones, `alone` says that the broker
-    was away and no other machine could be asked. A 404 counts only when no member has the object."""
+    was away and no other machine could be asked. A 404 counts only when no member has the object. Only the
+    member that has a message knows its route, so one that misses a right decides for all."""
+    if forbidden := next((item for item in responses if _is_forbidden(item)), None):
+        done = ", ".join(item.name for item in responses if item.status == 200)
+        detail = f"refused by {forbidden.name}; not refused, and so carried out for their own items, by {done}"
+        return 403, {**forbidden.answer, **({"detail": detail} if done else {})}
     successful = [
         _mark_origin(item) if len(responses) > 1 else item.answer for item in responses if 200 <= item.status < 300
     ]
@@ -59,6 +64,10 @@ def merge_responses(
     ]
     extra = {"absent": missing or None, "alone": alone or None}
     return 200, {**merged, **{name: item for name, item in extra.items() if item}}
+
+
+def _is_forbidden(item: MemberResponse) -> bool:
+    return item.status == 403 and isinstance(item.answer, dict) and item.answer.get("code") == Forbidden.code
 
 
 def _is_empty(response: Any) -> bool:

@@ -13,6 +13,7 @@ from typing import Any, Final, TypedDict
 from msgspec import to_builtins
 from msgspec.structs import asdict, replace
 
+from esb.admin.access.route_scope import read_senders
 from esb.admin.changes.impact_view import ChangeJson
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import check_name, parse_limit
@@ -113,6 +114,7 @@ class TargetConfig(ComponentJson):
     members: list[str]
     groups: list[str]
     routes: list[str]
+    senders: list[str]
     steps: list[StepText]
     settings: dict[str, str]
 
@@ -229,7 +231,8 @@ async def show_route(control: ControlBus, request: Named) -> RouteConfig:
 
 
 async def show_target(control: ControlBus, request: Named) -> TargetConfig:
-    """The address of a target, the routes that send to it, and its settings."""
+    """The address of a target, the routes that send to it, and its settings. `senders` also has the routes that reach
+    it through other routes or by steps."""
     bus = control.require_bus()
     target, mask = bus.config.targets[check_name("target", request["name"], bus.config.targets)], mask_of(bus)
     groups = [name for name, other in bus.config.targets.items() if target.name in other.members]
@@ -240,6 +243,7 @@ async def show_target(control: ControlBus, request: Named) -> TargetConfig:
         "members": list(target.members),
         "groups": groups,
         "routes": [name for name, route in bus.config.routes.items() if names & list_recipients(route, bus.config)],
+        "senders": sorted((await read_senders(control)).get(target.name, ())),
         "steps": [_describe_step(step, mask) for step in target.do],
         "settings": _describe_settings(target, _TARGET_SETTINGS, mask),
     }

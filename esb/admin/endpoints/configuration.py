@@ -26,7 +26,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         path="/config",
         about="The running configuration: its hash, its files, and the rules for changing it",
         handler=show_config,
-        scope=scopes.SEE_VERSIONS,
+        scope=scopes.SEE_CONFIG,
         is_local=True,
     ),
     Endpoint(
@@ -90,7 +90,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         path="/history",
         about="The configurations that have run: who applied them, when and why",
         handler=list_versions,
-        scope=scopes.SEE_VERSIONS,
+        scope=scopes.SEE_HISTORY,
         request=requests.Limited,
         is_local=True,
     ),

@@ -133,7 +133,7 @@ OPERATION_ENDPOINTS: Final = (
         path="/resume",
         about="Ends a pause",
         handler=resume,
-        scope=scopes.PAUSE_PART,
+        scope=scopes.RESUME_PART,
         request=requests.ResumeRequest,
     ),
     Endpoint(
@@ -168,7 +168,7 @@ OPERATION_ENDPOINTS: Final = (
         path="/nodes",
         about="The nodes of the group",
         handler=list_nodes,
-        scope=scopes.SEE_VERSIONS,
+        scope=scopes.SEE_NODES,
         is_local=True,
     ),
     Endpoint(

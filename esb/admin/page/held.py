@@ -30,6 +30,7 @@ async def show_held(visit: Visit) -> web.Response:
     all_groups = {kind: responses.get(kind, found)["groups"] for kind in TITLES}
     groups = sorted(found["groups"], key=lambda group: -group["count"])
     items = sorted([*found["deliveries"], *found["messages"]], key=lambda item: item["accepted"])[:MAX_SHOWN]
+    visit.routes = selection.list_routes(item["route"] for item in (*groups, *items))
     return visit.render(
         "held.html",
         selection=selection,

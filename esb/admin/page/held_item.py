@@ -90,7 +90,7 @@ async def _render(
 ) -> web.Response:
     kind, name = _item_of(visit)
     letter = await _read_letter(visit, unmasking)
-    visit.route = letter["route"] if letter else ""
+    visit.routes = [letter["route"]] if letter else []
     editor = (
         _open_editor(None, "") if letter is None else _open_editor(release_body(letter), letter.get("encoding", ""))
     )

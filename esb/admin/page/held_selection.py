@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Any, Final
 
@@ -37,6 +37,11 @@ class HeldSelection(Struct, frozen=True):
     def parameters(self) -> dict[str, Any]:
         """The selection for an endpoint that reads."""
         return {"kind": self.kind, **self.fields}
+
+    def list_routes(self, shown: Iterable[str]) -> set[str]:
+        """The routes for which an action needs its right. A wider selection takes only the routes that have it."""
+        routes = set(shown) | ({self.fields.get("route", "")} - {""})
+        return routes if len(routes) == 1 or "ids" in self.fields else set()
 
     def address(self, *segments: str, **more: Any) -> str:
         """The address of a page about the same items."""

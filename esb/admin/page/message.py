@@ -48,7 +48,7 @@ async def _render(visit: Visit, unmask: Mapping[str, str | None]) -> web.Respons
         return visit.render("no_message.html", http_status=404, name=name)
     if message["id"] != name:
         return visit.redirect(url("/ui/messages", message["id"]))
-    visit.route = message["route"]
+    visit.routes = [message["route"]]
     journeys = (await visit.get("/trace/{id}", id=name))["journeys"]
     explained, why_not, may_rerun = await _explain(visit, message, unmask)
     states = [message["state"], *(item["state"] for item in message["deliveries"])]

@@ -58,6 +58,7 @@ async def _read_message(visit: Visit, form: Mapping[str, str]) -> tuple[bytes, s
 async def _render(visit: Visit, form: Mapping[str, str], **values: Any) -> web.Response:
     draft = await visit.get("/drafts/show", draft=id) if (id := visit.request.query.get("draft")) else None
     routes = draft["routes"] if draft else [item["name"] for item in (await visit.get("/status"))["routes"]]
+    routes = [name for name in routes if draft or visit.principal.may("operator", "edit", name)] or routes
     typed = {name: form.get(name, "") for name in ("route", "body", "name", "headers")}
     usual = {"result": None, "same_command": command("explain", typed["route"] or "ROUTE", "FILE", "--steps")}
     return visit.render("playground.html", routes=routes, draft=draft, typed=typed, **usual | values)

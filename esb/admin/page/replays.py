@@ -29,6 +29,7 @@ async def _render_dry_run(
     """Each view gives its form a new name, under which the replay starts only once."""
     through = given.get("through") or "now"
     found = await visit.get("/held/{kind}/preview", **selection.parameters, through=through, limit=MAX_SHOWN)
+    visit.routes = selection.list_routes(item["route"] for item in found["deliveries"] if "ids" in selection.fields)
     return visit.render(
         "replay_dry_run.html",
         http_status=refusal.status if refusal else 200,

@@ -15,7 +15,8 @@ RECENT_MESSAGES: Final = 10
 
 
 async def show_route(visit: Visit, **more: Any) -> web.Response:
-    name = visit.route = visit.request.match_info["name"]
+    name = visit.request.match_info["name"]
+    visit.routes = [name]
     values, recent, tables = await asyncio.gather(
         read_part(visit, "route"),
         visit.get("/messages", route=name, limit=RECENT_MESSAGES),

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from aiohttp import web
 
+from esb.admin.access.route_scope import ALL_ROUTES
 from esb.admin.page.backlog_chart import RANGES, draw_backlog
 from esb.admin.page.formats import format_count, format_duration, format_number
 from esb.admin.page.parts import done, part_url, pause_part, read_part
@@ -40,6 +41,7 @@ async def show_target(visit: Visit, **more: Any) -> web.Response:
         read_part(visit, "target"), visit.get("/waiting", target=name, limit=SHOWN_ROWS)
     )
     part, activity = values["part"], values["activity"]
+    visit.routes = (values["spec"] and values["spec"]["senders"]) or [ALL_ROUTES]
     started, wanted = datetime.fromisoformat(activity["started"]).timestamp(), visit.request.query.get("range", "")
     return visit.render(
         "target.html",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from datetime import tzinfo
 from typing import Any, Final, Literal
 
@@ -61,8 +61,8 @@ class Visit:
         self.request = request
         self.principal = principal_of(request)
         self.is_live = is_live
-        self.route = ""
-        """The route that the page is about, if it has one."""
+        self.routes: Collection[str] = ()
+        """The routes that the actions of the page affect, where it knows them."""
         self.csrf_token = self.principal.csrf_token
         self.is_signed_in = bool(self.csrf_token)
 
@@ -93,7 +93,8 @@ class Visit:
     def refusal(self, method: str, path: str) -> str:
         """The reason why this person may not call an endpoint; "" when it is allowed."""
         try:
-            require_access(self.principal, _ENDPOINTS[method, path], self.route)
+            for route in self.routes if method == "POST" else ():
+                require_access(self.principal, _ENDPOINTS[method, path], route)
             authorize(self.principal, _ENDPOINTS[method, path], {})
         except EsbError as error:
             return str(error)[:1].upper() + str(error)[1:]

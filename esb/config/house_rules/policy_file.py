@@ -76,6 +76,10 @@ def read_policy(folder: Path) -> Policy:
         diagnostics.add(("rule",), "E112", "each rule must be a section with a name", "write [rule.NAME]", key=True)
     if not isinstance(listed, list) or not all(isinstance(value, dict) for value in listed):
         diagnostics.add(("waive",), "E112", "waive must be a list of sections", "write [[waive]]", key=True)
+    if not diagnostics.problems and not sections:
+        raise ConfigError(
+            Problem("E111", f"{POLICY_NAME} has no rule", "write [rule.NAME], or remove the file", file=str(file))
+        )
     if not diagnostics.problems:
         rules = [_read_rule(name, value, diagnostics) for name, value in sections.items()]
         waivers = [_read_waiver(value, ("waive", at), sections, diagnostics) for at, value in enumerate(listed)]

@@ -149,7 +149,8 @@ class StructValidator:
             msgspec.convert(value, kind, strict=True, dec_hook=decode_option)
         except msgspec.ValidationError as error:
             message = _ERROR_PATH.sub("", str(error))
-            name = '"' + ".".join(str(part) for part in place[-1:]) + '" '
+            keys = [part for part in place if isinstance(part, str)]  # the index in a list is no name
+            name = '"' + "".join(keys[-1:]) + '" '
             self._report(message, name, value, kind, place)
 
     def _report(self, text: str, name: str, value: Any, kind: Any, place: Place) -> None:

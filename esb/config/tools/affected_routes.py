@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from msgspec.structs import replace
@@ -56,16 +56,34 @@ def changed_routes(before: Config, after: Config) -> set[str] | None:
     old, new = before.raw_values, after.raw_values
     if any(old.get(key) != new.get(key) for key in {*old, *new} - {"route", "target", "map", "steps", "test"}):
         return None
-
-    def changed(kind: str) -> set[str]:
-        first, second = old.get(kind, {}), new.get(kind, {})
-        return {name for name in {*first, *second} if first.get(name) != second.get(name)}
-
     senders = [routes_by_target(before), routes_by_target(after)]
-    of_targets = [{name for known in senders for name in known.get(target, ())} for target in changed("target")]
+    targets = changed_targets(before, after)
+    of_targets = [{name for known in senders for name in known.get(target, ())} for target in targets]
     tests = [[replace(item, place=()) for item in config.tests] for config in (before, after)]
     tested = {item.route for item in (*tests[0], *tests[1]) if (item in tests[0]) != (item in tests[1])}
-    return changed("route").union(affected_routes(before, after), tested, *of_targets) if all(of_targets) else None
+    limits = _changed_keys(before.class_limits, after.class_limits)  # a class follows the messages to other routes
+    routes = _changed_keys(old.get("route", {}), new.get("route", {}))
+    return routes.union(affected_routes(before, after), tested, limits, *of_targets) if all(of_targets) else None
+
+
+def changed_targets(before: Config, after: Config) -> set[str]:
+    """The targets whose sections differ."""
+    return _changed_keys(before.raw_values.get("target", {}), after.raw_values.get("target", {}))
+
+
+def _changed_keys(first: Mapping[str, Any], second: Mapping[str, Any]) -> set[str]:
+    return {name for name in {*first, *second} if first.get(name) != second.get(name)}
+
+
+def list_connections(config: Config, routes: Iterable[str]) -> set[tuple[str, str]]:
+    """Kind and name of each route, target and topic that these routes reach, and of each `subscription` of theirs."""
+    found: set[tuple[str, str]] = set()
+    for name in routes:
+        places = _reachable_places(config, name, set())
+        found |= {(str(place[0]), str(place[1])) for place in places if place[0] in ("route", "target", "topic")}
+        subscriptions = [item for item in config.routes[name].sources if "subscription" in item.traits]
+        found |= {("subscription", f"{item.options.bus} {item.main_value}") for item in subscriptions}
+    return found
 
 
 def _shared_settings(config: Config) -> Any:
@@ -95,12 +113,12 @@ def _reachable_places(config: Config, name: str, visited: set[str]) -> Iterator[
     route = config.routes.get(name)
     if route is None:
         return
-    yield from required_places(route, config.targets, config.maps)
-    yield from (("target", name) for step in steps_before_delivery(route, config.targets) for name in step.target_names)
-    for recipient in route.recipients:
-        target = config.targets.get(recipient.target or "")
+    tapped = [("target", name) for step in steps_before_delivery(route, config.targets) for name in step.target_names]
+    for place in (*required_places(route, config.targets, config.maps), *tapped):
+        yield place
+        target = config.targets.get(str(place[1])) if place[0] == "target" else None
         yield from (("target", name) for name in (() if target is None else target.members))
-        yield from () if recipient.topic is None else (("topic", recipient.topic),)
+    yield from (("topic", recipient.topic) for recipient in route.recipients if recipient.topic is not None)
     for next_route in route.next_routes:
         if next_route not in visited:
             yield from _reachable_places(config, next_route, visited)

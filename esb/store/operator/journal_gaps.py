@@ -12,7 +12,7 @@ from msgspec import Struct
 from msgspec.structs import astuple, replace
 
 from esb.store.operator import journal_chain as chain
-from esb.store.operator.journal_chain import IS_CHAIN_ACTION, RETENTION_ACTION, Link, Record
+from esb.store.operator.journal_chain import IS_CHAIN_ACTION, REDACT_ACTION, RETENTION_ACTION, Link, Record
 from esb.store.outbox.transaction import Transaction
 
 log = logging.getLogger("esb.store")
@@ -52,7 +52,8 @@ def are_recorded(db: sqlite3.Connection, gaps: Sequence[Gap]) -> bool:
 
 
 def remove_records(transaction: Transaction, records: Iterable[Record]) -> list[Record]:
-    """Removes old records, records that, and returns them. A record that fails the verification stays as evidence."""
+    """Removes old records, records that, and returns them. A record that fails the verification stays as evidence,
+    and a redaction for as long as the record that it has changed."""
     db = transaction.db
     gaps, removed = read_gaps(db), list[Record]()
     if not are_recorded(db, gaps):
@@ -61,7 +62,7 @@ def remove_records(transaction: Transaction, records: Iterable[Record]) -> list[
     ends = {gap.last: gap.link for gap in gaps}
     for record in records:
         before = ends.get(record.number - 1) or _link_before(db, record)
-        if record.follows(before) and chain.has_right_details(db, record):
+        if record.follows(before) and chain.has_right_details(db, record) and not _is_needed(record, gaps):
             removed.append(record)
             content = (record.at, record.actor, record.what, record.digest)
             gaps.append(Gap(record.number, record.number, before.hash, before.hash, *content))
@@ -73,6 +74,13 @@ def remove_records(transaction: Transaction, records: Iterable[Record]) -> list[
         object = f"{len(removed)} of the records {removed[0].number} to {removed[-1].number}"
         chain.append_record(transaction, transaction.now, "bus", RETENTION_ACTION, object, _digest(gaps))
     return removed
+
+
+def _is_needed(record: Record, gaps: Sequence[Gap]) -> bool:
+    if record.what != REDACT_ACTION:
+        return False
+    number = record.object.removeprefix("record ")
+    return not (number.isdecimal() and any(gap.first <= int(number) <= gap.last for gap in gaps))
 
 
 def _link_before(db: sqlite3.Connection, record: Record) -> Link:

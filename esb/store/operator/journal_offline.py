@@ -1,5 +1,5 @@
-"""Adds one record to the journal of a stopped bus. Opening the store would also start it: a restored copy would get its
-generation, and a jump of the clock would be forgotten."""
+"""Writes to the journal of a store that no bus has open. Opening the store would also start it: a restored copy would
+get its generation, and a jump of the clock would be forgotten."""
 
 from __future__ import annotations
 
@@ -12,10 +12,18 @@ from esb.errors import StoreError
 from esb.store.encryption import key_records
 from esb.store.encryption.sealing import SealingConnection, connection_class
 from esb.store.operator.dead_letters import OperatorAction, log_action
+from esb.store.operator.journal_chain import is_chained
 from esb.store.outbox.rows import RowNumbers
 from esb.store.outbox.transaction import Transaction
 from esb.store.sqlite import migrations
-from esb.store.sqlite.open_checks import DATABASE_NAME, as_store_error, check_header, find_store_cipher, lock_folder
+from esb.store.sqlite.open_checks import (
+    DATABASE_NAME,
+    as_store_error,
+    check_header,
+    connect_read_only,
+    find_store_cipher,
+    lock_folder,
+)
 
 
 def log_offline(folder: Path, action: OperatorAction, object: str, now: float) -> None:
@@ -35,5 +43,20 @@ def log_offline(folder: Path, action: OperatorAction, object: str, now: float) -
             db.execute("BEGIN IMMEDIATE")
             log_action(Transaction(db, RowNumbers(*migrations.last_row_numbers(db)), now), action, object)
             db.execute("COMMIT")
+    except sqlite3.Error as error:
+        raise as_store_error(error, file) from error
+
+
+def chain_offline(folder: Path) -> None:
+    """Migrates the store of an earlier release, which gives its records their hashes. Raises StoreError."""
+    file = folder / DATABASE_NAME
+    check_header(file)
+    try:
+        with closing(connect_read_only(file)) as db:
+            if is_chained(db):
+                return
+        with lock_folder(folder), closing(sqlite3.connect(file, isolation_level=None)) as db:
+            migrations.check_version(db, file)
+            migrations.migrate(db)
     except sqlite3.Error as error:
         raise as_store_error(error, file) from error

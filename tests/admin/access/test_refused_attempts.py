@@ -82,15 +82,30 @@ async def test_the_refusals_that_were_only_counted_are_recorded_when_each_period
     clock = VirtualClock(0.0)
     journal = RefusalJournal(write, clock)
     async with journal.writing():
-        for _ in range(2):
-            for _ in range(MAX_RECORDS + 500):
-                journal.add("refused login", "unknown", "x", "")
-            await until(lambda: len(written) == MAX_RECORDS)
-            await until(lambda: clock.advance(PERIOD_S) or written[MAX_RECORDS:] == ["500 more"])
-            written.clear()
+        for _ in range(MAX_RECORDS + 500):
+            journal.add("refused login", "unknown", "x", "")
+        await until(lambda: len(written) == MAX_RECORDS)
+        await until(lambda: clock.advance(PERIOD_S) or written[MAX_RECORDS:] == ["500 more"])
+        written.clear()
+        clock.advance(MAX_RECORDS * PERIOD_S)
         for number in range(10_000):
             journal.add("refused request", f"user {number}", "x", "")
     assert len(written) == MAX_ACTORS + MAX_RECORDS + 1
+
+
+async def test_a_flood_that_lasts_leaves_two_records_an_hour_and_its_whole_number() -> None:
+    written: list[str] = []
+
+    async def write(action: OperatorAction, object: str) -> None:
+        written.append(object)
+
+    journal = RefusalJournal(write, clock := VirtualClock(0.0))
+    for _ in range(100):
+        async with journal.writing():
+            for _ in range(30):
+                journal.add("refused login", "unknown", "1", "")
+        clock.advance(PERIOD_S)
+    assert (len(written), sum(int(text.split()[0]) for text in written)) == (MAX_RECORDS - 1 + 200, 3000)
 
 
 async def test_a_refusal_that_cannot_be_written_is_logged(caplog: pytest.LogCaptureFixture) -> None:

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import base64
 import json
+import re
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, get_args
 
+import lxml.html
 import pytest
+from msgspec.structs import replace
 from support.page_bus import PageBus, open_page_bus
 from support.users import SECTIONS, bearer, limited_user, sign_in
 
@@ -17,9 +20,10 @@ from esb import Reply
 from esb.admin.access.rights import Principal, with_grants
 from esb.admin.api.cluster_query import ClusterQuery, find_endpoint
 from esb.admin.api.http_api import create_control_bus
-from esb.admin.api.merge_responses import merge_values
-from esb.admin.endpoints import ENDPOINTS, Endpoint
-from esb.admin.request_parsing import WITHHELD, NotFound
+from esb.admin.api.merge_responses import MemberResponse, merge_responses, merge_values
+from esb.admin.api.problem_responses import error_response
+from esb.admin.endpoints import ENDPOINTS, Endpoint, scopes
+from esb.admin.request_parsing import WITHHELD, Forbidden, NotFound
 from esb.config.loader import load
 from esb.config.model import Right, UserSpec
 from esb.errors import ConfigError, Rejected
@@ -42,11 +46,13 @@ CONFIG = (
     'esb = 1\n[defaults]\nowner = "IT"\n[target.archive]\nmemory = "archive"\n'
     + ROUTE.format("shop")
     + ROUTE.format("payroll")
+    + '[alert.payroll-late]\nroutes = ["payroll"]\nage = "1d"\n'
     + SECTIONS["ada"]
     + "".join(limited_user(right, f'"sho*" = ["{right}"]') for right in RIGHTS)
     + limited_user("all", f"shop = {json.dumps(RIGHTS)}")
     + limited_user("mixed", 'shop = ["payloads"], payroll = ["see"]')
     + limited_user("reader", 'shop = ["payloads"]', role="viewer")
+    + limited_user("helper", f"shop = {json.dumps(RIGHTS)}", role="viewer")
 )
 OWN, OTHER = "Zaunkoenig", "Rotkehlchen"
 """They stand in the bodies, answers and reasons of the routes shop and payroll."""
@@ -181,21 +187,82 @@ async def test_payloads_are_shown_and_recorded_for_their_route_only(bus: PageBus
     assert bool(views) == (user != "see")
 
 
-async def test_the_pages_open_for_a_limited_user_and_have_nothing_of_other_routes(bus: PageBus) -> None:
-    own, others = await ids_of(bus, "shop"), await ids_of(bus, "payroll")
+@pytest.mark.parametrize("user", ["all", "see", "helper"])
+async def test_each_link_and_button_of_the_page_works_and_shows_no_other_route(bus: PageBus, user: str) -> None:
+    """The helper is also a viewer, and so sees the other route without its payloads."""
+    hidden = [OTHER, *([] if user == "helper" else ["payroll", *await ids_of(bus, "payroll")])]
+    await sign_in(bus.client, "", user)
+    waiting, seen, forms, failures = ["/"], {"/"}, {}, []
+    while waiting:
+        response = await bus.client.get(path := waiting.pop())
+        page = lxml.html.fromstring(text := await response.text(errors="replace"))
+        failures += [(path, word) for word in hidden if word in text] + [(path, response.status)] * (not response.ok)
+        for link in page.xpath("//a[starts-with(@href, '/ui/') and not(contains(@href, '/help'))]/@href"):
+            if (kind := re.sub(r"#.*|(?<!route)=[^&]*", "", link)) not in seen:
+                seen.add(kind)
+                waiting.append(link)
+        for form in page.xpath("//form[@method='post' and @action!='/logout' and .//button[not(@disabled|@type)]]"):
+            values = form.form_values()
+            forms[form.action, *values] = [*values, ("reason", "test"), ("text", "{}")]
+    for (action, *_), values in forms.items():
+        response = await bus.client.post(action, data=values)
+        failures += [(action, values)] * (response.status == 403 or response.status >= 500)
+    assert (failures, bool(forms), "/ui/targets/archive" in seen) == ([], user != "see", True)
+
+
+async def test_a_page_of_another_route_or_of_the_whole_bus_is_refused(bus: PageBus) -> None:
+    own, other = (await ids_of(bus, "shop"))[0], (await ids_of(bus, "payroll"))[0]
     token = await sign_in(bus.client, "", "all")
-    lists = ("routes", "targets", "alerts", "messages", "held/dead", "held/dead/replay", "replays", "playground")
-    parts = ("routes/shop", "targets/shop-erp", "targets/archive", f"held/dead/item/{own[1]}", "config", "config/plan")
-    for path in ("/", *(f"/ui/{name}" for name in (*lists, *parts, *(f"messages/{uid}" for uid in own)))):
-        text = await bus.text(path)
-        assert [word for word in ("payroll", OTHER, "/ui/system", *others) if word in text] == [], path
-    assert OWN in await bus.text(f"/ui/messages/{own[0]}")
-    for path in (f"messages/{others[0]}", "held/dead?route=payroll", "system", "audit", "map"):
+    assert OWN in await bus.text(f"/ui/messages/{own}")
+    for path in (f"messages/{other}", "held/dead?route=payroll", "system", "audit", "map"):
         await bus.text(f"/ui/{path}", 403)
-    for route, status in (("payroll", 403), ("shop", 200)):
-        assert (
-            await bus.client.post(f"/ui/routes/{route}/pause", data={"csrf": token, "reason": "x"})
-        ).status == status
+    assert (await bus.client.post("/ui/routes/payroll/pause", data={"csrf": token, "reason": "x"})).status == 403
+
+
+async def test_a_field_about_the_whole_bus_that_nobody_has_declared_is_hidden(bus: PageBus) -> None:
+    """Only a response that the store limits to the named routes may pass as it is."""
+    limited = (scopes.SEE_SELECTION, scopes.SEE_MESSAGE, scopes.SEE_EXPLANATION, scopes.SEE_TRACE)
+    limited += (scopes.SEE_REPLAY, scopes.SEE_OWN_TARGET)
+    control = create_control_bus(bus.harness.bus)
+    request = {"within": "shop", "scope": "target", "name": "archive", "target": "shop-erp", "route": "shop", "ids": []}
+    for endpoint in (item for item in ENDPOINTS if item.method == "GET" and item.scope not in (None, *limited)):
+
+        async def add_fields(*arguments: Any, handler: Any = endpoint.handler) -> Any:
+            return {**await handler(*arguments), "text": OTHER, "map": {OTHER: 1}, "list": [OTHER]}
+
+        named = request | ({"name": "shop"} if endpoint.scope is scopes.SEE_ROUTE else {})
+        assert OTHER not in str(await replace(endpoint, handler=add_fields).run(control, named)), endpoint.path
+
+
+async def test_errors_and_reasons_of_other_changes_are_hidden(bus: PageBus, tmp_path: Path) -> None:
+    file = write_config(tmp_path, CONFIG.replace('to = ["payroll-erp"]', 'to = ["archive"]'), {})
+    plan = requested_plan(bus.harness.bus.config, load(file, load_plugins()), {}).hash
+    assert (await call(bus, "ada", "/apply", plan=plan, reason="payroll moves"))[0] == 200
+    file.write_text(CONFIG.replace('to = ["payroll-erp"]', 'to = ["nothing"]'))
+    await call(bus, "ada", "/apply", plan=plan)
+    for path in ("/config", "/history"):
+        assert ["payroll" in str(await call(bus, user, path)) for user in ("ada", "all")] == [True, False], path
+
+
+async def test_a_target_is_not_an_own_one_while_it_has_deliveries_of_another_route(
+    bus: PageBus, tmp_path: Path
+) -> None:
+    async def apply(user: str, text: str) -> int:
+        wanted = load(write_config(tmp_path, text, {}), load_plugins())
+        return (await call(bus, user, "/apply", plan=requested_plan(bus.harness.bus.config, wanted, {}).hash))[0]
+
+    before, _, after = CONFIG.rpartition('to = ["archive"]')
+    assert await apply("ada", text := before + 'to = ["payroll-erp"]' + after) == 200
+    for path in ("/now", "/waiting/update"):
+        assert (await call(bus, "all", path, target="archive"))[0] == 403
+    assert await apply("all", text.replace('memory = "archive"', 'memory = "elsewhere"')) == 403
+
+
+NEIGHBOURS = (
+    '[topic."pay.done"]\n[target.vault]\nmemory = "vault"\n[route.keep]\nfrom = { route = true }\nto = ["vault"]\n'
+    '[route.feed]\nfrom = { memory = "feed" }\nto = ["route:keep", "topic:pay.done"]\n'
+)
+NEW_ROUTE = '[route.shop-new]\nfrom = {}\nto = ["archive"]\n[route.shop]'
 
 
 @pytest.mark.parametrize(
@@ -203,9 +270,13 @@ async def test_the_pages_open_for_a_limited_user_and_have_nothing_of_other_route
     [
         ('memory = "shop-erp"', 'memory = "shop-erp"\nconcurrency = 2', 200),
         ('to = ["shop-erp"]', 'to = ["shop-erp", "archive"]', 200),
+        ("[route.shop]", NEW_ROUTE.format('{ memory = "new" }'), 200),
+        ("[route.shop]", NEW_ROUTE.format('{ topic = "pay.done" }'), 403),
+        *(('to = ["shop-erp"]', f'to = ["shop-erp", "{to}"]', 403) for to in ("vault", "route:keep", "topic:pay.done")),
         ('to = ["payroll-erp"]', 'to = ["shop-erp"]', 403),
         ('memory = "archive"', 'memory = "archive"\nconcurrency = 2', 403),
         ('"sho*" = ["apply"]', '"*" = ["apply"]', 403),
+        ("[defaults]", '[secrets]\nkey = "env:KEY"\n[auth.new]\nbearer = "secret:key"\n[defaults]', 403),
         ('owner = "IT"', 'owner = "Sales"', 403),
         ("", "", 403),
     ],
@@ -213,15 +284,30 @@ async def test_the_pages_open_for_a_limited_user_and_have_nothing_of_other_route
 async def test_the_right_to_apply_holds_for_changes_of_own_routes_only(
     tmp_path: Path, old: str, new: str, status: int
 ) -> None:
-    async with open_page_bus(tmp_path, CONFIG) as bus:
+    async with open_page_bus(tmp_path, text := CONFIG + NEIGHBOURS) as bus:
         running = bus.harness.bus.config
-        file = write_config(tmp_path, CONFIG.replace(old, new), {} if old else {"contracts/a@1.json": "{}"})
+        file = write_config(tmp_path, text.replace(old, new), {} if old else {"contracts/a@1.json": "{}"})
         plan = requested_plan(running, load(file, load_plugins()), {}).hash
         assert (await call(bus, "approve", "/apply", plan=plan))[0] == 403
         assert (await call(bus, "apply", "/apply", plan=plan, break_glass=True, reason="x"))[0] == 403
         assert ((await call(bus, "approve", "/approve", plan=plan, key="k.k"))[0] == 403) == (status == 403)
         assert (await call(bus, "apply", "/apply", plan=plan))[0] == status
         assert (bus.harness.bus.config.hash != running.hash) == (status == 200)
+
+
+async def test_an_own_change_does_not_start_the_canary_of_another_route(tmp_path: Path) -> None:
+    text = CONFIG + '[bus]\ncanary = { config = "next.toml" }\n'
+    async with open_page_bus(tmp_path, text, {"next.toml": CONFIG.replace("body.kept", "body.more")}) as bus:
+        other = {"next.toml": CONFIG.replace('to = ["payroll-erp"]', 'to = ["shop-erp"]')}
+        file = write_config(tmp_path, text.replace("[route.shop]", '[route.shop]\nabout = "new"'), other)
+        plan = requested_plan(bus.harness.bus.config, load(file, load_plugins()), {}).hash
+        assert (await call(bus, "apply", "/apply", plan=plan))[0] == 403
+
+
+def test_a_request_that_one_store_forbids_is_forbidden() -> None:
+    responses = [MemberResponse("worker 1", 200, {"released": 0})]
+    responses.append(MemberResponse("worker 2", *error_response(Forbidden("this needs a right"))))
+    assert merge_responses(responses)[0] == 403
 
 
 def test_the_merged_search_of_several_stores_says_whether_it_has_payloads() -> None:
@@ -259,5 +345,5 @@ def test_the_payloads_of_a_limited_section_do_not_spread_to_the_routes_of_anothe
 
 @pytest.mark.parametrize("rights", ['shpo = ["see"]', '"a,*" = ["see"]', "shop = []", 'shop = ["read"]'])
 def test_a_right_that_cannot_work_is_an_error(tmp_path: Path, rights: str) -> None:
-    with pytest.raises(ConfigError, match=r"rights|E830"):
+    with pytest.raises(ConfigError, match=r'E830|E113 user "odd": "shop" cannot be "read"'):
         load(write_config(tmp_path, CONFIG + limited_user("odd", rights), {}), load_plugins())

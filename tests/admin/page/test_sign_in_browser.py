@@ -6,10 +6,21 @@ from pathlib import Path
 
 import pytest
 from playwright.async_api import Browser, expect
+from support.identity_provider import IdentityProvider
 from support.page_bus import check_accessibility, open_page_bus, open_tab, take_screenshots
 from support.users import PASSWORD, USERS
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
+
+WITH_PROVIDER = """esb = 1
+defaults = {{ owner = "IT" }}
+secrets = {{ sso = "file:sso.secret" }}
+auth.sso = {{ oidc = "{}", id = "esb", secret = "secret:sso" }}
+group.shop = {{ auth = "sso", rights = {{ shop = ["pause"] }} }}
+target.erp = {{ memory = "erp" }}
+route.shop = {{ from = {{ memory = "shop" }}, to = ["erp"] }}
+route.payroll = {{ from = {{ memory = "payroll" }}, to = ["erp"] }}
+"""
 
 
 async def test_a_user_mistypes_signs_in_and_signs_out(browser: Browser, tmp_path: Path) -> None:
@@ -27,3 +38,29 @@ async def test_a_user_mistypes_signs_in_and_signs_out(browser: Browser, tmp_path
         await expect(tab.get_by_role("heading", name="Sign in to esb")).to_be_visible()
         await tab.goto("/")
         await expect(tab.get_by_label("User")).to_be_visible()
+
+
+async def test_a_person_returns_from_the_site_of_a_provider_and_pauses_only_the_own_route(
+    browser: Browser, tmp_path: Path
+) -> None:
+    with IdentityProvider() as provider:
+        provider.person = {"sub": "u-1", "preferred_username": "ann", "groups": ["shop"]}
+        other_site = provider.issuer.replace("127.0.0.1", "localhost")
+        provider.discovery["authorization_endpoint"] = f"{other_site}/authorize"
+        async with (
+            open_page_bus(
+                tmp_path, WITH_PROVIDER.format(provider.issuer), {"sso.secret": provider.client_secret}
+            ) as bus,
+            open_tab(browser, bus.url, other_site) as tab,
+        ):
+            provider.now = bus.harness.bus.clock.now
+            await tab.goto("/ui/routes/shop")
+            await tab.get_by_role("link", name="Sign in with sso").click()
+            await expect(tab.locator(".person")).to_contain_text("ann@sso · some routes")
+            await tab.get_by_label("Reason").fill("stocktaking")
+            await tab.get_by_role("button", name="Pause", exact=True).click()
+            await expect(tab.get_by_role("button", name="Resume")).to_be_enabled()
+            await tab.goto("/ui/targets/erp")
+            await expect(tab.get_by_role("button", name="Pause", exact=True)).to_be_disabled()
+            await expect(tab.locator("body")).not_to_contain_text("payroll")
+            await take_screenshots(tab, "some-routes")
