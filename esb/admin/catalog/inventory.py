@@ -11,6 +11,7 @@ from msgspec import Struct
 
 from esb.config.contracts.contract import Contract
 from esb.config.contracts.versions import VersionedContract
+from esb.config.house_rules.policy_file import RuleWaiver, has_policy, read_policy
 from esb.config.lint.review_days import review_day
 from esb.config.model import ComponentSpec, Config, RouteSpec
 from esb.config.policies.alerts import AlertSpec
@@ -69,10 +70,11 @@ def _group(routes: Sequence[RouteEntry], names: Callable[[RouteEntry], Iterable[
 
 
 def list_routes(bus: str, config: Config, load_contract: Callable[[str], Contract]) -> list[RouteEntry]:
-    """The entries of one configuration. Raises ConfigError for a contract that cannot be read."""
+    """The entries of one configuration. Raises ConfigError for a contract or a policy that cannot be read."""
     graph = build_graph(config)
     contracts = {name: load_contract(name) for name in graph.contracts}
     classes = find_classes(config, config.folder / "contracts")
+    waivers = read_policy(config.folder).waivers if has_policy(config) else ()
     entries = []
     for links in graph.routes:
         route, targets = config.routes[links.name], list_targets(links.to, config)
@@ -89,7 +91,7 @@ def list_routes(bus: str, config: Config, load_contract: Callable[[str], Contrac
                 systems=sorted({_name_system(bus, end) for end in ends if end and not end.target_names}),
                 classes=sorted(classes[route.name]),
                 service_levels=list(dict.fromkeys(_list_levels(route, targets, config))),
-                days=sorted(set(_list_days(route, [contracts[name] for name in links.contracts], config))),
+                days=sorted(set(_list_days(route, [contracts[name] for name in links.contracts], config, waivers))),
                 tests=sum(test.route == route.name for test in config.tests),
                 probes=sum(probe.route == route.name for probe in config.probes),
             )
@@ -135,7 +137,9 @@ def _describe_alert(alert: AlertSpec, texts: Mapping[str, str], place: str) -> I
             yield f"an alert when {text.format(str(value))}{place}"
 
 
-def _list_days(route: RouteSpec, contracts: Sequence[Contract], config: Config) -> Iterator[tuple[str, str]]:
+def _list_days(
+    route: RouteSpec, contracts: Sequence[Contract], config: Config, of_rules: Sequence[RuleWaiver]
+) -> Iterator[tuple[str, str]]:
     if day := review_day(route):
         yield str(day), "review"
     for source in route.sources:
@@ -148,3 +152,6 @@ def _list_days(route: RouteSpec, contracts: Sequence[Contract], config: Config) 
     for waiver in config.waivers:
         if f"{waiver.at}.".startswith(f"route.{route.name}."):
             yield str(waiver.until), f"last day of the waiver of {waiver.code}"
+    for item in of_rules:
+        if item.at == f"route.{route.name}":
+            yield str(item.until), f"last day of the waiver of {item.rule}"

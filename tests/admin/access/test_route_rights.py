@@ -295,6 +295,19 @@ async def test_the_right_to_apply_holds_for_changes_of_own_routes_only(
         assert (bus.harness.bus.config.hash != running.hash) == (status == 200)
 
 
+async def test_no_right_for_a_route_reaches_a_table_or_a_draft(tmp_path: Path) -> None:
+    text, files = CONFIG + '[lookup.wages]\ncsv = "wages.csv"\nkey = "id"\n', {"lookups/wages.csv": f"id\n{OTHER}\n"}
+    async with open_page_bus(tmp_path, text, files) as bus:
+        draft = (await call(bus, "ada", "/drafts/open", reason="test"))[1]
+        values = {"table": "wages.csv", "draft": draft["draft"], "revision": draft["revision"], "plan": "0" * 12}
+        values |= {"changes": [], "version": "0", "reason": "test"}
+        for endpoint in (item for item in ENDPOINTS if item.needed_role == "editor"):
+            status, answer = await ask(bus, "all", endpoint, values)
+            is_list = endpoint.path in ("/tables", "/drafts")
+            assert (status == 200, status < 500, OTHER in answer) == (is_list, True, False), (endpoint.path, answer)
+            assert not is_list or not re.search(f"wages|{draft['draft']}", answer)
+
+
 async def test_an_own_change_does_not_start_the_canary_of_another_route(tmp_path: Path) -> None:
     text = CONFIG + '[bus]\ncanary = { config = "next.toml" }\n'
     async with open_page_bus(tmp_path, text, {"next.toml": CONFIG.replace("body.kept", "body.more")}) as bus:

@@ -69,6 +69,11 @@ def run_schemathesis(folder: Path, port: int, examples: int, *options: str) -> N
     assert done.returncode == 0, done.stdout[-4000:] + done.stderr
 
 
+def list_changes(port: int) -> list[object]:
+    """The journal without its refusals."""
+    return [item for item in fetch(port, "/actions?limit=1000")["actions"] if not item["what"].startswith("refused ")]
+
+
 @pytest.mark.timeout(900)
 def test_no_request_that_the_document_allows_causes_a_server_error_with_or_without_rights(tmp_path: Path) -> None:
     port = free_port()
@@ -78,10 +83,10 @@ def test_no_request_that_the_document_allows_causes_a_server_error_with_or_witho
     try:
         wait(port, running_bus)
         (tmp_path / "openapi.json").write_text(json.dumps(fetch(port, "/openapi.json")))
-        journal = fetch(port, "/actions")
+        journal = list_changes(port)
         run_schemathesis(tmp_path, port, 1)
         run_schemathesis(tmp_path, port, 3, "-H", f"Authorization: Bearer {key_of('vera')}")
-        assert fetch(port, "/actions") == journal
+        assert list_changes(port) == journal
         assert fetch(port, "/status")["accepting"]
         harmless = ("--exclude-path", "/drain", "--exclude-path", "/backup")
         run_schemathesis(tmp_path, port, 8, "-H", f"Authorization: Bearer {key_of('ada')}", *harmless)

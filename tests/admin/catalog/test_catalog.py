@@ -165,6 +165,8 @@ expect = { delivered = { archive = 1 } }
 def write_registry(folder: Path, *names: str) -> Result:
     write_config(folder / "shop", CONFIG, FILES)
     write_config(folder / "lab", LAB, {"contracts/result@1.json": '{"properties": {"value": {"x-class": "phi"}}}'})
+    waiver = '[[waive]]\nrule = "book"\nat = "route.notes"\nreason = "soon"\nuntil = 2032-01-31\n'
+    (folder / "lab/policy.toml").write_text(f"[rule.book]\ncheck = 'route.name != \"notes\"'\n{waiver}")
     files = [word for name in names for word in ("-f", str(folder / name / "routes.toml"))]
     return CliRunner().invoke(esb, ["catalog", str(folder / "site"), *files, "--json"])
 
@@ -180,6 +182,7 @@ def test_several_configurations_make_one_registry(tmp_path: Path):
     assert "lab/results 50/s for each caller" in page
     assert "lab/charges a message expires after 2h; an alert when a delivery waits for 15m at billing" in page
     assert "2030-03-31 last day of POST /v1/results lab/results lab@example.org 2031-05-01 review lab/results" in page
+    assert "2032-01-31 last day of the waiver of book lab/notes" in page
     untested = page.rpartition("Routes without tests")[2]
     assert ("lab/charges phi" in untested, "lab/notes" in untested) == (True, False)
     for file in tmp_path.glob("site/**/*.html"):

@@ -47,10 +47,9 @@ async def test_a_person_returns_from_the_site_of_a_provider_and_pauses_only_the_
         provider.person = {"sub": "u-1", "preferred_username": "ann", "groups": ["shop"]}
         other_site = provider.issuer.replace("127.0.0.1", "localhost")
         provider.discovery["authorization_endpoint"] = f"{other_site}/authorize"
+        files = {"sso.secret": provider.client_secret}
         async with (
-            open_page_bus(
-                tmp_path, WITH_PROVIDER.format(provider.issuer), {"sso.secret": provider.client_secret}
-            ) as bus,
+            open_page_bus(tmp_path, WITH_PROVIDER.format(provider.issuer), files, sources=True) as bus,
             open_tab(browser, bus.url, other_site) as tab,
         ):
             provider.now = bus.harness.bus.clock.now
