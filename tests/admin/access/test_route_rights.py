@@ -298,7 +298,8 @@ async def test_the_right_to_apply_holds_for_changes_of_own_routes_only(
 async def test_no_right_for_a_route_reaches_a_table_or_a_draft(tmp_path: Path) -> None:
     text, files = CONFIG + '[lookup.wages]\ncsv = "wages.csv"\nkey = "id"\n', {"lookups/wages.csv": f"id\n{OTHER}\n"}
     async with open_page_bus(tmp_path, text, files) as bus:
-        draft = (await call(bus, "ada", "/drafts/open", reason="test"))[1]
+        draft = await (await bus.client.post("/drafts/open", json={}, headers=bearer("ada"))).json()
+        assert "draft" in draft, draft
         values = {"table": "wages.csv", "draft": draft["draft"], "revision": draft["revision"], "plan": "0" * 12}
         values |= {"changes": [], "version": "0", "reason": "test"}
         for endpoint in (item for item in ENDPOINTS if item.needed_role == "editor"):
