@@ -82,8 +82,8 @@ def _describe(found: Mapping[str, Any], verb: str, dropped: str) -> list[str]:
         if item["dropped"]:
             late = f"; {item['queued']} of them may arrive all the same" if item["queued"] else ""
             lines.append(f"{dropped}: {counted(item['dropped'], 'delivery', 'deliveries')} to {item['target']}{late}")
-    if counts["kept"]:
-        lines.append(f"kept for now: {counted(counts['kept'], 'message')}, under a hold or needed by other people")
+    if counts["waiting"]:
+        lines.append(f"not erased yet: {counted(counts['waiting'], 'message')}, under a hold or needed by other people")
     if found["other_spellings"]:
         lines.append("! other messages have this value in other capitals; they count as another subject")
     return lines
@@ -124,7 +124,7 @@ def erase(subject: str, reason: str, yes: bool, file: Path | None, as_json: bool
     request = {"subject": subject, "links": found["links"], "receipt": uuid4().hex[:12], "reason": reason}
     receipt = call_api(file, "POST", "/subject/erase", request)
     missing = list(dict.fromkeys([*describe_absent(found), *describe_absent(receipt)]))
-    is_done = not (receipt["counts"]["kept"] or receipt["not_purged"])
+    is_done = not (receipt["counts"]["waiting"] or receipt["not_purged"])
     print_response({**receipt, "missing": missing, "complete": is_done and not missing}, as_json, _print_receipt)
     _require_all(found, receipt)
     if not is_done:

@@ -229,10 +229,15 @@ class Lane:
                 self.outcomes.interrupted(row)
 
     def _without_ended(self, batch: Batch, now: float) -> Batch:
-        """The deliveries that may be sent. A batch that its target may have already does not expire."""
+        """The deliveries that may be sent. A batch that its target may have already does not expire, and a repeat
+        without its erased members keeps its id."""
         may_expire = not batch.id or not any(row.maybe_sent or row.crashes or row.maybe_received for row in batch.rows)
         rows = [row for row in batch.rows if self.outcomes.may_send(row, now, may_expire=may_expire)]
-        return batch if len(rows) == len(batch.rows) else self._grouping.regroup(rows)
+        if len(rows) == len(batch.rows):
+            return batch
+        erased = sum(row.row in self._context.store.erased_deliveries for row in batch.rows)
+        is_repeat = batch.id == batch.rows[0].batch and len(rows) + erased == len(batch.rows)
+        return Batch(batch.id, rows) if is_repeat else self._grouping.regroup(rows)
 
     def _requeue(self, batch: Batch) -> None:
         """Puts a batch that was not tried back at the front of the queue."""

@@ -53,6 +53,7 @@ from esb.runtime.disk_sampler import DiskSampler
 from esb.runtime.drift_detector import DriftDetector
 from esb.runtime.erasures import Erasures, RunningParts
 from esb.runtime.free_memory import release_free_memory
+from esb.runtime.hold_comparison import HoldComparison
 from esb.runtime.inbound import Inbound
 from esb.runtime.lane_manager import LaneManager, limit_backlogs
 from esb.runtime.maintenance import Job, Maintenance, check_clock
@@ -234,9 +235,10 @@ class Bus:
         return self.running.services
 
     def _make_maintenance(self) -> Maintenance:
-        store, clock = self.store, self.clock
+        store, clock, holds = self.store, self.clock, HoldComparison(self.store)
         jobs: dict[str, Job] = {
             "legal holds": lambda: self.erasures.list_held(self.config),
+            "the legal holds of other nodes": lambda: holds.check(self.cluster.membership),
             "erasure": lambda: self.erasures.finish(self.config),
             "pruning": self._prune,
             "retain.space": store.check_space,

@@ -34,7 +34,7 @@ from esb.runtime.approvals import NotApproved, check_approved, set_approval_warn
 from esb.runtime.bus import Bus
 from esb.runtime.canary_trial import CanaryTrial
 from esb.runtime.gc_tuning import building_config
-from esb.runtime.other_stores import import_drafts, import_history
+from esb.runtime.other_stores import import_drafts, import_history, import_holds
 from esb.runtime.reload import build_config, merge_moved_targets, switch_config
 from esb.runtime.risky_reload import list_risks
 from esb.runtime.target_probe import probe_new_targets
@@ -363,6 +363,7 @@ async def save_change(bus: Bus, plan: Plan, act: OperatorAction, moved: Mapping[
 async def begin(bus: Bus) -> None:
     """Records a start with a changed configuration in the history. Deliveries of removed targets still go where the
     last plan moved them."""
+    await import_holds(bus)
     await import_history(bus)
     await import_drafts(bus)
     made = await bus.store.query(config_history.history, 10_000)

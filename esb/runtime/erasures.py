@@ -67,16 +67,19 @@ class Erasures:
 
     def sources(self, config: Config) -> Sources:
         keyed: dict[str, set[str]] = {}
+        splitting: dict[str, set[str]] = {}
         for route in config.routes.values():
             for name in (*route.keys, *part_keys(route)):
                 keyed.setdefault(name, set()).add(route.name)
+            for name in part_keys(route):
+                splitting.setdefault(name, set()).add(route.name)
         subscribers = {route.name for route, _ in (*local_subscriptions(config), *remote_subscriptions(config))}
         referring = {
             route.name
             for route in config.routes.values()
             if any(step.effect.body == "reference" for step in steps_before_delivery(route, config.targets))
         }
-        return Sources(self._store.bodies, keyed, subscribers, referring)
+        return Sources(self._store.bodies, keyed, subscribers, referring, splitting)
 
     async def erase(
         self, config: Config, subject: Subject, links: Collection[str], receipt: str, act: OperatorAction
@@ -132,7 +135,7 @@ class Erasures:
             for item in await store.read(erasure.read_unfinished):
                 self._finish_at = store.clock.now() + FINISH_INTERVAL_S
                 plan = await store.query(erasure.plan_rest, self.sources(config), item)
-                if item.subject is not None and (plan.erased or not plan.kept):
+                if item.subject is not None and (plan.erased or not plan.waiting):
                     await self._run(partial(erasure.erase_rest, sources=self.sources(config), receipt=item.id))
                     log.info("erasure %s: %d more messages are erased", item.id, len(plan.erased))
             if await store.read(purge.is_due):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
@@ -17,8 +18,38 @@ from esb.store.operator import config_history, draft_transfer
 from esb.store.operator.journal_offline import chain_offline
 from esb.store.sqlite.locations import find_stores
 from esb.store.sqlite.open_checks import DATABASE_NAME
+from esb.store.subjects import holds
+from esb.store.subjects.holds import Hold
 
 log = logging.getLogger("esb.config")
+
+
+async def import_holds(bus: Bus) -> None:
+    """A new store takes over the legal holds of the others. It is new until it has a history, so this runs before
+    `import_history`."""
+    if (await bus.store.query(config_history.read_last_change))[0]:
+        return
+    if found := await asyncio.to_thread(_read_other_holds, bus.cluster.workers.folder, bus.config):
+        await bus.store.write(partial(holds.import_holds, found=found))
+
+
+def _read_other_holds(folder: Path, running: Config) -> list[Hold]:
+    """The holds of the stores that have run before. Retired ones miss later releases, and count only without others."""
+    stores = [store for store in find_stores(folder).values() if store.resolve() != running.data_folder.resolve()]
+    retired = [file.parent for file in (folder / RETIRED_FOLDER).glob(f"*/{DATABASE_NAME}")]
+    retired.sort(key=lambda store: store.name.partition("-")[2])
+    for some in (stores, retired[-1:]):
+        if known := [found for found in map(_read_holds, some) if found is not None]:
+            return [hold for found in known for hold in found]
+    return []
+
+
+def _read_holds(folder: Path) -> list[Hold] | None:
+    """None for a store that is new too, or cannot be read: `import_history` reports that."""
+    with suppress(StoreError), open_reader(folder) as reader:
+        found = reader.query(holds.read_holds)
+        return found if found or reader.query(config_history.read_last_change)[0] else None
+    return None
 
 
 async def import_history(bus: Bus) -> None:

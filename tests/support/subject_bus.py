@@ -14,6 +14,7 @@ from esb.admin.api.http_api import create_control_bus
 from esb.admin.endpoints import ENDPOINTS
 from esb.config.loader import load
 from esb.plugin.registry import load_plugins
+from esb.runtime.erasures import FINISH_INTERVAL_S
 from esb.testing.harness import Harness, open_config_harness, write_config
 
 BEGIN = 'esb = 1\n[defaults]\nowner = "tests@example.org"\n'
@@ -175,6 +176,23 @@ async def open_subject_bus(folder: Path, text: str = CONFIG, files: Any = FILES)
     config = load(write_config(folder, text, files), registry)
     async with open_config_harness(config, registry, folder, maintenance_s=1e12) as bus:
         yield bus
+
+
+def small(target: str = "", steps: str = "", route: str = KEYS) -> str:
+    return (
+        f'{BEGIN}[target.erp]\nmemory = "erp"\n{target}\n'
+        f'[route.orders]\nfrom = {{ memory = "orders" }}\ndo = [{READ}, {steps}]\n{route}\nto = ["erp"]\n'
+    )
+
+
+async def send(bus: Harness, mark: str, **more: Any) -> str:
+    return (await bus.send("orders", json.dumps(person(mark, **more)))).id
+
+
+async def finish(bus: Harness) -> None:
+    bus.clock.advance(FINISH_INTERVAL_S)
+    await bus.settled()
+    await bus.bus.maintenance.run_once()
 
 
 def _start(delivery: Delivery) -> bytes:

@@ -31,6 +31,7 @@ Without it the whole group is asked."""
 _LIMITED: Final = f"?{WITHIN}"
 """Ends the path of a request that is limited to routes. A node of an earlier version would ignore the parameter, and
 refuses this path."""
+_UNKNOWN_REQUEST: Final = "unknown request"
 
 
 class ClusterQuery:
@@ -97,13 +98,18 @@ def find_endpoint(method: str, path: str) -> Endpoint:
     for endpoint in ENDPOINTS:
         if (endpoint.method, endpoint.path) == (method, path) and not endpoint.is_local:
             return endpoint
-    raise NotFound(f"unknown request {method} {path}"[:100])
+    raise NotFound(f"{_UNKNOWN_REQUEST} {method} {path}"[:100])
 
 
 def _member_responses(replies: NodeReplies) -> list[MemberResponse]:
-    return [
-        MemberResponse(f"node {name}", status, json.loads(body)) for name, (status, body) in replies.replies.items()
-    ]
+    return [_member_response(name, status, json.loads(body)) for name, (status, body) in replies.replies.items()]
+
+
+def _member_response(name: str, status: int, answer: Any) -> MemberResponse:
+    """A 404 means that the node does not have the object, and is not reported. A node of an earlier version that does
+    not know the request is missing in the response."""
+    is_unknown = status == 404 and str(answer.get("title")).startswith(_UNKNOWN_REQUEST)
+    return MemberResponse(f"node {name}", 501 if is_unknown else status, answer)
 
 
 def _absent_members(replies: NodeReplies) -> list[AbsentMember]:

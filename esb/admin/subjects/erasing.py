@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import sqlite3
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from typing import Final, TypedDict
 from uuid import uuid4
 
@@ -16,10 +17,10 @@ from esb.admin.request_parsing import BadRequest, NotFound, parse_action
 from esb.admin.serializers import format_time
 from esb.admin.subjects.requests import EraseRequest, ExportRequest, SubjectRequest, parse_subject, require_store
 from esb.cluster.workers.retired_stores import RETIRED_FOLDER
-from esb.errors import counted
+from esb.errors import StoreError, counted
 from esb.store import OperatorAction
 from esb.store.operator import message_keys
-from esb.store.subjects import erasure, traces
+from esb.store.subjects import erasure, remains, traces
 from esb.store.subjects.erasure import Effects, Plan
 from esb.store.subjects.family import Member, Sources
 from esb.store.subjects.subject import Subject
@@ -32,7 +33,8 @@ _RECEIPT: Final = re.compile(r"[0-9a-f]{12,32}")
 _ALWAYS: Final = {
     "backups": "backups and copies of the data folder from before the erasure; erase again after a restore",
     "logs": "log lines, traces, notifications of alerts, recordings and exports",
-    "sources": "what the sources keep, such as processed and rejected files, mailboxes and tables",
+    "other values": "a name or another value of the person in notes, the journal, tables, and messages without the key",
+    "sources": "what the sources keep, such as files, mailboxes and tables; a repeat is accepted as a new message",
 }
 
 
@@ -64,7 +66,7 @@ class TargetCounts(TypedDict):
 class Counts(TypedDict):
     messages: int
     shared: int
-    kept: int
+    waiting: int
     held: int
     sent_records: int
     groups: int
@@ -138,7 +140,10 @@ async def erase_subject(control: ControlBus, request: EraseRequest) -> Receipt:
     outcome = await erasures.erase(control.config, subject, request.get("links", []), receipt, action)
     effects = outcome.effects
     effects.queued.update(outcome.under_way)
-    positions = await control.query(traces.find_positions, subject)
+    if control.bus is not None:
+        with suppress(StoreError):  # the maintenance reports it
+            await control.bus.inbound.gates.counts.save()
+    left = await control.query(remains.find_remains, subject)
     return {
         **await _describe(control, subject, outcome.plan, effects),
         "receipt": receipt,
@@ -146,15 +151,16 @@ async def erase_subject(control: ControlBus, request: EraseRequest) -> Receipt:
         "actor": action.actor,
         "journal_records": effects.journal,
         "not_purged": [f"{control.node_name('')}: {outcome.not_purged}"] if outcome.not_purged else [],
-        "not_reached": [
-            {"name": name, "what": what} for name, what in _list_unreached(control, effects, positions).items()
-        ],
+        "not_reached": [{"name": name, "what": what} for name, what in _list_unreached(control, effects, left).items()],
     }
 
 
-def _list_unreached(control: ControlBus, effects: Effects, positions: Collection[str]) -> Mapping[str, str]:
+def _list_unreached(control: ControlBus, effects: Effects, left: Mapping[str, str]) -> Mapping[str, str]:
     places = {f"target {name}": "it has or may have messages" for name in sorted(effects.received | effects.queued)}
-    places |= {f"the stored position or state of {name}": "it has the value until a newer one replaces it" for name in positions}
+    undoing = {route.name for route in control.config.routes.values() if any(step.effect.undoes for step in route.do)}
+    sagas = [item.uid for item in effects.asking if item.route in undoing]
+    places |= {f"the saga of {uid}": "it has ended where it was, and is not undone" for uid in sagas[:MAX_LISTED]}
+    places |= left
     if control.config.bus.broker != "embedded":
         places["queues of the broker"] = "deliveries in them are still sent, and their nodes keep receipts of that"
     data = control.config.data_folder
@@ -183,19 +189,19 @@ def _action(request: SubjectRequest, name: str, subject: Subject) -> OperatorAct
 
 
 async def _record(control: ControlBus, request: SubjectRequest, name: str, subject: Subject, plan: Plan) -> None:
-    count = counted(len(plan.erased) + len(plan.kept), "message")
+    count = counted(len(plan.erased) + len(plan.waiting), "message")
     await control.record_action(_action(request, name, subject), f"subject by {subject.name}: {count}")
 
 
 async def _describe(control: ControlBus, subject: Subject, plan: Plan, effects: Effects) -> Findings:
     own = sum(row in plan.family.own for row in plan.erased)
-    members = [*plan.kept.values(), *((item, "") for _, item in sorted(plan.erased.items()))]
+    members = [*plan.waiting.values(), *((item, "") for _, item in sorted(plan.erased.items()))]
     keys = await control.query(message_keys.find_keys, subject.value)
     return {
         "key": subject.name,
         "stores": [control.node_name("")],
         "counts": {
-            "messages": own, "shared": len(plan.erased) - own, "kept": len(plan.kept), "held": effects.held,
+            "messages": own, "shared": len(plan.erased) - own, "waiting": len(plan.waiting), "held": effects.held,
             "sent_records": effects.sent_records, "groups": effects.groups,
         },
         "items": [_item(member, plan, why) for member, why in members[:MAX_LISTED]],

@@ -9,6 +9,7 @@ from __future__ import annotations
 import sqlite3
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -17,14 +18,16 @@ from msgspec import Struct
 from esb.errors import EsbError
 from esb.message.topic_names import TOPIC_PREFIX, topic_matches
 from esb.store import retention
+from esb.store.operator import message_queries
 from esb.store.operator.dead_letters import OperatorAction, log_action
 from esb.store.outbox import ordering
 from esb.store.outbox.accounting import IS_PROBE, WAITING_STATES
 from esb.store.outbox.rows import HELD_STATES, MAYBE_SENT_NOTE, unpack_keys
 from esb.store.outbox.transaction import Transaction
+from esb.store.records import FIRST_REQUEST_NR
 from esb.store.subjects import groups, holds, traces
 from esb.store.subjects.family import Family, FamilySearch, Member, Sources
-from esb.store.subjects.subject import ERASED, Subject
+from esb.store.subjects.subject import ERASED, MIN_DISTINCT_CHARS, Subject
 
 _IN = "(SELECT value FROM json_each(:ids))"
 _UNENDED: Final = (*WAITING_STATES, "dead")
@@ -41,6 +44,13 @@ _WAITS = """SELECT body IS NOT NULL, open > 0 OR EXISTS (SELECT 1 FROM message W
 EXISTS (SELECT 1 FROM delivery WHERE message = m.id AND state IN ('dead', 'parked')) FROM message m WHERE id = ?"""
 _BEHIND = """SELECT s.pattern FROM event e JOIN subscription s ON s.live = 1 AND s.position < e.seq
 WHERE e.message = ?"""
+_BATCH_MATES = f"""SELECT o.message, o.state = 'forwarded' OR o.maybe_sent OR o.crashes OR (o.state = 'due' AND o.attempts = 0)
+FROM delivery d JOIN delivery o ON o.batch = d.batch AND o.target = d.target WHERE d.message = ? AND d.batch <> ''
+AND d.state IN {_UNENDED} AND o.batch <> '' AND o.state IN ('due', 'forwarded', 'parked', 'dead')"""
+"""The members of the open batches of a message, each with whether the target may have it. A batch is saved when its
+first attempt begins."""
+_ASKING = f"""SELECT id FROM message m WHERE id IN {_IN} AND (stage GLOB 'remote:*'
+OR EXISTS (SELECT 1 FROM delivery WHERE message = m.id AND nr >= {FIRST_REQUEST_NR} AND state IN {_UNENDED}))"""
 
 
 class OnHold(EsbError):
@@ -54,12 +64,13 @@ class Plan(Struct, frozen=True):
 
     family: Family
     erased: dict[int, Member]
-    kept: dict[int, tuple[Member, str]]
+    waiting: dict[int, tuple[Member, str]]
 
 
 class Effects(Struct, kw_only=True):
     """Counts of an erasure. `dropped` are the deliveries that it ends, `received` those that a target has or may have,
-    `queued` those that the broker has, each by target. `due` are the rows that a lane may have in memory."""
+    `queued` those that the broker has, each by target. `due` are the rows that a lane may have in memory,
+    `asking` the messages whose requests have not ended."""
 
     sent_records: int = 0
     held: int = 0
@@ -69,6 +80,7 @@ class Effects(Struct, kw_only=True):
     received: Counter[str] = msgspec.field(default_factory=Counter)
     queued: Counter[str] = msgspec.field(default_factory=Counter)
     due: set[int] = set()
+    asking: list[Member] = []
 
 
 class Unfinished(Struct, frozen=True):
@@ -130,14 +142,24 @@ def _decide(db: sqlite3.Connection, sources: Sources, family: Family) -> Plan:
     in_groups = groups.read_members(db)
     for item in members:
         hold = covered.get(item.row) or routes.get(item.route)
-        why = (
-            f"legal hold {hold}" if hold else "" if item.row in family.own else _find_wait(db, sources, item, in_groups)
-        )
+        if hold:
+            why = f"legal hold {hold}"
+        else:
+            why = _find_batch(db, item, family) if item.row in family.own else _find_wait(db, sources, item, in_groups)
         if why:
-            plan.kept[item.row] = (item, why)
+            plan.waiting[item.row] = (item, why)
         else:
             plan.erased[item.row] = item
     return plan
+
+
+def _find_batch(db: sqlite3.Connection, member: Member, family: Family) -> str:
+    """The reason why an own message stays; "" when it does not. A target recognises the repeat of a batch only when it
+    is unchanged, and may give the results of the first attempt by their places."""
+    mates = db.execute(_BATCH_MATES, (member.row,)).fetchall()
+    if any(may_have for _, may_have in mates) and any(row not in family.own for row, _ in mates):
+        return "a target may have it in a batch with messages of other people"
+    return ""
 
 
 def _find_wait(db: sqlite3.Connection, sources: Sources, member: Member, in_groups: Collection[int]) -> str:
@@ -165,6 +187,7 @@ def count_effects(db: sqlite3.Connection, plan: Plan) -> Effects:
     effects.sent_records = db.execute(query, given).fetchone()[0]
     query = f"SELECT count(*) FROM (SELECT DISTINCT round, step FROM item WHERE message IN {_IN})"
     effects.groups = db.execute(query, given).fetchone()[0]
+    effects.asking = [plan.erased[row] for (row,) in db.execute(_ASKING, given)]
     for row, target, state, *_, was_tried in db.execute(_DELIVERIES, given):
         effects.held += state in ("dead", "parked")
         for counts, applies in (
@@ -213,28 +236,39 @@ def erase_rest(transaction: Transaction, sources: Sources, receipt: str) -> tupl
 def _apply(transaction: Transaction, subject: Subject, plan: Plan, receipt: str, act: OperatorAction) -> Effects:
     db, rows, own = transaction.db, list(plan.erased), plan.family.own
     effects = count_effects(db, plan)
-    own_values = _read_key_values(db, [row for row in rows if row in own])
-    effects.groups = groups.erase_from_groups(db, plan.erased, lambda key: key in own_values or subject.is_in(key))
+    own_keys = _read_keys(db, [row for row in rows if row in own])
+    effects.groups = groups.erase_from_groups(db, plan.erased, partial(_is_own_key, db, subject, own_keys, own))
     traces.erase_from_batches(db, subject, rows)
     traces.erase_reports(transaction, {item.uid for item in plan.erased.values()})
     _end_deliveries(transaction, rows)
     retention.delete_bodies(transaction, rows)
     retention.delete_names(db, rows)
     for member in plan.erased.values():
-        traces.erase_keys(db, subject, member, is_own=member.row in own)
+        traces.erase_keys(db, member, is_own=member.row in own)
         _end_message(transaction, member)
     transaction.erased_deliveries = effects.due
     _save_rest(db, subject, plan, receipt)
-    counts = f"{len(rows)} erased, {len(plan.kept)} kept, {effects.dropped.total()} deliveries dropped"
+    counts = f"{len(rows)} erased, {len(plan.waiting)} kept, {effects.dropped.total()} deliveries dropped"
     log_action(transaction, act, f"subject by {subject.name}, receipt {receipt}: {counts}")
     return effects
 
 
-def _read_key_values(db: sqlite3.Connection, rows: Sequence[int]) -> set[str]:
-    """The values of all business keys of these messages."""
+def _read_keys(db: sqlite3.Connection, rows: Sequence[int]) -> set[tuple[str, str]]:
+    """Name and value of all business keys of these messages."""
     found = db.execute(f"SELECT keys FROM message WHERE id IN {_IN}", _ids(rows))
-    values = [value for (keys,) in found for value in unpack_keys(keys).values()]
-    return {item for value in values for item in ([value] if isinstance(value, str) else value) if item}
+    pairs = [pair for (keys,) in found for pair in unpack_keys(keys).items()]
+    return {(name, item) for name, value in pairs for item in ([value] if isinstance(value, str) else value) if item}
+
+
+def _is_own_key(
+    db: sqlite3.Connection, subject: Subject, keys: Collection[tuple[str, str]], own: Collection[int], key: str
+) -> bool:
+    """Whether the key of a group is the subject's value, or a business key that only its own messages have."""
+    if key in subject.spellings or (len(subject.value) >= MIN_DISTINCT_CHARS and subject.is_in(key)):
+        return True
+    named = [f"{name}={value}" for name, value in keys if value == key]
+    found = (item for text in named for item in message_queries.messages(db, key=text, limit=len(own) + 1))
+    return bool(named) and all(item.row in own for item in found)
 
 
 def _end_deliveries(transaction: Transaction, messages: Sequence[int]) -> None:
@@ -275,12 +309,12 @@ def _end_message(transaction: Transaction, member: Member) -> None:
 
 def _save_rest(db: sqlite3.Connection, subject: Subject, plan: Plan, receipt: str) -> None:
     rest, family = Unfinished(receipt), plan.family
-    if plan.kept:
-        own, shared = ([row for row in plan.kept if row in rows] for rows in (family.own, family.shared))
+    if plan.waiting:
+        own, shared = ([row for row in plan.waiting if row in rows] for rows in (family.own, family.shared))
         rest = Unfinished(receipt, subject, own, shared, sorted(family.wholes))
     about = msgspec.msgpack.encode(rest)
     db.execute(
-        "REPLACE INTO erasure (id, about, is_purged, waits) VALUES (?, ?, 0, ?)", (receipt, about, len(plan.kept))
+        "REPLACE INTO erasure (id, about, is_purged, waits) VALUES (?, ?, 0, ?)", (receipt, about, len(plan.waiting))
     )
 
 

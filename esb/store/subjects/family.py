@@ -37,12 +37,14 @@ _TO_KEY_OWNER = f"SELECT target, nr, round FROM delivery WHERE message = ? AND t
 
 class Sources(Struct, frozen=True):
     """The means to read the content of a store. `keyed_routes` are the routes that have each key, by its name;
-    `subscribers` the routes that read topics, `referring` those that replace bodies by references."""
+    `splitting_routes` those whose parts have it; `subscribers` the routes that read topics, `referring` those that
+    replace bodies by references."""
 
     bodies: BodyFiles
     keyed_routes: dict[str, set[str]] = {}
     subscribers: Collection[str] = ()
     referring: Collection[str] = ()
+    splitting_routes: dict[str, set[str]] = {}
 
 
 class Member(NamedTuple):
@@ -89,6 +91,7 @@ class FamilySearch:
         self._sources = sources
         self._subject = subject
         self._spellings = subject.spellings
+        self._splitting = sources.splitting_routes.get(subject.name, ())
         self._family = Family()
         self._upward: list[Member] = []
         self._downward: list[Member] = []
@@ -140,7 +143,7 @@ class FamilySearch:
 
     def _add(self, member: Member, *, is_own: bool) -> None:
         own, shared = self._family.own, self._family.shared
-        is_own = is_own and (member.values or frozenset()) <= self._spellings
+        is_own = is_own and (member.values or frozenset()) <= self._spellings and not self._has_others(member)
         if member.row in own or (member.row in shared and not is_own):
             return
         shared.pop(member.row, None)
@@ -202,6 +205,25 @@ class FamilySearch:
 
     def _has_value(self, member: Member) -> bool:
         return not self._spellings.isdisjoint(member.values or ())
+
+    def _has_others(self, member: Member) -> bool:
+        """Whether a message has data of other people whatever its key: its parts get keys of their own, or it is a
+        copy of a group with such members."""
+        if member.made not in ("part", "gathered") and member.route in self._splitting:
+            return True
+        origin = member
+        while origin.made not in ("part", "gathered") and origin.parent is not None:
+            found = self._read("WHERE m.id = ?", origin.parent)
+            if not found or found[0].row in self._family.own:
+                return False
+            origin = found[0]
+        if origin.made != "gathered" or (origin is member and member.values is None):
+            return False
+        count = self._source_of(origin.row).get("gathered", {}).get("count")
+        return count != sum(map(self._is_of_subject, self._gathered.get(origin.uid, ())))
+
+    def _is_of_subject(self, member: Member) -> bool:
+        return self._names_value(member) if member.values is None else member.values <= self._spellings
 
     def _is_of_another(self, part: Member) -> bool:
         """Whether a part was handed to a route in which it has the key of another person."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 import msgspec
 from msgspec import Struct
@@ -43,6 +43,13 @@ def save_hold(transaction: Transaction, hold: Hold) -> None:
     transaction.db.execute(
         "INSERT INTO legal_hold (name, route, about) VALUES (?, ?, ?)", (hold.name, hold.route, about)
     )
+
+
+def import_holds(transaction: Transaction, found: Iterable[Hold]) -> None:
+    """Adds the holds of other stores that this one lacks."""
+    known = {hold.name for hold in read_holds(transaction.db)}
+    for hold in {hold.name: hold for hold in found if hold.name not in known}.values():
+        save_hold(transaction, hold)
 
 
 def delete_hold(transaction: Transaction, name: str) -> bool:

@@ -13,6 +13,8 @@ from msgspec import Struct
 
 ERASED: Final = "erased"
 """The reason of an erased message or delivery."""
+MIN_DISTINCT_CHARS: Final = 4
+"""A shorter value is in many texts by chance."""
 
 
 class Subject(Struct, frozen=True):

@@ -12,11 +12,9 @@ from esb.store.encryption.key_names import read_names, stored_name, stored_names
 from esb.store.operator import journal_chain, replay_runs
 from esb.store.outbox.idempotency import IS_KEY
 from esb.store.outbox.transaction import Transaction
-from esb.store.sqlite import cursor_table
 from esb.store.subjects.family import Family, Member
-from esb.store.subjects.subject import ERASED, Subject
+from esb.store.subjects.subject import ERASED, MIN_DISTINCT_CHARS, Subject
 
-MIN_DISTINCT_CHARS = 4
 _REQUESTS = ("view payloads", "refused login", "refused request")
 """The kinds of records whose object has the path of a request, such as `/trace/KEY`."""
 
@@ -46,12 +44,12 @@ def _key_link(scope: str, key: str) -> str:
     return f"key:{hashlib.sha256(plain).hexdigest()}"
 
 
-def erase_keys(db: sqlite3.Connection, subject: Subject, member: Member, *, is_own: bool) -> None:
-    """Deletes the idempotency keys and source message ids of a message. A shared one keeps those without the value, so
-    that the other people's rows are not sent twice, and loses the stored reply or reason."""
+def erase_keys(db: sqlite3.Connection, member: Member, *, is_own: bool) -> None:
+    """Deletes the idempotency keys and source message ids of a message. A shared one keeps them, so that the other
+    people's rows are not sent twice, and loses the stored reply or reason."""
     for scope, key in _read_keys(db, member):
         name = stored_name(db, (scope, key))
-        if is_own or subject.is_in([scope, key]):
+        if is_own:
             db.execute("DELETE FROM ledger WHERE scope = ? AND key = ?", name)
             db.execute("DELETE FROM keyring WHERE scope = ? AND key = ?", stored_name(db, (scope, key), "keyring"))
         else:
@@ -105,12 +103,6 @@ def erase_from_journal(transaction: Transaction, subject: Subject, uids: Collect
             journal_chain.redact_record(transaction, item.row, object, why, actor)
             count += 1
     return count
-
-
-def find_positions(db: sqlite3.Connection, subject: Subject) -> list[str]:
-    """The owners of stored positions and states that have the value. A source would read everything again without."""
-    rows = [row for row in cursor_table.read_values(db) if not row[0].startswith("drift.")]
-    return sorted({source for source, value in rows if subject.is_in(value)})
 
 
 def _listed(items: Collection[object]) -> dict[str, str]:

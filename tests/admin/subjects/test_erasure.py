@@ -10,12 +10,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.subject_bus import BEGIN, CONFIG, KEYS, READ, call, files_with, open_subject_bus, person, send_all
+from support.subject_bus import CONFIG, KEYS, call, files_with, finish, open_subject_bus, person, send, send_all, small
 from support.waiting import until
 
-from esb import Delivery
+from esb import Delivery, Rejected
 from esb.admin.request_parsing import BadRequest, UnknownName
-from esb.runtime.erasures import FINISH_INTERVAL_S
 from esb.store import OperatorAction
 from esb.store.encryption.key_names import read_names
 from esb.store.operator import dead_letters, journal_check, message_queries
@@ -24,23 +23,6 @@ from esb.testing.harness import Harness
 
 ANN, BOB = "Qzann7", "Qzbob7"
 SUBJECT = f"customer={ANN}-id"
-
-
-def small(target: str = "", steps: str = "", route: str = KEYS) -> str:
-    return (
-        f'{BEGIN}[target.erp]\nmemory = "erp"\n{target}\n'
-        f'[route.orders]\nfrom = {{ memory = "orders" }}\ndo = [{READ}, {steps}]\n{route}\nto = ["erp"]\n'
-    )
-
-
-async def send(bus: Harness, mark: str, **more: Any) -> str:
-    return (await bus.send("orders", json.dumps(person(mark, **more)))).id
-
-
-async def finish(bus: Harness) -> None:
-    bus.clock.advance(FINISH_INTERVAL_S)
-    await bus.settled()
-    await bus.bus.maintenance.run_once()
 
 
 async def export(bus: Harness, mark: str) -> dict[str, Any]:
@@ -78,7 +60,7 @@ async def test_no_file_of_the_data_folder_or_of_a_later_backup_has_a_value_of_th
 
         assert files_with(tmp_path / "var", ANN) == files_with(tmp_path / "backup", ANN) == []
         assert ANN not in json.dumps([found, receipt])
-        assert (receipt["counts"]["kept"], receipt["not_purged"]) == (0, [])
+        assert (receipt["counts"]["waiting"], receipt["not_purged"]) == (0, [])
         assert receipt["targets"] == found["targets"]
         assert {"backups", "logs", "target takes"} <= {place["name"] for place in receipt["not_reached"]}
         assert (await store.check_accounting()).balanced
@@ -202,7 +184,7 @@ async def test_a_shared_message_is_delivered_for_the_others_and_erased_afterward
         await bus.settled()
         receipt = await call(bus, "erase", subject=SUBJECT)
         assert [item["stays"] for item in receipt["items"] if item["stays"]] == ["it is not delivered yet"]
-        assert (await call(bus, "find", subject=SUBJECT))["counts"]["kept"] == 1
+        assert (await call(bus, "find", subject=SUBJECT))["counts"]["waiting"] == 1
     async with open_subject_bus(tmp_path, small(steps=steps, route=route)) as bus:
         assert (await call(bus, "holds"))["erasures"] == [{"name": receipt["receipt"], "messages": 1}]
         await bus.advance(600)
@@ -263,6 +245,25 @@ async def test_a_body_file_that_cannot_be_removed_is_named_in_the_receipt(tmp_pa
         file.unlink()
         file.mkdir()
         assert f"the body {file.name} cannot be removed" in (await call(bus, "erase", subject=SUBJECT))["not_purged"][0]
+
+
+@pytest.mark.parametrize("encrypt", ["", '[bus]\nencrypt = "secret:key"\n[secrets]\nkey = "file:key"\n'])
+async def test_the_receipt_names_each_place_in_which_the_value_stays(tmp_path: Path, encrypt: str) -> None:
+    text = small(f'about = "also for {ANN}-id"').replace("[defaults]", f"{encrypt}[defaults]")
+    async with open_subject_bus(tmp_path, text, {"key": "k" * 40}) as bus:
+        bus.bus.inbound.gates.counts.count("orders", f"{ANN}-id", "", True)
+        await bus.bus.store.set_pause("route", "other", reason=f"call of {ANN}-id")
+        await bus.bus.store.write(lambda it: dead_letters.log_action(it, OperatorAction(what="note"), f"{ANN}-id"))
+        bus.targets["erp"].answer(Rejected(f"{ANN}-id has this address"))
+        await send(bus, "Qzcat7")
+        await bus.settled()
+        first, second = [await call(bus, "erase", subject=f"customer={mark}-id") for mark in (ANN, BOB)]
+    always = {place["name"] for place in second["not_reached"]}
+    assert always == {"backups", "logs", "other values", "sources"}
+    assert {place["name"] for place in first["not_reached"]} - always == {
+        "configuration", "counts of callers", "journal", "pauses", "reasons",
+    }  # fmt: skip
+    assert ANN not in json.dumps(first)
 
 
 async def test_a_value_in_other_capitals_or_under_another_name_is_another_subject(tmp_path: Path) -> None:

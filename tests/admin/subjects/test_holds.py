@@ -121,7 +121,7 @@ async def test_a_hold_on_a_route_delays_an_erasure(tmp_path: Path) -> None:
     async with open_subject_bus(tmp_path, CONFIG) as bus:
         uid = await send(bus, ANN)
         await call(bus, "hold", name="tax", reason="audit", route="orders")
-        assert (await call(bus, "erase", **HOLDS[0]))["counts"]["kept"] == 1
+        assert (await call(bus, "erase", **HOLDS[0]))["counts"]["waiting"] == 1
         assert await has_body(bus, uid)
         await call(bus, "release", name="tax", reason="closed")
         await wait(bus, FINISH_INTERVAL_S)

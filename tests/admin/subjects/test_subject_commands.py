@@ -21,6 +21,7 @@ from support.waiting import block_until, until
 from esb import Reply
 from esb.admin.api.http_api import serve_api
 from esb.admin.monitoring.metrics import Metrics
+from esb.runtime import hold_comparison
 
 ANN, BOB = "Qzann7", "Qzbob7"
 SUBJECT = f"customer={ANN}-id"
@@ -71,6 +72,27 @@ def test_the_commands_reach_all_workers_and_a_stopped_bus(tmp_path: Path) -> Non
     assert files_with(tmp_path / "var", BOB) == []
     assert bus.json("subject", "holds")["holds"] == []
     assert bus.call("account").exit_code == 0
+
+
+@pytest.mark.slow
+def test_a_hold_goes_to_new_workers_and_erasure_works_in_their_encrypted_stores(tmp_path: Path) -> None:
+    settings = f'[bus]\nhttp = "127.0.0.1:{free_port()}"\nencrypt = "secret:key"\n[secrets]\nkey = "file:key"\n'
+    bus = CommandBus(tmp_path, BEGIN + settings + ROUTES)
+    (tmp_path / "key").write_text("k" * 40)
+    with bus.running():
+        bus.json("subject", "hold", SUBJECT, "--name", "case", "--why", "lawsuit")
+    with bus.running("--workers", "2"):
+        for n in range(4):
+            bus.accepted("orders", json.dumps(person(ANN, n=n)))
+        assert [(item["name"], item["stores"]) for item in bus.json("subject", "holds")["holds"]] == [("case", 2)]
+        assert "C810" in bus.call("subject", "erase", SUBJECT, "--yes").output
+        bus.json("subject", "release", "case", "--why", "closed")
+    with bus.running("--workers", "3"):
+        assert bus.json("subject", "holds")["holds"] == []
+        receipt = bus.json("subject", "erase", SUBJECT, "--yes")
+        assert (receipt["complete"], len(receipt["stores"])) == (True, 3)
+        assert receipt["counts"]["messages"] >= 8
+        assert bus.json("subject", "find", SUBJECT)["items"] == []
 
 
 async def test_only_an_admin_may_ask_and_an_export_needs_the_right_to_see_payloads(tmp_path: Path) -> None:
@@ -153,3 +175,29 @@ async def test_an_erasure_reaches_the_groups_keys_and_receipts_of_other_nodes_an
         receipt = json.loads(result.stdout)
         assert (result.exit_code, receipt["complete"]) == (3, False)
         assert "node c" in receipt["missing"][0]
+
+
+async def test_a_hold_reaches_all_nodes_and_status_names_a_node_that_lacks_it_or_cannot_erase(
+    tmp_path: Path, broker: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(hold_comparison, "PROBLEM_INTERVAL_S", 0)
+    async with AsyncExitStack() as stack:
+        a, b = await group(stack, tmp_path, broker.url, "a", "b", text=NODES)
+        hold = ("subject", "hold", SUBJECT, "--name", "case", "--why", "lawsuit")
+        assert (await a.type(*hold)).exit_code == 0
+        assert "C810" in (await b.type("subject", "erase", SUBJECT, "--yes")).output
+
+        c = await stack.enter_async_context(controlled(tmp_path, broker.url, NODES, a.bus.config.bus.name, "c"))
+        await until(lambda: len(a.bus.cluster.membership.member_list.members) == 2)
+        await a.bus.maintenance.run_once()
+        assert "node c lacks the legal hold case" in a.bus.maintenance.errors["the legal holds of other nodes"]
+        assert (await a.type(*hold)).exit_code == 0
+        await a.bus.maintenance.run_once()
+        assert a.bus.maintenance.errors == {}
+
+        async def as_earlier_version(method: str, path: str, request: bytes) -> tuple[int, bytes]:
+            return 404, json.dumps({"title": f"unknown request {method} {path}", "status": 404}).encode()
+
+        c.bus.cluster.membership.handle_request = as_earlier_version
+        result = await a.type("subject", "erase", f"customer={BOB}-id", "--yes")
+        assert (result.exit_code, "node c could not reply" in result.stdout) == (3, True)

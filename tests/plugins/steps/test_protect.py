@@ -14,10 +14,13 @@ import pytest
 from esb_plugins.steps.protect import values
 from support.dry_runs import run_command
 
-from esb import MessageError, NotReady
+from esb import MessageError, NotReady, Reply
+from esb.admin.api.http_api import create_control_bus
+from esb.admin.held.replays import preview_replay
 from esb.config.loader import load
 from esb.keys import parse_keys
 from esb.routing.dry_run.impact import impact_on
+from esb.runtime import canary_control
 from esb.testing.harness import Harness, open_harness, write_config
 
 OLD, NEW = "an-old-key-that-only-tests-ever-use", "a-new-key-that-only-tests-ever-use-"
@@ -214,6 +217,71 @@ async def test_a_plan_sees_a_change_only_when_the_configuration_names_another_ke
         (tmp_path / "key").write_text(f"{NEW}\n{OLD}")
         assert await is_same("[route.a]", '[route.a]\nabout = "payments"')
         assert not await is_same('["body.iban"]', f'["body.iban"], key_id = "{OLD_ID}"')
+
+
+STEPS = '{ tokenize = ["body.a"] }, { encrypt = ["body.b"] }, { hash = ["body.c"] }'
+ROW = {"a": IBAN, "b": IBAN, "c": IBAN}
+WAYS = {
+    "plain": route(STEPS),
+    "once": route(STEPS) + 'once = "{body.a}"\n',
+    "split": route(f'{{ split = "body.rows" }}, {STEPS}'),
+    "before a split": route('{ encrypt = ["body.rows.b"] }, { split = "body.rows" }'),
+    "split and gather": route(f'{{ split = "body.rows" }}, {STEPS}, {{ gather = "split" }}'),
+    "gather": route(f'{{ gather = "all", until = {{ count = "1", idle = "1h" }} }}, {STEPS}'),
+    "request": route(f'{{ encrypt = ["body.rows.b"] }}, {{ enrich = "crm", with = "{{body}}", into = "body.crm" }}, {STEPS}'),
+    "handed over": route('{ split = "body.rows" }').replace('"out"', '"route:b"')
+    + route(STEPS, name="b").replace('http = "POST /b"', "route = true"),
+    "at the target": route('{ split = "body.rows" }').replace(
+        '["out"]', f'[{{ target = "out", do = [{{ read = "json" }}, {STEPS}, {{ write = "json" }}] }}]'
+    ),
+}
+
+
+@pytest.mark.parametrize("way", WAYS)
+async def test_canary_plan_and_replay_see_no_change_where_there_is_none(tmp_path: Path, way: str) -> None:
+    text = f'{HEAD}[target.crm]\nhttp = "POST http://127.0.0.1:1/"\n{SECRETS}{WAYS[way]}'
+    tried = text.replace('{ read = "json" }', '{ read = "json" }, { set = { "local.unused" = "1" } }')
+    trial = '[bus]\ncanary = { config = "next.toml", share = "100%", undo_if = ["output differs > 0.1%"] }\n[defaults]'
+    files = {"key": OLD, "next.toml": tried}
+    async with open_harness(text.replace("[defaults]", trial), files=files, folder=tmp_path) as harness:
+        await canary_control.start_configured(harness.bus)
+        out, running, registry = harness.targets["out"], harness.bus.config, harness.bus.registry
+        out.answer("422", "422")
+        harness.targets["crm"].answer(Reply(body=b"{}", media_type="application/json"))
+        await harness.send("a", json.dumps({**ROW, "rows": [ROW, ROW]}))
+        await harness.settled()
+        first = {item.id: item.body for item in out.received}
+        assert all(b"enc." in body for body in first.values())
+        assert len(set(first.values())) == len(first) > 0
+
+        trial = harness.bus.canary.trial
+        assert (trial.state, trial.evidence.impact.groups, trial.evidence.impact.unknown) == ("tried", [], 0)
+        assert trial.evidence.compared > 0
+
+        control, held = create_control_bus(harness.bus), {"all": True, "kind": "dead", "through": "now"}
+        assert (await preview_replay(control, held))["counts"] == {"same": len(first)}
+
+        wanted = load(running.file, registry, text_overrides={"routes.toml": tried})
+        for keys in (OLD, f"{NEW}\n{OLD}"):
+            (tmp_path / "key").write_text(keys)
+            impact = await impact_on([running.data_folder], 10, (running, registry), (wanted, registry), frozenset("ab"))
+            if (way, keys) != ("request", OLD) and way == "request":
+                assert impact.unknown == 1, "the request has other values now, so its response is not known"
+            else:
+                assert (impact.same, impact.groups) == (impact.examined, []) != (0, [])
+
+
+@pytest.mark.parametrize(("option", "outcome"), [("", "changes"), (f', key_id = "{OLD_ID}"', "same")])
+async def test_a_replay_after_a_rotation_shows_a_change_unless_the_step_names_its_key(
+    tmp_path: Path, option: str, outcome: str
+) -> None:
+    async with bus(tmp_path, f'{{ encrypt = ["body.iban"]{option} }}') as harness:
+        harness.targets["out"].answer("422")
+        await harness.send("a", ORDER)
+        await harness.settled()
+        (tmp_path / "key").write_text(f"{NEW}\n{OLD}")
+        shown = await preview_replay(create_control_bus(harness.bus), {"all": True, "kind": "dead", "through": "now"})
+        assert shown["counts"] == {outcome: 1}
 
 
 @pytest.mark.parametrize(
