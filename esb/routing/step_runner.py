@@ -350,7 +350,7 @@ class StepRunner:
         self, step: CompiledStep, message: Message, error: MessageError, context: PlanContext
     ) -> Sequence[Message]:
         outcome = worst_outcome(error, step.bad or self._default_outcome)
-        if outcome.kind == "note" and not step.effect.protects:  # the values are still readable
+        if outcome.kind == "note" and not _protects(step):  # the values are still readable
             mask = self.mask_for(message)
             first = mask.values(str(error))
             more = [f"{step.name}: {found.place}: {mask.values(found.message)}" for found in error.errors[1:]]
@@ -424,6 +424,11 @@ class StepRunner:
         if type(before.body) is bytes or before.tree is not None or not any(map(_is_untyped_bytes, result)):
             return result  # type: ignore[no-any-return]
         return [after.with_(tree=before.body) if _is_untyped_bytes(after) else after for after in result]
+
+
+def _protects(step: CompiledStep) -> bool:
+    """Whether the step, or one within it, replaces the values of fields."""
+    return bool(step.effect.protects) or any(_protects(item) for steps in step.inner for item in steps)
 
 
 def _add_notes(step: CompiledStep, notes: Sequence[str], decisions: DecisionLog) -> None:

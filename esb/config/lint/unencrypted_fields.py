@@ -102,7 +102,8 @@ class UnencryptedFields:
             branches = [self._after_steps(inner, state, way) for inner in step.inner]
             if not branches or step.effect.body != "inner":
                 branches.append(self._after_step(step, state))
-            may_be_skipped = step.condition is not None or (step.bad or way.route.bad).kind == "note"
+            is_noted = (step.bad or way.route.bad).kind == "note" and not _protects(step)
+            may_be_skipped = step.condition is not None or is_noted
             state = merge([*branches, state] if may_be_skipped else branches)
         return state
 
@@ -164,6 +165,11 @@ class UnencryptedFields:
             places = [] if shape is None else list(_places_of(name, shape, ("body",)))
             for keys in places or [("body", ANYWHERE, name)]:
                 yield keys, self._config.field_classes.get(name, "secret")
+
+
+def _protects(step: StepSpec) -> bool:
+    """Whether the step, or one within it, replaces the values of fields: `bad = "note"` never skips it."""
+    return bool(step.effect.protects) or any(_protects(item) for steps in step.inner for item in steps)
 
 
 def _places_of(name: str, shape: Shape, above: Keys) -> Iterator[Keys]:

@@ -44,7 +44,8 @@ _WAITS = """SELECT body IS NOT NULL, open > 0 OR EXISTS (SELECT 1 FROM message W
 EXISTS (SELECT 1 FROM delivery WHERE message = m.id AND state IN ('dead', 'parked')) FROM message m WHERE id = ?"""
 _BEHIND = """SELECT s.pattern FROM event e JOIN subscription s ON s.live = 1 AND s.position < e.seq
 WHERE e.message = ?"""
-_BATCH_MATES = f"""SELECT o.message, o.state = 'forwarded' OR o.maybe_sent OR o.crashes OR (o.state = 'due' AND o.attempts = 0)
+_BATCH_MATES = f"""SELECT o.message,
+o.state = 'forwarded' OR o.maybe_sent OR o.crashes OR (o.state = 'due' AND o.attempts = 0)
 FROM delivery d JOIN delivery o ON o.batch = d.batch AND o.target = d.target WHERE d.message = ? AND d.batch <> ''
 AND d.state IN {_UNENDED} AND o.batch <> '' AND o.state IN ('due', 'forwarded', 'parked', 'dead')"""
 """The members of the open batches of a message, each with whether the target may have it. A batch is saved when its

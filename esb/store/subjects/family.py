@@ -219,7 +219,7 @@ class FamilySearch:
             origin = found[0]
         if origin.made != "gathered" or (origin is member and member.values is None):
             return False
-        count = self._source_of(origin.row).get("gathered", {}).get("count")
+        count: int | None = self._source_of(origin.row).get("gathered", {}).get("count")
         return count != sum(map(self._is_of_subject, self._gathered.get(origin.uid, ())))
 
     def _is_of_subject(self, member: Member) -> bool:

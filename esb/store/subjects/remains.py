@@ -44,6 +44,8 @@ def find_remains(db: sqlite3.Connection, subject: Subject) -> dict[str, str]:
         places["counts of callers"] = f"the name of a caller has the value, until {RETAINED_DAYS} days after its calls"
     if len(subject.value) < MIN_DISTINCT_CHARS:
         return places
-    if any(map(subject.is_in, read_names(db, "SELECT scope, key FROM ledger UNION ALL SELECT scope, key FROM keyring"))):
+    if any(
+        map(subject.is_in, read_names(db, "SELECT scope, key FROM ledger UNION ALL SELECT scope, key FROM keyring"))
+    ):
         places["idempotency keys"] = "those of shared or other messages have the value until they expire"
     return places | {name: line for name, (query, line) in _TEXTS.items() if any(map(subject.is_in, db.execute(query)))}

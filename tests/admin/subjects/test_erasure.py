@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.subject_bus import CONFIG, KEYS, call, files_with, finish, open_subject_bus, person, send, send_all, small
+from support.subject_bus import CONFIG, KEYS, call, files_with, finish, open_subject_bus, send, send_all, small
 from support.waiting import until
 
 from esb import Delivery, Rejected

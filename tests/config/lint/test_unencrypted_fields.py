@@ -105,6 +105,8 @@ def test_every_shipped_target_declares_its_hosts_or_has_none() -> None:
         ('{ remove = ["body.lines"] }', IBAN),
         ('{ hash = ["body.iban", "body.lines[0].owner"] }', OWNER),
         (f"{{ hash = {ALL}, if = 'body.id == 1' }}", BOTH),
+        (f'{{ hash = {ALL}, bad = "note" }}', ""),
+        (f'{{ remove = {ALL}, bad = "note" }}', BOTH),
         (f'{{ encrypt = {ALL} }}, {{ check = "pay@1" }}', ""),
         (f'{{ encrypt = {ALL} }}, {{ decrypt = ["body.iban"] }}', "body.iban (decrypted)"),
         (f"{{ set = {{ 'body.copy' = 'body.iban + \"x\"' }} }}, {{ remove = {ALL} }}", IBAN),
@@ -155,6 +157,11 @@ def test_a_variable_in_the_address_counts(tmp_path: Path) -> None:
 )
 def test_a_field_is_followed_through_routes_topics_and_groups(tmp_path: Path, to: str, more: str) -> None:
     assert warned(tmp_path, to=to, more=more) == [BOTH]
+
+
+def test_the_contract_of_a_topic_counts_for_its_subscribers(tmp_path: Path) -> None:
+    more = '[topic.pay]\ncontract = "pay@1"\n[route.b]\nfrom = { topic = "pay" }\nto = ["erp"]'
+    assert warned(tmp_path, '{ read = "json" }', to='"topic:pay"', more=more) == [BOTH]
 
 
 def test_the_name_and_the_number_of_an_hl7_field_are_the_same_field(tmp_path: Path) -> None:

@@ -196,6 +196,11 @@ def test_bad_note_does_not_pass_a_readable_value_on(tmp_path: Path, step: str) -
     assert "=> quarantined M282" in said
 
 
+def test_bad_note_does_not_skip_a_step_within_a_case_that_cannot_be_decided(tmp_path: Path) -> None:
+    step = '{ cases = [{ when = "body.kind == 1", do = [{ hash = ["body.a"] }] }], bad = "note" }'
+    assert "=> quarantined" in explain(tmp_path, step, '{"a": "Ann"}')
+
+
 def test_a_path_that_reaches_nothing_is_reported(tmp_path: Path) -> None:
     assert "done; nothing at body.mail" in explain(tmp_path, '{ hash = ["body.mail"] }', '{"id":1}')
 
@@ -228,7 +233,9 @@ WAYS = {
     "before a split": route('{ encrypt = ["body.rows.b"] }, { split = "body.rows" }'),
     "split and gather": route(f'{{ split = "body.rows" }}, {STEPS}, {{ gather = "split" }}'),
     "gather": route(f'{{ gather = "all", until = {{ count = "1", idle = "1h" }} }}, {STEPS}'),
-    "request": route(f'{{ encrypt = ["body.rows.b"] }}, {{ enrich = "crm", with = "{{body}}", into = "body.crm" }}, {STEPS}'),
+    "request": route(
+        f'{{ encrypt = ["body.rows.b"] }}, {{ enrich = "crm", with = "{{body}}", into = "body.crm" }}, {STEPS}'
+    ),
     "handed over": route('{ split = "body.rows" }').replace('"out"', '"route:b"')
     + route(STEPS, name="b").replace('http = "POST /b"', "route = true"),
     "at the target": route('{ split = "body.rows" }').replace(
@@ -264,7 +271,9 @@ async def test_canary_plan_and_replay_see_no_change_where_there_is_none(tmp_path
         wanted = load(running.file, registry, text_overrides={"routes.toml": tried})
         for keys in (OLD, f"{NEW}\n{OLD}"):
             (tmp_path / "key").write_text(keys)
-            impact = await impact_on([running.data_folder], 10, (running, registry), (wanted, registry), frozenset("ab"))
+            impact = await impact_on(
+                [running.data_folder], 10, (running, registry), (wanted, registry), frozenset("ab")
+            )
             if (way, keys) != ("request", OLD) and way == "request":
                 assert impact.unknown == 1, "the request has other values now, so its response is not known"
             else:
