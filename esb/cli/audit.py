@@ -120,10 +120,10 @@ def verify(head: Path | None, save_head: Path | None, file: Path | None, as_json
     if head is None and save_head is not None and save_head.is_file():
         head = save_head  # a new head must not replace the proof that the chain was rewritten
     keys = None if head is None and save_head is None else signing_keys(config)
-    kept = {} if head is None or keys is None else read_heads(head, keys)
-    response = call_api(config, "GET", "/audit/verify", {"heads": [f"{name}:{link}" for name, link in kept.items()]})
+    saved = {} if head is None or keys is None else read_heads(head, keys)
+    response = call_api(config, "GET", "/audit/verify", {"heads": [f"{name}:{link}" for name, link in saved.items()]})
     stores = list({(store["id"], store["folder"]): store for store in response["stores"]}.values())
-    missing = sorted(kept.keys() - _by_id(response).keys())
+    missing = sorted(saved.keys() - _by_id(response).keys())
     is_intact = _is_complete(response) and not missing and not any(store["fault"] for store in stores)
     print_response({**response, "stores": stores, "missing": missing, "intact": is_intact}, as_json, _print_result)
     if not _is_complete(response):

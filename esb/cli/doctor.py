@@ -83,8 +83,11 @@ def _finding(subject: str, good: bool, text: str, *, warn: bool = False) -> dict
 
 
 def _check_safety(config: Config, registry: Registry) -> list[dict[str, str]]:
+    unchecked = "not checked: no port is open to other machines; behind a proxy, check it yourself"
     return [
-        _finding(name, not gaps, f"{', '.join(gaps)}: {RULES[name]}" if gaps else "met", warn=True)
+        _finding(name, True, unchecked)
+        if gaps is None
+        else _finding(name, not gaps, f"{', '.join(gaps)}: {RULES[name]}" if gaps else "met", warn=True)
         for name, gaps in find_gaps(config, registry).items()
     ]
 

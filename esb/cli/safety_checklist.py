@@ -59,30 +59,30 @@ class _OpenPort(NamedTuple):
         return has_login or has_client_ca or "guarded" in traits or bool(self.source.option("allow"))
 
 
-def find_gaps(config: Config, registry: Registry) -> dict[str, list[str]]:
-    """The places that break each item of `RULES`."""
+def find_gaps(config: Config, registry: Registry) -> dict[str, list[str] | None]:
+    """The places that break each item of `RULES`. None for an item about ports, when other machines reach none."""
     bus, ports = config.bus, list(_open_ports(config))
     has_admin_port = bus.admin not in ("", LOCAL_ADMIN) and not bus.admin.startswith("unix:")
     is_admin_plain = has_admin_port and _is_reachable(bus.admin) and bus.admin_tls is None
     has_alert = any(alert.spec.refused_logins and alert.spec.notify for alert in config.alerts.values())
     data = config.data_folder
-    gaps: dict[str, Iterable[str]] = {
+    gaps: dict[str, Iterable[str] | None] = {
         "own account": ["root"] if (data.stat().st_uid if data.exists() else os.geteuid()) == 0 else [],
         "data folder": _with_mode([data], stat.S_IRWXG | stat.S_IRWXO),
         "configuration files": _with_mode(_configuration_files(config), stat.S_IWOTH),
         "secret files": _exposed_secrets(config),
         "store encryption": () if bus.encrypt else _NOT_SET,
-        "TLS for senders": (port.route for port in ports if not port.is_encrypted),
-        "known senders": (port.route for port in ports if not port.knows_senders),
-        "limits": (port.route for port in ports if not port.source.limit_policies),
+        "TLS for senders": (port.route for port in ports if not port.is_encrypted) if ports else None,
+        "known senders": (port.route for port in ports if not port.knows_senders) if ports else None,
+        "limits": (port.route for port in ports if not port.source.limit_policies) if ports else None,
         "TLS for people": [bus.admin] if is_admin_plain else [],
         "personal logins": ["admin_key does not show who acts"] if has_admin_port and bus.admin_key else [],
         "TLS to other systems": _plain_remotes(config, BusServices(config, registry, SystemClock())),
         "egress": _NOT_SET if bus.egress is None else (),
         "signed journal": () if bus.audit_key else _NOT_SET,
-        "alert for refused logins": _NOT_SET if (ports or has_admin_port) and not has_alert else (),
+        "alert for refused logins": () if has_alert else _NOT_SET if ports or has_admin_port else None,
     }
-    return {name: list(dict.fromkeys(gaps[name])) for name in RULES}
+    return {name: None if (found := gaps[name]) is None else list(dict.fromkeys(found)) for name in RULES}
 
 
 def _is_reachable(address: str) -> bool:

@@ -10,9 +10,9 @@ from contextlib import contextmanager
 from functools import lru_cache, partial
 from pathlib import Path
 
-from esb.cipher import NO_CIPHER, Cipher, KeyedCipher
 from esb.config.model import Config
 from esb.keys import parse_keys
+from esb.message.cipher import NO_CIPHER, Cipher, KeyedCipher
 from esb.redaction import Secrets
 
 _loaded: dict[Path, Callable[[], Cipher]] = {}

@@ -13,10 +13,10 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from pathlib import Path
 
-from esb.cipher import Cipher
 from esb.clock import Clock
 from esb.config.store_key import find_cipher, running_with
 from esb.errors import StoreCorrupt, StoreError, StoreFull
+from esb.message.cipher import Cipher
 from esb.store.backlog import Backlog, BacklogLimits, Limits
 from esb.store.backup import Restored, disk_errors, restore
 from esb.store.encryption.conversion import Conversion

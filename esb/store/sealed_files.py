@@ -7,11 +7,11 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
-from esb.cipher import BYTES_MARK, BYTES_PREFIX, Cipher
 from esb.config.durable_write import write_whole
 from esb.config.locations import bus_data_folder
 from esb.config.store_key import find_cipher
 from esb.errors import StoreError
+from esb.message.cipher import BYTES_MARK, BYTES_PREFIX, Cipher
 from esb.store.sqlite.open_checks import as_disk_error
 
 TOKENS_FOLDER: Final = "tokens"

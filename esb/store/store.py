@@ -13,9 +13,9 @@ from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from msgspec.structs import replace
 
-from esb.cipher import Cipher
 from esb.clock import Clock
 from esb.errors import Closing, EsbError, OutcomeUnknown, StoreError
+from esb.message.cipher import Cipher
 from esb.plugin.remote_steps import requested_route
 from esb.store.backlog import Backlog
 from esb.store.backup import back_up

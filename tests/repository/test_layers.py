@@ -13,7 +13,7 @@ import pytest
 from support.paths import ROOT
 
 LAYERS = (
-    "errors clock redaction keys cipher",
+    "errors clock redaction keys",
     "message expressions",
     "plugin",
     "network",

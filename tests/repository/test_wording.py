@@ -47,6 +47,7 @@ FILES_WITH_TABLES = (
     "esb/config/tables/",
     "esb/config/tools/reference.py",
     "esb/plugin/on_demand.py",
+    "esb/store/encryption/",
     "esb/store/operator/message_search.py",
     "esb/store/sqlite/",
     "plugins/__init__.py",

@@ -15,8 +15,8 @@ from support.encryption import NEW_KEY, OLD_KEY, cipher_of
 from support.store_builders import accept, attempt, check_books, delivery, opened, rows_of, settle
 from support.waiting import until
 
-from esb.cipher import NO_CIPHER, Cipher
 from esb.errors import Conflict, StoreError, StoreKeyMissing
+from esb.message.cipher import NO_CIPHER, Cipher
 from esb.store import Store, open_reader
 from esb.store.cluster import cluster_keys
 from esb.store.encryption import conversion, key_names, row_conversion

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 from support.encryption import NEW_KEY, OLD_KEY, cipher_of
 
-from esb.cipher import NO_CIPHER
 from esb.config.store_key import running_with
 from esb.errors import BodyDamaged, StoreError
+from esb.message.cipher import NO_CIPHER
 from esb.store.sqlite.body_file import StoredBody
 from esb.store.sqlite.body_files import BodyFiles, BodyWriter
 from esb.store.sqlite.encrypted_file import CHUNK_BYTES, CRC_BYTES, HEADER_BYTES, TAG_BYTES

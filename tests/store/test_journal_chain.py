@@ -124,7 +124,7 @@ async def test_retention_does_not_look_like_a_change_and_its_gaps_stay_few(journ
     kept = (await journal.verify()).link
     await journal.expire()
     progress = await journal.verify(kept)
-    assert (progress.fault, progress.expired, progress.passed_kept) == (None, 9, True)
+    assert (progress.fault, progress.expired, progress.passed_saved) == (None, 9, True)
     for _ in range(3):
         await journal.expire()
     assert await journal.fault() is None
@@ -189,7 +189,7 @@ async def test_a_redaction_keeps_the_chain_and_is_recorded(journal: Journal, tmp
     await journal.redact(2)
     await journal.redact(2, "(erased)")
     progress = await journal.verify(kept)
-    assert (progress.fault, progress.redacted, progress.passed_kept) == (None, [2], True)
+    assert (progress.fault, progress.redacted, progress.passed_saved) == (None, [2], True)
     assert rows_of(tmp_path, "SELECT salt FROM action WHERE number = 2") != salts
     assert rows_of(tmp_path, "SELECT actor, object FROM action WHERE what = 'redact'") == [("dora", "record 2")] * 2
     await journal.change("UPDATE action SET why = 'other' WHERE number = 2")

@@ -16,7 +16,8 @@ from esb.store import Store, retention, source_ids, space_limit
 from esb.store.sqlite.disk_reserve import DiskReserve
 
 HOUR = 3600.0
-SPACE = 1_300_000
+SPACE = 1_390_000
+"""An empty store takes 820 kB of it."""
 BODY = b"x" * 1000
 ROUTES = {"orders": Retention(), "quiet": Retention()}
 

@@ -6,8 +6,8 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 
-from esb.cipher import KeyedCipher
 from esb.keys import parse_keys
+from esb.message.cipher import KeyedCipher
 from esb.store.sqlite.locations import find_stores
 
 OLD_KEY, NEW_KEY = "the-old-key-of-the-tests-00000000", "the-new-key-of-the-tests-00000000"

@@ -8,11 +8,11 @@ from pathlib import Path
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.serializers import ProblemJson
-from esb.cipher import Cipher
 from esb.config.locations import bus_data_folder
 from esb.config.model import Config
 from esb.config.store_key import store_cipher
 from esb.errors import SecretMissing
+from esb.message.cipher import Cipher
 from esb.store.encryption.conversion import describe_progress
 from esb.store.encryption.key_records import NO_KEY, StoreKeys, read_keys
 

@@ -14,12 +14,12 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.cipher import BYTES_MARK, BYTES_PREFIX, NO_CIPHER, Cipher, KeyedCipher
 from esb.cluster.rabbitmq import control_messages, wire_format
 from esb.cluster.rabbitmq.control_messages import News
 from esb.cluster.rabbitmq.wire_format import DeliveryFrame, DeliveryReceipt, ReceiptFrame, WireDelivery
 from esb.errors import StoreCorrupt
 from esb.keys import Keys
+from esb.message.cipher import BYTES_MARK, BYTES_PREFIX, NO_CIPHER, Cipher, KeyedCipher
 
 MARK: Final = b"\xc1"
 """No MessagePack begins with this byte."""

@@ -85,7 +85,11 @@ def describe_struct(value: Struct, excluded: Iterable[str] = ()) -> dict[str, Fa
     facts: dict[str, Fact] = {}
     for field in _fields(type(value)):
         item = getattr(value, field.name)
-        if field.name not in excluded:
+        if field.name in excluded:
+            continue
+        if field.default is None and item in ((), []):  # such a key means something else when it is not set
+            facts[field.encode_name] = "[]"
+        else:
             is_single = not isinstance(item, Struct) or isinstance(item, (OutcomeSpec, ReplySpec))
             facts[field.encode_name] = describe_value(item, field.name) if is_single else describe_struct(item)
     return facts

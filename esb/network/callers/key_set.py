@@ -90,7 +90,7 @@ class KeySet:
 
 
 def _signing_keys(published: list[Any]) -> Iterator[Key]:
-    """A set may have keys for encryption, and of unknown types (RFC 7517, 5). These keys are skipped, as are weak ones."""
+    """A set may have keys for encryption, and of unknown types (RFC 7517, 5). These and weak keys are skipped."""
     from joserfc import jwk
     from joserfc.errors import JoseError, SecurityWarning
 

@@ -7,7 +7,7 @@ import unicodedata
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-from esb.cipher import Cipher
+from esb.message.cipher import Cipher
 from esb.store.records import is_slip
 
 Sealer = Callable[[Cipher, Any], Any]

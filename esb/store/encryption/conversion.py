@@ -14,8 +14,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
-from esb.cipher import Cipher
 from esb.errors import EsbError, StoreError, describe
+from esb.message.cipher import Cipher
 from esb.store.encryption import key_records, row_conversion
 from esb.store.encryption.key_records import NO_KEY, StoreKeys
 from esb.store.encryption.row_conversion import Position

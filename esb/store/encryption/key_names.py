@@ -10,7 +10,7 @@ import sqlite3
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from esb.cipher import Cipher
+from esb.message.cipher import Cipher
 from esb.store.encryption.columns import SEALED
 from esb.store.encryption.sealing import SealingConnection, cipher_of, read_stored
 from esb.store.sqlite.bulk_insert import MAX_STATEMENT_ROWS, padded_values, values_clause

@@ -8,8 +8,8 @@ from typing import Final
 
 from msgspec import Struct
 
-from esb.cipher import Cipher
 from esb.errors import StoreKeyMissing
+from esb.message.cipher import Cipher
 from esb.store.encryption.sealing import SealingConnection
 
 NO_KEY: Final = ""

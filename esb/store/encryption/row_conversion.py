@@ -11,7 +11,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.cipher import BYTES_MARK, TEXT_MARK, Cipher
+from esb.message.cipher import BYTES_MARK, TEXT_MARK, Cipher
 from esb.store.encryption import key_names, key_records
 from esb.store.encryption.columns import CONVERTED_AT_START, KEY_TABLES, SEALED
 from esb.store.encryption.sealing import SealingConnection, cipher_of, open_cell, run_sealed

@@ -9,8 +9,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache, partial
 from typing import Any
 
-from esb.cipher import BYTES_MARK, NO_CIPHER, TEXT_MARK, Cipher, KeyedCipher
 from esb.keys import Keys
+from esb.message.cipher import BYTES_MARK, NO_CIPHER, TEXT_MARK, Cipher, KeyedCipher
 from esb.store.encryption import statements
 from esb.store.encryption.columns import SEALED, Sealer, business_key, fold_key
 

@@ -30,14 +30,14 @@ class Fault(Struct, frozen=True):
 
 class Progress(Struct):
     """The verification so far: up to `link`, which is in `row`. `expired` counts the records that retention has
-    removed; `passed_kept` says that a record had the hash of the head that was kept elsewhere."""
+    removed; `passed_saved` says that a record had the hash of the head that was saved elsewhere."""
 
     link: Link = Link()
     row: int = -(1 << 63)
     records: int = 0
     expired: int = 0
     redacted: list[int] = []
-    passed_kept: bool = False
+    passed_saved: bool = False
     fault: Fault | None = None
     is_done: bool = False
 
@@ -47,13 +47,13 @@ class _Broken(Exception):
         self.fault = Fault(number, kind, text)
 
 
-def verify_step(db: sqlite3.Connection, progress: Progress, kept: Link | None, now: float) -> None:
-    """Advances `progress` by some records. `kept` is a head from an earlier verification."""
+def verify_step(db: sqlite3.Connection, progress: Progress, saved: Link | None, now: float) -> None:
+    """Advances `progress` by some records. `saved` is a head from an earlier verification."""
     db.execute("SAVEPOINT verify")
     try:
         if not chain.is_chained(db):
             raise _Broken(0, "unproven", "the journal has no chain: the store is of an earlier release; start esb once")
-        _Step(db, progress, kept, now).run()
+        _Step(db, progress, saved, now).run()
     except _Broken as broken:
         progress.fault, progress.is_done = broken.fault, True
     finally:
@@ -62,10 +62,10 @@ def verify_step(db: sqlite3.Connection, progress: Progress, kept: Link | None, n
 
 
 class _Step:
-    def __init__(self, db: sqlite3.Connection, progress: Progress, kept: Link | None, now: float) -> None:
+    def __init__(self, db: sqlite3.Connection, progress: Progress, saved: Link | None, now: float) -> None:
         self._db = db
         self._progress = progress
-        self._kept = kept
+        self._saved = saved
         self._now = now
         self._gaps: Sequence[Gap] = read_gaps(db)
         self._gap_at: Mapping[int, Gap] = {gap.first: gap for gap in self._gaps}
@@ -140,15 +140,15 @@ class _Step:
 
     def _advance(self, link: Link) -> None:
         self._progress.link = link
-        if self._kept is not None and self._kept.number == link.number:
-            if self._kept != link:
+        if self._saved is not None and self._saved.number == link.number:
+            if self._saved != link:
                 text = f"record {link.number} differs from the signed head: the chain was rewritten there or earlier"
                 raise _Broken(link.number, "rewritten", text)
-            self._progress.passed_kept = True
+            self._progress.passed_saved = True
 
     def _check_end(self) -> None:
         link, head = self._progress.link, chain.read_head(self._db)
-        if (last := max(head.number, 0 if self._kept is None else self._kept.number)) > link.number:
+        if (last := max(head.number, 0 if self._saved is None else self._saved.number)) > link.number:
             raise _Broken(link.number + 1, "cut", f"the end is cut off: {_were_removed(link.number + 1, last)}")
         if head.number < link.number:
             raise _Broken(head.number + 1, "inserted", f"a record was inserted after record {head.number}")
@@ -157,9 +157,11 @@ class _Step:
         if not are_recorded(self._db, self._gaps):
             first = self._gaps[0].first if self._gaps else 1
             raise _Broken(first, "removed", f"from record {first} on, the gaps are not those that retention has left")
-        if self._kept is not None and self._kept.number and not self._progress.passed_kept:
-            text = f"record {self._kept.number} of the signed head is gone; use a head that is newer than the retention"
-            raise _Broken(self._kept.number, "unproven", text)
+        if self._saved is not None and self._saved.number and not self._progress.passed_saved:
+            text = (
+                f"record {self._saved.number} of the signed head is gone; use a head newer than the retention"
+            )
+            raise _Broken(self._saved.number, "unproven", text)
 
 
 def _were_removed(first: int, last: int) -> str:

@@ -7,7 +7,7 @@ import sqlite3
 import unicodedata
 from collections.abc import Iterator, Sequence
 
-from esb.cipher import GROUP_END
+from esb.message.cipher import GROUP_END
 from esb.store.encryption.columns import fold_key
 from esb.store.encryption.sealing import cipher_of, read_stored
 from esb.store.encryption.statements import any_form

@@ -13,8 +13,8 @@ from collections.abc import AsyncIterator, Callable, Collection, Generator, Iter
 from contextlib import contextmanager
 from pathlib import Path
 
-from esb.cipher import NO_CIPHER, Cipher
 from esb.errors import Invalid, StoreError
+from esb.message.cipher import NO_CIPHER, Cipher
 from esb.store.records import NewBody
 from esb.store.sqlite.body_file import ENCRYPTED_SUFFIX, PIECE_BYTES, BodyFile, StoredBody
 from esb.store.sqlite.encrypted_file import Encryptor

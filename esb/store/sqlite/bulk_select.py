@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from esb.cipher import TEXT_MARK
+from esb.message.cipher import TEXT_MARK
 from esb.store.encryption.sealing import SealingConnection, open_cell
 
 _SEALED_TEXT = msgspec.json.encode(TEXT_MARK).decode().strip('"')

@@ -12,8 +12,8 @@ from typing import Any, TypeVar
 
 import aiosqlite
 
-from esb.cipher import NO_CIPHER, Cipher
 from esb.config.store_key import find_cipher
+from esb.message.cipher import NO_CIPHER, Cipher
 from esb.store.encryption import key_records
 from esb.store.encryption.sealing import connection_class
 from esb.store.outbox.rows import RowNumbers

@@ -15,8 +15,8 @@ from collections.abc import Callable, Iterator
 from io import BufferedReader, RawIOBase
 from typing import TYPE_CHECKING, Final
 
-from esb.cipher import BYTES_MARK, BYTES_PREFIX
 from esb.keys import Key
+from esb.message.cipher import BYTES_MARK, BYTES_PREFIX
 
 if TYPE_CHECKING:
     from _typeshed import WriteableBuffer

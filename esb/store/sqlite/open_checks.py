@@ -14,9 +14,9 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from esb.cipher import NO_CIPHER, Cipher
 from esb.config.store_key import find_cipher
 from esb.errors import SecretMissing, StoreCorrupt, StoreError, StoreFull, StoreLocked
+from esb.message.cipher import NO_CIPHER, Cipher
 from esb.store.encryption import key_records
 from esb.store.encryption.sealing import connection_class
 from esb.store.sqlite import migrations

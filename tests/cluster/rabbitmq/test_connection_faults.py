@@ -127,6 +127,8 @@ async def test_a_blocked_broker_is_reported_and_its_queued_deliveries_arrive_onc
             late = [(await asyncio.wait_for(one.send("{}"), 60)).id for _ in range(20)]
             await until(lambda: "accepts nothing" in one.bus.services.healths["broker"].reason)
             await prolong_fault(4)
+            # The start of a node stops the event loop that both share here, on a busy machine for seconds.
+            monkeypatch.setattr("esb.cluster.nodes.membership.ECHO_TIMEOUT_S", 60.0)
             await stack.enter_async_context(node(tmp_path, broker.url, PLAIN, name, "b", one.targets))
             await until(lambda: arrived(one) & {f"{uid}.erp" for uid in first})
             assert {await one.state(uid) for uid in late} == {"open"}

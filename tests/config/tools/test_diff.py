@@ -90,6 +90,7 @@ TOLD = {
         "drain target erp: partitions: 4, was 0",
     ],
     ('name = "compared"', 'name = "other"'): ["refuse bus : name: other, was compared"],
+    ('name = "compared"', 'name = "compared"\negress = []'): ["refuse bus : egress: [], was not set"],
     ("[target.bank]", '[target.new]\nmemory = "new"\n[target.bank]'): ["in place target new: is new"],
 }
 

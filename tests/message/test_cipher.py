@@ -7,9 +7,9 @@ import warnings
 
 import pytest
 
-from esb.cipher import NO_CIPHER, OVERHEAD_BYTES, KeyedCipher
 from esb.errors import StoreCorrupt
 from esb.keys import parse_keys
+from esb.message.cipher import NO_CIPHER, OVERHEAD_BYTES, KeyedCipher
 
 OLD, NEW = "o" * 32, "n" * 32
 
