@@ -158,9 +158,7 @@ class _Step:
             first = self._gaps[0].first if self._gaps else 1
             raise _Broken(first, "removed", f"from record {first} on, the gaps are not those that retention has left")
         if self._saved is not None and self._saved.number and not self._progress.passed_saved:
-            text = (
-                f"record {self._saved.number} of the signed head is gone; use a head newer than the retention"
-            )
+            text = f"record {self._saved.number} of the signed head is gone; use a head newer than the retention"
             raise _Broken(self._saved.number, "unproven", text)
 
 
