@@ -44,7 +44,7 @@ from esb.config.sections.templates import RouteTemplates
 from esb.config.sections.tests import read_probes, read_tests
 from esb.config.sections.topics import read_topics
 from esb.config.sections.unavailable import find_stopped_routes
-from esb.config.sections.users import without_default_role
+from esb.config.sections.users import complete_groups, without_default_role
 from esb.config.sections.waivers import read_waiver
 from esb.config.store_key import note_store_key
 from esb.config.stored_tables import read_stored_tables
@@ -200,9 +200,7 @@ class ConfigBuilder:
             secrets=secrets,
             auth=auth,
             users=without_default_role(self._read_structs("user", UserSpec, UserSpec()), self._section("user")),
-            groups=without_default_role(
-                self._read_structs("group", GroupSpec, GroupSpec(auth="")), self._section("group")
-            ),
+            groups=complete_groups(self._read_structs("group", GroupSpec, GroupSpec()), self._merged),
             listeners=listeners,
             retry=retry,
             namespaces=settings.read_namespaces(self._section("namespaces"), self._diagnostics),

@@ -414,7 +414,7 @@ class UserSpec(Grant, frozen=True, kw_only=True):
 class GroupSpec(Grant, frozen=True, kw_only=True):
     """One `[group.NAME]`: the people whom the provider `auth` has in its group `name`, by default NAME."""
 
-    auth: str
+    auth: str = ""
     name: str = ""
 
 

@@ -10,7 +10,7 @@ from typing import Any, Final, TypeVar
 from msgspec.structs import replace
 
 from esb.config.credentials import KEY_HASH, PasswordHash
-from esb.config.model import Config, Grant, UserSpec
+from esb.config.model import Config, Grant, GroupSpec, UserSpec
 from esb.config.toml.diagnostics import Diagnostics, suggest_name
 
 S = TypeVar("S", bound=Grant)
@@ -24,6 +24,21 @@ def without_default_role(specs: Mapping[str, S], sections: Mapping[str, Any]) ->
         name: replace(spec, role="editor") if "rights" in sections[name] and "role" not in sections[name] else spec
         for name, spec in specs.items()
     }
+
+
+def complete_groups(specs: Mapping[str, GroupSpec], raw_values: Mapping[str, Any]) -> dict[str, GroupSpec]:
+    """Gives the groups their default role and provider."""
+    default = _only_provider(raw_values)
+    with_roles = without_default_role(specs, raw_values.get("group", {}))
+    return {name: replace(spec, auth=spec.auth or default) for name, spec in with_roles.items()}
+
+
+def _only_provider(raw_values: Mapping[str, Any]) -> str:
+    """The one `[auth.NAME]` at which people sign in; "" when there is none, or more than one."""
+    logins = raw_values.get("auth")
+    found = logins.items() if isinstance(logins, Mapping) else ()
+    names = [name for name, keys in found if isinstance(keys, Mapping) and ("ldap" in keys or "oidc" in keys)]
+    return names[0] if len(names) == 1 else ""
 
 
 def check_rights(config: Config, diagnostics: Diagnostics) -> None:
@@ -47,7 +62,11 @@ def check_rights(config: Config, diagnostics: Diagnostics) -> None:
 def check_groups(config: Config, diagnostics: Diagnostics) -> None:
     """Reports groups that could have no member."""
     for name, group in config.groups.items():
-        if group.auth not in config.auth:
+        if not group.auth:
+            if config.raw_values["group"][name].get("auth"):
+                continue  # the section has another error, and was not read
+            key, fault, hint = "auth", "it names no provider", 'write auth = "NAME" of an [auth.NAME] with ldap or oidc'
+        elif group.auth not in config.auth:
             key, fault, hint = "auth", f"there is no [auth.{group.auth}]", suggest_name(group.auth, config.auth)
         elif (kind := config.auth[group.auth].kind) not in _KINDS_WITH_GROUPS:
             key, fault, hint = "auth", f"[auth.{group.auth}] knows no groups", "name one with ldap or oidc"
@@ -56,8 +75,7 @@ def check_groups(config: Config, diagnostics: Diagnostics) -> None:
             hint = 'write name = "CN=Operators,OU=Groups,DC=example,DC=org"'
         else:
             continue
-        if group.auth:  # a missing one is reported already
-            diagnostics.add(("group", name, key), "E831", f'group "{name}": {fault}', hint)
+        diagnostics.add(("group", name, key), "E831", f'group "{name}": {fault}', hint)
 
 
 def is_person(name: str, raw_values: Mapping[str, Any]) -> bool:
@@ -66,7 +84,8 @@ def is_person(name: str, raw_values: Mapping[str, Any]) -> bool:
     if not isinstance(users, Mapping) or not isinstance(groups, Mapping):
         return True  # reported elsewhere
     person, _, provider = name.rpartition("@")
-    providers = [item.get("auth") for item in groups.values() if isinstance(item, Mapping)]
+    default = _only_provider(raw_values) or None
+    providers = [item.get("auth") or default for item in groups.values() if isinstance(item, Mapping)]
     return name in users or (bool(person) and provider in providers)
 
 
