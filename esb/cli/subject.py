@@ -83,7 +83,8 @@ def _describe(found: Mapping[str, Any], verb: str, dropped: str) -> list[str]:
             late = f"; {item['queued']} of them may arrive all the same" if item["queued"] else ""
             lines.append(f"{dropped}: {counted(item['dropped'], 'delivery', 'deliveries')} to {item['target']}{late}")
     if counts["waiting"]:
-        lines.append(f"not erased yet: {counted(counts['waiting'], 'message')}, under a hold or needed by other people")
+        rest = "also found, and cannot be erased yet" if verb == "found" else "not erased yet"
+        lines.append(f"{rest}: {counted(counts['waiting'], 'message')}, under a hold or needed by other people")
     if found["other_spellings"]:
         lines.append("! other messages have this value in other capitals; they count as another subject")
     return lines

@@ -60,6 +60,7 @@ def test_the_commands_reach_all_workers_and_a_stopped_bus(tmp_path: Path) -> Non
         assert len(json.loads(bus.call("subject", "export", SUBJECT).stdout)["exported"]) == 18
         assert bus.json("subject", "hold", SUBJECT, "--name", "case", "--why", "lawsuit")["holds"][0]["stores"] == 2
         assert bus.call("subject", "erase", SUBJECT, "--yes").exit_code == 1
+        assert "also found, and cannot be erased yet" in bus.call("subject", "find", SUBJECT).output
         assert bus.json("subject", "release", "case", "--why", "closed") == {"released": "case"}
         assert bus.call("subject", "erase", SUBJECT).exit_code == 2, "there is no terminal to ask on"
 
