@@ -74,6 +74,7 @@ bench: $(DEV)
 	.ci/packages nginx-light rabbitmq-server openssl socat postgresql mariadb-server openssh-server vsftpd dovecot-imapd
 	$(PY) benchmarks/expressions.py
 	$(PY) benchmarks/onebox.py
+	$(PY) benchmarks/onebox.py --variants jwt,limits,encrypt
 	$(PY) benchmarks/page.py
 	$(PY) benchmarks/search.py
 	$(PY) benchmarks/tested.py
