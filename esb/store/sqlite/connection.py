@@ -46,6 +46,17 @@ async def run_in_thread(connection: aiosqlite.Connection, call: Callable[..., T]
     return made
 
 
+async def _connect(file: Path | str, **options: Any) -> aiosqlite.Connection:
+    """Like `aiosqlite.connect`, which would leave the file open when its caller is cancelled."""
+    opening = asyncio.ensure_future(aiosqlite.connect(file, **options))
+    try:
+        return await asyncio.shield(opening)
+    except asyncio.CancelledError:
+        with suppress(sqlite3.Error):
+            await (await opening).close()
+        raise
+
+
 class Connection:
     """The writing connection."""
 
@@ -59,7 +70,7 @@ class Connection:
     async def open(self) -> None:
         """Opens the file, checks its version and migrates it. Raises StoreCorrupt, StoreError."""
         check_header(self._file)
-        connection = await aiosqlite.connect(
+        connection = await _connect(
             self._file, isolation_level=None, timeout=RECOVERY_TIMEOUT_S, cached_statements=256,
             factory=connection_class(self._cipher),
         )  # fmt: skip
@@ -126,7 +137,7 @@ def _checkpoint_file(db: sqlite3.Connection) -> None:
 async def open_read_only(file: Path) -> aiosqlite.Connection:
     """Opens a connection that cannot write. It waits a little for another process that recovers the file."""
     cipher = find_cipher(file.parent)
-    connection = await aiosqlite.connect(
+    connection = await _connect(
         read_only_uri(file), uri=True, isolation_level=None, timeout=5.0, factory=connection_class(cipher)
     )
     try:
