@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
-from ipaddress import ip_address
 from typing import Any, Final
 from urllib.parse import urlsplit
 
@@ -13,6 +12,7 @@ from msgspec.structs import replace
 
 from esb.config.model import AuthSpec, CallerCheck, Place
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
+from esb.network.addresses import is_loopback
 from esb.network.callers.certificates import NAME_FORM, comparable_name
 from esb.network.callers.claims import is_caller_id
 from esb.network.callers.jwt_verifier import ALGORITHMS
@@ -124,8 +124,4 @@ def _is_address(kind: str, text: str) -> bool:
 def _is_unprotected(text: str) -> bool:
     if not text.lower().startswith("http://") or not _is_address("", text):
         return False
-    host = urlsplit(text).hostname or ""
-    try:
-        return not ip_address(host).is_loopback
-    except ValueError:
-        return host != "localhost"
+    return not is_loopback(urlsplit(text).hostname or "")
