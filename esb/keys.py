@@ -41,6 +41,10 @@ class Keys(Struct, frozen=True):
     def find(self, key_id: str) -> Key | None:
         return next((key for key in self.all if key.id == key_id), None)
 
+    def with_others(self, others: Keys) -> Keys:
+        """These keys, and behind them the others."""
+        return Keys(tuple(dict.fromkeys((*self.all, *others.all))))
+
 
 @lru_cache(maxsize=64)
 def parse_keys(text: str, name: str) -> Keys:

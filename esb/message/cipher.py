@@ -111,13 +111,15 @@ class KeyedCipher(Cipher):
     def __init__(self, keys: Keys) -> None:
         from cryptography.exceptions import InvalidTag
 
-        self.keys = keys
-        self.key_id = keys.current.id
+        self._faults = (InvalidTag, ValueError)
+        self.use(keys)
+
+    def use(self, keys: Keys) -> None:
+        """Replaces the keys, for all that share this cipher. Only the store that owns it may call this."""
         self._all = [_KeyCipher(key) for key in keys.all]
-        self._current = self._all[0]
         self._for_bytes = {item.bytes_prefix: item for item in self._all}
         self._for_texts = {item.text_prefix: item for item in self._all}
-        self._faults = (InvalidTag, ValueError)
+        self._current, self.keys, self.key_id = self._all[0], keys, keys.current.id
 
     def seal(self, value: B, /) -> B:
         if not value:

@@ -48,13 +48,13 @@ from esb.routing.spans import Tracer
 from esb.routing.stateful.stage_context import StageContext
 from esb.runtime.backlog_trend import BacklogTrend
 from esb.runtime.canary_slot import CanarySlot
-from esb.runtime.data_encryption import encrypt_data_folder
 from esb.runtime.disk_sampler import DiskSampler
 from esb.runtime.drift_detector import DriftDetector
 from esb.runtime.erasures import Erasures, RunningParts
 from esb.runtime.free_memory import release_free_memory
 from esb.runtime.hold_comparison import HoldComparison
 from esb.runtime.inbound import Inbound
+from esb.runtime.key_watcher import KeyWatcher
 from esb.runtime.lane_manager import LaneManager, limit_backlogs
 from esb.runtime.maintenance import Job, Maintenance, check_clock
 from esb.runtime.outbound import Outbound
@@ -305,7 +305,8 @@ class Bus:
         for name, (route, source) in self.inbound.local_sources(self.config).items():
             self.inbound.start_source(name, route, source, self.pauses.for_source(route))
         start(self.cluster.membership.run(), name="membership")
-        start(encrypt_data_folder(self.store, self.services.health), name="encryption")
+        if self.store.cipher.is_on:
+            start(KeyWatcher(self.running, self.store, self.tasks).run(), name="keys of the store")
         start(self.cluster.counters.run(), name="counters")
         start(self.cluster.counters.owner.run(), name="owner of the counters")
 

@@ -23,14 +23,13 @@ LOCK_POLL_S: Final = 0.5
 
 async def encrypt_data_folder(store: Store, health: Callable[[str, str, str], None]) -> None:
     """The store comes last, because its end tells the operator that earlier keys are no longer needed."""
-    if store.cipher.is_on:
-        for file in sorted((bus_data_folder(store.folder) / RETIRED_FOLDER).glob(f"*/{DATABASE_NAME}")):
-            try:
-                await _convert_retired(file.parent, store)
-            except StoreError as error:
-                reason = f"{describe(error)}; keep the earlier keys and restart, or move {file.parent} away"
-                health(f"encryption.retired.{file.parent.name}", "degraded", reason)
-    if store.cipher.is_on and not store.conversion.is_pending:
+    for file in sorted((bus_data_folder(store.folder) / RETIRED_FOLDER).glob(f"*/{DATABASE_NAME}")):
+        try:
+            await _convert_retired(file.parent, store)
+        except StoreError as error:
+            reason = f"{describe(error)}; keep the earlier keys and restart, or move {file.parent} away"
+            health(f"encryption.retired.{file.parent.name}", "degraded", reason)
+    if not store.conversion.is_pending:
         try:  # the new store of a worker has no conversion of its own, but shares older files
             await asyncio.to_thread(convert_sealed_files, store.folder, store.cipher)
         except StoreError as error:

@@ -16,10 +16,11 @@ from pathlib import Path
 from esb.clock import Clock
 from esb.config.store_key import find_cipher, running_with
 from esb.errors import StoreCorrupt, StoreError, StoreFull
-from esb.message.cipher import Cipher
+from esb.message.cipher import Cipher, KeyedCipher
 from esb.store.backlog import Backlog, BacklogLimits, Limits
 from esb.store.backup import Restored, disk_errors, restore
 from esb.store.encryption.conversion import Conversion
+from esb.store.encryption.rotation import Rotation
 from esb.store.operator.dead_letter_queries import (
     DeadLetter,
     DeadLetterBody,
@@ -72,6 +73,7 @@ async def open_store(
     """
     reserve_bytes = (RESERVE_BYTES if durable else 0) if reserve is None else reserve
     cipher = cipher or find_cipher(folder)
+    cipher = KeyedCipher(cipher.keys) if cipher.is_on else cipher  # its own, because a rotation changes it
     check_store_keys(folder / DATABASE_NAME, cipher)
     async with AsyncExitStack() as stack:
         space = DiskReserve(folder, reserve_bytes)
@@ -101,6 +103,7 @@ async def open_store(
         parts.bodies = BodyFiles(folder / "bodies", connection.numbers.next_body, durable=durable, cipher=cipher)
         parts.bodies.delete_unreferenced(start.files)
         parts.conversion = Conversion(folder, writer, parts.bodies, cipher, start.keys)
+        parts.rotation = Rotation(folder / DATABASE_NAME, writer, readers, parts.conversion)
         store = Store(parts, start)
         stack.push_async_callback(_close_writer, writer, store, _start_writer(writer))
         if start.check_later:

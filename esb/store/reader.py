@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import sqlite3
 import time
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import AsyncExitStack, contextmanager
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
@@ -130,17 +131,39 @@ class Readers:
         self._file = folder / DATABASE_NAME
         self._engine: aiosqlite.Connection | None = None
         self._operators: aiosqlite.Connection | None = None
+        self._engine_may_read, self._operators_may_read = asyncio.Event(), asyncio.Event()
 
     async def open(self) -> None:
         """Opens both. While one is open, SQLite does not remove the -wal file, whatever happens to the writer."""
         self._engine = await open_read_only(self._file)
         self._operators = await open_read_only(self._file)
+        self._resume()
+
+    @asynccontextmanager
+    async def paused(self) -> AsyncIterator[None]:
+        """No query runs during the block. Lanes go on while it waits for a long admin query."""
+        try:
+            for may_read, connection in (
+                (self._operators_may_read, self._operators),
+                (self._engine_may_read, self._engine),
+            ):
+                assert connection is not None
+                may_read.clear()
+                await run_in_thread(connection, lambda db: None)  # behind the queries that have begun
+            yield
+        finally:
+            self._resume()
+
+    def _resume(self) -> None:
+        self._engine_may_read.set()
+        self._operators_may_read.set()
 
     async def read(
         self, query: Callable[Concatenate[sqlite3.Connection, P], T], *arguments: P.args, **named: P.kwargs
     ) -> T:
         """Runs a query for lanes and planning. All that it reads is of one moment."""
         assert self._engine is not None
+        await self._engine_may_read.wait()
         try:
             return await run_in_thread(self._engine, _in_read_transaction(query, *arguments, **named))
         except sqlite3.Error as error:
@@ -157,6 +180,7 @@ class Readers:
             finally:
                 db.set_progress_handler(None, 0)
 
+        await self._operators_may_read.wait()
         try:
             return await run_in_thread(self._operators, answer)
         except sqlite3.Error as error:

@@ -21,6 +21,7 @@ from esb.store.backlog import Backlog
 from esb.store.backup import back_up
 from esb.store.cluster import broker_sent, key_owner_messages
 from esb.store.encryption.conversion import Conversion
+from esb.store.encryption.rotation import Rotation
 from esb.store.maintenance import RetentionRule, StoreMaintenance
 from esb.store.operator import dead_letters, retarget
 from esb.store.operator.dead_letters import OperatorAction
@@ -97,6 +98,7 @@ class StoreParts:
         "inflight",
         "numbers",
         "readers",
+        "rotation",
         "space",
         "writer",
     )
@@ -114,6 +116,7 @@ class StoreParts:
         self.bodies: BodyFiles
         self.cipher: Cipher
         self.conversion: Conversion
+        self.rotation: Rotation
         self.inflight: InflightJournal
 
 
@@ -134,7 +137,7 @@ class Store:
         self.clock = parts.clock
         self.inflight = parts.inflight
         self.bodies = parts.bodies
-        self.cipher, self.conversion = parts.cipher, parts.conversion
+        self.cipher, self.conversion, self.rotation = parts.cipher, parts.conversion, parts.rotation
         self.clock_jump = start.clock_jump
         self.clean_start = start.clean
         self.poisoned = start.poisoned

@@ -92,3 +92,20 @@ def test_workers_convert_their_stores_and_the_status_shows_the_progress(tmp_path
         block_until(lambda: not any("encryption" in item["component"] for item in bus.json("status")["problems"]))
         assert uid in bus.call("trace", "A-4711").output
     assert [path for path, content in read_files(tmp_path / "var").items() if b"A-4711" in content] == []
+
+
+def test_running_workers_take_a_new_key_and_accept_all_the_while(tmp_path: Path) -> None:
+    bus, uids = with_keys(tmp_path, OLD_KEY), []
+
+    def is_rotated() -> bool:
+        uids.append(bus.accepted("orders", f'{{"order": "A-{len(uids)}"}}'))
+        return not any("encryption" in item["component"] for item in bus.json("status")["problems"])
+
+    with bus.running("--workers", "2"):
+        assert is_rotated()
+        encrypting("", tmp_path, NEW_KEY, OLD_KEY)
+        assert not is_rotated()
+        block_until(is_rotated, pause=0.5)
+    bus = with_keys(tmp_path, NEW_KEY)
+    for at in (0, len(uids) // 2, len(uids) - 1):
+        assert uids[at] in bus.call("trace", f"A-{at}").output

@@ -128,13 +128,19 @@ async def test_a_conversion_goes_on_after_a_stop_behind_any_chunk(tmp_path: Path
     assert all(rows == seen[0] for rows in seen)
 
 
-@CHANGES
+@pytest.mark.parametrize(
+    ("before", "at_start"),
+    [((), (NEW_KEY,)), ((OLD_KEY,), (NEW_KEY, OLD_KEY)), ((OLD_KEY,), (OLD_KEY,))],
+    ids=["first key", "rotation at the start", "rotation of an open store"],
+)
 @pytest.mark.parametrize("chunks", [1, 22, 30])
 async def test_keys_lines_and_groups_hold_in_the_middle_of_a_conversion(
-    tmp_path: Path, before: tuple[str, ...], chunks: int
+    tmp_path: Path, before: tuple[str, ...], at_start: tuple[str, ...], chunks: int
 ) -> None:
     await fill(tmp_path, *before)
-    async with opened(tmp_path, cipher=cipher(NEW_KEY, *before)) as store:
+    async with opened(tmp_path, cipher=cipher(*at_start)) as store:
+        if NEW_KEY not in at_start:
+            await store.rotation.use_keys(cipher(NEW_KEY, OLD_KEY).keys)
         assert (await convert_chunks(store, chunks)).table is not None
         assert [(await order(store, n)).duplicate for n in range(9)] == [True] * 9
         with pytest.raises(Conflict, match="Jane-once-9"):

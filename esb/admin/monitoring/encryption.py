@@ -14,7 +14,7 @@ from esb.config.store_key import store_cipher
 from esb.errors import SecretMissing
 from esb.message.cipher import Cipher
 from esb.store.encryption.conversion import describe_progress
-from esb.store.encryption.key_records import NO_KEY, StoreKeys, read_keys
+from esb.store.encryption.key_records import StoreKeys, read_keys
 
 
 async def encryption_problems(control: ControlBus) -> list[ProblemJson]:
@@ -43,20 +43,20 @@ async def _describe_conversion(control: ControlBus) -> str:
 
 
 def _describe_secret(config: Config, stored: StoreKeys, running: Cipher | None) -> str:
-    """The effect of the secret, as it is now, on the next start. `running` is None for a stopped bus."""
+    """How the secret, as it is now, differs from the keys in use. `running` is None for a stopped bus."""
     try:
         wanted = store_cipher(config)
     except SecretMissing as error:
         return f"the next start will fail: {error}"
-    needed = [name for name in (stored.current, *stored.earlier) if name != NO_KEY]
-    if missing := [name for name in needed if wanted.keys.find(name) is None]:
+    if missing := stored.missing_in(wanted.keys):
         return (
             f"the next start will fail: the store needs the key {' and the key '.join(missing)}, which the secret of"
             " [bus] encrypt no longer has; put it back, on a line behind the new one"
         )
-    action = "start the bus" if running is None else "restart the bus"
+    action = "start the bus" if running is None else "wait until the bus has taken it"
     if wanted.key_id != stored.current:
-        keep = f", and keep the key {' and the key '.join(needed)} until the store is converted" if needed else ""
+        needed = " and the key ".join(stored.needed)
+        keep = f", and keep the key {needed} until the store is converted" if needed else ""
         return f"the key {wanted.key_id} is not in use yet: {action}{keep}"
     added = [key.id for key in wanted.keys.all if running is not None and running.keys.find(key.id) is None]
     return f"the key {' and the key '.join(added)} is not in use yet: {action}" if added else ""

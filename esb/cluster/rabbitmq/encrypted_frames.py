@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
+from functools import lru_cache
 from typing import Final
 
 import msgspec
@@ -18,7 +19,7 @@ from esb.cluster.rabbitmq import control_messages, wire_format
 from esb.cluster.rabbitmq.control_messages import News
 from esb.cluster.rabbitmq.wire_format import DeliveryFrame, DeliveryReceipt, ReceiptFrame, WireDelivery
 from esb.errors import StoreCorrupt
-from esb.keys import Keys
+from esb.keys import Key, Keys
 from esb.message.cipher import BYTES_MARK, BYTES_PREFIX, NO_CIPHER, Cipher, KeyedCipher
 
 MARK: Final = b"\xc1"
@@ -54,7 +55,6 @@ class FrameCipher:
     def __init__(self, cipher: Cipher = NO_CIPHER, health: Callable[[str, str, str], None] = lambda *_: None) -> None:
         self._cipher = cipher
         self._health = health
-        self._ciphers = {"": NO_CIPHER, **{key.id: KeyedCipher(Keys((key,))) for key in cipher.keys.all}}
         self._key_of_node: dict[str, str] = {}
         self._failed_at: float | None = None
 
@@ -77,10 +77,16 @@ class FrameCipher:
     def encode_receipts(self, node: str, origin: str, receipts: Sequence[DeliveryReceipt]) -> bytes:
         """Uses the key of the deliveries that came from `origin`, which may not have this node's first key yet."""
         frame = wire_format.encode_receipts(node, receipts)
-        cipher = self._ciphers[self._key_of_node.get(origin, self._cipher.key_id)]
+        cipher = self._cipher_for(origin)
         if not cipher.is_on:
             return frame
         return _seal(cipher, frame, wire_format.encode_receipts(node, [_receipt_outline(item) for item in receipts]))
+
+    def _cipher_for(self, node: str) -> Cipher:
+        if (key_id := self._key_of_node.get(node)) == "":
+            return NO_CIPHER
+        key = self._cipher.keys.find(key_id or "")  # None also after the key has left the secret
+        return self._cipher if key is None else _cipher_with(key)
 
     def decode_receipts(self, data: bytes) -> ReceiptFrame:
         """Without the key the receipts have only the outcomes. Raises DecodeError."""
@@ -121,6 +127,11 @@ class FrameCipher:
     def _report(self, problem: str) -> None:
         self._failed_at = time.monotonic()
         self._health(HEALTH_COMPONENT, "degraded", f"{CODE} {problem}: its deliveries are returned to their node")
+
+
+@lru_cache(maxsize=8)
+def _cipher_with(key: Key) -> Cipher:
+    return KeyedCipher(Keys((key,)))
 
 
 def _seal(cipher: Cipher, frame: bytes, outline: bytes) -> bytes:

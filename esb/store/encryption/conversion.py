@@ -40,15 +40,15 @@ class Conversion:
     def __init__(self, folder: Path, writer: Writer, bodies: BodyFiles, cipher: Cipher, keys: StoreKeys) -> None:
         self.activity = ""
         self.error = ""
+        self.keys = keys
         self._folder = folder
         self._writer = writer
-        self._keys = keys
         self._bodies = bodies
         self._cipher = cipher
 
     @property
     def is_pending(self) -> bool:
-        return bool(self._keys.earlier)
+        return bool(self.keys.earlier)
 
     async def run(self) -> None:
         """Converts, and after an error tries again. Returns when all has the current key."""
@@ -66,16 +66,16 @@ class Conversion:
         if not self.is_pending:
             return
         self.activity = ""
-        log.info("the store is converted to the key %s while the bus runs", self._keys.current)
+        log.info("the store is converted to the key %s while the bus runs", self.keys.current)
         await self._convert_rows()
         await self._convert_files()
         await self._check_rows()
         self.activity = "removing the old bytes"
-        await self._writer.run_outside_transaction(partial(_remove_old_bytes, folder=self._folder, keys=self._keys))
+        await self._writer.run_outside_transaction(partial(_remove_old_bytes, folder=self._folder, keys=self.keys))
         await self._writer.enqueue_transaction(lambda transaction: key_records.forget_earlier(transaction.db))
         await self._writer.run_outside_transaction(_end_conversion)
-        self._keys, self.activity, self.error = StoreKeys(self._keys.current), "", ""
-        log.info("the store is encrypted with the key %s, and needs no other", self._keys.current)
+        self.keys, self.activity, self.error = StoreKeys(self.keys.current), "", ""
+        log.info("the store is encrypted with the key %s, and needs no other", self.keys.current)
 
     async def _convert_rows(self) -> None:
         await self._writer.run_outside_transaction(lambda db: db.execute("PRAGMA secure_delete = ON").fetchall())
@@ -85,6 +85,8 @@ class Conversion:
             self.error = ""
 
     async def _convert_files(self) -> None:
+        self.activity = "waiting for large bodies that are being received"
+        await self._bodies.wait_for_writes()  # they may have begun with the earlier key
         self.activity = "looking for files"
         jobs = [partial(self._bodies.convert, name) for name in await asyncio.to_thread(self._bodies.unconverted)]
         jobs.append(partial(convert_sealed_files, self._folder, self._cipher))
@@ -95,7 +97,7 @@ class Conversion:
     async def _check_rows(self) -> None:
         """A value with a key that is then forgotten would be lost."""
         self.activity = "checking the rows"
-        earlier = [name for name in self._keys.earlier if name != NO_KEY]
+        earlier = [name for name in self.keys.earlier if name != NO_KEY]
         if tables := await self._scan(partial(row_conversion.find_unconverted, key_ids=earlier)):
             await self._writer.enqueue_transaction(partial(_restart, total=0))
             raise StoreError(f"values in {', '.join(tables)} still have an earlier key")

@@ -9,7 +9,8 @@ from typing import Final
 from msgspec import Struct
 
 from esb.errors import StoreKeyMissing
-from esb.message.cipher import Cipher
+from esb.keys import Keys
+from esb.message.cipher import Cipher, KeyedCipher
 from esb.store.encryption.sealing import SealingConnection
 
 NO_KEY: Final = ""
@@ -23,6 +24,13 @@ class StoreKeys(Struct, frozen=True):
     current: str = NO_KEY
     earlier: tuple[str, ...] = ()
 
+    @property
+    def needed(self) -> list[str]:
+        return [name for name in (self.current, *self.earlier) if name != NO_KEY]
+
+    def missing_in(self, keys: Keys) -> list[str]:
+        return [name for name in self.needed if keys.find(name) is None]
+
 
 def read_keys(db: sqlite3.Connection) -> StoreKeys:
     """Also for a store of an older version, which has none."""
@@ -34,8 +42,7 @@ def read_keys(db: sqlite3.Connection) -> StoreKeys:
 
 def check_keys(keys: StoreKeys, cipher: Cipher, file: Path, cause: str = "") -> None:
     """Raises StoreKeyMissing. `cause` is the reason why the secret cannot be read."""
-    missing = [name for name in (keys.current, *keys.earlier) if name != NO_KEY and cipher.keys.find(name) is None]
-    if not missing:
+    if not (missing := keys.missing_in(cipher.keys)):
         return
     needed = f"{file} is encrypted with the key {' and the key '.join(missing)}"
     if not cipher.is_on:
@@ -54,6 +61,12 @@ def unlock(db: sqlite3.Connection, cipher: Cipher, file: Path, cause: str = "") 
     if isinstance(db, SealingConnection):
         db.use(cipher, keys.current)
         db.is_converting = bool(keys.earlier)
+
+
+def follow_store(db: sqlite3.Connection, cipher: Cipher) -> None:
+    """Makes a cipher seal with the key that the store names as its current one."""
+    if isinstance(cipher, KeyedCipher) and (key := cipher.keys.find(read_keys(db).current)) is not None:
+        cipher.use(Keys((key,)).with_others(cipher.keys))
 
 
 def make_current(db: SealingConnection) -> bool:

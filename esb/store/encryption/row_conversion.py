@@ -112,7 +112,7 @@ def _prefix(key_id: str, kind: type) -> Any:
 
 
 def begin(db: sqlite3.Connection) -> None:
-    """Makes the first key of the secret the current one, in the first transaction of a run."""
+    """Makes the first key of the connection's cipher the current one, in the open transaction."""
     if not isinstance(db, SealingConnection) or not key_records.make_current(db):
         return
     for name, conditions in CONVERTED_AT_START.items():

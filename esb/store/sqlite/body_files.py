@@ -28,6 +28,7 @@ MAX_INLINE_BYTES = 65_536
 ORPHAN_AGE_S = 3600.0
 """Seconds after which a body file that no row names is removed: the message it was written for has failed or was
 refused."""
+WRITE_POLL_S = 0.1
 
 
 @contextmanager
@@ -73,6 +74,7 @@ class BodyFiles:
         self._unreferenced: dict[str, float] = {}
         self._to_remove: list[str] = []
         self._removal_error = ""
+        self._being_written: set[str] = set()
         folder.mkdir(mode=0o700, exist_ok=True)
 
     async def write(self, body: bytes | Path | AsyncIterator[bytes], limit: int | None = None) -> NewBody:
@@ -135,14 +137,24 @@ class BodyFiles:
 
     @contextmanager
     def _open_writer(self) -> Iterator[BodyWriter]:
+        name = str(self._next_number())
+        self._being_written.add(name)
         try:
-            sheet = BodyWriter(self.file(str(self._next_number())), self._cipher, self._durable)
+            sheet = BodyWriter(self.file(name), self._cipher, self._durable)
             try:
                 yield sheet
             finally:
                 sheet.close()
         except OSError as error:
             raise as_disk_error(error, "a body cannot be saved") from error
+        finally:
+            self._being_written.discard(name)
+
+    async def wait_for_writes(self) -> None:
+        """Waits for the end of the writes that have begun, but not for later ones."""
+        begun = self._being_written.copy()
+        while begun := begun & self._being_written:  # noqa: ASYNC110 - the writes end in threads
+            await asyncio.sleep(WRITE_POLL_S)
 
     def _track(self, body: NewBody) -> NewBody:
         assert body.file is not None

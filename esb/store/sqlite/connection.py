@@ -91,6 +91,8 @@ class Connection:
             log.warning("%s is converted for this version of esb; older versions cannot open it afterwards", self._file)
             migrations.migrate(db)
             log.info("the store is converted")
+        if self._numbers is not None:  # opened again, perhaps after the commit of a rotation has failed
+            key_records.follow_store(db, self._cipher)
         key_records.unlock(db, self._cipher, self._file)
         if self._numbers is None:
             self._numbers = RowNumbers(*migrations.last_row_numbers(db))

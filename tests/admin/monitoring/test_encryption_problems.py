@@ -14,6 +14,7 @@ from esb.admin.monitoring.health import list_problems, read_readiness
 from esb.testing.harness import Harness
 
 OLD_ID, NEW_ID = cipher_of(OLD_KEY).key_id, cipher_of(NEW_KEY).key_id
+WAIT = "wait until the bus has taken it"
 
 
 async def reasons(bus: Harness) -> str:
@@ -23,18 +24,18 @@ async def reasons(bus: Harness) -> str:
 
 
 async def test_a_changed_secret_is_a_problem_until_the_store_has_its_key(tmp_path: Path) -> None:
-    rotation = f"the key {NEW_ID} is not in use yet: restart the bus, and keep the key {OLD_ID} until"
+    rotation = f"the key {NEW_ID} is not in use yet: {WAIT}, and keep the key {OLD_ID} until"
     async with open_bus(tmp_path, keys=OLD_KEY) as bus:
         assert await reasons(bus) == ""
         for keys, words in (
             ([NEW_KEY], f"the next start will fail: the store needs the key {OLD_ID}"),
             (["short"], "the next start will fail: secret"),
-            ([OLD_KEY, NEW_KEY], f"the key {NEW_ID} is not in use yet: restart the bus"),
+            ([OLD_KEY, NEW_KEY], f"the key {NEW_ID} is not in use yet: {WAIT}"),
             ([NEW_KEY, OLD_KEY], rotation),
         ):
             encrypting("", tmp_path, *keys)
             assert (await reasons(bus)).startswith(words)
-    assert rotation.replace("restart", "start") in " ".join((await command(tmp_path, "status")).split())
+    assert rotation.replace(WAIT, "start the bus") in " ".join((await command(tmp_path, "status")).split())
 
 
 async def test_temporary_files_in_the_data_folder_are_a_problem(

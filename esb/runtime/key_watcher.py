@@ -1,0 +1,92 @@
+"""Gives the store the keys of a changed `[bus] encrypt` secret while the bus runs.
+
+A new key first only opens values. It seals after the secret has stayed the same for a while: by then the other workers
+have it too, and a file that was half written has been completed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import Final
+
+from esb.config.store_key import store_cipher
+from esb.errors import EsbError, SecretMissing, describe
+from esb.keys import Keys
+from esb.plugin.secret_readers import RENEW_AFTER_S
+from esb.redaction import PluginReference
+from esb.runtime.data_encryption import encrypt_data_folder
+from esb.runtime.running_config import RunningConfig
+from esb.runtime.tasks import Tasks
+from esb.store import Store
+
+log = logging.getLogger("esb.store")
+
+CHECK_INTERVAL_S: Final = 2.0
+SETTLE_S: Final = 10.0
+HEALTH_COMPONENT: Final = "encryption.key"
+
+
+class KeyWatcher:
+    """For a store that has a key. A secret that cannot be used changes nothing; the status says why."""
+
+    def __init__(self, running: RunningConfig, store: Store, tasks: Tasks) -> None:
+        self._running = running
+        self._store = store
+        self._tasks = tasks
+        self._converting = self._start_conversion()
+        self._seen: Keys | None = None
+        self._seen_at = 0.0
+        self._has_failed = False
+
+    async def run(self) -> None:
+        """Runs until cancelled."""
+        while True:
+            await self._store.clock.sleep(CHECK_INTERVAL_S)
+            try:
+                await self._check()
+            except EsbError as error:
+                self._has_failed, self._seen = True, None
+                reason = f"the changed key is tried again: {describe(error)}"
+                self._running.services.health(HEALTH_COMPONENT, "degraded", reason)
+            else:
+                if self._has_failed:
+                    self._has_failed = False
+                    self._running.services.health(HEALTH_COMPONENT, "up", "")
+
+    async def _check(self) -> None:
+        keys, now = await self._read_changed_keys(), self._store.clock.now()
+        if keys is not None and keys != self._seen:
+            await self._store.rotation.add_keys(keys)
+            self._seen_at = now
+        elif keys is not None and now - self._seen_at >= self._settle_s():
+            await self._use(keys)
+        self._seen = keys
+
+    async def _read_changed_keys(self) -> Keys | None:
+        try:
+            keys = (await asyncio.to_thread(store_cipher, self._running.config)).keys
+        except SecretMissing:
+            return None
+        return None if keys == self._store.cipher.keys or self._store.conversion.keys.missing_in(keys) else keys
+
+    def _settle_s(self) -> float:
+        """Each worker keeps the value of a plugin's secret for a while."""
+        config = self._running.config
+        reference = config.secrets.get(str(config.bus.encrypt).removeprefix("secret:"))
+        return SETTLE_S + (RENEW_AFTER_S if isinstance(reference, PluginReference) else 0.0)
+
+    async def _use(self, keys: Keys) -> None:
+        """A conversion that went on would forget a key that it has not replaced."""
+        self._converting.cancel()
+        await asyncio.wait((self._converting,))
+        try:
+            await self._store.rotation.use_keys(keys)
+        except EsbError:
+            self._converting = self._start_conversion()
+            raise
+        self._converting = self._start_conversion()
+        log.info("the secret of [bus] encrypt has changed; its keys are %s", ", ".join(key.id for key in keys.all))
+
+    def _start_conversion(self) -> asyncio.Task[None]:
+        return self._tasks.start(encrypt_data_folder(self._store, self._running.services.health), name="encryption")
