@@ -117,6 +117,8 @@ class PrefetchWindow:
         self.reading = False
         """True while due rows are being read from the store."""
         self._paging = False
+        self._held_back: list[StoredDelivery] | None = None
+        """The new rows while older ones are being read, which they must not pass."""
         self._removed_while_paging: set[int] = set()
         self._to_read_again: set[int] = set()
         self._removed_while_collecting: set[int] | None = None
@@ -139,7 +141,13 @@ class PrefetchWindow:
 
     def enqueue(self, rows: Iterable[StoredDelivery]) -> None:
         """Adds as many rows as there is room for. The others wait in the store."""
-        if self._more_in_store or not self._add_while_room(rows):
+        if self._more_in_store:
+            self.refresh()
+        elif self._held_back is not None:
+            self._held_back += rows
+            if len(self._held_back) > self._max_rows:
+                self.refresh()
+        elif not self._add_while_room(rows):
             self.refresh()
 
     def _add_while_room(self, rows: Iterable[StoredDelivery]) -> bool:
@@ -164,7 +172,11 @@ class PrefetchWindow:
     def has_room_for(self, rows: Sequence[StoredDelivery]) -> bool:
         """Whether `enqueue` would add all of these rows, whose bodies are in memory."""
         size = self._total_bytes + sum([row.size for row in rows])
-        return not self._more_in_store and len(self._sizes) + len(rows) <= self._max_rows and size <= MAX_BYTES
+        return self._has_caught_up and len(self._sizes) + len(rows) <= self._max_rows and size <= MAX_BYTES
+
+    @property
+    def _has_caught_up(self) -> bool:
+        return not self._more_in_store and self._held_back is None
 
     def _has_room(self, size: int) -> bool:
         return not self._sizes or (len(self._sizes) < self._max_rows and self._total_bytes + size <= MAX_BYTES)
@@ -281,7 +293,7 @@ class PrefetchWindow:
     @property
     def idle(self) -> bool:
         """Whether no row is in memory and none is due in the store."""
-        return not self._sizes and not self._more_in_store
+        return not self._sizes and self._has_caught_up
 
     async def run(self) -> None:
         """Reads due rows, then sleeps until the next due time. Runs until cancelled."""
@@ -304,20 +316,29 @@ class PrefetchWindow:
             self._more_in_store = True  # read when there is room again: a retry may become due meanwhile
             return None
         now = self._clock.now()
-        self._more_in_store = False
-        self._paging = True
+        await self._read_page(now, room)
+        if self._more_in_store:
+            return None if self._sizes else 0.0
+        following = await self._store.next_due(self.target, now)
+        return None if following is None else max(following - self._clock.now(), 0.001)
+
+    async def _read_page(self, now: float, room: int) -> None:
+        """Adds the next due rows, and behind them those that were committed meanwhile. These are added after a failed
+        read too: a row that cannot be read must not stop the target."""
+        rows: list[StoredDelivery] = []
+        newer: list[StoredDelivery] = []
+        self._held_back = newer if self._more_in_store else None
+        self._more_in_store, self._paging, more = False, True, False
         try:
             size = MAX_BYTES - self._total_bytes
             rows, more = await self._store.read_due(self.target, now, room, self._sizes, size)
         finally:
-            self._paging = False
+            self._paging, self._held_back = False, None
+            # A row may have been added by `enqueue`, and even have been settled, while this read ran.
             gone, self._removed_while_paging = self._removed_while_paging, set()
-        # A row may have been added by `enqueue`, and even have been settled, while this read ran.
-        if not self._add_while_room([row for row in rows if row.row not in gone]) or more:
-            self._more_in_store = True
-            return None if self._sizes else 0.0
-        following = await self._store.next_due(self.target, now)
-        return None if following is None else max(following - self._clock.now(), 0.001)
+            rows = [row for row in (rows if more else rows + newer) if row.row not in gone]
+            if not self._add_while_room(rows) or more:
+                self._more_in_store = True
 
     async def _wait_for_change(self, seconds: float | None) -> None:
         """Returns after a change or after that time."""

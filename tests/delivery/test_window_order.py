@@ -1,0 +1,55 @@
+"""A new delivery does not pass those that the window is reading from the store."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support.store_builders import NOW, accept, opened, settle
+
+from esb.clock import VirtualClock
+from esb.delivery import outbox_relay
+from esb.delivery.outbox_relay import PrefetchWindow
+from esb.errors import StoreError
+
+
+@pytest.mark.parametrize("fails", [False, True], ids=["read", "failed read"])
+@pytest.mark.parametrize("room", [2, 4, 100])
+async def test_rows_that_are_committed_during_a_read_come_behind_its_rows(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, room: int, fails: bool
+) -> None:
+    """After a failed read the order is given up, but no row."""
+
+    async def overtaken(*arguments: Any) -> Any:
+        store.read_due = read_due
+        found = await read_due(*arguments)
+        for _ in range(3):
+            rows = (await accept(store, "erp")).deliveries
+            assert not window.has_room_for(rows) and not window.idle
+            window.enqueue(rows)
+        if fails:
+            raise StoreError("the file cannot be read")
+        return found
+
+    monkeypatch.setattr(outbox_relay, "READ_RETRY_S", 0.0)
+    clock, taken = VirtualClock(NOW), []
+    async with opened(tmp_path, clock) as store:
+        for _ in range(3):
+            await accept(store, "erp")
+        window = PrefetchWindow("erp", store, clock, room)
+        read_due, store.read_due = store.read_due, overtaken
+        running = asyncio.create_task(window.run())
+        try:
+            while len(taken) < 6:
+                taking = asyncio.ensure_future(window.next())
+                await asyncio.wait([taking, running], return_when=asyncio.FIRST_COMPLETED)
+                assert not running.done(), running.exception()
+                await settle(store, taking.result())
+                window.release(taking.result())
+                taken.append(taking.result().row)
+        finally:
+            running.cancel()
+            await asyncio.wait([running])
+    assert (sorted(taken) if fails else taken) == [1, 2, 3, 4, 5, 6]
