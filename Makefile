@@ -6,7 +6,8 @@ DEV     := $(VENV)/.dev
 TYPES   := .build/types/esb_plugins
 BYTECODE := $(VENV)/.bytecode
 PYTEST  := $(PY) -m pytest
-SPREAD  := -q -n 3 --dist loadfile --no-loadscope-reorder
+JOBS    := 3
+SPREAD  := -q -n $(JOBS) --dist loadfile --no-loadscope-reorder
 COLLECT := $(PYTEST) --collect-only -qq >/dev/null
 PACKAGES := $(or $(PYTHON),python3) tests/support/servers/catalog.py
 

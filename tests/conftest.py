@@ -25,7 +25,10 @@ from support.servers.tls_rabbit import Guarded, guard
 
 from esb.plugin.registry import load_plugins
 
-pytest_plugins = ["support.tiers", "support.processor_time", "support.installed_wheel", "support.servers.chromium"]
+pytest_plugins = [
+    "support.tiers", "support.processor_time", "support.empty_store", "support.installed_wheel",
+    "support.servers.chromium",
+]  # fmt: skip
 
 # Property tests are seeded, and neither an example nor its making has a time limit: the machine may be busy.
 # `--hypothesis-profile default` tries other examples with each run.

@@ -7,6 +7,7 @@ import sys
 import types
 import typing
 from collections.abc import Iterator, Mapping
+from functools import cache
 from importlib.resources import files
 from pathlib import Path
 from typing import Any, Final, Literal, get_args, get_origin
@@ -120,6 +121,7 @@ _KINDS: Final = {
 }
 
 
+@cache
 def read_words() -> Mapping[str, Mapping[str, Mapping[str, str]]]:
     """words.toml by section and key: `about`, `example`, and `type` and `default` for keys without a Struct."""
     text = (files("esb.config.tools") / "words.toml").read_text("utf-8")
