@@ -14,6 +14,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from pathlib import Path
 
 from esb.clock import Clock
+from esb.config.locations import bus_data_folder
 from esb.config.store_key import find_cipher, running_with
 from esb.errors import StoreCorrupt, StoreError, StoreFull
 from esb.message.cipher import Cipher, KeyedCipher
@@ -79,6 +80,7 @@ async def open_store(
         space = DiskReserve(folder, reserve_bytes)
         stack.enter_context(lock_folder(folder, space.make_room))
         stack.enter_context(running_with(folder, cipher))
+        stack.enter_context(running_with(bus_data_folder(folder), cipher))  # for the files that workers share
         check_local_disk(folder)
         await asyncio.to_thread(create_database, folder, node)
         with disk_errors(folder):

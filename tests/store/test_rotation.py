@@ -9,11 +9,14 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
-from support.encryption import NEW_KEY, OLD_KEY, cipher_of
+from support.encryption import NEW_KEY, OLD_KEY, cipher_of, encrypting
 from support.store_builders import accept, check_books, delivery, opened, rows_of
 from support.waiting import until
 
+from esb.cluster.workers.worker_group import WorkerGroup
+from esb.config.loader import load
 from esb.errors import OutcomeUnknown, StoreError, StoreKeyMissing
+from esb.plugin.registry import load_plugins
 from esb.store import Store, open_reader
 from esb.store.encryption import rotation, row_conversion
 from esb.store.outbox import aggregates
@@ -153,3 +156,18 @@ async def test_after_a_commit_with_an_unknown_outcome_the_file_decides(
         assert (store.cipher.key_id, store.conversion.keys.current) == (key_id, key_id)
         assert await waits_in_line(store)
         assert GROUP in await store.query(aggregates.read_groups, [GROUP])
+
+
+@pytest.mark.parametrize("secret", [[NEW_KEY, OLD_KEY], [NEW_KEY], ["short"]], ids=["new", "old one missing", "short"])
+async def test_a_worker_seals_shared_files_with_the_key_of_its_store(tmp_path: Path, secret: list[str]) -> None:
+    """The secret may have a key that is corrected before the store takes it."""
+    (tmp_path / "routes.toml").write_text(encrypting("esb = 1\n", tmp_path, OLD_KEY))
+    workers = WorkerGroup(1, 2, load(tmp_path / "routes.toml", load_plugins()).data_folder)
+    async with opened(workers.own_folder, cipher=OLD) as store:
+        encrypting("", tmp_path, *secret)
+        workers.save_checkpoint("source", b"position")
+        assert OLD.open(workers.shared_file("source", "checkpoint").read_bytes()) == b"position"
+        assert workers.read_checkpoint("source") == b"position"
+        await store.rotation.use_keys(BOTH.keys)
+        workers.save_checkpoint("source", b"later")
+        assert NEW.open(workers.shared_file("source", "checkpoint").read_bytes()) == b"later"
