@@ -22,9 +22,10 @@ async def encryption_problems(control: ControlBus) -> list[ProblemJson]:
     if control.config.bus.encrypt is None:
         return []
     running = None if control.bus is None else control.bus.store.cipher
+    stored = await control.query(read_keys)  # once: a rotation between two reads would hide both reasons
     reasons = [
-        await _describe_conversion(control),
-        await asyncio.to_thread(_describe_secret, control.config, await control.query(read_keys), running),
+        await _describe_conversion(control) if stored.earlier else "",
+        await asyncio.to_thread(_describe_secret, control.config, stored, running),
     ]
     problems: list[ProblemJson] = [
         {"component": "encryption", "state": "degraded", "reason": reason} for reason in reasons if reason
@@ -36,8 +37,6 @@ async def encryption_problems(control: ControlBus) -> list[ProblemJson]:
 
 async def _describe_conversion(control: ControlBus) -> str:
     conversion = None if control.bus is None else control.bus.store.conversion
-    if conversion is not None and not conversion.is_pending:
-        return ""
     reason = await control.query(describe_progress, "" if conversion is None else conversion.activity)
     return f"{reason}; it waits: {conversion.error}" if reason and conversion and conversion.error else reason
 

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 import tempfile
 from pathlib import Path
 
 import pytest
 from support.encryption import NEW_KEY, OLD_KEY, cipher_of, encrypting
 from support.order_bus import command, open_bus
+from support.waiting import record_calls, until
 
 from esb.admin.api.http_api import create_control_bus
+from esb.admin.monitoring.encryption import encryption_problems
 from esb.admin.monitoring.health import list_problems, read_readiness
+from esb.store.reader import Readers
 from esb.testing.harness import Harness
 
 OLD_ID, NEW_ID = cipher_of(OLD_KEY).key_id, cipher_of(NEW_KEY).key_id
@@ -44,3 +48,17 @@ async def test_temporary_files_in_the_data_folder_are_a_problem(
     async with open_bus(tmp_path, keys=OLD_KEY) as bus:
         monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "var"))
         assert "set TMPDIR to another" in await reasons(bus)
+
+
+async def test_a_status_that_is_asked_for_while_the_key_changes_shows_the_conversion(tmp_path: Path) -> None:
+    """Without the problem an operator removes the old key."""
+    async with open_bus(tmp_path, keys=OLD_KEY) as bus:
+        store, control = bus.bus.store, create_control_bus(bus.bus)
+        encrypting("", tmp_path, NEW_KEY, OLD_KEY)
+        with record_calls(Readers, "paused") as pauses:
+            changing = asyncio.create_task(store.rotation.use_keys(cipher_of(NEW_KEY, OLD_KEY).keys))
+            await until(lambda: pauses.begun, pause=0)
+        assert not store.conversion.is_pending
+        problems = await encryption_problems(control)
+        await changing
+        assert f"keep the key {OLD_ID}" in "".join(item["reason"] for item in problems)
