@@ -29,12 +29,16 @@ async def encrypt_data_folder(store: Store, health: Callable[[str, str, str], No
         except StoreError as error:
             reason = f"{describe(error)}; keep the earlier keys and restart, or move {file.parent} away"
             health(f"encryption.retired.{file.parent.name}", "degraded", reason)
+        else:
+            health(f"encryption.retired.{file.parent.name}", "up", "")
     if not store.conversion.is_pending:
         try:  # the new store of a worker has no conversion of its own, but shares older files
             await asyncio.to_thread(convert_sealed_files, store.folder, store.cipher)
         except StoreError as error:
             health("encryption.files", "degraded", describe(error))
+            return
     await store.conversion.run()
+    health("encryption.files", "up", "")
 
 
 async def _convert_retired(folder: Path, store: Store) -> None:

@@ -35,6 +35,7 @@ class KeyWatcher:
         self._store = store
         self._tasks = tasks
         self._converting = self._start_conversion()
+        self._taken = store.cipher.keys
         self._seen: Keys | None = None
         self._seen_at = 0.0
         self._has_failed = False
@@ -50,7 +51,7 @@ class KeyWatcher:
                 reason = f"the changed key is tried again: {describe(error)}"
                 self._running.services.health(HEALTH_COMPONENT, "degraded", reason)
             else:
-                if self._has_failed:
+                if self._has_failed and (self._seen is None or self._is_in_use(self._seen)):
                     self._has_failed = False
                     self._running.services.health(HEALTH_COMPONENT, "up", "")
 
@@ -68,7 +69,11 @@ class KeyWatcher:
             keys = (await asyncio.to_thread(store_cipher, self._running.config)).keys
         except SecretMissing:
             return None
-        return None if keys == self._store.cipher.keys or self._store.conversion.keys.missing_in(keys) else keys
+        return None if self._is_in_use(keys) or self._store.conversion.keys.missing_in(keys) else keys
+
+    def _is_in_use(self, keys: Keys) -> bool:
+        """The cipher alone does not tell: it has an added key at once, and may have the keys of a failed change."""
+        return keys == self._taken == self._store.cipher.keys
 
     def _settle_s(self) -> float:
         """Each worker keeps the value of a plugin's secret for a while."""
@@ -85,7 +90,7 @@ class KeyWatcher:
         except EsbError:
             self._converting = self._start_conversion()
             raise
-        self._converting = self._start_conversion()
+        self._taken, self._converting = keys, self._start_conversion()
         log.info("the secret of [bus] encrypt has changed; its keys are %s", ", ".join(key.id for key in keys.all))
 
     def _start_conversion(self) -> asyncio.Task[None]:

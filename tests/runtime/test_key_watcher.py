@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 import pytest
-from support.encryption import NEW_KEY, OLD_KEY, cipher_of, encrypting
+from support.encryption import NEW_KEY, OLD_KEY, cipher_of, encrypting, is_converted
 from support.order_bus import SENT, delivery_of, open_bus, send
 from support.waiting import record_calls, until
 
-from esb.errors import StoreFull
+from esb.errors import StoreError, StoreFull
 from esb.runtime.key_watcher import CHECK_INTERVAL_S, HEALTH_COMPONENT, SETTLE_S, KeyWatcher
 from esb.store.encryption.conversion import Conversion
+from esb.store.encryption.key_records import read_keys
 from esb.store.encryption.rotation import Rotation
+from esb.store.reader import Readers
 from esb.testing.harness import Harness
 
 THIRD_KEY = "the-third-key-of-the-tests-000000"
@@ -96,3 +99,39 @@ async def test_a_change_that_fails_is_shown_and_tried_again(tmp_path: Path) -> N
         await keys_after(bus, SETTLE_S)
         assert await keys_after(bus, SETTLE_S) == [NEW_KEY, OLD_KEY]
         assert bus.bus.services.healths[HEALTH_COMPONENT].state == "up"
+
+
+async def test_a_change_whose_result_cannot_be_read_is_shown_until_it_is_converted(tmp_path: Path) -> None:
+    read = Readers.read
+
+    async def failing(self: Readers, query: Any, *arguments: Any, **named: Any) -> Any:
+        if query is read_keys:
+            raise StoreError("the file cannot be read")
+        return await read(self, query, *arguments, **named)
+
+    async with open_bus(tmp_path, keys=OLD_KEY) as bus:
+        await send(bus)
+        encrypting("", tmp_path, NEW_KEY, OLD_KEY)
+        await keys_after(bus, SETTLE_S)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(Readers, "read", failing)
+            assert await keys_after(bus, SETTLE_S) == [NEW_KEY, OLD_KEY]
+        await keys_after(bus, CHECK_INTERVAL_S)
+        assert "cannot be read" in bus.bus.services.healths[HEALTH_COMPONENT].reason
+        await keys_after(bus, SETTLE_S)
+        await until(lambda: is_converted(tmp_path / "var"))
+        assert bus.bus.services.healths[HEALTH_COMPONENT].state == "up"
+
+
+async def test_the_problem_of_a_file_ends_when_its_key_is_added(tmp_path: Path) -> None:
+    file = tmp_path / "var" / "leases" / "source.checkpoint"
+    file.parent.mkdir(parents=True)
+    file.write_bytes(cipher_of(OLD_KEY).seal(b"position"))
+    async with open_bus(tmp_path, keys=NEW_KEY) as bus:
+        healths = bus.bus.services.healths
+        await until(lambda: "encryption.files" in healths and healths["encryption.files"].state == "degraded")
+        encrypting("", tmp_path, NEW_KEY, OLD_KEY)
+        await keys_after(bus, SETTLE_S)
+        await keys_after(bus, SETTLE_S)
+        await until(lambda: healths["encryption.files"].state == "up")
+    assert cipher_of(NEW_KEY).open(file.read_bytes()) == b"position"
