@@ -277,6 +277,8 @@ class PrefetchWindow:
         """Removes all rows. The next lane of the target reads them from the store."""
         self._ready.rows.clear()
         self._sizes.clear()
+        if self._held_back:
+            self._held_back.clear()
         self._total_bytes = 0
         self.refresh()
 
@@ -339,6 +341,8 @@ class PrefetchWindow:
             rows = [row for row in (rows if more else rows + newer) if row.row not in gone]
             if not self._add_while_room(rows) or more:
                 self._more_in_store = True
+            if any(row.row in gone for row in newer):  # it may have become due again after its release
+                self.refresh()
 
     async def _wait_for_change(self, seconds: float | None) -> None:
         """Returns after a change or after that time."""

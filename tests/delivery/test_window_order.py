@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 from support.store_builders import NOW, accept, opened, settle
+from support.waiting import hang, until
 
 from esb.clock import VirtualClock
 from esb.delivery import outbox_relay
@@ -53,3 +54,41 @@ async def test_rows_that_are_committed_during_a_read_come_behind_its_rows(
             running.cancel()
             await asyncio.wait([running])
     assert (sorted(taken) if fails else taken) == [1, 2, 3, 4, 5, 6]
+
+
+async def test_a_row_that_is_released_and_becomes_due_during_a_read_is_not_left_in_the_store(tmp_path: Path) -> None:
+    """Another node returns a follower, which the outcome of the row before it then makes due."""
+
+    async def overtaken(*arguments: Any) -> Any:
+        store.read_due = read_due
+        found = await read_due(*arguments)
+        (row,) = (await accept(store, "erp")).deliveries
+        assert window.reserve_follower(row)
+        window.release(row)
+        window.enqueue([row])
+        return found
+
+    clock = VirtualClock(NOW)
+    async with opened(tmp_path, clock) as store:
+        window = PrefetchWindow("erp", store, clock)
+        read_due, store.read_due = store.read_due, overtaken
+        running = asyncio.create_task(window.run())
+        try:
+            await until(lambda: window.in_memory)
+        finally:
+            running.cancel()
+            await asyncio.wait([running])
+
+
+async def test_a_cleared_window_does_not_get_the_rows_that_waited_for_its_read(tmp_path: Path) -> None:
+    clock = VirtualClock(NOW)
+    async with opened(tmp_path, clock) as store:
+        window = PrefetchWindow("erp", store, clock)
+        store.read_due = lambda *_: hang()
+        running = asyncio.create_task(window.run())
+        await until(lambda: window.reading)
+        window.enqueue((await accept(store, "erp")).deliveries)
+        running.cancel()
+        window.clear()
+        await asyncio.wait([running])
+        assert not window.in_memory
