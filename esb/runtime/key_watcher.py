@@ -39,6 +39,7 @@ class KeyWatcher:
         self._seen: Keys | None = None
         self._seen_at = 0.0
         self._has_failed = False
+        self._fault = ""
 
     async def run(self) -> None:
         """Runs until cancelled."""
@@ -67,9 +68,17 @@ class KeyWatcher:
     async def _read_changed_keys(self) -> Keys | None:
         try:
             keys = (await asyncio.to_thread(store_cipher, self._running.config)).keys
-        except SecretMissing:
+        except SecretMissing as error:
+            self._log_once(str(error))
             return None
-        return None if self._is_in_use(keys) or self._store.conversion.keys.missing_in(keys) else keys
+        missing = " and the key ".join(self._store.conversion.keys.missing_in(keys))
+        self._log_once(missing and f"the secret of [bus] encrypt lacks the key {missing}, which the store needs")
+        return None if missing or self._is_in_use(keys) else keys
+
+    def _log_once(self, fault: str) -> None:
+        if fault and fault != self._fault:
+            log.warning("the bus keeps its keys, but the next start will fail: %s", fault)
+        self._fault = fault
 
     def _is_in_use(self, keys: Keys) -> bool:
         """The cipher alone does not tell: it has an added key at once, and may have the keys of a failed change."""

@@ -13,6 +13,8 @@ from typing import Any, Concatenate, ParamSpec, TypeVar
 import aiosqlite
 
 from esb.errors import Busy, StoreError
+from esb.store.encryption.key_records import check_keys, read_keys
+from esb.store.encryption.sealing import cipher_of
 from esb.store.operator import message_queries
 from esb.store.operator.message_queries import ActionRow, DeliveryRow, Journey, MessageRow, RouteFigures, TargetFigures
 from esb.store.outbox import accounting, engine_queries
@@ -105,6 +107,8 @@ def open_reader(folder: Path, *, seconds: float = 30.0) -> Iterator[Reader]:
         migrations.check_version(db, file)
         migrations.add_stand_ins(db)
         yield Reader(db, folder)
+        if (cipher := cipher_of(db)).is_on:  # values of a key that came meanwhile were read unopened
+            check_keys(read_keys(db), cipher, file)
     except sqlite3.Error as error:
         raise _as_query_error(error, file) from error
     finally:

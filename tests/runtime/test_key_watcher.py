@@ -47,11 +47,14 @@ async def test_a_new_key_opens_at_once_seals_later_and_replaces_the_old_one(tmp_
 
 
 @pytest.mark.parametrize("keys", [[NEW_KEY], ["short", OLD_KEY], [" "]], ids=["needed key missing", "short", "empty"])
-async def test_a_secret_that_cannot_be_used_changes_nothing(tmp_path: Path, keys: list[str]) -> None:
+async def test_a_secret_that_cannot_be_used_changes_nothing_and_is_logged_once(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, keys: list[str]
+) -> None:
     async with open_bus(tmp_path, keys=OLD_KEY) as bus:
         await send(bus)
         encrypting("", tmp_path, *keys)
         assert [await keys_after(bus, SETTLE_S) for _ in range(3)] == [[OLD_KEY]] * 3
+    assert caplog.text.count("the next start will fail") == 1
 
 
 async def test_a_key_that_is_corrected_in_time_never_seals(tmp_path: Path) -> None:

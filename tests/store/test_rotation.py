@@ -91,6 +91,15 @@ async def test_a_reader_from_before_opens_values_of_the_new_key(tmp_path: Path) 
             assert reader.journey(stored.uid).body == b"Jane"
 
 
+async def test_a_reader_of_another_process_fails_when_it_may_have_met_a_key_that_it_lacks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with opened(tmp_path, cipher=OLD) as store:
+        monkeypatch.setattr("esb.store.sqlite.open_checks.find_cipher", lambda folder: OLD)
+        with pytest.raises(StoreKeyMissing, match=NEW.key_id), open_reader(tmp_path):
+            await store.rotation.use_keys(BOTH.keys)
+
+
 async def test_a_large_body_that_began_with_the_old_key_is_converted_too(tmp_path: Path) -> None:
     piece, halfway, go_on = b"Jane" * 20_000, asyncio.Event(), asyncio.Event()
 

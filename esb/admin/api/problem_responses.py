@@ -38,8 +38,8 @@ def error_response(error: EsbError) -> tuple[int, dict[str, Any]]:
     status = _STATUS_OF_ERROR.get(type(error))
     if status is None:
         status = error.status if isinstance(error, Invalid) else 422 if isinstance(error, MessageError) else 503
-    if isinstance(error, StoreError):
-        status = 409
+    if isinstance(error, StoreError):  # its text has paths, and ends with what to do
+        return 409, {**problem(409, error.code, ""), "title": str(error)}
     if isinstance(error, ConfigError):
         title = f"not applied, the previous configuration continues: {_count_problems(len(error.problems))}"
         return 409, {**problem(409, error.problems[0].code, title), "detail": str(error)}
