@@ -23,6 +23,8 @@ from esb.clock import SystemClock
 from esb.cluster.rabbitmq.connect import Server, check_host
 from esb.cluster.rabbitmq.server_settings import parse_server
 from esb.cluster.workers.retired_stores import count_contents, find_orphan_stores
+from esb.config.house_rules.policy_file import POLICY_NAME
+from esb.config.house_rules.verdict import check_rules
 from esb.config.locations import find_config
 from esb.config.model import Config
 from esb.errors import ConfigError, EsbError, SecretMissing
@@ -51,7 +53,7 @@ def doctor(file: Path | None, as_json: bool) -> None:
         Path() if config is None else config.data_folder if config.data_folder.exists() else config.folder
     )
     if config is not None:
-        findings += [*_check_stores(config), *_check_broker(config), *_check_bus(config)]
+        findings += [*_check_rules(config), *_check_stores(config), *_check_broker(config), *_check_bus(config)]
     checklist = [] if loaded is None else _check_safety(*loaded)
     print_response({"findings": findings, "checklist": checklist}, as_json, _print_findings)
     if any(item["state"] == "bad" for item in findings):
@@ -70,6 +72,11 @@ def _check_config(file: Path | None) -> tuple[list[dict[str, str]], tuple[Config
     except CommandError as failed:
         findings = [_finding("configuration", False, line) for line in failed.message.splitlines()]
         return findings, load_last_good(file)
+
+
+def _check_rules(config: Config) -> list[dict[str, str]]:
+    """Errors of `policy.toml` and breaches of its rules: they stop the next change."""
+    return [_finding(POLICY_NAME, False, str(error)) for error in check_rules(config, time.time()).errors]
 
 
 def _print_findings(response: Any) -> None:

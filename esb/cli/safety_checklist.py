@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import stat
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -19,13 +20,16 @@ from esb.network.options import LISTENER_PREFIX, PORT_PREFIX
 from esb.network.tls import Tls
 from esb.plugin.registry import Registry
 from esb.routing.component_services import BusServices
+from esb.store import open_reader
+from esb.store.encryption.key_records import NO_KEY, read_keys
+from esb.store.sqlite.locations import find_stores
 
 RULES: Final[Mapping[str, str]] = {
     "own account": "run the bus as a user of its own, not as root",
     "data folder": "only the user of the bus may open the data folder: chmod 700",
     "configuration files": "not everybody may write the configuration and its plugins: chmod o-w",
     "secret files": "not everybody may read a secret, and none is in the data folder: chmod o-r",
-    "store encryption": "set [bus] encrypt",
+    "store encryption": "set [bus] encrypt, and let the bus convert its store",
     "TLS for senders": "give each port that other machines reach a tls",
     "known senders": "such a port admits only known senders: auth, a signature, client_ca or allow",
     "limits": "give each source on such a port a limit or a quota",
@@ -71,7 +75,7 @@ def find_gaps(config: Config, registry: Registry) -> dict[str, list[str] | None]
         "data folder": _with_mode([data], stat.S_IRWXG | stat.S_IRWXO),
         "configuration files": _with_mode(_configuration_files(config), stat.S_IWOTH),
         "secret files": _exposed_secrets(config),
-        "store encryption": () if bus.encrypt else _NOT_SET,
+        "store encryption": _readable_stores(data) if bus.encrypt else _NOT_SET,
         "TLS for senders": (port.route for port in ports if not port.is_encrypted) if ports else None,
         "known senders": (port.route for port in ports if not port.knows_senders) if ports else None,
         "limits": (port.route for port in ports if not port.source.limit_policies) if ports else None,
@@ -83,6 +87,15 @@ def find_gaps(config: Config, registry: Registry) -> dict[str, list[str] | None]
         "alert for refused logins": () if has_alert else _NOT_SET if ports or has_admin_port else None,
     }
     return {name: None if (found := gaps[name]) is None else list(dict.fromkeys(found)) for name in RULES}
+
+
+def _readable_stores(data: Path) -> Iterator[str]:
+    """Stores that still have plain values. One that cannot be opened is a finding of its own."""
+    for folder in find_stores(data).values():
+        with suppress(EsbError), open_reader(folder) as reader:
+            keys = reader.query(read_keys)
+            if NO_KEY in (keys.current, *keys.earlier):
+                yield f"{folder} is not converted yet"
 
 
 def _is_reachable(address: str) -> bool:

@@ -1,12 +1,15 @@
 """Each item of the checklist of `esb doctor` is open without what it asks for, and met with it."""
 
+import asyncio
 import json
 import os
 import re
 
 import pytest
 from click.testing import CliRunner
+from support.encryption import OLD_KEY, cipher_of
 from support.paths import ROOT
+from support.store_builders import accept, opened
 
 from esb.cli import esb
 from esb.cli.config_files import load_config
@@ -127,6 +130,27 @@ def test_the_doctor_shows_open_items_as_warnings(tmp_path, monkeypatch, user, st
     text = CliRunner().invoke(esb, ["doctor", "-f", str(tmp_path)]).stdout
     assert "warning\tsafety: store encryption\tnot set: set [bus] encrypt" in text
     assert "safety: known senders\tnot checked: no port is open" in text
+
+
+def test_a_store_that_is_still_readable_is_an_open_item(tmp_path):
+    async def start(**options):
+        async with opened(tmp_path / "var", **options) as store:
+            await accept(store, "erp")
+            await store.conversion.run_once()
+
+    asyncio.run(start())
+    assert gaps_of(tmp_path) == {"store encryption": [f"{tmp_path / 'var'} is not converted yet"]}
+    (tmp_path / "store.key").touch(0o600)
+    (tmp_path / "store.key").write_text(OLD_KEY)
+    asyncio.run(start(cipher=cipher_of(OLD_KEY)))
+    assert gaps_of(tmp_path) == {}
+
+
+def test_the_doctor_names_a_policy_file_that_cannot_be_read(tmp_path):
+    (tmp_path / "routes.toml").write_text("esb = 1")
+    (tmp_path / "policy.toml").write_text("[rule")
+    output = CliRunner().invoke(esb, ["doctor", "-f", str(tmp_path)])
+    assert (output.exit_code, "bad\tpolicy.toml\t" in output.stdout) == (1, True)
 
 
 def test_the_page_has_each_item_and_each_test_that_it_names_exists():
