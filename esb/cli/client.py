@@ -106,13 +106,19 @@ def call_api(
 def record_view(config: Config, command: str, ids: Sequence[str] = ()) -> None:
     """Writes to the journal that a command shows payloads which it has read from the stores itself."""
     from esb.admin.access.payload_audit import VIEW_ACTION, list_ids
+
+    record_command(config, VIEW_ACTION, " ".join([command, *list_ids(ids)]))
+
+
+def record_command(config: Config, what: str, command: str, why: str = "") -> None:
+    """Writes a view or a refusal of a command to the journal, of a running bus or a stopped one."""
     from esb.cli.offline_store import record_offline
 
-    view = {"what": VIEW_ACTION, "actor": current_user(), "object": " ".join([command, *list_ids(ids)])}
     try:
-        asyncio.run(call_http(config, "POST", JOURNAL_PATH, view))
+        record = {"what": what, "actor": current_user(), "object": command, "why": why}
+        asyncio.run(call_http(config, "POST", JOURNAL_PATH, record))
     except NotConnected:
-        record_offline(config, VIEW_ACTION, view["object"])
+        record_offline(config, what, command, why)
     except (ConnectionError, EsbError) as error:
         print_line(f"! this is not recorded in the journal: {error}", err=True)
 

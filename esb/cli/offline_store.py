@@ -38,7 +38,9 @@ async def call_stores(config: Config, method: str, path: str, request: Mapping[s
     if not folders:
         raise ConnectionError(f"the bus has never run here: there is no store in {config.data_folder}")
     if path == "/backup" and len(folders) > 1:
-        return await back_up_workers(config.data_folder, request)
+        backed_up = await back_up_workers(config.data_folder, request)
+        record_offline(config, "backup", backed_up["backup"], request.get("reason", ""))
+        return backed_up
     stores = [replace(config, bus=replace(config.bus, data=str(data.absolute()))) for data in folders.values()]
     if path == SEEK_PATH:
         return await _seek_source(config, stores, request)
@@ -62,8 +64,8 @@ async def call_stores(config: Config, method: str, path: str, request: Mapping[s
 
 
 def record_offline(config: Config, what: str, object: str, why: str = "") -> None:
-    """Writes a view or a refusal to the first store. When that fails it only says so: this account can read the files
-    anyway, and must be able to inspect a full disk."""
+    """Writes a view, a refusal or a backup to the first store. When that fails it only says so: this account can read
+    the files anyway, and must be able to inspect a full disk."""
     action = OperatorAction(what=what, actor=current_user(), why=why)
     try:
         for folder in list(find_stores(config.data_folder).values())[:1]:
@@ -90,19 +92,20 @@ async def _seek_source(config: Config, stores: Sequence[Config], request: Mappin
 def read_other_nodes(data: Path) -> list[str]:
     """The names of the other nodes in the group, as this node knew them last; empty for a bus without a group. Workers
     of this machine are not included, because their stores are read too."""
-    id_file = data / "workers" / "id"
-    group_id = id_file.read_text() if id_file.exists() else ""
-    names: set[str] = set()
+    known: list[Member] = []
+    own_stores: set[str] = set()
     for folder in find_stores(data).values():
         with open_reader(folder) as reader:
+            own_stores.add(reader.node()[0])
             record_bytes = reader.query(members.read_members)
         if record_bytes is not None:
             member_list = MemberList(Member("", ""))
             member_list.load(record_bytes)
-            names |= {
-                item.name for item in member_list.members.values() if not (group_id and item.machine_id == group_id)
-            }
-    return sorted(names)
+            known += member_list.members.values()
+    id_file = data / "workers" / "id"  # a restored folder has none
+    own_machines = {item.machine_id for item in known if item.id in own_stores}
+    own_machines.add(id_file.read_text() if id_file.exists() else "")
+    return sorted({item.name for item in known if not (item.machine_id and item.machine_id in own_machines)})
 
 
 async def _call_store(config: Config, method: str, path: str, request: Mapping[str, Any]) -> Any:

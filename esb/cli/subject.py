@@ -9,7 +9,7 @@ from uuid import uuid4
 
 import click
 
-from esb.cli.client import call_api, describe_absent
+from esb.cli.client import call_api, describe_absent, load_reachable_config, record_command
 from esb.cli.options import config_option, json_option, table_options, unmask_option
 from esb.cli.output import CommandError, print_response, print_table
 from esb.cli.terminal import print_json, print_line
@@ -117,9 +117,11 @@ def erase(subject: str, reason: str, yes: bool, file: Path | None, as_json: bool
     Ends with 1 when the erasure is not complete yet. The bus accepts nothing while it writes its database anew."""
     found = _find(file, subject)
     if found["holds"]:
-        raise CommandError(
-            f"C810 nothing is erased: the subject is under the legal hold {', '.join(found['holds'])}", 1
-        )
+        from esb.runtime.refusal_journal import REQUEST_REFUSED
+
+        reason = f"the subject is under the legal hold {', '.join(found['holds'])}"
+        record_command(load_reachable_config(file)[0], REQUEST_REFUSED, "esb subject erase", reason)
+        raise CommandError(f"C810 nothing is erased: {reason}", 1)
     if not yes:
         _confirm(found)
     request = {"subject": subject, "links": found["links"], "receipt": uuid4().hex[:12], "reason": reason}

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import json
+import logging
 import re
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, cast
 from urllib.parse import parse_qs, quote, urlencode
 
 import aiohttp
@@ -36,6 +37,8 @@ from esb.admin.monitoring.metrics import failed_logins_counter, write_metrics
 from esb.admin.monitoring.status_gauges import problem_gauge
 from esb.admin.operation.backup import back_up_workers
 from esb.admin.page.visit import Site
+from esb.admin.request_parsing import parse_action
+from esb.admin.request_types import BackupRequest
 from esb.clock import SystemClock
 from esb.config.locations import copy_worker_snapshot
 from esb.config.model import Config
@@ -45,6 +48,8 @@ from esb.redaction import Secrets
 from esb.runtime.approvals import NotApproved
 from esb.runtime.config_versions import CANNOT_PROMOTE, NoCanary
 from esb.store import OperatorAction
+
+log = logging.getLogger("esb.admin")
 
 REQUEST_TIMEOUTS: Final = {"GET": aiohttp.ClientTimeout(total=10), "POST": aiohttp.ClientTimeout(total=40)}
 """The time that a worker has to respond. A read gives up sooner than a change."""
@@ -215,7 +220,7 @@ class WorkersClient:
         return msgspec.convert(response, Answer)
 
     async def record(self, action: OperatorAction, object: str) -> None:
-        """Writes a view or a refusal to the journal of one worker. Raises Busy."""
+        """Writes a view, a refusal or a backup to the journal of one worker. Raises Busy."""
         fields = {"what": action.what, "actor": action.actor, "why": action.why, "object": object}
         status, response = merge_responses(await self._request_any("POST", JOURNAL_PATH, json.dumps(fields).encode()))
         if status != 200:
@@ -295,8 +300,17 @@ class WorkersApi(AdminApi):
 
     async def _query(self, endpoint: Endpoint, fields: Mapping[str, Any], scope: str) -> tuple[int, Any]:
         if endpoint.path == "/backup":
-            return 200, await back_up_workers(self._data, fields)
+            backed_up = await back_up_workers(self._data, fields)
+            await self._record_backup(parse_action(cast(BackupRequest, fields), "backup"), backed_up["backup"])
+            return 200, backed_up
         return await self._client.request(endpoint.method, *encode_request(endpoint, fields), here=scope == "here")
+
+    async def _record_backup(self, action: OperatorAction, folder: str) -> None:
+        """The backup is complete, also when no worker can write the journal."""
+        try:
+            await self._record(action, folder)
+        except Busy as error:
+            log.warning("the backup to %s is not recorded in the journal: %s", folder, error)
 
     async def _record(self, action: OperatorAction, object: str) -> None:
         await self._client.record(action, object)

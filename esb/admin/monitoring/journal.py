@@ -28,14 +28,14 @@ class Journal(TypedDict):
 
 
 class _Attempt(Struct, frozen=True):
-    what: Literal["view payloads", "refused login", "refused request"]
+    what: Literal["view payloads", "refused login", "refused request", "backup"]
     actor: str
     object: str
     why: str = ""
 
 
 def parse_record(body: bytes) -> tuple[OperatorAction, str]:
-    """A view or a refusal that another process hands in, with its object. Raises BadRequest."""
+    """A view, a refusal or a backup that another process hands in, with its object. Raises BadRequest."""
     try:
         given = msgspec.json.decode(body, type=_Attempt)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:

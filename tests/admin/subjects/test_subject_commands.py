@@ -87,6 +87,8 @@ def test_a_hold_goes_to_new_workers_and_erasure_works_in_their_encrypted_stores(
             bus.accepted("orders", json.dumps(person(ANN, n=n)))
         assert [(item["name"], item["stores"]) for item in bus.json("subject", "holds")["holds"]] == [("case", 2)]
         assert "C810" in bus.call("subject", "erase", SUBJECT, "--yes").output
+        refused = bus.call("audit", "list", "--what", "refused request").stdout
+        assert ("esb subject erase" in refused, "legal hold case" in refused, ANN in refused) == (True, True, False)
         bus.json("subject", "release", "case", "--why", "closed")
     with bus.running("--workers", "3"):
         assert bus.json("subject", "holds")["holds"] == []

@@ -529,6 +529,7 @@ async def test_the_stores_of_all_workers_are_backed_up_under_load_and_restored_p
             before = set(acknowledged)
             assert (await typed(tmp_path, "backup", "copy"))[0] == 0
             during = len(acknowledged)
+            assert str(tmp_path / "copy") in (await typed(tmp_path, "audit", "list", "--what", "backup"))[1]
             await until(lambda: reaches(during + 10))
             stop.set()
             await asyncio.gather(*sending)
@@ -541,6 +542,8 @@ async def test_the_stores_of_all_workers_are_backed_up_under_load_and_restored_p
         )
         count = int(output.split(" deliveries wait")[0].split()[-1])
         assert count >= len(before)
+        code, output = await typed(tmp_path, "audit", "verify")
+        assert code == 0, f"the restored workers are no other nodes: {output}"
         crew.one.failing = 0.0
         crew.one.taken.clear()
         crew.running_bus.start()
@@ -561,6 +564,7 @@ async def test_the_stores_of_all_workers_are_backed_up_under_load_and_restored_p
         assert await crew.running_bus.balanced()
         assert await asyncio.to_thread(crew.running_bus.stop, 30) == 0, crew.running_bus.tail()
     assert (await typed(tmp_path, "backup", "stopped"))[0] == 0
+    assert str(tmp_path / "stopped") in (await typed(tmp_path, "audit", "list", "--what", "backup"))[1]
     assert {path.parent.name for path in (tmp_path / "stopped").rglob("esb.db")} == {"1", "2"}
     assert [marks_in_files(tmp_path / name) for name in ("copy", "stopped", "var")] == [{}, {}, {}]
 
