@@ -86,7 +86,7 @@ class Splitter:
     def is_idle(self) -> bool:
         """Whether every remaining message waits for room at a target or for the store."""
         planning = len(self._running) - sum(self._blocked.values())
-        return self._loop.is_retrying or (self._loop.is_idle and not planning)
+        return self._loop.is_idle and not planning
 
     async def run(self) -> None:
         """Processes the staged messages, then waits for more. Runs until cancelled."""

@@ -37,7 +37,8 @@ class StageLoop:
     @property
     def is_idle(self) -> bool:
         """Whether the loop waits for a wake-up or for a time."""
-        return not (self._is_busy or self._wakeup.is_set())
+        is_delayed = self.is_retrying and self._keeps_delay
+        return not self._is_busy and (is_delayed or not self._wakeup.is_set())
 
     async def run(self, process: Callable[[], Awaitable[float | None]]) -> None:
         """Calls `process`, which does all pending work and returns the time of the next call, None when only a wake-up

@@ -7,10 +7,11 @@ import json
 
 import pytest
 from support.small_configs import HEAD
-from support.waiting import until
+from support.waiting import be_slow, until
 
 from esb.errors import StoreError
 from esb.routing.stateful.splitter import Splitter
+from esb.store import Store
 from esb.testing.harness import open_harness
 
 CONFIG = """[route.r]
@@ -68,3 +69,23 @@ async def test_a_long_split_of_an_ordered_route_holds_up_only_that_route(monkeyp
         goes_on.set()
         await until(lambda: len(bus.targets["out"].bodies) == 3)
         assert bus.targets["out"].bodies == [b"[0, 0]", b"[1, 0]", b"[2, 0]"]
+
+
+async def test_the_clock_of_a_test_waits_for_a_read_that_runs_beside_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
+    split, failures, open_messages = Splitter._split, [StoreError("full")], Store.open_messages
+
+    async def failing_once(*arguments):
+        if failures:
+            raise failures.pop()
+        await split(*arguments)
+
+    async def slow(*arguments):
+        await be_slow(0.05)
+        return await open_messages(*arguments)
+
+    monkeypatch.setattr(Splitter, "_split", failing_once)
+    monkeypatch.setattr(Store, "open_messages", slow)
+    async with open_harness(HEAD + CONFIG) as bus:
+        await bus.send("r", message(0, 2))
+        await bus.advance(5)
+        assert len(bus.targets["out"].bodies) == 2
