@@ -181,7 +181,10 @@ async def drained(running_bus: BusProcess, seconds: float = 90.0) -> None:
     """Returns when nothing waits in the store."""
 
     async def is_empty() -> bool:
-        _, status = await running_bus.ask("/status")
+        try:
+            _, status = await running_bus.ask("/status")
+        except aiohttp.ClientConnectorError:  # the sources open before the admin API
+            return False
         return all(target["waiting"] == 0 for target in status["targets"])
 
     try:
