@@ -6,8 +6,7 @@ DEV     := $(VENV)/.dev
 TYPES   := .build/types/esb_plugins
 BYTECODE := $(VENV)/.bytecode
 PYTEST  := $(PY) -m pytest
-JOBS    := 3
-SPREAD  := -q -n $(JOBS) --dist loadfile --no-loadscope-reorder
+SPREAD  := -q -n 3 --dist loadfile --no-loadscope-reorder
 COLLECT := $(PYTEST) --collect-only -qq >/dev/null
 PACKAGES := $(or $(PYTHON),python3) tests/support/servers/catalog.py
 
@@ -47,8 +46,9 @@ test-rest: $(BYTECODE)
 
 # The long crash tests run on RabbitMQ 4 in `make soak`.
 # These tests mostly wait, and one process needs the fewest brokers.
+test-rabbitmq-4: OF := tests/plugins tests/admin tests/cluster/rabbitmq tests/cluster/nodes
 test-rabbitmq-4: $(BYTECODE)
-	.ci/rabbitmq-4 $(PYTEST) -q -m rabbitmq tests/plugins tests/admin tests/cluster/rabbitmq tests/cluster/nodes \
+	.ci/rabbitmq-4 $(PYTEST) -q -m rabbitmq $(OF) \
 		--ignore-glob '*/test_cluster_crash.py' --ignore-glob '*/test_three_brokers_crash.py'
 
 test-newest-python:
