@@ -95,6 +95,14 @@ def fill(ballast: Path) -> None:
             file.write(bytes(65_536))
 
 
+async def _admin_answers(running_bus: BusProcess) -> bool:
+    """The sources open before the admin API."""
+    try:
+        return bool(await running_bus.ask("/health"))
+    except aiohttp.ClientConnectorError:
+        return False
+
+
 async def test_a_bus_starts_on_a_full_disk_and_sends_what_waits_r9(tmp_path: Path) -> None:
     with small_disk(tmp_path / "disk", "110m"):
         port = make(tmp_path, bus='data = "disk/var"')
@@ -108,6 +116,7 @@ async def test_a_bus_starts_on_a_full_disk_and_sends_what_waits_r9(tmp_path: Pat
         with subprocess.Popen([*ESB, "run"], cwd=tmp_path) as process:
             try:
                 await status_becomes(port, 503, b"refused")
+                await until(lambda: _admin_answers(running_bus))
                 await drained(running_bus)
             finally:
                 process.terminate()

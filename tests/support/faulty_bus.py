@@ -181,10 +181,7 @@ async def drained(running_bus: BusProcess, seconds: float = 90.0) -> None:
     """Returns when nothing waits in the store."""
 
     async def is_empty() -> bool:
-        try:
-            _, status = await running_bus.ask("/status")
-        except aiohttp.ClientConnectorError:  # the sources open before the admin API
-            return False
+        _, status = await running_bus.ask("/status")
         return all(target["waiting"] == 0 for target in status["targets"])
 
     try:

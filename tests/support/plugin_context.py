@@ -166,11 +166,13 @@ class FakeAccept:
         self.taken: list[Taken] = []
         self.arrived = asyncio.Event()
         self.hold: asyncio.Event | None = None
+        self._reading = asyncio.Lock()
 
     async def __call__(self, message: Incoming, /) -> Accepted:
         body = message.body
         if isinstance(body, Path):
-            data = await asyncio.to_thread(body.read_bytes)
+            async with self._reading:  # threads would end in any order
+                data = await asyncio.to_thread(body.read_bytes)
         else:
             data = body if isinstance(body, bytes) else b"".join([chunk async for chunk in body])
         self.arrived.set()
