@@ -59,8 +59,8 @@ def test_a_message_is_explained_by_the_configuration_that_accepted_it_also_when_
     read = "2020-01-01 02:10 has no offset and is read as UTC: 2020-01-01T02:10:00+00:00\n"
     assert (early.exit_code, early.output) == (2, read + "C425 no configuration was running here at 2020-01-01 02:10\n")
     assert bus.call("explain", "nothing").exit_code == 1
-    file.write_text('{"phone": 431, "id": "1"}')
-    assert "431" not in bus.call(*of_file).output
+    file.write_text('{"phone": 4317700925, "id": "1"}')
+    assert "4317700925" not in bus.call(*of_file).output
 
 
 def test_a_file_has_the_name_that_its_source_would_give_it(tmp_path: Path) -> None:

@@ -155,7 +155,7 @@ async def test_a_body_that_is_only_signed_is_verified_and_only_its_signed_text_p
         segments = peer.run("--local-user", peer.fingerprints["bank"], "--clearsign", given=b"A\rB\n").stdout
         assert await outcome(bus, segments) == [b"A\rB\n"]
         assert await outcome(bus, b"0,before\n" + clear + b"3,after\n") == [ROWS]
-        assert "does not fit the content" in await outcome(bus, clear.replace(b"Jo", b"Al"))
+        assert "does not fit the content" in await outcome(bus, clear.replace(b"2,Jo", b"2,Al"))
         assert "it is not signed" in await outcome(bus, peer.run("--store", given=ROWS).stdout)
         assert "it needs pgp_decrypt" in await outcome(bus, peer.wrap(ROWS))
 
