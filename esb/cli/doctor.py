@@ -14,7 +14,7 @@ from typing import Any
 
 import click
 
-from esb.admin.monitoring.incidents import component_name
+from esb.admin.monitoring.incidents import component_name, describe_members
 from esb.cli.config_files import load_config, load_last_good
 from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, print_response, print_table
@@ -198,12 +198,18 @@ def _check_bus(config: Config) -> list[dict[str, str]]:
     except OSError:
         stopped = [_finding(f"route.{name}", False, f"stopped: {why}") for name, why in config.stopped_routes.items()]
         return [_finding("bus", False, "not running: esb run", warn=True), *stopped, *_check_ports(config)]
-    findings = [_finding(component_name(item["component"]), False, item["reason"]) for item in ready["problems"]]
+    findings = [_problem_finding(item) for item in ready["problems"]]
     findings += [_check_node(item, nodes[0]["table"]) for item in nodes[1:]]
     findings += [
         _check_target(config, name) for name, spec in config.targets.items() if spec.component.probe is not None
     ]
     return merge_findings(findings) or [_finding("bus", True, "ready")]
+
+
+def _problem_finding(problem: Any) -> dict[str, str]:
+    members = describe_members(problem)
+    text = f"{problem['reason']} ({members})" if members else problem["reason"]
+    return _finding(component_name(problem["component"]), False, text)
 
 
 def merge_findings(findings: list[dict[str, str]]) -> list[dict[str, str]]:

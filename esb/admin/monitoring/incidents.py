@@ -87,6 +87,12 @@ def component_name(component: str) -> str:
     return "configuration" if component == "table" else component
 
 
+def describe_members(problem: Status) -> str:
+    """The workers or nodes that have a problem; "" for a single bus. A count in its reason is not their total."""
+    members = problem.get("at", "")
+    return f"at {'each of ' if ', ' in members else ''}{members}" if members else ""
+
+
 def halt_kind(target: Status) -> str:
     """The kind of a target's halt; "" while it gets deliveries."""
     return str(target["halt"]["kind"]) if target.get("halt") else ""
@@ -107,7 +113,7 @@ def _of_problems(status: Status) -> Iterator[Incident]:
             yield Incident(severity, problem["component"], title, reason, problem["command"], line=f"{title}: {reason}")
             continue
         component, state, reason = problem["component"], problem.get("state", "down"), problem.get("reason", "")
-        name, what = component_name(component), f"is {state}" + (f" at {problem['at']}" if problem.get("at") else "")
+        name, what = component_name(component), f"is {state} {describe_members(problem)}".rstrip()
         title = f"{name[:1].upper()}{name[1:].replace('.', ' ', 1)} {what}"
         line = "" if component in paused or reason in restored else f"{name} {what}: {reason}"
         yield Incident(_severity_of(state), component, title, reason, line=line)

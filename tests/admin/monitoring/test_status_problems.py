@@ -11,6 +11,7 @@ from click.testing import CliRunner
 from support.command_bus import CommandBus
 
 from esb.admin.api.http_api import create_control_bus
+from esb.admin.api.merge_responses import MemberResponse, merge_responses
 from esb.admin.messages.waiting_reasons import Halt, halt_json
 from esb.admin.monitoring.incidents import list_incidents
 from esb.admin.monitoring.status import read_status
@@ -62,6 +63,18 @@ def test_a_halt_fails_the_command_when_the_page_calls_it_a_problem(status: Any, 
     is_problem = incident.severity != "paused"
     assert needs_attention(status) is is_problem
     assert ["the cause" in line for line in list_problems(status)] == [True] * is_problem
+
+
+def test_a_count_that_two_workers_have_is_not_shown_as_their_total(status: Any) -> None:
+    def respond(worker: int, count: int) -> MemberResponse:
+        problem = {"component": "restore", "state": "down", "reason": f"{count} deliveries wait"}
+        return MemberResponse(f"worker {worker}", 200, {"problems": [problem]})
+
+    status |= merge_responses([respond(1, 15), respond(2, 15), respond(3, 9)])[1]
+    assert list(list_problems(status)) == [
+        "! restore is down at each of worker 1, worker 2: 15 deliveries wait",
+        "! restore is down at worker 3: 9 deliveries wait",
+    ]
 
 
 def test_a_cause_that_halts_all_targets_has_one_line(status: Any) -> None:

@@ -552,11 +552,15 @@ async def test_the_stores_of_all_workers_are_backed_up_under_load_and_restored_p
         async def is_reported() -> bool:
             status, ready = await crew.running_bus.ask("/ready")
             problems = [item for item in ready.get("problems", ()) if item["component"] == "restore"]
-            repeating = [int(item["reason"].split(" deliveries wait")[0].split()[-1]) for item in problems]
+            # Workers with the same count share one problem.
+            reasons = [item["reason"] for item in problems for _ in item["at"].split(", ")]
+            repeating = [int(reason.split(" deliveries wait")[0].split()[-1]) for reason in reasons]
             return (status, len(repeating), sum(repeating)) == (503, 2, count)
 
         await until(is_reported)
         assert not crew.one.taken
+        assert "worker 2)" in (await typed(tmp_path, "doctor"))[1]
+        del crew.one.bodies["none"]  # the doctor's probes
         assert (await typed(tmp_path, "resume", "bus"))[0] == 0
         await until(crew.whole)
         await crew.settled()
