@@ -41,9 +41,10 @@ class BatchResults:
         self._read = read
 
     def of(self, batch: Batch, receipt: Receipt | None) -> Sequence[Result]:
-        """The result of each delivery. A receipt has no part of the response that concerns other deliveries."""
-        note = f"{len(batch.rows)} in batch {batch.id}" + ("" if receipt is None else f": {receipt.note[:200]}")
-        accepted = Receipt(note=note)
+        """The result of each delivery. A refusal always has the beginning of the response, which explains it."""
+        name = f"{len(batch.rows)} in batch {batch.id}"
+        note = name if receipt is None else f"{name}: {receipt.note[:200]}"
+        accepted = Receipt(note=note if _is_of_one_route(batch) else name)
         if self._each is None:
             return [accepted] * len(batch.rows)
         reply = None if receipt is None else receipt.reply
@@ -58,7 +59,9 @@ def _result(each: Program, variables: Mapping[str, Any], accepted: Receipt, note
         reason = "" if each.evaluate(variables) is True else "`each` is false"
     except ExpressionError as error:
         reason = f"`each` cannot be decided: {error}"
-    return Rejected(f"{reason} for place {variables['i']} of {note}", code="D641") if reason else accepted
+    if not reason:
+        return accepted
+    return Rejected(f"{reason} for place {variables['i']} of {note}", code=delivery_batches.REFUSED_IN_BATCH)
 
 
 class BatchDeliveries:
@@ -160,9 +163,11 @@ class BatchDeliveries:
         if len(batch.rows) > 1 and failure.kind in ("permanent", "fault"):
             self._halve(batch, failure, started, outcomes)
             return
-        mask = outcomes.mask_for(*batch.rows)
+        mask, keeps_evidence = outcomes.mask_for(*batch.rows), _is_of_one_route(batch)
         for number, row in enumerate(batch.rows):
-            outcomes.failed(row, error, started, BatchFailure(batch.id, number == 0, mask))
+            outcomes.failed(
+                row, error, started, BatchFailure(batch.id, number == 0, mask, keeps_evidence=keeps_evidence)
+            )
 
     def _halve(self, batch: Batch, failure: Failure, started: float, outcomes: OutcomeWriter) -> None:
         """One delivery of the batch is bad: each half is sent by itself, at once."""
@@ -201,6 +206,11 @@ class BatchDeliveries:
             for row in reversed(half.rows):
                 row.batch = half.id
                 self.queue.requeue(row)
+
+
+def _is_of_one_route(batch: Batch) -> bool:
+    """Whether the members may keep the response. A user may have the right to see only one route's payloads."""
+    return len({row.route for row in batch.rows}) == 1
 
 
 def _is_from_broker(batch: Batch) -> bool:

@@ -59,12 +59,13 @@ _outcome_key = attrgetter("route", "made", "nr", "media", "values", "exchange")
 class BatchFailure(Struct, frozen=True):
     """The weight of a failed delivery of a batch. With an `id` the whole batch failed: that is one failure of
     the target, held against it where `counts` is true, and `mask` hides the secrets of all its bodies. A delivery that
-    was rejected by itself leaves the batch: `leaves_batch`."""
+    was rejected by itself leaves the batch: `leaves_batch`. Without `keeps_evidence` the response is not stored."""
 
     id: str = ""
     counts: bool = True
     mask: Mask | None = None
     leaves_batch: bool = False
+    keeps_evidence: bool = True
 
 
 ALONE = BatchFailure()
@@ -277,13 +278,14 @@ class OutcomeWriter:
         failure = replace(failure, text=mask(failure.text))
         self._counters(row).failed(row.route, row.target, failure.kind)
         self._log_failure(row, failure, error, fields)
+        evidence = error.evidence if isinstance(error, DeliveryError) and batch.keeps_evidence else b""
         attempt = AttemptRecord(
             n=row.attempts + 1,
             at=now,
             kind=failure.kind,
             code=failure.code,
             place=f"target.{row.target}",
-            params=_evidence(error, mask),
+            params=_evidence(error, evidence, mask),
             ms=(now - started) * 1000,
         )
         age = 0.0 if self._settings.expiry_suspended else self.policy.age(row.since or row.accepted_at, now)
@@ -296,7 +298,6 @@ class OutcomeWriter:
             attempt = replace(attempt, params={**attempt.params, CIRCUIT_OPEN: True})
         elif failure.after is not None:
             attempt = replace(attempt, params={**attempt.params, RETRY_AFTER: True})
-        evidence = error.evidence if isinstance(error, DeliveryError) else b""
         sent = recorder.record(row, exchange, started, None, evidence) if self._context.keeps_sent(row.route) else None
         refusal = None
         if isinstance(error, Rejected) and error.answer_type and not batch.id:
@@ -492,9 +493,9 @@ def _answer_of(receipt: Receipt | None) -> Answer:
     return Answer(status=reply.status, body=reply.body, media_type=reply.media_type)
 
 
-def _evidence(error: BaseException, mask: Callable[[str], str]) -> Mapping[str, Any]:
+def _evidence(error: BaseException, evidence: bytes, mask: Callable[[str], str]) -> Mapping[str, Any]:
     """The target's response, for the record of the attempt: at most 4 kB, without secrets."""
     params = {"text": mask(describe(error)[:4096])[:500]}
-    if isinstance(error, DeliveryError) and error.evidence:
-        params["evidence"] = mask(error.evidence[:8192].decode("utf-8", "replace"))[:4096]
+    if evidence:
+        params["evidence"] = mask(evidence[:8192].decode("utf-8", "replace"))[:4096]
     return params

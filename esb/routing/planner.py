@@ -243,7 +243,11 @@ class Planner:
     def _add_part_keys(self, message: Message, fields: dict[str, Any]) -> None:
         """Adds the keys of a part to its `fields`, as far as they can be computed. Raises MessageError."""
         if self.route.part_keys:
-            fields["keys"] = fill_business_keys(self.route.part_keys, self.scope(message))
+            try:
+                fields["keys"] = fill_business_keys(self.route.part_keys, self.scope(message))
+            except MessageError:
+                fields["keys"] = fill_present_keys(self.route.part_keys, self.scope(message))
+                raise
         if self.route.part_once is not None and PROBE_HEADER not in message.headers:
             key = fill_part_once(self.route.part_once, self.scope(message))
             payload = content_digest(message.body, message.raw)

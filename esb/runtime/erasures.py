@@ -16,12 +16,10 @@ from msgspec import Struct
 
 from esb.cluster.nodes.receipts import erase_receipts
 from esb.config.model import Config
-from esb.config.sections.part_keys import part_keys
-from esb.config.sections.topics import local_subscriptions, remote_subscriptions
-from esb.config.sections.unavailable import steps_before_delivery
 from esb.errors import EsbError, StoreError
 from esb.runtime.outbound import Outbound
 from esb.runtime.staged_work import StagedWork
+from esb.runtime.subject_sources import describe_sources
 from esb.store import OperatorAction, Store
 from esb.store.outbox.transaction import Transaction
 from esb.store.subjects import erasure, holds, purge
@@ -66,35 +64,26 @@ class Erasures:
         self._not_purged = ""
 
     def sources(self, config: Config) -> Sources:
-        keyed: dict[str, set[str]] = {}
-        splitting: dict[str, set[str]] = {}
-        for route in config.routes.values():
-            for name in (*route.keys, *part_keys(route)):
-                keyed.setdefault(name, set()).add(route.name)
-            for name in part_keys(route):
-                splitting.setdefault(name, set()).add(route.name)
-        subscribers = {route.name for route, _ in (*local_subscriptions(config), *remote_subscriptions(config))}
-        referring = {
-            route.name
-            for route in config.routes.values()
-            if any(step.effect.body == "reference" for step in steps_before_delivery(route, config.targets))
-        }
-        return Sources(self._store.bodies, keyed, subscribers, referring, splitting)
+        return describe_sources(config, self._store.bodies)
 
     async def erase(
         self, config: Config, subject: Subject, links: Collection[str], receipt: str, act: OperatorAction
     ) -> Outcome:
         """Erases a subject, also when the caller stops waiting. Raises OnHold and StoreError."""
         sources, uids = self.sources(config), {link[8:] for link in links if link.startswith("receipt:")}
+        change = partial(
+            erasure.erase_subject, sources=sources, subject=subject, links=set(links), receipt=receipt, act=act
+        )
+        return await asyncio.shield(self._run(change, uids))
+
+    async def _run(self, erase: Callable[[Transaction], tuple[Plan, Effects]], uids: Collection[str] = ()) -> Outcome:
+        """`uids` are messages of other nodes, whose receipts are erased too."""
 
         def change(transaction: Transaction) -> tuple[Plan, Effects]:
-            plan, effects = erasure.erase_subject(transaction, sources, subject, set(links), receipt, act)
-            effects.sent_records += erase_receipts(transaction, uids | {item.uid for item in plan.erased.values()})
+            plan, effects = erase(transaction)
+            effects.sent_records += erase_receipts(transaction, {*uids, *(item.uid for item in plan.erased.values())})
             return plan, effects
 
-        return await asyncio.shield(self._run(change))
-
-    async def _run(self, change: Callable[[Transaction], tuple[Plan, Effects]]) -> Outcome:
         async with self._turn:
             async with nullcontext() if self._running is None else self._running.staged.aggregator.turn:
                 plan, effects = await self._store.write(change)

@@ -32,7 +32,7 @@ from esb.runtime.reload import switch_config
 from esb.store.outbox.aggregates import read_open_groups
 from esb.store.outbox.step_requests import next_overdue
 
-Answer = str | int | Exception | Reply | Callable[[Delivery], Any]
+Answer = str | int | Exception | Reply | Receipt | Callable[[Delivery], Any]
 SETTLE_TIMEOUT_S = 30.0
 """The longest time that `settled` waits, in real seconds."""
 IDLE_CHECKS, LOOP_TURNS = 3, 5
@@ -148,6 +148,8 @@ class Double:
             raise answer
         if isinstance(answer, Reply):
             return Receipt(reply=answer)
+        if isinstance(answer, Receipt):
+            return answer
         failure = delivery_error(str(answer))
         if failure is not None:
             raise failure

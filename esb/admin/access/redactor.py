@@ -31,12 +31,12 @@ from esb.routing.masked_text import may_have_renamed_values
 from esb.store import OperatorAction
 from esb.store.operator import dead_letters
 from esb.store.operator.message_queries import Journey, journey
+from esb.store.outbox.delivery_batches import BATCH_NOTE
 
 MAX_HEADER_CHARS: Final = 200
 """Characters of a header that are shown."""
 WITHHELD: Final = "(may repeat hidden values; esb messages show ID --unmask --why REASON shows it)"
 NO_RIGHT: Final = "(not shown: this needs the right to see payloads)"
-_BATCH_NOTE: Final = re.compile(r"\d+ in batch [^\s:]+")
 MAX_VIEW_SEARCH_BYTES: Final = 4_000_000
 """Bytes of a body that are searched for the view of one message. The outputs of a larger one are withheld."""
 _UNREADABLE: Final = "(bytes in which no field can be found; --unmask shows them)"
@@ -151,7 +151,7 @@ class Redactor:
     def redact_note(self, text: str) -> str:
         """Redacts a target's response to a message. The response to a batch may have hidden values of the other
         messages."""
-        if self._config.field_classes and not self.unmasked and (batch := _BATCH_NOTE.match(text)):
+        if self._config.field_classes and not self.unmasked and (batch := BATCH_NOTE.match(text)):
             return batch[0]
         if not self.knows_hidden_values and text and not (len(text) == 3 and text.isdigit()):
             return WITHHELD
@@ -287,7 +287,7 @@ class WithholdingRedactor(Redactor):
         return hide_quoted(super().redact_text(text))
 
     def redact_note(self, text: str) -> str:
-        if batch := _BATCH_NOTE.match(text):
+        if batch := BATCH_NOTE.match(text):
             return batch[0]
         return text if len(text) == 3 and text.isdigit() else self.redact_answer(text)
 

@@ -17,10 +17,15 @@ from esb.admin.request_parsing import BadRequest, NotFound, parse_action
 from esb.admin.serializers import format_time
 from esb.admin.subjects.requests import EraseRequest, ExportRequest, SubjectRequest, parse_subject, require_store
 from esb.cluster.workers.retired_stores import RETIRED_FOLDER
+from esb.config.model import Config
+from esb.config.sections.part_keys import part_keys
 from esb.errors import StoreError, counted
+from esb.runtime.erasures import Outcome
 from esb.store import OperatorAction
 from esb.store.operator import message_keys
+from esb.store.operator.message_queries import DeliveryRow
 from esb.store.subjects import erasure, remains, traces
+from esb.store.subjects.batch_responses import without_response
 from esb.store.subjects.erasure import Effects, Plan
 from esb.store.subjects.family import Member, Sources
 from esb.store.subjects.subject import Subject
@@ -126,8 +131,17 @@ async def export_subject(control: ControlBus, request: ExportRequest) -> Exporte
             journey = await control.past_configs.read_journey(item.uid)
         except NotFound:  # it was pruned just now
             continue
+        journey = replace(journey, deliveries=[_without_others(control.config, row) for row in journey.deliveries])
         exported.append(await describe_message(control, journey, redactor, None, with_body=True))
     return {**await _describe(control, subject, plan, effects), "exported": exported}
+
+
+def _without_others(config: Config, row: DeliveryRow) -> DeliveryRow:
+    """A delivery without the responses to its batches, which may repeat the data of other people."""
+    target, note, reason = config.targets.get(row.target), without_response(row.note), without_response(row.reason)
+    if target is not None and target.batch is None and (note, reason) == (row.note, row.reason):
+        return row
+    return replace(row, note=note, reason=reason, attempt_rows=[replace(item, params={}) for item in row.attempt_rows])
 
 
 async def erase_subject(control: ControlBus, request: EraseRequest) -> Receipt:
@@ -143,7 +157,7 @@ async def erase_subject(control: ControlBus, request: EraseRequest) -> Receipt:
     if control.bus is not None:
         with suppress(StoreError):  # the maintenance reports it
             await control.bus.inbound.gates.counts.save()
-    left = await control.query(remains.find_remains, subject)
+    left = await control.query(remains.find_remains, subject) | await _list_unsearched(control, subject.name)
     return {
         **await _describe(control, subject, outcome.plan, effects),
         "receipt": receipt,
@@ -151,18 +165,32 @@ async def erase_subject(control: ControlBus, request: EraseRequest) -> Receipt:
         "actor": action.actor,
         "journal_records": effects.journal,
         "not_purged": [f"{control.node_name('')}: {outcome.not_purged}"] if outcome.not_purged else [],
-        "not_reached": [{"name": name, "what": what} for name, what in _list_unreached(control, effects, left).items()],
+        "not_reached": [{"name": name, "what": what} for name, what in _list_unreached(control, outcome, left).items()],
     }
 
 
-def _list_unreached(control: ControlBus, effects: Effects, left: Mapping[str, str]) -> Mapping[str, str]:
+async def _list_unsearched(control: ControlBus, key: str) -> dict[str, str]:
+    routes = control.config.routes
+    return {
+        f"messages of {name} without the key": "they may be older than the key, and stay until their retention ends"
+        for name, is_part in await control.query(remains.find_unsearched, key)
+        if name in routes and key in (part_keys(routes[name]) if is_part else routes[name].keys)
+    }
+
+
+def _list_unreached(control: ControlBus, outcome: Outcome, left: Mapping[str, str]) -> Mapping[str, str]:
+    effects = outcome.effects
     places = {f"target {name}": "it has or may have messages" for name in sorted(effects.received | effects.queued)}
     undoing = {route.name for route in control.config.routes.values() if any(step.effect.undoes for step in route.do)}
     sagas = [item.uid for item in effects.asking if item.route in undoing]
     places |= {f"the saga of {uid}": "it has ended where it was, and is not undone" for uid in sagas[:MAX_LISTED]}
     places |= left
+    if effects.kept_responses:
+        places["responses to batches"] = "other members of these batches are under a legal hold, and keep their copies"
     if control.config.bus.broker != "embedded":
         places["queues of the broker"] = "deliveries in them are still sent, and their nodes keep receipts of that"
+        if outcome.plan.waiting:
+            places["other nodes"] = "their receipts and keys of the messages that are erased later, until they expire"
     data = control.config.data_folder
     if any(
         (folder / RETIRED_FOLDER).is_dir() for folder in (data, *[data.parent.parent] * (data.parent.name == "workers"))

@@ -18,29 +18,29 @@ _PART_VARIABLE = re.compile(r"""(?<![\w."'])(?:part|parent)[.\[]""")
 
 def part_once(route: RouteSpec) -> Template | None:
     """The idempotency key of each part."""
-    split = _find_split(route)
+    split = find_split(route)
     return None if split is None else split.options.once
 
 
 def part_keys(route: RouteSpec) -> Mapping[str, Template]:
     """The business keys of each part."""
-    split = _find_split(route)
+    split = find_split(route)
     return {} if split is None else split.options.keys
 
 
 def keeps_all_parts(route: RouteSpec) -> bool:
     """Whether parts are stored also when they are delivered at once. Parts with keys always are."""
-    split = _find_split(route)
+    split = find_split(route)
     return split is None or split.options.keep == "all" or split.options.once is not None or bool(split.options.keys)
 
 
-def _find_split(route: RouteSpec) -> StepSpec | None:
+def find_split(route: RouteSpec) -> StepSpec | None:
     return next((step for step in route.do if step.effect.body == "parts"), None)
 
 
 def move_keys_to_split(route: RouteSpec) -> RouteSpec:
     """The route with the keys that read fields of a part beside its split."""
-    split = _find_split(route)
+    split = find_split(route)
     if split is None:
         return route
     options = split.options

@@ -3,6 +3,7 @@ target's response and the commit."""
 
 from __future__ import annotations
 
+import re
 import sqlite3
 from collections.abc import Sequence
 
@@ -10,6 +11,10 @@ import msgspec
 
 from esb.store.outbox.transaction import Transaction, read_deliveries
 from esb.store.records import StoredDelivery
+
+BATCH_NOTE = re.compile(r"\d{1,4} in batch ([^\s:]+)")
+"""The words in front of the response to a batch, in the note or the reason of a member."""
+REFUSED_IN_BATCH = "D641"
 
 _SAVE_BATCH = "UPDATE delivery SET batch = ? WHERE id IN (SELECT value FROM json_each(?))"
 _BATCHES = "SELECT id, batch FROM delivery WHERE id IN (SELECT value FROM json_each(?)) AND batch <> ''"

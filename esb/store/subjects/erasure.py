@@ -25,7 +25,7 @@ from esb.store.outbox.accounting import IS_PROBE, WAITING_STATES
 from esb.store.outbox.rows import HELD_STATES, MAYBE_SENT_NOTE, unpack_keys
 from esb.store.outbox.transaction import Transaction
 from esb.store.records import FIRST_REQUEST_NR
-from esb.store.subjects import groups, holds, traces
+from esb.store.subjects import batch_responses, groups, holds, traces
 from esb.store.subjects.family import Family, FamilySearch, Member, Sources
 from esb.store.subjects.subject import ERASED, MIN_DISTINCT_CHARS, Subject
 
@@ -44,7 +44,7 @@ _WAITS = """SELECT body IS NOT NULL, open > 0 OR EXISTS (SELECT 1 FROM message W
 EXISTS (SELECT 1 FROM delivery WHERE message = m.id AND state IN ('dead', 'parked')) FROM message m WHERE id = ?"""
 _BEHIND = """SELECT s.pattern FROM event e JOIN subscription s ON s.live = 1 AND s.position < e.seq
 WHERE e.message = ?"""
-_BATCH_MATES = f"""SELECT o.message,
+_BATCH_MATES = f"""SELECT o.message, o.target, o.state,
 o.state = 'forwarded' OR o.maybe_sent OR o.crashes OR (o.state = 'due' AND o.attempts = 0)
 FROM delivery d JOIN delivery o ON o.batch = d.batch AND o.target = d.target WHERE d.message = ? AND d.batch <> ''
 AND d.state IN {_UNENDED} AND o.batch <> '' AND o.state IN ('due', 'forwarded', 'parked', 'dead')"""
@@ -66,17 +66,19 @@ class Plan(Struct, frozen=True):
     family: Family
     erased: dict[int, Member]
     waiting: dict[int, tuple[Member, str]]
+    coverage: holds.Coverage = holds.Coverage()
 
 
 class Effects(Struct, kw_only=True):
     """Counts of an erasure. `dropped` are the deliveries that it ends, `received` those that a target has or may have,
     `queued` those that the broker has, each by target. `due` are the rows that a lane may have in memory,
-    `asking` the messages whose requests have not ended."""
+    `asking` the messages whose requests have not ended, `kept_responses` the responses to batches that a hold keeps."""
 
     sent_records: int = 0
     held: int = 0
     groups: int = 0
     journal: int = 0
+    kept_responses: int = 0
     dropped: Counter[str] = msgspec.field(default_factory=Counter)
     received: Counter[str] = msgspec.field(default_factory=Counter)
     queued: Counter[str] = msgspec.field(default_factory=Counter)
@@ -133,20 +135,18 @@ def plan_rest(db: sqlite3.Connection, sources: Sources, item: Unfinished) -> Pla
 
 
 def _decide(db: sqlite3.Connection, sources: Sources, family: Family) -> Plan:
-    plan = Plan(family, {}, {})
     members = [item for item in (*family.own.values(), *family.shared.values()) if not item.is_erased]
     if not members:
-        return plan
-    covered = {row: hold.name for hold, rows in holds.find_covered(db, sources).items() for row in rows}
-    covered |= dict(db.execute("SELECT message, hold FROM on_hold").fetchall())
-    routes = {hold.route: hold.name for hold in holds.read_holds(db)}
+        return Plan(family, {}, {})
+    plan = Plan(family, {}, {}, holds.read_coverage(db, sources))
     in_groups = groups.read_members(db)
     for item in members:
-        hold = covered.get(item.row) or routes.get(item.route)
-        if hold:
+        if hold := plan.coverage.find_hold(item.row, item.route):
             why = f"legal hold {hold}"
+        elif item.row in family.own:
+            why = _find_batch(db, sources, item, family)
         else:
-            why = _find_batch(db, item, family) if item.row in family.own else _find_wait(db, sources, item, in_groups)
+            why = _find_wait(db, sources, item, in_groups)
         if why:
             plan.waiting[item.row] = (item, why)
         else:
@@ -154,11 +154,14 @@ def _decide(db: sqlite3.Connection, sources: Sources, family: Family) -> Plan:
     return plan
 
 
-def _find_batch(db: sqlite3.Connection, member: Member, family: Family) -> str:
+def _find_batch(db: sqlite3.Connection, sources: Sources, member: Member, family: Family) -> str:
     """The reason why an own message stays; "" when it does not. A target recognises the repeat of a batch only when it
-    is unchanged, and may give the results of the first attempt by their places."""
+    is unchanged, and may give the results of the first attempt by their places. The store does not show whether a later
+    attempt is under way."""
     mates = db.execute(_BATCH_MATES, (member.row,)).fetchall()
-    if any(may_have for _, may_have in mates) and any(row not in family.own for row, _ in mates):
+    by_place = sources.answering_by_place
+    is_fixed = any(may_have or (state == "due" and target in by_place) for _, target, state, may_have in mates)
+    if is_fixed and any(row not in family.own for row, *_ in mates):
         return "a target may have it in a batch with messages of other people"
     return ""
 
@@ -239,7 +242,7 @@ def _apply(transaction: Transaction, subject: Subject, plan: Plan, receipt: str,
     effects = count_effects(db, plan)
     own_keys = _read_keys(db, [row for row in rows if row in own])
     effects.groups = groups.erase_from_groups(db, plan.erased, partial(_is_own_key, db, subject, own_keys, own))
-    traces.erase_from_batches(db, subject, rows)
+    effects.kept_responses = batch_responses.erase_responses(db, subject, rows, plan.coverage.find_hold)
     traces.erase_reports(transaction, {item.uid for item in plan.erased.values()})
     _end_deliveries(transaction, rows)
     retention.delete_bodies(transaction, rows)

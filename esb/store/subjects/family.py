@@ -27,24 +27,26 @@ _GATHERED_INTO: Final = re.compile(r"gathered into (\S+)$")
 MAX_SEARCHED_BYTES: Final = 64_000_000
 """A larger body without the key is not searched for the value."""
 
-_MEMBER = "SELECT m.id, m.uid, m.made, m.route, m.state, m.parent, m.keys, m.reason FROM message m"
+_MEMBER = "SELECT m.id, m.uid, m.made, m.route, m.state, m.parent, m.keys, m.reason, m.body FROM message m"
 _CONTENT = f"""SELECT m.headers, m.source, {body_table.content()}, b.size FROM message m
 LEFT JOIN body b ON b.id IN (m.body, m.edited) WHERE m.id = ?"""
-_WITHOUT_KEYS = f"{_MEMBER} WHERE m.state IN {(*HELD_STATES, 'dropped')} AND m.made IN ('source', 'route')"
+_WITHOUT_KEYS = f"""{_MEMBER} WHERE (m.state IN {(*HELD_STATES, "dropped")} OR m.stage <> '')
+AND m.made IN ('source', 'route', 'part')"""
 _GATHERED_PARTS = f"{_MEMBER} JOIN message p ON p.id = m.parent WHERE p.parent = ? AND m.made = 'gathered'"
 _TO_KEY_OWNER = f"SELECT target, nr, round FROM delivery WHERE message = ? AND target GLOB '{KEY_OWNER_PREFIX}*'"
 
 
 class Sources(Struct, frozen=True):
-    """The means to read the content of a store. `keyed_routes` are the routes that have each key, by its name;
-    `splitting_routes` those whose parts have it; `subscribers` the routes that read topics, `referring` those that
-    replace bodies by references."""
+    """The means to read the content of a store. `keyed_routes` are the routes whose messages get each key, by its name,
+    there or in a later route; `splitting_routes` those whose parts get it; `subscribers` the routes that read topics,
+    `referring` those that replace bodies by references. `answering_by_place` are the targets with `each`."""
 
     bodies: BodyFiles
     keyed_routes: dict[str, set[str]] = {}
     subscribers: Collection[str] = ()
     referring: Collection[str] = ()
     splitting_routes: dict[str, set[str]] = {}
+    answering_by_place: Collection[str] = ()
 
 
 class Member(NamedTuple):
@@ -58,10 +60,7 @@ class Member(NamedTuple):
     parent: int | None
     values: frozenset[str] | None
     reason: str
-
-    @property
-    def is_erased(self) -> bool:
-        return self.reason == ERASED
+    is_erased: bool
 
 
 class Family(Struct, frozen=True):
@@ -99,7 +98,7 @@ class FamilySearch:
         self._own_members: Counter[str] = Counter()
 
     def add_keyed(self) -> None:
-        """Adds the messages with the key, and those that name the value and ended before they got their keys."""
+        """Adds the messages with the key, and those that name the value and have not got their keys."""
         name = self._subject.name
         for value in self._spellings:
             for row in message_queries.messages(self._db, key=f"{name}={value}", limit=-1):
@@ -107,8 +106,11 @@ class FamilySearch:
                     self._add_with_origins(member, is_own=True)
         if routes := self._sources.keyed_routes.get(name):
             for member in self._select(_WITHOUT_KEYS):
-                if member.route in routes and member.values is None and self._names_value(member):
+                lacks_key = member.route in (self._splitting if member.made == "part" else routes)
+                if lacks_key and member.values is None and self._names_value(member):
                     self._add_with_origins(member, is_own=False)
+                    if member.route in self._splitting:
+                        self._family.wholes.add(member.row)
 
     def add_known(self, own: Iterable[int], shared: Iterable[int], wholes: Iterable[int]) -> None:
         """Adds the rows of an earlier search, without their origins."""
@@ -184,9 +186,10 @@ class FamilySearch:
     def _add_successors(self, member: Member) -> None:
         is_own = member.row in self._family.own
         kind, has_known_parts = "own" if is_own else "shared", not is_own and member.row in self._family.wholes
+        has_only_value = member.values is not None and member.values <= self._spellings
         for child in self._read("WHERE m.parent = ?", member.row):
             if child.made == "part" and has_known_parts and child.values is None:
-                if not self._is_of_another(child) and self._names_value(child):
+                if not self._is_of_another(child) and (has_only_value or self._names_value(child)):
                     self._add(child, is_own=False)
             elif child.made != "gathered":
                 self._add_copy(child, is_own=is_own)
@@ -271,9 +274,10 @@ class FamilySearch:
         return list(self._select(f"{_MEMBER} {condition}", value))
 
     def _select(self, query: str, *values: object) -> Iterator[Member]:
-        for row, uid, made, route, state, parent, keys, reason in self._db.execute(query, values):
+        for row, uid, made, route, state, parent, keys, reason, body in self._db.execute(query, values):
             found = unpack_keys(keys).get(self._subject.name)
-            yield Member(row, uid, made, route, state, parent, _as_set(found), reason)
+            is_erased = reason == ERASED and keys is None and body is None  # a case may drop with this reason too
+            yield Member(row, uid, made, route, state, parent, _as_set(found), reason, is_erased)
 
 
 def _as_set(value: str | Sequence[str] | None) -> frozenset[str] | None:

@@ -27,6 +27,16 @@ class Hold(Struct, frozen=True, kw_only=True):
     since: float = 0.0
 
 
+class Coverage(Struct, frozen=True):
+    """The name of a hold for each message row and each route that has one."""
+
+    messages: Mapping[int, str] = {}
+    routes: Mapping[str, str] = {}
+
+    def find_hold(self, message: int, route: str) -> str:
+        return self.messages.get(message) or self.routes.get(route, "")
+
+
 _decode = msgspec.msgpack.Decoder(Hold).decode
 
 
@@ -63,6 +73,13 @@ def find_covered(db: sqlite3.Connection, sources: Sources) -> dict[Hold, set[int
     holds = read_holds(db)
     families = {hold: find_family(db, sources, hold.subject) for hold in holds if hold.subject is not None}
     return {hold: {*family.own, *family.shared} for hold, family in families.items()}
+
+
+def read_coverage(db: sqlite3.Connection, sources: Sources) -> Coverage:
+    """All that is under a hold now, whether it is listed yet or not."""
+    messages = {row: hold.name for hold, rows in find_covered(db, sources).items() for row in rows}
+    messages |= dict(db.execute("SELECT message, hold FROM on_hold").fetchall())
+    return Coverage(messages, {hold.route: hold.name for hold in read_holds(db)})
 
 
 def save_covered(transaction: Transaction, covered: Mapping[Hold, Collection[int]], at: float) -> None:

@@ -6,11 +6,15 @@ import sqlite3
 from typing import Final
 
 from esb.store.encryption.key_names import read_names
+from esb.store.outbox.rows import HELD_STATES
 from esb.store.quality.caller_days import RETAINED_DAYS
 from esb.store.sqlite import cursor_table
 from esb.store.subjects.subject import MIN_DISTINCT_CHARS, Subject
 
 _CALLERS: Final = "SELECT caller FROM caller_day"
+_LACKING_KEY: Final = f"""SELECT DISTINCT route, made = 'part' FROM message WHERE body IS NOT NULL AND stage = ''
+AND made IN ('source', 'route', 'part') AND state NOT IN {(*HELD_STATES, "dropped")}
+AND id NOT IN (SELECT message FROM keyed WHERE name = ?)"""
 _TEXTS: Final = {
     "journal": ("SELECT actor, object FROM action", "a record names a user or an object with the value"),
     "pauses": ("SELECT reason FROM pause", "a reason has the value until its pause ends"),
@@ -19,6 +23,7 @@ _TEXTS: Final = {
         " UNION SELECT error FROM delivery WHERE error <> ''",
         "the reason of another message or delivery has the value",
     ),
+    "attempts": ("SELECT params FROM attempt", "a failed attempt of another delivery has the value"),
     "configuration": (
         "SELECT body FROM definition UNION ALL SELECT content FROM draft UNION ALL SELECT content FROM table_change"
         " UNION ALL SELECT key FROM row_use",
@@ -49,3 +54,8 @@ def find_remains(db: sqlite3.Connection, subject: Subject) -> dict[str, str]:
     ):
         places["idempotency keys"] = "those of shared or other messages have the value until they expire"
     return places | {name: line for name, (query, line) in _TEXTS.items() if any(map(subject.is_in, db.execute(query)))}
+
+
+def find_unsearched(db: sqlite3.Connection, key: str) -> list[tuple[str, bool]]:
+    """The routes with bodies that lack the key and are not searched for its value, and whether these are of parts."""
+    return sorted((route, bool(is_part)) for route, is_part in db.execute(_LACKING_KEY, (key,)))

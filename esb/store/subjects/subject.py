@@ -15,6 +15,8 @@ ERASED: Final = "erased"
 """The reason of an erased message or delivery."""
 MIN_DISTINCT_CHARS: Final = 4
 """A shorter value is in many texts by chance."""
+_WORD_BEGINS: Final = rb"(?<![0-9A-Za-z](?<!\\[nrt])(?<!%[0-7][0-9A-Fa-f]))"
+"""Not behind a letter or digit, unless that ends an escape of JSON or of a URL."""
 
 
 class Subject(Struct, frozen=True):
@@ -55,4 +57,4 @@ def _pattern(subject: Subject) -> re.Pattern[bytes]:
     forms = {text.encode() for text in texts} | {subject.value.encode("utf-16-le")}
     if max(subject.value) <= "\xff":
         forms.add(subject.value.encode("latin-1"))
-    return re.compile(rb"(?<![0-9A-Za-z])(?:%b)(?![0-9A-Za-z])" % b"|".join(map(re.escape, sorted(forms))))
+    return re.compile(_WORD_BEGINS + rb"(?:%b)(?![0-9A-Za-z])" % b"|".join(map(re.escape, sorted(forms))))

@@ -21,8 +21,6 @@ _REQUESTS = ("view payloads", "refused login", "refused request")
 _IN = "(SELECT value FROM json_each(:listed))"
 _KEYS = f"""SELECT scope, key FROM ledger WHERE message IN (:uid, 'faulty:' || :uid) AND {IS_KEY}
 UNION SELECT scope, key FROM ledger WHERE message_row = :row"""
-_BATCH_MATES = f"""SELECT id, error, note FROM delivery WHERE batch <> '' AND message NOT IN {_IN}
-AND (target, batch) IN (SELECT target, batch FROM delivery WHERE message IN {_IN})"""
 _SENT_ELSEWHERE = "SELECT 1 FROM delivery WHERE message = ? AND (holder IS NOT NULL OR attempts > 0) LIMIT 1"
 
 
@@ -62,18 +60,6 @@ def erase_copied_keys(db: sqlite3.Connection, links: Collection[str]) -> None:
     if any(link.startswith("key:") for link in links):
         found = [key for key in read_names(db, "SELECT scope, key FROM keyring") if _key_link(*key) in links]
         db.executemany("DELETE FROM keyring WHERE scope = ? AND key = ?", stored_names(db, found, "keyring"))
-
-
-def erase_from_batches(db: sqlite3.Connection, subject: Subject, erased: Collection[int]) -> None:
-    """Deletes the responses to batches with an erased delivery: the other members have copies of them."""
-    for row, error, note in db.execute(_BATCH_MATES, _listed(erased)).fetchall():
-        db.execute("DELETE FROM sent WHERE delivery = ?", (row,))
-        db.execute("UPDATE attempt SET params = NULL WHERE delivery = ?", (row,))
-        if subject.is_in(error):
-            query = "UPDATE delivery SET error = ?1, fingerprint = iif(fingerprint IS NULL, NULL, ?1) WHERE id = ?2"
-            db.execute(query, (f"its batch failed; the reason is {ERASED}", row))
-        if subject.is_in(note):
-            db.execute("UPDATE delivery SET note = '' WHERE id = ?", (row,))
 
 
 def erase_reports(transaction: Transaction, uids: Collection[str]) -> None:

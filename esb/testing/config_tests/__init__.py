@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from esb.clock import VirtualClock
 from esb.config.model import Config, TestSpec
-from esb.config.sections.topics import next_routes
+from esb.config.sections.topics import reached_routes
 from esb.config.sections.unavailable import steps_before_delivery
 from esb.errors import ConfigError, EsbError
 from esb.plugin.registry import Registry
@@ -140,12 +140,7 @@ async def _explain_test(config: Config, registry: Registry, spec: TestSpec) -> E
 def restrict_to_routes(config: Config, routes: Sequence[str]) -> Config:
     """The configuration with only these routes and the routes and targets that they lead to, with every target open. A
     bus with less to open starts much sooner."""
-    names, pending = set(), deque(routes)
-    while pending:
-        name = pending.popleft()
-        if name not in names and name in config.routes:
-            names.add(name)
-            pending.extend(next_routes(config, config.routes[name]))
+    names = reached_routes(config, routes)
     targets = {to.target for name in names for to in config.routes[name].recipients}
     steps = [step for name in names for step in steps_before_delivery(config.routes[name], config.targets)]
     targets |= {target for step in steps for target in (*step.target_names, *step.callees)}

@@ -261,7 +261,7 @@ async def test_the_receipt_names_each_place_in_which_the_value_stays(tmp_path: P
     always = {place["name"] for place in second["not_reached"]}
     assert always == {"backups", "logs", "other values", "sources"}
     assert {place["name"] for place in first["not_reached"]} - always == {
-        "configuration", "counts of callers", "journal", "pauses", "reasons",
+        "attempts", "configuration", "counts of callers", "journal", "pauses", "reasons",
     }  # fmt: skip
     assert ANN not in json.dumps(first)
 

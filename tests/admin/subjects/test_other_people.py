@@ -102,6 +102,35 @@ async def test_a_file_with_the_key_is_shared_when_its_parts_have_keys_of_that_na
         assert [json.loads(body) for body in bus.targets["erp"].bodies] == [person(BOB)]
 
 
+def handing_over(first: str, second: str, to: str = 'to = ["archive", "route:next"]') -> str:
+    orders = small('[target.archive]\nmemory = "archive"', first).replace('to = ["erp"]', to)
+    return f'{orders}[route.next]\nfrom = {{ route = true }}\ndo = [{READ}, {second}]\n{KEYS}\nto = ["erp"]'
+
+
+@pytest.mark.parametrize("steps", [('{ split = "body.rows" }', ""), ("", f'{{ split = "body.rows", {KEYS} }}')])
+async def test_a_file_is_shared_when_its_parts_get_keys_in_another_route(
+    tmp_path: Path, steps: tuple[str, str]
+) -> None:
+    async with open_subject_bus(tmp_path, handing_over(*steps)) as bus:
+        bus.targets["archive"].answer("down for 10m")
+        await send(bus, ANN, rows=[person(BOB)])
+        await bus.settled()
+        assert BOB not in json.dumps(await call(bus, "export", subject=SUBJECT))
+        await erase(bus)
+        await bus.advance(900)
+        assert [BOB.encode() in body for body in bus.targets["archive"].bodies] == [True]
+        await assert_erased(bus)
+
+
+async def test_a_part_that_gets_no_key_is_erased_with_the_file_of_the_subject(tmp_path: Path) -> None:
+    cases = 'cases = [{ when = "has(body.customer)", to = ["route:next"] }, { otherwise = true, to = ["archive"] }]'
+    async with open_subject_bus(tmp_path, handing_over('{ split = "body.rows" }', "", cases)) as bus:
+        await send(bus, ANN, rows=[person(ANN), {"name": ANN}])
+        await bus.settled()
+        assert await erase(bus) == []
+        await assert_erased(bus)
+
+
 GROUPS = f"""{BEGIN}[target.erp]
 memory = "erp"
 [route.orders]
