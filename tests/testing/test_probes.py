@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import inspect
 import logging
 from collections.abc import AsyncIterator, Coroutine
 from contextlib import asynccontextmanager
@@ -19,6 +20,7 @@ from esb.admin.monitoring.health import read_readiness
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.status import read_status
 from esb.admin.store_access import writable_access
+from esb.clock import VirtualClock
 from esb.config.model import Retention
 from esb.plugin.option_types import Duration
 from esb.routing.probe_mark import ProbeResult
@@ -68,15 +70,27 @@ async def run_of(harness: Harness) -> ProbeResult:
     """The next run, when it has ended."""
     before = harness.bus.probes.get("alive")
     while harness.bus.probes.get("alive") is before:
-        await harness.advance(5)
-        await until(lambda: not is_reading_its_body())  # meanwhile the clock would reach the run after this one
+        await wake_next(harness)
     return harness.bus.probes["alive"]
 
 
-def is_reading_its_body() -> bool:
-    """Whether a probe waits for the thread that reads its body. The harness does not know that thread."""
-    waits = [task.get_coro().cr_await for task in asyncio.all_tasks() if task.get_name() == "probe alive"]
-    return any(getattr(wait, "__name__", "") == "to_thread" for wait in waits)
+async def wake_next(harness: Harness) -> None:
+    """Moves the clock to its next sleeper, and waits for the probe. The harness does not know that a probe reads in a
+    thread, and would move the clock past its time limit or to its next run."""
+    await harness.settled()
+    await until(lambda: harness.clock.next_due() is not None)
+    harness.clock.advance(max(harness.clock.next_due() - harness.clock.now(), 0))
+    await harness.settled()
+    await until(is_probe_at_rest)
+
+
+def is_probe_at_rest() -> bool:
+    """Whether the probe has ended, or sleeps on the clock."""
+
+    def sleeps(call: Any) -> bool:
+        return inspect.iscoroutine(call) and (call.cr_code is VirtualClock.sleep.__code__ or sleeps(call.cr_await))
+
+    return all(sleeps(task.get_coro()) for task in asyncio.all_tasks() if task.get_name() == "probe alive")
 
 
 async def test_a_probe_goes_the_real_way_again_and_again_to_stand_ins_and_no_further() -> None:
@@ -167,7 +181,8 @@ async def test_a_test_is_tried_in_the_running_bus() -> None:
 
 async def in_time(harness: Harness, work: Coroutine[Any, Any, Any]) -> Any:
     """The result of the awaitable, while the clock is moved."""
-    task = asyncio.ensure_future(work)
+    task = asyncio.create_task(work, name="probe alive")
+    await until(is_probe_at_rest)
     while not task.done():
-        await harness.advance(1)
+        await wake_next(harness)
     return task.result()
