@@ -8,7 +8,9 @@ from typing import Any
 from msgspec.structs import replace
 
 from esb.config.model import Config, Place
+from esb.config.sections.option_values import leaves
 from esb.config.sections.unavailable import required_places, steps_before_delivery
+from esb.plugin.option_types import Secret
 
 
 def affected_routes(before: Config, after: Config, *, files_changed: bool = False) -> frozenset[str]:
@@ -97,12 +99,12 @@ def _route_inputs(config: Config, name: str, files_changed: bool) -> Any:
     """Everything in the configuration that planning a message of this route uses."""
     places = set(_reachable_places(config, name, set()))
     inputs: dict[Place, Any] = {place: _spec_at(config, place) for place in places}
-    if files_changed and any(
-        any(steps_before_delivery(config.routes[str(place[1])], config.targets))
-        for place in places
-        if place[0] == "route" and place[1] in config.routes
-    ):
+    routes = [config.routes[str(place[1])] for place in places if place[0] == "route" and place[1] in config.routes]
+    steps = [step for route in routes for step in steps_before_delivery(route, config.targets)]
+    if files_changed and steps:
         inputs["files",] = True
+    for secret in (value for step in steps for _, value in leaves(step.options) if isinstance(value, Secret)):
+        inputs["secrets", secret] = config.secrets.get(secret.removeprefix("secret:"))
     return inputs
 
 

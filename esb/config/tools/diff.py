@@ -8,13 +8,14 @@ from typing import Any, Final, Literal
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from esb.config.model import Config, Listener, MapSpec
+from esb.config.model import ClassRetention, Config, Listener, MapSpec
 from esb.config.tables.decision import Decision
 from esb.config.tables.lookup import Lookup
 from esb.config.tools import describe as facts
 from esb.config.tools.describe import Fact
 from esb.config.tools.hot_reload_rules import NO_RESTART, same_source, same_target
 from esb.message.masking import Mask
+from esb.message.topic_names import TOPIC_PREFIX
 from esb.redaction import one_line
 
 _HIDDEN: Final = "changed, the value is hidden"
@@ -105,7 +106,26 @@ def compare_configs(before: Config, after: Config) -> list[Change]:
     """All changes between two configurations. A renamed part counts as one removed and one new part. Secrets are never
     shown."""
     mask = Mask({*before.bus.hide, *after.bus.hide})
-    return [change for kind in _KINDS for change in _compare_kind(kind, before, after, mask)]
+    changes = [change for kind in _KINDS for change in _compare_kind(kind, before, after, mask)]
+    return [*changes, *_compare_class_limits(before, after, mask)]
+
+
+def _compare_class_limits(before: Config, after: Config, mask: Mask) -> Iterator[Change]:
+    """The limits of a route or topic also change with a contract, or with a route in front of it."""
+    for name in sorted({*before.class_limits, *after.class_limits}):
+        old, new = (_describe_limits(config.class_limits.get(name, ())) for config in (before, after))
+        kind = "topic" if name.startswith(TOPIC_PREFIX) else "route"
+        for difference in compare_facts(old, new, ("retain_by_class",)):
+            yield Change(kind, name.removeprefix(TOPIC_PREFIX), _format_difference(difference, mask), "in place")
+
+
+def _describe_limits(limits: Sequence[ClassRetention]) -> dict[str, Fact]:
+    """The shortest of each time."""
+    return {
+        name: facts.describe_value(min(times), name)
+        for name in ClassRetention.__struct_fields__
+        if (times := [time for item in limits if (time := getattr(item, name)) is not None])
+    }
 
 
 def compare_files(before: Mapping[str, bytes], after: Mapping[str, bytes]) -> list[Change]:
@@ -172,6 +192,12 @@ def _is_own_listener(name: str, item: Listener, config: Config) -> bool:
     return name != "default" or item != Listener(bind=config.bus.http)
 
 
+def _describe_defaults(config: Config) -> dict[str, Fact]:
+    """The defaults that hold for the whole bus. Routes and targets show the others as their own."""
+    values = {"digests": config.defaults.digests, "retain.space": config.defaults.retain.space}
+    return {name: facts.describe_value(value, name) for name, value in values.items()}
+
+
 def _describe_map(item: MapSpec) -> dict[str, Fact]:
     return {key: facts.describe_value(value, key) for key, value in item.fields.items()}
 
@@ -188,6 +214,7 @@ def _with_names(values: Mapping[str, Any]) -> dict[str, tuple[str, Any]]:
 
 _KINDS: Final[Mapping[str, tuple[Callable[[Config], Mapping[str, Any]], Callable[[Any], Mapping[str, Fact]]]]] = {
     "bus": (lambda config: {"": config.bus}, facts.describe_struct),
+    "defaults": (lambda config: {"": _describe_defaults(config)}, dict),
     "listener": (
         lambda config: {name: item for name, item in config.listeners.items() if _is_own_listener(name, item, config)},
         facts.describe_struct,
@@ -221,7 +248,7 @@ def _effect(kind: str, name: str, path: tuple[str, ...], before: Config, after: 
     match kind:
         case "bus":
             return "in place" if path[0] in NO_RESTART else "refuse"
-        case "alert" | "notify":
+        case "alert" | "notify" | "defaults":
             return "in place"
         case "listener":
             return "refuse"

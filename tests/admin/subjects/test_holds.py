@@ -10,11 +10,14 @@ import pytest
 from support.subject_bus import BEGIN, KEYS, READ, call, files_with, open_subject_bus, person
 
 from esb.admin.request_parsing import BadRequest, NotFound, UnknownName
+from esb.config.loader import load
+from esb.config.tools.diff import compare_configs
 from esb.errors import Conflict
+from esb.plugin.registry import load_plugins
 from esb.runtime.erasures import FINISH_INTERVAL_S, LIST_INTERVAL_S
 from esb.store.operator import message_queries
 from esb.store.subjects.erasure import OnHold
-from esb.testing.harness import Harness
+from esb.testing.harness import Harness, write_config
 
 ANN, BOB, DAY = "Qzann7", "Qzbob7", 86400.0
 ROUTES = f"""
@@ -185,3 +188,25 @@ async def test_the_shortest_time_of_its_classes_holds_for_a_route_and_for_all_be
         assert await has_body(bus, dead)
         assert await after(3, "1") == {"plain"}
         assert not await has_body(bus, dead)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "name", "text"),
+    [
+        ('dead = "3d"', 'dead = "1m"', "visits", "dead: 1m, was 3d"),
+        ('"plain" }', f'"plain" }}\ndo = [{READ}, {{ check = "person@1" }}]', "plain", "body is new: 2d"),
+    ],
+)
+def test_a_plan_names_each_route_whose_classes_change_its_retention(tmp_path, old, new, name, text):
+    before, after = (
+        load(write_config(tmp_path, config, CONTRACTS), load_plugins())
+        for config in (CLASSES, CLASSES.replace(old, new))
+    )
+    changes = [(item.kind, item.name, item.text) for item in compare_configs(before, after)]
+    assert ("route", name, f"retain_by_class: {text}") in changes
+
+
+def test_a_plan_names_a_smaller_space_also_when_no_route_inherits_it(tmp_path):
+    texts = [f'{BEGIN}retain = {{ space = "{space}" }}' for space in ("9GB", "1GB")]
+    (change,) = compare_configs(*(load(write_config(tmp_path, text, {}), load_plugins()) for text in texts))
+    assert (change.kind, change.text) == ("defaults", "retain.space: 1GB, was 9GB")

@@ -18,6 +18,7 @@ from esb import MessageError, NotReady, Reply
 from esb.admin.api.http_api import create_control_bus
 from esb.admin.held.replays import preview_replay
 from esb.config.loader import load
+from esb.config.tools.affected_routes import affected_routes
 from esb.keys import parse_keys
 from esb.routing.dry_run.impact import impact_on
 from esb.runtime import canary_control
@@ -222,6 +223,18 @@ async def test_a_plan_sees_a_change_only_when_the_configuration_names_another_ke
         (tmp_path / "key").write_text(f"{NEW}\n{OLD}")
         assert await is_same("[route.a]", '[route.a]\nabout = "payments"')
         assert not await is_same('["body.iban"]', f'["body.iban"], key_id = "{OLD_ID}"')
+
+
+async def test_a_plan_sees_that_the_secret_names_another_file(tmp_path: Path) -> None:
+    async with bus(tmp_path, '{ tokenize = ["body.iban"] }') as harness:
+        await sent(harness, ORDER)
+        running, registry = harness.bus.config, harness.bus.registry
+        (tmp_path / "other").write_text(NEW)
+        text = running.file.read_text().replace("file:key", "file:other")
+        wanted = load(running.file, registry, text_overrides={"routes.toml": text})
+        routes = affected_routes(load(running.file, registry), wanted)
+        impact = await impact_on([running.data_folder], 10, (running, registry), (wanted, registry), routes)
+        assert impact.counts == {"body": 1}
 
 
 STEPS = '{ tokenize = ["body.a"] }, { encrypt = ["body.b"] }, { hash = ["body.c"] }'
