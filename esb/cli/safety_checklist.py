@@ -13,7 +13,7 @@ from esb.clock import SystemClock
 from esb.cluster.rabbitmq.server_settings import parse_server
 from esb.config.house_rules.policy_file import POLICY_NAME
 from esb.config.lint.remotes import remotes_of
-from esb.config.model import LOCAL_ADMIN, Config, SourceSpec, TlsOptions
+from esb.config.model import LOCAL_ADMIN, Config, SourceSpec, TargetSpec, TlsOptions
 from esb.errors import EsbError
 from esb.network.addresses import is_loopback
 from esb.network.options import LISTENER_PREFIX, PORT_PREFIX
@@ -27,8 +27,8 @@ from esb.store.sqlite.locations import find_stores
 RULES: Final[Mapping[str, str]] = {
     "own account": "run the bus as a user of its own, not as root",
     "data folder": "only the user of the bus may open the data folder: chmod 700",
-    "configuration files": "not everybody may write the configuration and its plugins: chmod o-w",
-    "secret files": "not everybody may read a secret, and none is in the data folder: chmod o-r",
+    "configuration files": "keep other users from writing the configuration and its plugins: chmod o-w",
+    "secret files": "keep secrets and private keys out of the data folder, and from other users: chmod o-r",
     "store encryption": "set [bus] encrypt, and let the bus convert its store",
     "TLS for senders": "give each port that other machines reach a tls",
     "known senders": "such a port admits only known senders: auth, a signature, client_ca or allow",
@@ -117,8 +117,7 @@ def _open_ports(config: Config) -> Iterator[_OpenPort]:
 
 
 def _plain_remotes(config: Config, services: BusServices) -> Iterator[str]:
-    sources = (source for route in config.routes.values() for source in route.sources)
-    for spec in (*sources, *config.targets.values()):
+    for spec in _adapters(config):
         if any(not (item.is_encrypted or is_loopback(item.host)) for item in remotes_of(spec, services.context)):
             yield ".".join(map(str, spec.place[:2]))
     if config.bus.broker.startswith("amqp://"):
@@ -138,12 +137,26 @@ def _configuration_files(config: Config) -> Iterator[Path]:
 
 
 def _exposed_secrets(config: Config) -> Iterator[str]:
+    for name, path in _secret_files(config):
+        file = (config.folder / path).resolve()
+        is_reachable = all(_mode(folder) & stat.S_IXOTH for folder in file.parents)
+        if file.is_relative_to(config.data_folder.resolve()) or (is_reachable and _mode(file) & stat.S_IROTH):
+            yield name
+
+
+def _secret_files(config: Config) -> Iterator[tuple[str, str]]:
+    """Name and path of each secret and of each private key of TLS."""
     for name, place in config.secrets.items():
         if place.startswith("file:"):
-            file = (config.folder / place.removeprefix("file:")).resolve()
-            is_reachable = all(_mode(folder) & stat.S_IXOTH for folder in file.parents)
-            if file.is_relative_to(config.data_folder.resolve()) or (is_reachable and _mode(file) & stat.S_IROTH):
-                yield f"secret:{name}"
+            yield f"secret:{name}", place.removeprefix("file:")
+    of_adapters = (spec.option("tls") for spec in _adapters(config))
+    for tls in (config.bus.admin_tls, *(item.tls for item in config.listeners.values()), *of_adapters):
+        if isinstance(tls, (Tls, TlsOptions)) and tls.key:
+            yield tls.key, tls.key
+
+
+def _adapters(config: Config) -> list[SourceSpec | TargetSpec]:
+    return [*(source for route in config.routes.values() for source in route.sources), *config.targets.values()]
 
 
 def _with_mode(paths: Iterable[Path], bits: int) -> Iterator[str]:

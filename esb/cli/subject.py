@@ -167,7 +167,10 @@ def _print_receipt(receipt: Any) -> None:
 def hold(subject: str | None, route: str | None, name: str, reason: str, file: Path | None, as_json: bool) -> None:
     """Place a legal hold: no erasure, retention or space limit deletes these messages, nor those that come later."""
     request = {"subject": subject, "route": route, "name": name, "reason": reason}
-    _show_holds(call_api(file, "POST", "/subject/hold", request), as_json)
+    response = call_api(file, "POST", "/subject/hold", request)
+    _show_holds(response, as_json)
+    if subject and not as_json and not any(item["messages"] for item in response["holds"] if item["name"] == name):
+        print_line("! the hold covers no message yet: check the value and its capitals with esb subject find", err=True)
 
 
 @subject.command(epilog="Example: esb subject holds")

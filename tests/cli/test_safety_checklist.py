@@ -119,6 +119,14 @@ def test_modes_that_let_everybody_in_are_named(tmp_path):
     }
 
 
+@pytest.mark.parametrize(
+    ("old", "new"), [(f"admin_{TLS}", "admin_%s"), (f"\n{TLS}", "\n%s"), (SOURCE, 'mllp = ":2575", %s')]
+)
+def test_a_private_key_of_tls_is_a_secret_file(tmp_path, old, new):
+    change = (old, new % TLS.replace("key.pem", "var/key.pem"))
+    assert gaps_of(tmp_path, change)["secret files"] == ["var/key.pem"]
+
+
 @pytest.mark.parametrize(("user", "state"), [(0, "warning"), (1000, "good")])
 def test_the_doctor_shows_open_items_as_warnings(tmp_path, monkeypatch, user, state):
     route = '[target.out]\nfile = "out"\n[route.a]\nowner = "a@example.org"\nfrom = { file = "in" }\nto = ["out"]'

@@ -66,7 +66,7 @@ class Conversion:
         if not self.is_pending:
             return
         self.activity = ""
-        log.info("the store is converted to the key %s while the bus runs", self.keys.current)
+        log.info("converting the store to the key %s while the bus runs", self.keys.current)
         await self._convert_rows()
         await self._convert_files()
         await self._check_rows()

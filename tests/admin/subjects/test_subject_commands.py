@@ -81,7 +81,8 @@ def test_a_hold_goes_to_new_workers_and_erasure_works_in_their_encrypted_stores(
     bus = CommandBus(tmp_path, BEGIN + settings + ROUTES)
     (tmp_path / "key").write_text("k" * 40)
     with bus.running():
-        bus.json("subject", "hold", SUBJECT, "--name", "case", "--why", "lawsuit")
+        placed = bus.call("subject", "hold", SUBJECT, "--name", "case", "--why", "lawsuit")
+        assert (placed.exit_code, "covers no message yet" in placed.output) == (0, True)
     with bus.running("--workers", "2"):
         for n in range(4):
             bus.accepted("orders", json.dumps(person(ANN, n=n)))
