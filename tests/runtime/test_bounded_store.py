@@ -8,6 +8,7 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
+import msgspec
 import pytest
 from support.subject_bus import call
 
@@ -90,7 +91,7 @@ def count_rows(db: sqlite3.Connection) -> dict[str, int]:
 def write_side_records(transaction: Transaction, name: str) -> None:
     """Writes the rows of a cluster, a crash and a lookup database, with the functions that these use."""
     sent = [number for number, *_ in broker_sent.read_receipts(transaction.db)]
-    broker_sent.add_receipts(transaction, [("other node", b"receipts")], sent)
+    broker_sent.add_receipts(transaction, [("other node", msgspec.msgpack.encode([]))], sent)
     cluster_keys.claim_keys(transaction, [ClusterKey("once:orders:", name, "node", b"", transaction.now + 7 * DAY)])
     dead_letters.count_crashes(transaction, [], [("body", name)])
     for half in "ab":

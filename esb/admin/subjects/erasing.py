@@ -185,7 +185,7 @@ def _list_unreached(control: ControlBus, outcome: Outcome, left: Mapping[str, st
     sagas = [item.uid for item in effects.asking if item.route in undoing]
     places |= {f"the saga of {uid}": "it has ended where it was, and is not undone" for uid in sagas[:MAX_LISTED]}
     places |= left
-    if effects.kept_responses:
+    if effects.responses_on_hold:
         places["responses to batches"] = "other members of these batches are under a legal hold, and keep their copies"
     if control.config.bus.broker != "embedded":
         places["queues of the broker"] = "deliveries in them are still sent, and their nodes keep receipts of that"

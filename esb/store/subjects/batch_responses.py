@@ -32,11 +32,11 @@ def erase_responses(
     db: sqlite3.Connection, subject: Subject, erased: Collection[int], find_hold: Callable[[int, str], str]
 ) -> int:
     """Deletes the copies that other messages have. Returns the number of copies that a hold keeps."""
-    kept = 0
+    on_hold = 0
     for row, message in _find_other_members(db, set(erased)):
         route, error, note = db.execute(_TEXTS, (row,)).fetchone()
         if find_hold(message, route):
-            kept += 1
+            on_hold += 1
             continue
         db.execute("DELETE FROM sent WHERE delivery = ?", (row,))
         db.execute("UPDATE attempt SET params = NULL WHERE delivery = ?", (row,))
@@ -46,7 +46,7 @@ def erase_responses(
             db.execute(query, (reason, fingerprint(reason), row))
         note = "" if subject.is_in(note) else without_response(note)
         db.execute("UPDATE delivery SET note = ? WHERE id = ?", (note, row))
-    return kept
+    return on_hold
 
 
 def _find_other_members(db: sqlite3.Connection, erased: set[int]) -> set[tuple[int, int]]:

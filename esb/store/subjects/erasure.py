@@ -72,13 +72,13 @@ class Plan(Struct, frozen=True):
 class Effects(Struct, kw_only=True):
     """Counts of an erasure. `dropped` are the deliveries that it ends, `received` those that a target has or may have,
     `queued` those that the broker has, each by target. `due` are the rows that a lane may have in memory,
-    `asking` the messages whose requests have not ended, `kept_responses` the responses to batches that a hold keeps."""
+    `asking` the messages whose requests have not ended, `responses_on_hold` the responses to batches that stay."""
 
     sent_records: int = 0
     held: int = 0
     groups: int = 0
     journal: int = 0
-    kept_responses: int = 0
+    responses_on_hold: int = 0
     dropped: Counter[str] = msgspec.field(default_factory=Counter)
     received: Counter[str] = msgspec.field(default_factory=Counter)
     queued: Counter[str] = msgspec.field(default_factory=Counter)
@@ -242,7 +242,7 @@ def _apply(transaction: Transaction, subject: Subject, plan: Plan, receipt: str,
     effects = count_effects(db, plan)
     own_keys = _read_keys(db, [row for row in rows if row in own])
     effects.groups = groups.erase_from_groups(db, plan.erased, partial(_is_own_key, db, subject, own_keys, own))
-    effects.kept_responses = batch_responses.erase_responses(db, subject, rows, plan.coverage.find_hold)
+    effects.responses_on_hold = batch_responses.erase_responses(db, subject, rows, plan.coverage.find_hold)
     traces.erase_reports(transaction, {item.uid for item in plan.erased.values()})
     _end_deliveries(transaction, rows)
     retention.delete_bodies(transaction, rows)
