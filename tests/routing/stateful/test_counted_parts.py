@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 import pytest
 from click.testing import CliRunner
 from support import held_items
+from support.encryption import encrypting
 from support.kills_after_commits import record_marks
 
 from esb.cli import esb
@@ -71,8 +72,10 @@ async def check_accounting(bus, parts=None, deliveries=None):
     assert await store.read_backlog() == {}
 
 
-async def test_delivered_parts_are_counted_and_not_stored():
-    async with open_harness(CONFIG) as bus:
+@pytest.mark.parametrize("is_encrypted", [False, True])
+async def test_delivered_parts_are_counted_and_not_stored(tmp_path, is_encrypted):
+    async with open_harness(encrypting(CONFIG, tmp_path) if is_encrypted else CONFIG, folder=tmp_path) as bus:
+        assert bus.bus.store.cipher.is_on is is_encrypted
         journey = await drop(bus)
         assert sent(bus) == IDS
         assert (journey.message.state, journey.parts) == ("split", {})
