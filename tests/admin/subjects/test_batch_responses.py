@@ -68,7 +68,7 @@ async def test_a_batch_with_results_by_place_is_repeated_with_all_its_members(tm
     async with open_subject_bus(tmp_path, CONFIG) as bus:
         await send_pair(bus, "down for 10m")
         assert (await call(bus, "erase", subject=SUBJECT))["counts"]["waiting"] == 1
-        await bus.advance(900)
+        await bus.advance(1000)
         assert [len(json.loads(body)) for body in bus.targets["erp"].bodies] == [2]
 
 

@@ -117,7 +117,7 @@ async def test_a_file_is_shared_when_its_parts_get_keys_in_another_route(
         await bus.settled()
         assert BOB not in json.dumps(await call(bus, "export", subject=SUBJECT))
         await erase(bus)
-        await bus.advance(900)
+        await bus.advance(1000)
         assert [BOB.encode() in body for body in bus.targets["archive"].bodies] == [True]
         await assert_erased(bus)
 
@@ -156,7 +156,7 @@ async def test_the_result_of_a_group_with_other_people_is_shared_whatever_its_ke
         await bus.settled()
         assert BOB not in json.dumps(await call(bus, "export", subject=SUBJECT))
         assert await erase(bus) == stays
-        await bus.advance(900)
+        await bus.advance(1000)
         assert [BOB.encode() in body for body in bus.targets["erp"].bodies] == [True] * len(stays)
         await assert_erased(bus)
 

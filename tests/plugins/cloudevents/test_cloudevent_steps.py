@@ -200,7 +200,7 @@ async def test_id_and_source_together_recognise_a_repeat() -> None:
 
 async def test_a_new_event_has_the_same_id_in_each_attempt() -> None:
     async with running(NEW) as bus:
-        bus.targets["out"].answer("transient", "transient")
+        bus.targets["out"].answer("down", "down")
         await bus.send("events", b"one")
         await bus.run_until_done(3600)
         await bus.send("events", b"one")

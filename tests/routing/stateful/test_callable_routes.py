@@ -219,7 +219,7 @@ to = ["crm"]"""
         assert (state, reason) == ("quarantined", "route:customer: dead: status 400")
         bus.targets["crm"].answer("down for 5m")
         await sent(bus, customer=9)
-        await bus.advance(600)
+        await bus.advance(700)
         assert len(bus.targets["crm"].taken) == 1, "what nobody waits for any more is not sent"
         assert (await bus.bus.store.check_accounting()).balanced
 
