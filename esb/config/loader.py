@@ -31,7 +31,7 @@ from esb.config.sections.alerts import check_alerts, read_alerts, read_channels
 from esb.config.sections.caller_logins import with_plugin
 from esb.config.sections.class_retention import with_class_retention
 from esb.config.sections.component_options import ComponentReader
-from esb.config.sections.config_files import FORMAT_VERSION, ConfigFiles, compute_hashes, describe_wrong_format
+from esb.config.sections.config_files import ConfigFiles, compute_hashes, describe_wrong_format, is_format
 from esb.config.sections.decisions import read_decision
 from esb.config.sections.error_policies import apply_policies
 from esb.config.sections.logins import read_auth, read_secrets
@@ -53,6 +53,7 @@ from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, SourceMap, suggest_name
 from esb.config.toml.usual_words import explain_usual_word
 from esb.errors import ConfigError, Problem
+from esb.message.config_format import LATEST_FORMAT
 from esb.plugin.registry import Registry
 
 S = TypeVar("S", bound=Struct)
@@ -192,6 +193,7 @@ class ConfigBuilder:
         )
         config = Config(
             file=self._file,
+            format=files.format,
             hash=full_hash,
             stable_hash=stable_hash,
             contracts_hash=contracts_hash,
@@ -252,11 +254,11 @@ class ConfigBuilder:
         version = self._merged.get("esb")
         if version is None:
             self._diagnostics.add(
-                (), "E106", "the format version is missing", f"begin the file with esb = {FORMAT_VERSION}"
+                (), "E106", "the format version is missing", f"begin the file with esb = {LATEST_FORMAT}"
             )
-        elif type(version) is not int or version != FORMAT_VERSION:
-            newer = type(version) is int and version > FORMAT_VERSION
-            hint = "this esb is too old for the configuration" if newer else f"write esb = {FORMAT_VERSION}"
+        elif not is_format(version):
+            newer = type(version) is int and version > LATEST_FORMAT
+            hint = "this esb is too old for the configuration" if newer else f"write esb = {LATEST_FORMAT}"
             self._diagnostics.add(("esb",), "E106", describe_wrong_format(version), hint)
         for key in self._merged:
             if key not in keys.TOP_LEVEL:

@@ -619,6 +619,8 @@ class Config(Struct, frozen=True, kw_only=True):
     """The whole configuration."""
 
     file: Path
+    format: int = 1
+    """The value of `esb`: see `esb.message.config_format`."""
     hash: str
     """The SHA-256 (hex) of every file that shapes the configuration."""
     stable_hash: str = ""

@@ -18,6 +18,7 @@ from esb.expressions.program import Program
 from esb.expressions.syntax_tree import Call, Constant, ExpressionProblems, Finding, Node
 from esb.expressions.templates import TemplateProgram
 from esb.expressions.type_checker import TypeChecker
+from esb.message.config_format import ConfigFormat
 
 VARIABLES: Final = frozenset(
     ("body", "raw", "header", "source", "part", "parent", "message", "now", "today", "var", "item", "local")
@@ -38,7 +39,7 @@ class ExpressionGroup(Protocol):
 
 
 class Environment:
-    """The variables, functions, step budget and time zone of expressions. Caches compiled programs by their text."""
+    """The variables, functions, step budget, time zone and format of expressions. Caches programs by their text."""
 
     def __init__(
         self,
@@ -49,7 +50,9 @@ class Environment:
         *,
         container: str = "",
         checked: bool = True,
+        format: ConfigFormat | None = None,
     ) -> None:
+        self.format: Final = format or ConfigFormat()
         self.budget: Final = budget
         self.zone: Final = zone
         self.variables: Final = VARIABLES if variables is None else variables

@@ -15,6 +15,7 @@ from msgspec.structs import force_setattr
 from esb.clock import Clock
 from esb.errors import Problem, ScopeMissing
 from esb.keys import Keys, parse_keys
+from esb.message.config_format import ConfigFormat
 from esb.message.message import Message
 from esb.plugin.callers import ANONYMOUS, Caller, Credentials
 from esb.plugin.codecs import Codec
@@ -226,6 +227,8 @@ class Context(Struct, frozen=True, kw_only=True):
     """The login of `auth = "NAME"`."""
     time_zone: str = "UTC"
     """The time zone of the bus."""
+    config_format: ConfigFormat = field(default_factory=ConfigFormat)
+    """The format of the configuration."""
     id_header: str | None = None
     """Targets: the header under which the delivery id is sent."""
     reply: str | None = None

@@ -28,6 +28,7 @@ from esb.errors import MessageError, OptionError, Problem, Rejected, Unavailable
 from esb.expressions import Environment, ExpressionProblems, TemplateProgram
 from esb.expressions import Program as Compiled
 from esb.expressions.tree_access import refuse_repeated
+from esb.message.config_format import ConfigFormat
 from esb.message.element_text import operand_text
 from esb.message.item_scope import ONE_ITEM, ItemScope
 from esb.message.masking import Mask
@@ -181,6 +182,7 @@ class BusServices(Services):
         self.registry = registry
         self.clock = clock
         self.zone = bus_time_zone(config)
+        self.format = ConfigFormat(config.format)
         self.row_counters: dict[str, RowCounter] = defaultdict(RowCounter)
         self._lookups = {
             name: observe_lookup(lookup, self.row_counters[f"lookup.{name}"]) for name, lookup in config.lookups.items()
@@ -188,9 +190,9 @@ class BusServices(Services):
         self._functions = functions = expression_functions(
             msgspec.structs.replace(config, lookups=self._lookups), registry
         )
-        self.environment = Environment(functions=functions, budget=config.bus.budget, zone=self.zone)
+        self.environment = Environment(functions, config.bus.budget, self.zone, format=self.format)
         self.secrets = Secrets(config.secrets, config.folder)
-        rules = Environment(registry.functions, config.bus.budget, self.zone, RULE_VARIABLES)
+        rules = Environment(registry.functions, config.bus.budget, self.zone, RULE_VARIABLES, format=self.format)
         self.contracts = ContractFolder((config.snapshot_folder or config.folder) / "contracts", rules)
         self.healths: dict[str, Health] = {}
         self.open_connections: Counter[str] = Counter()
@@ -291,6 +293,7 @@ class BusServices(Services):
             timeout=float(getattr(spec, "timeout", 30.0)),
             auth=None if auth is None else for_component(self.auths.get(auth)),
             time_zone=self.config.bus.time_zone,
+            config_format=self.format,
             id_header=getattr(spec, "id_header", None),
             reply=spec.reply.text if isinstance(spec, SourceSpec) else None,
             subscription=(spec.name or "") if isinstance(spec, SourceSpec) else "",
@@ -323,7 +326,7 @@ class BusServices(Services):
     @cached_property
     def _template_environments(self) -> tuple[Environment, Environment]:
         """They refuse variables that do not exist at a placeholder, since the linter does not see text templates."""
-        make = partial(Environment, self._functions, self.config.bus.budget, self.zone)
+        make = partial(Environment, self._functions, self.config.bus.budget, self.zone, format=self.format)
         return make(MESSAGE_VARIABLES), make(MESSAGE_VARIABLES | {"item"})
 
     def is_preview(self) -> bool:

@@ -22,14 +22,14 @@ def test_a_valid_configuration_has_no_problems() -> None:
 
 def test_a_format_version_in_quotes_is_named_as_a_text() -> None:
     assert lint_messages((BEGIN + ROUTE).replace("esb = 1", 'esb = "1"')) == [
-        '1:7 E106 the format version is a number without quotes, not the text "1"; write esb = 1'
+        '1:7 E106 the format version is a number without quotes, not the text "1"; write esb = 2'
     ]
 
 
 def test_all_faults_are_reported_at_once_by_place() -> None:
-    text = 'esb = 2\nrout = 1\n[defaluts]\n[bus]\nname = "Plant 1"\ndrain = 30\nbudget = "12"\n' + TARGETS + ROUTE
+    text = 'esb = 3\nrout = 1\n[defaluts]\n[bus]\nname = "Plant 1"\ndrain = 30\nbudget = "12"\n' + TARGETS + ROUTE
     assert lint_messages(text) == [
-        "1:7 E106 this esb reads format 1, not 2; this esb is too old for the configuration",
+        "1:7 E106 this esb reads the formats 1 and 2, not 3; this esb is too old for the configuration",
         '2:1 E110 unknown section or key "rout"; did you mean "route"?',
         '3:2 E110 unknown section or key "defaluts"; did you mean "defaults"?',
         '5:8 E114 "Plant 1" cannot be a name; names are a-z 0-9 _ -, at most 48, and begin with a-z or 0-9',
@@ -180,7 +180,7 @@ def test_the_bus_and_the_defaults_stand_in_the_main_file_only() -> None:
     ]
     assert lint_messages(text, a="esb = 1\n") == []
     assert lint_messages(text, a="esb = 2\n") == [
-        "a.toml:1:1 E106 this esb reads format 1, not 2; write esb = 1, or leave it out"
+        "a.toml:1:1 E106 this file has format 2, and routes.toml has format 1; write esb = 1, or leave it out"
     ]
 
 

@@ -115,7 +115,7 @@ FAULTS = {
     '[bus]\nplugins = "x"': "routes.prod.toml:2:1 E271 [bus] plugins cannot be changed by an environment; write it in the "
     "main configuration",
     '[target.erp]\nexsits = "error"': 'routes.prod.toml:2:1 E110 target "erp": unknown key "exsits"; did you mean "exists"?',
-    "esb = 2": "routes.prod.toml:1:1 E106 this esb reads format 1, not 2; write esb = 1, or leave it out",
+    "esb = 2": "routes.prod.toml:1:1 E106 this file has format 2, and routes.toml has format 1; write esb = 1, or leave it out",
     "[bus": "routes.prod.toml:1:5 E101 expected ']' at the end of a table declaration; the header has no ]",
 }  # fmt: skip
 

@@ -10,7 +10,6 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime
 from pathlib import Path
-from zoneinfo import ZoneInfo
 
 import msgspec
 from msgspec import Struct
@@ -22,9 +21,8 @@ from esb.clock import SystemClock
 from esb.config.loader import load
 from esb.config.locations import plugins_folder
 from esb.config.model import Config
-from esb.config.sections.lookups import expression_functions
+from esb.config.sections.expressions import build_environment
 from esb.errors import ConfigError, EsbError
-from esb.expressions import Environment
 from esb.plugin.registry import Registry, load_plugins
 from esb.plugin.watchdog import Watchdog
 from esb.routing.content_router import CaseDecision, Router
@@ -175,8 +173,7 @@ class PastConfigs(Struct, frozen=True):
                 spec = config.routes.get(route)
                 if spec is None:
                     return None
-                functions, zone = expression_functions(config, self.registry), ZoneInfo(config.bus.time_zone)
-                environment = Environment(functions=functions, budget=config.bus.budget, zone=zone)
+                environment = build_environment(config, self.registry)
                 return Router(environment.compile_cases([case.when for case in spec.cases]), spec.cases, spec.match)
         except ConfigUnavailable:
             return None

@@ -15,9 +15,9 @@ from esb.config.toml import keys, syntax
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, TomlFile
 from esb.errors import ConfigError, Problem
+from esb.message.config_format import FORMATS, LATEST_FORMAT
 from esb.plugin.registry import Registry
 
-FORMAT_VERSION: Final = 1
 COMPANION_FOLDERS: Final = ("contracts", "maps", "lookups")
 """The folders beside the main file whose files shape the configuration: the companion files."""
 SAMPLES_SUFFIX: Final = ".samples"
@@ -37,7 +37,12 @@ def describe_wrong_format(version: Any) -> str:
     """The error for a value of `esb` that is not the format version."""
     if isinstance(version, str):
         return f'the format version is a number without quotes, not the text "{version[:40]}"'
-    return f"this esb reads format {FORMAT_VERSION}, not {version}"
+    return f"this esb reads the formats {' and '.join(map(str, FORMATS))}, not {version}"
+
+
+def is_format(version: Any) -> bool:
+    """Whether a value of `esb` is a format that this version reads."""
+    return type(version) is int and version in FORMATS
 
 
 class ConfigFiles:
@@ -59,6 +64,8 @@ class ConfigFiles:
         self.folder = file.parent if snapshot_folder is None else snapshot_folder
         self.contracts = self.folder / "contracts"
         self.texts: dict[str, str] = {}
+        self.format = LATEST_FORMAT
+        """The format of the main file, once that is read."""
         self.environment = current_environment(snapshot_folder)
         self._overlay = overlay_path(file, self.environment) if self.environment else None
 
@@ -67,6 +74,8 @@ class ConfigFiles:
         when a file cannot be read or is not valid TOML. `components` are the kinds and names of all adapters."""
         main, source = self._parse(self._file)
         self._diagnostics.source_map.main = source
+        if is_format(main.get("esb")):
+            self.format = main["esb"]
         merged: dict[str, Any] = {}
         problems: list[Problem] = []
         self._merge_file(merged, main, source)
@@ -147,9 +156,11 @@ class ConfigFiles:
 
     def _without_format(self, content: Mapping[str, Any], source: TomlFile) -> Mapping[str, Any]:
         """Removes the format version, which any file may state. Reports one that differs from the main file's."""
-        if content.get("esb", FORMAT_VERSION) != FORMAT_VERSION:
-            message = describe_wrong_format(content["esb"])
-            self._report("esb", source, "E106", message, f"write esb = {FORMAT_VERSION}, or leave it out")
+        version = content.get("esb", self.format)
+        if version != self.format:
+            other = f"this file has format {version}, and {self._file.name} has format {self.format}"
+            message = other if is_format(version) else describe_wrong_format(version)
+            self._report("esb", source, "E106", message, f"write esb = {self.format}, or leave it out")
         return {key: value for key, value in content.items() if key != "esb"}
 
     def _tests_only(self, content: Mapping[str, Any], source: TomlFile) -> Mapping[str, Any]:

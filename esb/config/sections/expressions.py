@@ -12,6 +12,7 @@ from esb.config.model import Config, Place
 from esb.config.sections.lookups import expression_functions
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
 from esb.expressions import Environment, ExpressionProblems, Finding, Program, TemplateProgram
+from esb.message.config_format import ConfigFormat
 from esb.plugin.registry import Registry
 from esb.redaction import is_secret
 
@@ -44,9 +45,8 @@ _MAP_FIELD_HINT: Final = 'write { text = "EUR" } or { each = CEL, map = "NAME" }
 def build_environment(config: Config, registry: Registry) -> Environment:
     """The environment in which a bus with this configuration compiles expressions. It is used to open steps without
     running them."""
-    return Environment(
-        functions=expression_functions(config, registry), budget=config.bus.budget, zone=bus_time_zone(config)
-    )
+    functions = expression_functions(config, registry)
+    return Environment(functions, config.bus.budget, bus_time_zone(config), format=ConfigFormat(config.format))
 
 
 def bus_time_zone(config: Config) -> ZoneInfo:
@@ -77,7 +77,8 @@ class ExpressionChecker:
         self._problems: dict[tuple[str, bool, Scope], ExpressionProblems] = {}
         zone, functions = bus_time_zone(config), expression_functions(config, registry)
         self._environments = {
-            scope: Environment(functions, config.bus.budget, zone, variables) for scope, variables in _VARIABLES.items()
+            scope: Environment(functions, config.bus.budget, zone, variables, format=ConfigFormat(config.format))
+            for scope, variables in _VARIABLES.items()
         }
 
     def parse_expression(self, text: str, scope: Scope = "message") -> Program | None:

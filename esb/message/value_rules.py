@@ -1,0 +1,79 @@
+"""The rules that make a value independent of its spelling: "no value", numbers in texts, and keys."""
+
+from __future__ import annotations
+
+import json
+import re
+from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
+from typing import Any, Final
+
+from esb.message.element_text import TEXT_KEY, element_text, is_attribute
+from esb.message.scalar_format import spell_moment
+
+_NUMBER_KEY: Final = re.compile(r"-?(?:(?:0|[1-9][0-9]*)(?:\.[0-9]+)?|\.[0-9]+)(?:[eE][+-]?[0-9]{1,2})?")
+"""A number without a leading zero or plus. These belong to a code: `007`, `+4930123`."""
+_MAX_KEY_EXPONENT: Final = 1000
+
+
+def has_no_value(value: Any) -> bool:
+    """Whether a value is null, nil, empty or blank. An XML element that has its data in attributes has a value."""
+    if type(value) is str:
+        return not value.strip()
+    if type(value) is dict:
+        if TEXT_KEY in value:
+            return element_text(value) is not value and has_no_value(value[TEXT_KEY])
+        return all(is_attribute(key) and key.startswith(("@xml", "@xsi:")) for key in value)
+    return value is None or (type(value) is list and not value)
+
+
+def key_of(value: Any, decimal_mark: str = "") -> str:
+    """The key of a value: 100, 100.0, 1e2 and " 100" all give "100", and "007" stays. No value gives "".
+    `decimal_mark` is that of the file that the value was read from."""
+    if type(value) is str:
+        return _key_of_text(value.strip(), decimal_mark)
+    if type(value) is bool:
+        return "true" if value else "false"
+    if isinstance(value, int):
+        return str(int(value))
+    if isinstance(value, (Decimal, float)):
+        return _key_of_number(Decimal(repr(float(value))) if isinstance(value, float) else value)
+    if has_no_value(value):
+        return ""
+    if isinstance(value, datetime) and value.tzinfo is not None:
+        return spell_moment(value.astimezone(UTC))
+    if isinstance(value, (date, timedelta)):
+        return spell_moment(value)
+    return _key_of_tree(value, decimal_mark)
+
+
+def _key_of_text(text: str, decimal_mark: str) -> str:
+    if text.isdigit() or text[:1].isalpha():
+        return text
+    has_comma = decimal_mark in (",", "?")
+    if has_comma and "." in text:
+        return text  # 1.000 may be a thousand here
+    number = text.replace(",", ".") if has_comma else text
+    return _key_of_number(Decimal(number)) if _NUMBER_KEY.fullmatch(number) else text
+
+
+def _key_of_number(number: Decimal) -> str:
+    if not number:
+        return "0"
+    if not number.is_finite() or abs(number.adjusted()) > _MAX_KEY_EXPONENT:
+        return str(number)
+    digits = f"{number:f}"
+    return digits.rstrip("0").removesuffix(".") if "." in digits else digits
+
+
+def _key_of_tree(value: Any, decimal_mark: str) -> str:
+    """A list of one has the key of its item, since XML cannot tell them apart."""
+    if (text := element_text(value)) is not value:
+        return key_of(text, decimal_mark)
+    if isinstance(value, (list, tuple)):
+        keys = [key_of(item, decimal_mark) for item in value]
+        return keys[0] if len(keys) == 1 else json.dumps(keys, ensure_ascii=False)
+    if isinstance(value, dict):
+        fields = {str(name): key for name, item in value.items() if (key := key_of(item, decimal_mark))}
+        return json.dumps(fields, ensure_ascii=False, sort_keys=True)
+    return str(value)
