@@ -73,27 +73,29 @@ class Environment:
         program = self._programs.get(text)
         if program is None:
             _check_length(text)
-            tree = self._build_tree(text)
+            tree, warnings = self._build_tree(text)
             program = self._programs[text] = Program(text, tree, self.functions, self.budget)
+            program.warnings = warnings
         return program
 
-    def _build_tree(self, text: str) -> Any:
-        """The rows of a routing table differ only in their last literal, so the rest is parsed once and shared."""
+    def _build_tree(self, text: str) -> tuple[Any, tuple[Finding, ...]]:
+        """Returns the tree and its warnings. The rows of a routing table differ only in their last literal, so the rest
+        is parsed once and shared."""
         row = _TABLE_ROW.fullmatch(text)
         if row is not None and (known := self._comparisons.get(row[1])) is not None:
             subject, literal = known.arguments
-            return replace(known, end=len(text), arguments=(subject, replace(literal, value=row[2], end=len(text))))
+            literal = replace(literal, value=row[2], end=len(text))
+            return replace(known, end=len(text), arguments=(subject, literal)), ()
         tree, findings = self._check_types(text, parse(text))
-        if findings:
-            raise ExpressionProblems(text, findings)
+        _raise_errors(text, findings)
         match tree:
             case Call(name="==", arguments=(Node(type="dyn" | "string"), Constant(start=start))):
                 if row is not None and start == len(row[1]):
                     self._comparisons[row[1]] = tree
-        return tree
+        return tree, findings
 
     def _check_types(self, text: str, tree: Any) -> tuple[Any, tuple[Finding, ...]]:
-        checker = TypeChecker(text, self.functions, self.variables, _VARIABLE_TYPES, self._container)
+        checker = TypeChecker(text, self.functions, self.variables, _VARIABLE_TYPES, self._container, self.format)
         typed = checker.check(tree)
         if not self._reports_findings:
             return typed, ()
@@ -127,8 +129,7 @@ class Environment:
                 segments += [literal] if literal else []
                 segments.append(self._compile_placeholder(text, place + 1, end, typed))
                 literal, place = "", end + 1
-        if findings:
-            raise ExpressionProblems(text, tuple(findings))
+        _raise_errors(text, findings)
         return (*segments, literal) if literal or not segments else tuple(segments)
 
     def _compile_placeholder(self, text: str, start: int, end: int, tree: Any) -> Program:
@@ -164,6 +165,11 @@ class Environment:
         for program in [*self._programs.values(), *parts]:
             if not isinstance(program, str) and id(program) not in grouped:
                 program.prepare()
+
+
+def _raise_errors(text: str, findings: Sequence[Finding]) -> None:
+    if errors := tuple(finding for finding in findings if finding.severity == "error"):
+        raise ExpressionProblems(text, errors)
 
 
 def _check_length(text: str) -> None:

@@ -14,6 +14,7 @@ from esb.expressions.escaping import placeholder_text
 from esb.expressions.evaluation_trace import LeafResult, Trace, deciding_leaves, trace_evaluation
 from esb.expressions.fields_read import fields_of
 from esb.expressions.functions import Function
+from esb.expressions.syntax_tree import Finding
 from esb.expressions.values import describe_value
 
 EvaluateFunction = Callable[[Mapping[str, Any]], Any]
@@ -60,7 +61,8 @@ class Program:
         "offset",
         "text",
         "tree",
-        "type"
+        "type",
+        "warnings"
     )  # fmt: skip
 
     def __init__(
@@ -71,6 +73,7 @@ class Program:
         self.tree: Final = tree
         self.type: Final[str] = tree.type
         self.offset = offset
+        self.warnings: tuple[Finding, ...] = ()
         self._functions = functions
         self._budget = budget
         self._error_mapper: ErrorMapper | None = None

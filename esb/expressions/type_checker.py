@@ -32,6 +32,7 @@ from esb.expressions.syntax_tree import (
 from esb.expressions.text_functions import compile_pattern
 from esb.expressions.time_functions import parse_zone
 from esb.expressions.values import TYPE_VALUES, type_name
+from esb.message.config_format import ConfigFormat
 
 OPERATORS: Final = frozenset(("==", "!=", "<", "<=", ">", ">=", "in", "+", "-", "*", "/", "%", "!", "-_"))
 _FOLDED_CONVERSIONS: Final = frozenset(("int", "uint", "double", "decimal", "timestamp", "duration", "bool"))
@@ -45,7 +46,8 @@ _MESSAGE_FIELDS: Final = ("id", "route", "accepted")
 
 
 class TypeChecker:
-    """Checks one text. `check` returns its tree with types and resolved names, `findings` has the errors."""
+    """Checks one text. `check` returns its tree with types and resolved names, `findings` has the errors and
+    warnings."""
 
     def __init__(
         self,
@@ -53,9 +55,11 @@ class TypeChecker:
         known: Mapping[str, Function],
         variables: frozenset[str],
         types: Mapping[str, str],
-        container: str = "",
+        container: str,
+        format: ConfigFormat,
     ) -> None:
         self.text = text
+        self.format = format
         self.findings: list[Finding] = []
         self._functions = known
         self._variables = variables
@@ -65,8 +69,9 @@ class TypeChecker:
         self._loop_depth = 0
 
     def add_finding(self, node: Any, code: str, message: str, hint: str = "") -> None:
-        """Adds a finding at a node."""
-        self.findings.append(Finding(node.start, max(node.end - node.start, 1), code, message, hint))
+        """Adds a finding at a node. A code that begins with W makes it a warning."""
+        severity = "warning" if code.startswith("W") else "error"
+        self.findings.append(Finding(node.start, max(node.end - node.start, 1), code, message, hint, severity))
 
     def check(self, node: Any) -> Any:
         """Returns the node with types and resolved names."""

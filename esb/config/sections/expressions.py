@@ -127,6 +127,15 @@ class ExpressionChecker:
                 self._diagnostics.add(
                     place, finding.code, message, hint, offset=finding.offset, severity=finding.severity
                 )  # fmt: skip
+        else:
+            self._report_warnings(problems, place)
+
+    def _report_warnings(self, compiled: Program | TemplateProgram, place: Place) -> None:
+        parts = [compiled] if isinstance(compiled, Program) else compiled.segments
+        for program in (part for part in parts if isinstance(part, Program)):
+            for found in program.warnings:
+                offset = max(compiled.text.find(program.text), 0) + found.offset
+                self._diagnostics.warn(place, found.code, message_prefix(place) + found.message, found.hint, offset=offset)
 
     def _check_lookup_columns(self, text: str, place: Place, template: bool, scope: Scope) -> None:
         for program in self.parse_all(text, True) if template else filter(None, [self.parse_expression(text, scope)]):
