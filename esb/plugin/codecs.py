@@ -28,7 +28,8 @@ class Codec(Protocol):
         ...
 
     def parts(self, chunks: Iterable[bytes], path: str, /) -> Iterable[Part | BadPart]:
-        """Yields the parts at `path` in constant memory. A DecodeError ends them."""
+        """Yields the parts at `path` in constant memory. A DecodeError ends them. One stream is read and closed in
+        one thread; several streams may be read at the same time."""
         ...
 
 

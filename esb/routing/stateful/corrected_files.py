@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from esb.errors import MessageError
 from esb.routing.stateful.part_reader import MOVED_PARTS, PartReader
+from esb.routing.stateful.reader_thread import ReaderThread
 from esb.routing.stateful.row_likeness import Rows, is_reformatted
 from esb.store import Store
 from esb.store.outbox import faulty_files
@@ -50,7 +51,7 @@ class Correction(Struct, frozen=True):
         ]
 
 
-async def find_correction(store: Store, row: OpenMessage, reader: PartReader) -> Correction:
+async def find_correction(store: Store, row: OpenMessage, reader: PartReader, thread: ReaderThread) -> Correction:
     """Compares a file with the faulty files of its folder. Raises MessageError when it is one of them, and an edit has
     moved the parts that are made already."""
     if not reader.has_digests:
@@ -61,7 +62,7 @@ async def find_correction(store: Store, row: OpenMessage, reader: PartReader) ->
     own = await store.read(faulty_files.read_file, row.uid) if row.parts_done else None
     if own is not None and row.size != row.source["size"] and _has_moved(own, bytes(reader.digests)):
         raise MessageError(MOVED_PARTS, code="M283")
-    head, sample = await asyncio.to_thread(lambda: (reader.read_head(SAMPLE_BYTES), reader.read_rows(SAMPLE_ROWS)))
+    head, sample = await thread.run(lambda: (reader.read_head(SAMPLE_BYTES), reader.read_rows(SAMPLE_ROWS)))
     now = store.clock.now()
     returned = await store.read(faulty_files.find_by_reason, origin, head, now)
     files = returned or await store.read(faulty_files.find_by_rows, origin, sample.digests, now)
@@ -73,7 +74,7 @@ async def find_correction(store: Store, row: OpenMessage, reader: PartReader) ->
         )
     if not (files := [file for file in files if file.uid != row.uid]):
         return Correction()
-    rows = await asyncio.to_thread(reader.read_rows)
+    rows = await thread.run(reader.read_rows)
     return await asyncio.to_thread(_choose, files, rows, is_returned=bool(returned))
 
 

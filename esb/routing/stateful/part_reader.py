@@ -48,7 +48,7 @@ PartMessage = tuple[Message, NewBody, DecisionLog, bool, Exception | None]
 
 
 class PartReader:
-    """Reads and plans the parts of one message, a chunk at a time. Its methods run in threads, guarded by the watchdog.
+    """Reads and plans the parts of one message, a chunk at a time. All its methods run in one thread, under the watchdog.
     With `has_digests`, `digests` has a digest for each part so far, by which a corrected file is recognised."""
 
     def __init__(
@@ -69,6 +69,7 @@ class PartReader:
         self._index = 0
         self._uids = NumberedUids(row.uid, "part")
         self._parts: Iterator[tuple[Part | BadPart, bool]] = iter(())
+        self._streams: list[Iterable[Part | BadPart]] = []
         self._carry_cache: tuple[Any, Mapping[str, Any], bytes] | None = None
         self._raw_json = False
         self._shares_origin = False
@@ -91,13 +92,20 @@ class PartReader:
             return error
         return None
 
+    def close(self) -> None:
+        """Ends the streams of the codec that are not read to their end."""
+        self._parts = iter(())
+        while self._streams:
+            if isinstance(stream := self._streams.pop(), Generator):
+                stream.close()
+
     def _is_waived(self) -> bool:
         return any(waiver.rule == MAX_BAD for waiver in waivers_of(self._row.source))
 
     def _require_few_bad(self, allows_bad: Callable[[int, int], bool]) -> None:
         """Plans all parts and keeps none. Raises MessageError when too many are invalid, or the input breaks off."""
         trial = PartReader(self._planner, self._row, self._json, self._watchdog)
-        trial.has_digests = False
+        trial.has_digests, trial._streams = False, self._streams
         self._watchdog.guard_in_thread(f"route {self._row.route}", self._row.size, trial._start, 0)
         parts, is_finished = BadParts(), False
         while not is_finished:
@@ -242,6 +250,7 @@ class PartReader:
                 chunks = self._media().chunks_to_utf_8(self._content)
                 self._message = _without_charset(self._message)
             parts: Iterable[Part | BadPart] = read.codec.parts(chunks, self._split.path)
+            self._streams.append(parts)
             return parts
         if self._row.body is None and self._row.body_file is not None:
             data = self._row.body_file.read()
@@ -253,6 +262,7 @@ class PartReader:
             parts = before.codec.parts([before.codec.encode(before.body, before.memory)], self._split.path)
             with suppress(DecodeError):
                 if before.codec is read_step(self._planner).codec:  # a stored part is read again by that codec
+                    self._streams.append(parts)
                     return parts
             items = [_tree_of(part) for part in parts]
         else:

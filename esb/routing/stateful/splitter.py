@@ -22,6 +22,7 @@ from esb.routing.stateful.chunk_writer import ChunkWriter
 from esb.routing.stateful.corrected_files import Correction, find_correction
 from esb.routing.stateful.part_reader import PartReader
 from esb.routing.stateful.quarantine_log import log_quarantined
+from esb.routing.stateful.reader_thread import ReaderThread
 from esb.routing.stateful.resume import replan, stored_message, to_progress
 from esb.routing.stateful.stage_context import StageContext, config_lost, failure_reason, is_poison
 from esb.routing.stateful.stage_loop import RETRY_DELAY_S, StageLoop
@@ -248,28 +249,32 @@ class Splitter:
         """Splits a message. Each chunk of parts is committed with the number of parts so far, so that a later run
         continues there."""
         reader = PartReader(planner, row, self._context.json, self._context.watchdog)
+        with ReaderThread(reader.close) as thread:
+            await self._split_in(thread, reader, planner, row)
+
+    async def _split_in(self, thread: ReaderThread, reader: PartReader, planner: Planner, row: OpenMessage) -> None:
         done = row.parts_done
         # Other nodes never forget a key, so a message that breaks off and is not gathered must not take any.
         whole = self._holds_shared_keys(planner)
         try:
             with self._context.track(row, done):
-                if (fault := await asyncio.to_thread(reader.start, done, whole=whole)) is not None:
+                if (fault := await thread.run(reader.start, done, whole=whole)) is not None:
                     raise fault
-                correction = await find_correction(self._context.store, row, reader)
+                correction = await find_correction(self._context.store, row, reader, thread)
         except MessageError as unreadable:
             await self._commit_end(planner, _end_split(Progress(message=row, next_index=done), unreadable))
             return
-        last, error = await self._commit_chunks(planner, row, reader, correction)
+        last, error = await self._commit_chunks(planner, row, reader, thread, correction)
         if error is None and not last.next_index:
             extra = about_message(row, "split.empty")
             log.warning("route %s, message %s: the split found no parts", row.route, row.uid, extra=extra)
         file = _describe_file(planner, row, reader, correction, last.next_index)
         if file is not None and (error is not None or await self._has_bad_parts(last)):
-            file = await asyncio.to_thread(_with_likenesses, file, reader)
+            file = await thread.run(_with_likenesses, file, reader)
         await self._commit_end(planner, _end_split(replace(last, file=file), error))
 
     async def _commit_chunks(
-        self, planner: Planner, row: OpenMessage, reader: PartReader, correction: Correction
+        self, planner: Planner, row: OpenMessage, reader: PartReader, thread: ReaderThread, correction: Correction
     ) -> tuple[Progress, MessageError | None]:
         """Commits all chunks of parts but the last one, each while the next is planned. Returns the last chunk, and
         the error that has ended the input."""
@@ -282,7 +287,7 @@ class Splitter:
                 async with nullcontext() if route.blocking else self._turns[row.route]:
                     is_paced = is_paced and await context.wait_for_lanes(route.targets)
                     with context.track(row, done):
-                        made, error, finished = await asyncio.to_thread(_next_chunk, reader, row, done)
+                        made, error, finished = await thread.run(_next_chunk, reader, row, done)
                     await self._writer.wait_for_store(row.route)
                 await self._end_chunk(writing, planner, row)
                 made = correction.hold_repeats(made, planner.spec.duplicate)

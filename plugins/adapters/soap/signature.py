@@ -7,6 +7,7 @@ import re
 from base64 import b64decode
 from collections import defaultdict
 from collections.abc import Sequence
+from copy import deepcopy
 from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final
@@ -106,17 +107,24 @@ def verify(
         raise security_fault("InvalidSecurity", f"one signature is needed, and there are {len(signatures)}")
     _check_form(signatures[0], (*_HASHES, "sha1") if allow_sha1 else _HASHES)
     signed = _signed_elements(envelope, security, signatures[0])
+    copy = deepcopy(envelope.root)  # xmlsec changes the tree, which belongs to the thread that has parsed it
     for file in trusted:
         context = xmlsec.SignatureContext()
         context.key = _public_key(read_certificate(file))
         try:
             for element, attribute in signed.items():
-                context.register_id(element, "Id", WSU if attribute == _WSU_ID else None)
-            context.verify(signatures[0])
+                context.register_id(_in_copy(element, copy), "Id", WSU if attribute == _WSU_ID else None)
+            context.verify(_in_copy(signatures[0], copy))
         except xmlsec.Error:
             continue
         return file, list(signed)
     raise security_fault("FailedCheck", "the message was changed, or is not signed with a trusted certificate")
+
+
+def _in_copy(element: Element, copy: Element) -> Element:
+    """The same element in a copy of its document."""
+    parent = element.getparent()
+    return copy if parent is None else _in_copy(parent, copy)[parent.index(element)]
 
 
 def _check_form(signature: Element, hashes: Sequence[str]) -> None:

@@ -8,6 +8,7 @@ import re
 from functools import lru_cache
 from typing import Any, Final, TypeAlias
 
+from esb_plugins.formats.xml.thread_bound import ThreadParser
 from lxml import etree
 
 from esb import DecodeError, Encoding, as_declared, prepare_lxml, split_doctype
@@ -19,7 +20,7 @@ Element: TypeAlias = Any
 
 WHITESPACE: Final = " \t\r\n"
 SHARED_PARSER_MAX_BYTES: Final = 65_536
-"""Larger documents get their own parser, because a shared parser serves only one thread at a time."""
+"""Larger documents get their own parser, which is freed with them. Smaller ones share the parser of their thread."""
 
 USUAL_MAX_TEXT_BYTES: Final = 10_000_000
 """The parser refuses a longer text, unless all its limits are lifted."""
@@ -61,7 +62,7 @@ class Parser:
     def __init__(self, *, encoding: str | None = None, max_attributes: int = 256) -> None:
         self.encoding = encoding
         self._max_attributes = max_attributes
-        self._shared_parser = etree.XMLParser(**parser_options(content_only=True))
+        self._shared = ThreadParser(**parser_options(content_only=True))
 
     def parse(self, body: bytes) -> Element:
         """The root element, without comments and processing instructions."""
@@ -83,7 +84,7 @@ class Parser:
         return split_doctype(to_utf8(body, self.encoding))[0].decode("utf-8", "replace")
 
     def _parse(self, body: bytes, *, content_only: bool) -> Element:
-        parser, is_long = self._shared_parser, len(body) > USUAL_MAX_TEXT_BYTES
+        parser, is_long = self._shared.parser, len(body) > USUAL_MAX_TEXT_BYTES
         if not content_only or len(body) > SHARED_PARSER_MAX_BYTES:
             parser = etree.XMLParser(**parser_options(content_only=content_only, long_texts=is_long))
         try:

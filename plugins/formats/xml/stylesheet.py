@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
 from esb_plugins.formats.xml.parser import SHARED_PARSER_MAX_BYTES, USUAL_MAX_TEXT_BYTES, Parser
+from esb_plugins.formats.xml.thread_bound import ThreadParser, TransformPool
 from lxml import etree
 
 from esb import Context, DecodeError, Expression, Message, MessageError, OptionError, Program, element_text
@@ -24,16 +26,21 @@ class StylesheetResolver(etree.Resolver):
     """Resolves the includes of a stylesheet, only from the folders `contracts` and `maps` of the configuration.
     DENY_ALL alone still lets xsl:include read any file."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, read: Callable[[Path], bytes]) -> None:
         super().__init__()
+        self._read = read
         self._allowed = [(folder / name).resolve() for name in _ALLOWED_FOLDERS]
 
     def resolve(self, url: Any, public_id: Any, context: Any) -> Any:  # type: ignore[override]  # the stubs lack it
         place = Path(url.removeprefix("file://")).resolve()
-        if not any(place.is_relative_to(folder) for folder in self._allowed):
+        try:
+            content = self._read(place) if any(map(place.is_relative_to, self._allowed)) else b""
+        except OSError:
+            content = b""
+        if not content:
             # lxml would ignore an error raised here and read the file. An empty document fails to parse instead.
             return self.resolve_string("", context, base_url=None)
-        return self.resolve_filename(str(place), context)  # type: ignore[attr-defined]  # the stubs lack it
+        return self.resolve_string(content, context, base_url=str(place))
 
 
 class Xslt:
@@ -42,7 +49,7 @@ class Xslt:
     def __init__(self, transform: Any, params: Mapping[str, Program]) -> None:
         self._transform = transform
         self._params = params
-        self._parser = etree.XMLParser(**PARSER_OPTIONS)
+        self._shared = ThreadParser(**PARSER_OPTIONS)
 
     def apply(self, message: Message) -> Sequence[Message]:
         data = message.body if type(message.body) is bytes else self._xml_bytes(message)
@@ -50,7 +57,7 @@ class Xslt:
             name: etree.XSLT.strparam(_parameter_text(name, element_text(item.evaluate(message))))
             for name, item in self._params.items()
         }
-        parser = self._parser if len(data) <= SHARED_PARSER_MAX_BYTES else etree.XMLParser(**PARSER_OPTIONS)
+        parser = self._shared.parser if len(data) <= SHARED_PARSER_MAX_BYTES else etree.XMLParser(**PARSER_OPTIONS)
         try:
             is_long = len(data) > USUAL_MAX_TEXT_BYTES
             document: Any = Parser().parse_whole(data) if is_long else etree.fromstring(data, parser)
@@ -85,14 +92,19 @@ def _parameter_text(name: str, value: Any) -> str:
 def load_stylesheet(name: str, params: Mapping[str, Expression], context: Context) -> Xslt:
     """Compiles the stylesheet and its parameters. Raises OptionError."""
     path = context.resource(name)
-    own_entities: Mapping[str, Any] = {**PARSER_OPTIONS, "resolve_entities": "internal"}
-    parser = etree.XMLParser(**own_entities)
     allowed = next((place for place in path.parents if place.name in _ALLOWED_FOLDERS), None)
-    parser.resolvers.add(StylesheetResolver(context.folder if allowed is None else allowed.parent))
+    folder = context.folder if allowed is None else allowed.parent
     try:
-        sheet = etree.parse(str(path), parser)
-        deny_all = etree.XSLTAccessControl.DENY_ALL  # type: ignore[attr-defined]  # the stubs lack it
-        transform = etree.XSLT(sheet, access_control=deny_all)
+        transform = TransformPool(partial(_compile, path, folder, cache(Path.read_bytes)))
     except (etree.XMLSyntaxError, etree.XSLTParseError) as error:
         raise OptionError("stylesheet", f"no stylesheet: {error}", "XSLT 1.0 in XML", code="E234") from error
     return Xslt(transform, {key: context.expression(text) for key, text in params.items()})
+
+
+def _compile(path: Path, folder: Path, read: Callable[[Path], bytes]) -> Any:
+    """`read` remembers the files, so that a later copy is the same stylesheet."""
+    own_entities: Mapping[str, Any] = {**PARSER_OPTIONS, "resolve_entities": "internal"}
+    parser = etree.XMLParser(**own_entities)
+    parser.resolvers.add(StylesheetResolver(folder, read))
+    deny_all = etree.XSLTAccessControl.DENY_ALL  # type: ignore[attr-defined]  # the stubs lack it
+    return etree.XSLT(etree.fromstring(read(path), parser, base_url=str(path)), access_control=deny_all)
