@@ -30,6 +30,7 @@ EXTRAS: Final = {
     "smb": ("smbprotocol>=1.15",),
     "soap": ("xmlsec>=1.3.16",),
     "xlsx": ("openpyxl>=3.1.5", "xlsxwriter>=3.2"),
+    "xslt": ("saxonche>=13.1.1",),
     "yaml": ("pyyaml>=6",),
 }  # fmt: skip
 """The extras with their libraries, as in pyproject.toml."""
