@@ -10,6 +10,7 @@ from typing import Any, Final, Protocol
 
 from msgspec.structs import replace
 
+from esb.expressions import collection_functions
 from esb.expressions.case_list import Cases
 from esb.expressions.functions import STANDARD, Function, date_functions, plugin_functions
 from esb.expressions.lexer import syntax_error
@@ -24,6 +25,7 @@ VARIABLES: Final = frozenset(
     ("body", "raw", "header", "source", "part", "parent", "message", "now", "today", "var", "item", "local")
 ) | {"status", "reply", "i", "state", "Link"}
 _VARIABLE_TYPES: Final = {"header": "map", "now": "timestamp", "today": "string"}
+_EVERYDAY_FUNCTIONS: Final = {function.name: function for function in collection_functions.FUNCTIONS}
 MAX_CHARACTERS: Final = 20_000
 """Length limit of an expression."""
 _TABLE_ROW: Final = re.compile(r'(\(.+\) == )"([\w ./:@+-]*)"')
@@ -58,6 +60,7 @@ class Environment:
         self.variables: Final = VARIABLES if variables is None else variables
         self.functions: Final[Mapping[str, Function]] = {
             **STANDARD,
+            **_EVERYDAY_FUNCTIONS,
             **date_functions(zone),
             **plugin_functions(functions),
         }

@@ -57,7 +57,7 @@ class Function(Struct, frozen=True):
 
     def wants_list(self, index: int, count: int) -> bool:
         """Whether the argument at `index` of `count` arguments must be a list."""
-        accepted = self.argument_types[index] if index < len(self.argument_types) else ""
+        accepted = self.argument_types[min(index, len(self.argument_types) - 1)] if self.argument_types else ""
         return accepted == "list" or (
             self.variadic and count == 1 and not {"list", "dyn"}.isdisjoint(accepted.split("|"))
         )
@@ -318,6 +318,11 @@ def plugin_functions(functions: Mapping[str, Callable[..., Any]]) -> dict[str, F
         )
         for name, call in functions.items()
     }
+
+
+def find_function(name: str, known: Mapping[str, Function]) -> Function | None:
+    """The function of a name. `abs` finds `math.abs`, unless a function has just that name."""
+    return known.get(name) or next((known[whole] for whole in known if whole.partition(".")[2] == name), None)
 
 
 def is_accepted(given: str, accepted: str) -> bool:

@@ -6,7 +6,10 @@ from collections.abc import Mapping
 from contextlib import AbstractContextManager
 from typing import Any, Protocol
 
+from msgspec.structs import replace
+
 from esb.expressions import repetition_codegen as repeated
+from esb.expressions.macros import FOLDS
 from esb.expressions.syntax_tree import Macro, Name, Select, only_copies
 
 
@@ -41,6 +44,8 @@ def compile_macro(compiler: Compiler, node: Macro) -> str:
             return _opt_map(compiler, node)
         case "all" | "exists":
             return _searching_loop(compiler, node)
+        case "reduce" | "accumulate":
+            return _folding_loop(compiler, node)
         case _:
             return _collecting_loop(compiler, node)
 
@@ -121,6 +126,8 @@ def _opt_map(compiler: Compiler, node: Macro) -> str:
 
 def _loop_head(compiler: Compiler, node: Macro) -> tuple[str, dict[str, str]]:
     """Returns the `for` line of the loop and the names of its variables."""
+    if node.name in FOLDS:
+        node = replace(node, variables=node.variables[1:], arguments=node.arguments[1:])
     names = {variable: compiler.new_name("v") for variable in node.variables}
     items_function = "loop_items" if len(names) == 1 else "loop_pairs"
     if node.name == "transformMap":
@@ -164,11 +171,25 @@ def _searching_loop(compiler: Compiler, node: Macro) -> str:
     return result
 
 
+def _folding_loop(compiler: Compiler, node: Macro) -> str:
+    """`reduce` gives the last result, `accumulate` the result after each item."""
+    so_far, results = compiler.new_name("v"), compiler.new_name("r")
+    head, names = _loop_head(compiler, node)
+    compiler.add_line(f"{so_far}, {results} = {compiler.value(node.arguments[0])}, []")
+    compiler.loop_depth += 1
+    with compiler.indented(head, block=True), compiler.bound({node.variables[0]: so_far, **names}):
+        compiler.add_line(f"{so_far} = {compiler.value(node.arguments[1])}")
+        if node.name == "accumulate":
+            compiler.add_line(f"{results}.append({so_far})")
+    compiler.loop_depth -= 1
+    return results if node.name == "accumulate" else so_far
+
+
 def _collecting_loop(compiler: Compiler, node: Macro) -> str:
-    """`map`, `filter`, `exists_one`, `transformList`, `transformMap`."""
+    """`map`, `filter`, `exists_one`, `transformList`, `transformMap`, `transformMapEntry`."""
     result = compiler.new_name("r")
     head, names = _loop_head(compiler, node)
-    start = {"exists_one": "0", "transformMap": "{}"}.get(node.name, "[]")
+    start = {"exists_one": "0", "transformMap": "{}", "transformMapEntry": "{}"}.get(node.name, "[]")
     compiler.add_line(f"{result} = {start}")
     compiler.loop_depth += 1
     with compiler.indented(head, block=True), compiler.bound(names):
@@ -189,5 +210,8 @@ def _collect_item(compiler: Compiler, node: Macro, result: str, names: dict[str,
             compiler.add_line(f"{result} += 1")
         case "transformMap":
             compiler.add_line(f"{result}[{first}] = {compiler.value(node.arguments[-1])}")
+        case "transformMapEntry":
+            entries = compiler.value(node.arguments[-1])
+            compiler.add_line(f"add_entries({result}, {entries}, {compiler.meter()})", node.arguments[-1])
         case _:
             compiler.add_line(f"{result}.append({compiler.value(node.arguments[-1])})")

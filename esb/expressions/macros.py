@@ -16,10 +16,17 @@ LOOP_FORMS: Final = {
     "map": ((1, 1), (1, 2)),
     "transformList": ((2, 1), (2, 2)),
     "transformMap": ((2, 1), (2, 2)),
+    "transformMapEntry": ((2, 1), (2, 2)),
+    "reduce": ((2, 2),),
+    "accumulate": ((2, 2),),
     "optMap": ((1, 1),),
     "optFlatMap": ((1, 1),),
 }
 """The allowed pairs (number of variables, number of expressions) of each macro."""
+FOLDS: Final = ("reduce", "accumulate")
+"""The loops whose first variable is the result so far. Their first expression is its start."""
+_REPLACEABLE: Final = ("transformMapEntry", *FOLDS)
+"""The parser leaves these as calls, because a plugin may have a function of that name."""
 _USAGE: Final = {
     "all": "list.all(x, x > 0)",
     "exists": "list.exists(x, x > 0)",
@@ -29,6 +36,9 @@ _USAGE: Final = {
     "map": "list.map(x, x.field)",
     "transformList": "list.transformList(i, x, x.field)",
     "transformMap": "map.transformMap(k, v, v.field)",
+    "transformMapEntry": "list.transformMapEntry(i, x, {x.name: x.value})",
+    "reduce": "list.reduce(sum, x, 0, sum + x)",
+    "accumulate": "list.accumulate(sum, x, 0, sum + x)",
     "optMap": "a.?b.optMap(x, x.field)",
     "optFlatMap": "a.?b.optFlatMap(x, x.?field)",
 }
@@ -45,7 +55,7 @@ class NodeFactory(Protocol):
 def expand_method(parser: NodeFactory, operand: Any, token: Token, arguments: tuple[Any, ...], end: int) -> Any:
     """Returns the macro or call node of `operand.name(arguments)`."""
     name = token.text
-    if name in LOOP_FORMS:
+    if name in LOOP_FORMS and name not in _REPLACEABLE:
         return _expand_loop(parser, operand, token, arguments, end)
     if name == "bind" and isinstance(operand, Name) and operand.name == "cel" and len(arguments) == 3:
         variable = _variable_name(parser, token, arguments[0], "cel.bind(x, 1 + 1, x * x)")
@@ -79,6 +89,30 @@ def expand_call(parser: NodeFactory, token: Token, arguments: tuple[Any, ...], e
     if name == "optional" and len(arguments) == 1:
         return parser.make_node(Macro, token.start, end, name="optional", operand=arguments[0])
     return parser.make_node(Call, token.start, end, name=name, arguments=arguments)
+
+
+class _CallSite:
+    """Makes the node that takes the place of a call."""
+
+    def __init__(self, text: str, call: Call) -> None:
+        self.text = text
+        self._call = call
+
+    def make_node(self, kind: Any, start: int, end: int, **fields: Any) -> Any:
+        return kind(start=min(start, self._call.start), end=end, depth=self._call.depth, **fields)
+
+
+def expand_unknown_call(text: str, node: Call) -> Macro | None:
+    """The macro of a call that is no function, such as `filter(list, x, x > 0)` or `body.note.default("")`."""
+    given = node.arguments if node.operand is None else (node.operand, *node.arguments)
+    site, token = _CallSite(text, node), Token("name", node.name, node.start, node.end)
+    if node.name not in LOOP_FORMS:
+        made = expand_call(site, token, given, node.end)
+    elif given:
+        made = _expand_loop(site, given[0], token, given[1:], node.end)
+    else:
+        raise _usage_error(site, token, _USAGE[node.name])
+    return made if isinstance(made, Macro) else None
 
 
 def _variable_name(parser: NodeFactory, token: Token, node: Any, use: str) -> str:

@@ -307,7 +307,7 @@ class Parser:
 
     def _name_or_call(self, rooted: bool) -> Any:
         token = self._current
-        if token.text in _OPERATOR_WORDS:
+        if token.text in _OPERATOR_WORDS and (token.text, self._tokens[self._position + 1].text) != ("or", "("):
             raise self._unexpected()
         self._advance()
         if token.text in _CONSTANTS:

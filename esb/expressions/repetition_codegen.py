@@ -28,7 +28,7 @@ Names = tuple[str, ...]
 
 _ROOTS: Final = frozenset(("body", "item", "parent", "local", "local", "reply"))
 _SAME_VALUE: Final = frozenset(("orValue", "value", "dyn"))
-_SAME_ITEMS: Final = frozenset(("sort", "distinct", "slice", "reverse", "+"))
+_SAME_ITEMS: Final = frozenset(("sort", "distinct", "slice", "take", "reverse", "+"))
 _COMPARISONS: Final = frozenset(("==", "!=", "<", "<=", ">", ">="))
 _TEXT_FUNCTIONS: Final = frozenset(
     ("startsWith", "endsWith", "contains", "matches", "lower", "upper", "lowerAscii", "upperAscii", "substring",
@@ -83,6 +83,10 @@ def origin(node: Any, known: Mapping[str, Names]) -> Names:
             return origin(operand, known)
         case Call(name=name, arguments=(first, *_)) if name in _SAME_VALUE:
             return origin(first, known)
+        case Call(name="first" | "last", arguments=(items,)):
+            return item_origin(items, known)
+        case Call(name="maxBy" | "minBy", arguments=(Macro(operand=items), _)):
+            return item_origin(items, known)
         case Ternary(yes=yes, no=no):
             return origin(yes, known) or origin(no, known)
     return ()
@@ -96,7 +100,7 @@ def item_origin(node: Any, known: Mapping[str, Names]) -> Names:
         case Macro(name="map" | "transformList", operand=operand, variables=variables, arguments=(*_, result)):
             inner = {**known, **dict.fromkeys(variables, ()), variables[-1]: item_origin(operand, known)}
             return origin(result, inner)
-        case Call(name="sortBy", arguments=(Macro(operand=operand), _)):
+        case Call(name="sortBy" | "distinctBy", arguments=(Macro(operand=operand), _)):
             return item_origin(operand, known)
         case Call(name=name, arguments=(first, *_)) if name in _SAME_ITEMS:
             return item_origin(first, known)

@@ -23,8 +23,8 @@ _FOREIGN_FUNCTIONS: Final = {
     "substr": "substring", "any": "exists", "some": "exists", "every": "all", "isset": "has",
     "exist": "has", "coalesce": "default", "ifnull": "default", "parseInt": "int", "parseFloat": "decimal",
     "datetime": "timestamp", "strftime": "formatDate", "strptime": "date", "concat": "+", "if": "? :",
-    "unique": "distinct", "sorted": "sort", "range": "lists.range", "total": "sum", "flat": "flatten",
-    "replaceAll": "regex.replace", "extract": "regex.extract", "group": "groupBy", "orderBy": "sortBy",
+    "unique": "distinct", "sorted": "sort", "total": "sum", "flat": "flatten",
+    "replaceAll": "regex.replace", "group": "groupBy", "orderBy": "sortBy",
 }  # fmt: skip
 _WORD: Final = re.compile(r"[A-Z]?[a-z]+|[A-Z]+")
 _MONEY_WORDS: Final = frozenset((
@@ -57,18 +57,12 @@ def name_hint(name: str, known: Iterable[str]) -> str:
     return did_you_mean(name, known) or f'a text is written "{name}", a field body.{name}'
 
 
-def function_hint(node: Call, found: Function | None, known: Mapping[str, Function], text: str) -> str:
-    """Returns the hint for an unknown function, or for a known one that is called in the wrong style."""
-    if found is not None and node.operand is None and node.arguments:
-        first, *rest = (text[argument.start : argument.end] for argument in node.arguments)
-        return f"write {first:.40}.{node.name}({', '.join(rest):.40})"
-    if found is not None and node.operand is not None:
-        listed = ", ".join(text[part.start : part.end] for part in (node.operand, *node.arguments))
-        return f"write {node.name}({listed:.60})"
-    meant = _FOREIGN_FUNCTIONS.get(node.name, "")
+def function_hint(name: str, known: Mapping[str, Function]) -> str:
+    """Returns the hint for an unknown function."""
+    meant = _FOREIGN_FUNCTIONS.get(name, "")
     if meant in known:
         return usage(known[meant])
-    return f"write {meant}" if meant else did_you_mean(node.name, [*known, *_MACROS])
+    return f"write {meant}" if meant else did_you_mean(name, [*known, *_MACROS])
 
 
 def usage(function: Function) -> str:

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import base64
 import binascii
+from collections.abc import Mapping
 from functools import lru_cache
 from typing import Any, Final
 
 from esb.errors import BudgetExceeded, ExpressionError
+from esb.expressions.conversions import to_string
 from esb.expressions.operators import MAX_LENGTH, TypeMismatch, UnreadableValue
-from esb.expressions.values import describe_value
+from esb.expressions.values import Optional, TypeName, describe_value
 from esb.message.element_text import element_text
 
 _TO_LOWER: Final = {letter: letter + 32 for letter in range(ord("A"), ord("Z") + 1)}
@@ -100,20 +102,23 @@ def substring(value: Any, start: Any, end: Any = None) -> str:
 
 
 def join(value: Any, separator: Any = "") -> str:
-    """`list.join(", ")`."""
+    """`list.join(", ")`: numbers and times are written as `string()` writes them, null as an empty text."""
     if not isinstance(value, (list, tuple)):
         raise TypeMismatch("join()", value)
     if type(separator) is not str:
         raise TypeMismatch("join()", separator, argument=1)
-    value = [element_text(item) for item in value]
-    for item in value:
-        if type(item) is not str:
-            raise ExpressionError(
-                f"join() takes a list of texts, and this one holds {describe_value(item)}", code="M254"
-            )
+    value = [item if type(item) is str else _joined_text(element_text(item)) for item in value]
     if sum(map(len, value)) + len(separator) * len(value) > MAX_LENGTH:
         raise text_too_long("join()")
     return str(separator).join(value)
+
+
+def _joined_text(item: Any) -> str:
+    if item is None:
+        return ""
+    if isinstance(item, (bytes, list, tuple, Mapping, Optional, TypeName)):
+        raise ExpressionError(f"join() takes texts and numbers, and the list holds {describe_value(item)}", code="M254")
+    return to_string(item)
 
 
 def text_too_long(function: str) -> BudgetExceeded:

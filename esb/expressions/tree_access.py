@@ -211,15 +211,30 @@ def build_map(entries: tuple[tuple[Any, Any], ...], optional: frozenset[int]) ->
             raise ExpressionError(
                 f"a key is a text, a whole number, true or false, not {describe_value(key)}", code="M254"
             )
-        if find(made, key) is not ABSENT:
-            raise ExpressionError(f"the key {shown(key)} stands twice", code="M258")
         if key in made:
-            raise ExpressionError("a map cannot have both 1 and true, or 0 and false, as keys", code="M258")
+            raise _key_twice(made, key)
         if place not in optional:
             made[key] = value
         elif require_optional(value).has_value:
             made[key] = value.value
     return made
+
+
+def add_entries(made: dict[Any, Any], entries: Any, meter: Meter) -> None:
+    """Adds the entries of one item of `transformMapEntry`. Raises ExpressionError for a key that is there already."""
+    if not isinstance(entries, Mapping):
+        raise ExpressionError(f"transformMapEntry asks for a map, not {describe_value(entries)}", code="M254")
+    meter.charge(len(entries))
+    for key, value in entries.items():
+        if key in made:
+            raise _key_twice(made, key)
+        made[key] = value
+
+
+def _key_twice(made: Mapping[Any, Any], key: Any) -> ExpressionError:
+    if find(made, key) is ABSENT:
+        return ExpressionError("a map cannot have both 1 and true, or 0 and false, as keys", code="M258")
+    return ExpressionError(f"the key {shown(key)} stands twice", code="M258")
 
 
 def raise_unknown_function(name: str) -> NoReturn:
@@ -230,6 +245,6 @@ def raise_unknown_function(name: str) -> NoReturn:
 FUNCTIONS: Final = (
     get_item, get_optional_field, get_optional_item, has_field, loop_items, loop_pairs, require_bool,
     require_optional, unwrap_optional, wrap_optional, build_list, build_map, raise_unknown_function, refuse_repeated,
-    position_owner,
+    position_owner, add_entries,
 )  # fmt: skip
 """Generated code calls these functions by name."""

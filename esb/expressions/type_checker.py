@@ -13,6 +13,7 @@ from esb.expressions import functions
 from esb.expressions import operator_types as signatures
 from esb.expressions.cleansing import dialling_rules
 from esb.expressions.functions import Function
+from esb.expressions.macros import FOLDS, expand_unknown_call
 from esb.expressions.pattern_functions import parse_replacement, wanted_group
 from esb.expressions.suggestions import did_you_mean, function_hint, hyphenated_field, name_hint, usage
 from esb.expressions.syntax_tree import (
@@ -40,6 +41,7 @@ _FOLDED_CONVERSIONS: Final = frozenset(("int", "uint", "double", "decimal", "tim
 _LOOP_RESULTS: Final = {
     "all": "bool", "exists": "bool", "exists_one": "bool", "filter": "list", "map": "list",
     "transformList": "list", "transformMap": "map", "optMap": "optional_type", "optFlatMap": "optional_type",
+    "transformMapEntry": "map", "reduce": "dyn", "accumulate": "list",
 }  # fmt: skip
 _MESSAGE_FIELDS: Final = ("id", "route", "accepted")
 """The fields of the variable `message`. Any other field would be missing in every message."""
@@ -183,12 +185,16 @@ class TypeChecker:
         if node.name in OPERATORS and node.operand is None:
             return self._operator(node)
         known = self._functions.get(node.name)
+        if known is None and (macro := expand_unknown_call(self.text, node)) is not None:
+            return self._macro(macro)
         if known is not None and known.has_key:
             return self._call_with_key(node, known)
         function, given = self._resolve_function(node)
         arguments = tuple(self.check(argument) for argument in given)
         if function is None:
             return replace(node, operand=None, arguments=arguments)
+        if arguments and function.argument_types[:1] == ("optional_type",):
+            arguments = (_as_optional(arguments[0]), *arguments[1:])
         if function.call is functions.uuid and not arguments and self._loop_depth:
             self.add_finding(node, "E223", "uuid() is the same for each item", "write uuid(x.id), or uuid(i)")
         result_type = arguments[0].type if function is functions.STANDARD["reverse"] else function.result_type
@@ -199,13 +205,14 @@ class TypeChecker:
     def _call_with_key(self, node: Call, function: Function) -> Any:
         """Expands `list.sortBy(x, key)` into a call with `list.map(x, [key, x])`. The parser cannot do this, because a
         plugin may have an ordinary function of that name."""
-        if node.operand is None or len(node.arguments) != 2 or not isinstance(node.arguments[0], Name):
+        given = node.arguments if node.operand is None else (node.operand, *node.arguments)
+        if len(given) != 3 or not isinstance(given[1], Name):
             self.add_finding(node, "E223", f"{node.name} is not written like this", usage(function))
             return node
-        variable, key = node.arguments
+        operand, variable, key = given
         span: dict[str, Any] = {"start": node.start, "end": node.end}
         pair = ListLiteral(items=(key, variable), **span)
-        pairs = Macro(name="map", operand=node.operand, variables=(variable.name,), arguments=(pair,), **span)
+        pairs = Macro(name="map", operand=operand, variables=(variable.name,), arguments=(pair,), **span)
         as_texts = Constant(value=isinstance(key, Call) and key.name == "string", **span)
         return replace(
             node, operand=None, arguments=(self.check(pairs), self.check(as_texts)), type=function.result_type
@@ -213,20 +220,16 @@ class TypeChecker:
 
     def _resolve_function(self, node: Call) -> tuple[Function | None, tuple[Any, ...]]:
         """Returns the function of a call, or None when none fits, and the arguments with the receiver first."""
-        if node.operand is None:
-            found, given = self._functions.get(node.name), node.arguments
-            style = "call"
-        else:
-            found, given = self._namespaced_function(node), node.arguments
-            style = "call"
-            if found is None:
-                found, given, style = self._functions.get(node.name), (node.operand, *node.arguments), "method"
-        if found is None or found.style not in (style, "both"):
-            hint = function_hint(node, found, self._functions, self.text)
-            self.add_finding(node, "E222", f'there is no function "{node.name}"' + (" for this" if found else ""), hint)
+        found = None if node.operand is None else self._namespaced_function(node)
+        is_method = node.operand is not None and found is None
+        given = (node.operand, *node.arguments) if is_method else node.arguments
+        found = found or functions.find_function(node.name, self._functions)
+        if found is None:
+            hint = function_hint(node.name, self._functions)
+            self.add_finding(node, "E222", f'there is no function "{node.name}"', hint)
             return None, given
         if not found.accepts_count(len(given)):
-            self.add_finding(node, "E223", f"{found.name}() takes {_argument_counts(found)}", usage(found))
+            self.add_finding(node, "E223", f"{found.name}() takes {_argument_counts(found, is_method)}", usage(found))
             return None, given
         return found, given
 
@@ -336,7 +339,7 @@ class TypeChecker:
 
     def _macro(self, node: Macro) -> Any:
         operand = self.check(node.operand)
-        made = replace(node, operand=operand)
+        made = replace(node, operand=_as_optional(operand) if node.name in ("optMap", "optFlatMap") else operand)
         match node.name:
             case "has":
                 if not isinstance(operand, Select):
@@ -359,16 +362,27 @@ class TypeChecker:
         if kind not in accepted:
             found = f"{signatures.source_text(node.operand, self.text)} is {signatures.describe_type(kind)}"
             self.add_finding(node.operand, "E224", f"{node.name} goes over a list or a map, and {found}")
+        start = (self.check(node.arguments[0]),) if node.name in FOLDS else ()
         self._loop_depth += 1
         with self._bound(dict.fromkeys(node.variables, "dyn")):
-            arguments = tuple(self.check(argument) for argument in node.arguments)
+            arguments = tuple(self.check(argument) for argument in node.arguments[len(start) :])
         self._loop_depth -= 1
         conditions = arguments if _LOOP_RESULTS[node.name] == "bool" or node.name == "filter" else arguments[:-1]
         for argument in conditions:
             if argument.type not in ("bool", "dyn"):
                 found = signatures.source_text(argument, self.text)
                 self.add_finding(argument, "E224", f"{node.name} asks for true or false, and {found} is not")
-        return replace(node, arguments=arguments, type=_LOOP_RESULTS[node.name])
+        if node.name == "transformMapEntry" and arguments[-1].type not in ("map", "dyn"):
+            found = signatures.source_text(arguments[-1], self.text)
+            self.add_finding(arguments[-1], "E224", f"{node.name} asks for a map, and {found} is not", "write {k: v}")
+        return replace(node, arguments=(*start, *arguments), type=_LOOP_RESULTS[node.name])
+
+
+def _as_optional(node: Any) -> Any:
+    """Makes an optional of `first()` and `last()`, which they are in cel-go: `list.first().orValue("")`."""
+    if isinstance(node, Call) and node.name in ("first", "last"):
+        return Macro(name="optional", operand=node, start=node.start, end=node.end, type="optional_type")
+    return node
 
 
 def _check_pattern(node: Call) -> None:
@@ -385,9 +399,9 @@ def _literal_value(node: Constant) -> Any:
     return node.digits if node.digits is not None and node.type == "double" else node.value
 
 
-def _argument_counts(function: Function) -> str:
+def _argument_counts(function: Function, is_method: bool) -> str:
     least = len(function.argument_types) if function.min_arguments < 0 else function.min_arguments
-    shift = 1 if function.style == "method" else 0
+    shift = 1 if is_method and least else 0
     low, high = least - shift, len(function.argument_types) - shift
     counted = f"{low} or more" if function.variadic else f"{low}" if low == high else f"{low} to {high}"
     return f"{counted} argument{'' if counted == '1' else 's'}"

@@ -52,7 +52,7 @@ def test_a_text_function_gives_its_text(text: str, result: Any) -> None:
         ("'abc'.charAt(4)", "M258"),
         ("'abc'.indexOf('a', 9)", "M258"),
         ("body.join(',')", "M254"),
-        ("['a', body].join(',')", "M254"),
+        ("['a', [body]].join(',')", "M254"),
         ("'%y'.format([1])", "M259"),
         ("'%.2d'.format([1])", "M259"),
         ("'%.9999f'.format([1.0])", "M259"),

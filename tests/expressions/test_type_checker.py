@@ -60,8 +60,6 @@ from esb.expressions.program import compile_source
         ("len(body.x) == 1", "E222", 0, 'there is no function "len"', "write size(x)"),
         ("body.x.toLowerCase() == 'a'", "E222", 0, 'there is no function "toLowerCase"', "write text.lowerAscii()"),
         ("body.x.startswith('a')", "E222", 0, 'there is no function "startswith"', 'did you mean "startsWith"?'),
-        ("startsWith(body.x, 'a')", "E222", 0, 'there is no function "startsWith" for this', "write body.x.startsWith('a')"),
-        ("body.x.int() == 1", "E222", 0, 'there is no function "int" for this', "write int(body.x)"),
         ("size(body.x, 1) == 1", "E223", 0, "size() takes 1 argument", "write size(x)"),
         ("body.x.substring() == ''", "E223", 0, "substring() takes 1 to 2 arguments", "write text.substring(start, end)"),
         ("math.greatest() == 1", "E223", 0, "math.greatest() takes 1 or more arguments", "write math.greatest(a, b, ...)"),

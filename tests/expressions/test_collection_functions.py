@@ -1,0 +1,91 @@
+"""The functions that take lists and maps apart, combine them, or compare them as sets."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from typing import Any
+
+import pytest
+from support.expression_scope import ENVIRONMENT, SCOPE, error, finding, value
+
+from esb.errors import MissingField
+
+
+class XmlScope(dict[str, Any]):
+    format = "xml"
+
+
+class CommaScope(dict[str, Any]):
+    decimal_mark = ","
+
+
+@pytest.mark.parametrize(
+    ("text", "result"),
+    [
+        ("[[1, 2].first(), [1, 2].last()]", [1, 2]),
+        ("[[].first().orValue(0), [1].last().value(), default([].last(), 2)]", [0, 1, 2]),
+        ("[3].first().optMap(x, x + 1).value()", 4),
+        ("[1, 2].avg()", Decimal("1.5")),
+        ("['1.50', 2.5].avg()", Decimal("2.00")),
+        ("[duration('1h'), duration('2h')].avg() == duration('90m')", True),
+        ("zip([1, 2, 3], ['a', 'b'], [true, false])", [[1, "a", True], [2, "b", False]]),
+        ("[{'b': 1, 'a': 2}.keys(), {'b': 1, 'a': 2}.values()]", [["b", "a"], [1, 2]]),
+        ("body.Order.Empty.keys() + body.Order.note.values()", []),
+        ("{'a': 1, 'b': 2, 'c': 3}.without(['a', 'x'])", {"b": 2, "c": 3}),
+        ("{'a': 1, 2: 2, 'c': 3}.without('a', 2)", {"c": 3}),
+        ("['a', 'b'].transformMapEntry(i, x, {x: i})", {"a": 0, "b": 1}),
+        ("{'a': 1, 'b': 2}.transformMapEntry(k, v, v > 1, {k.upper(): v})", {"B": 2}),
+        ("[1, 2, 3].reduce(sum, x, 10, sum + x)", 16),
+        ("[].reduce(sum, x, 10, sum + x)", 10),
+        ("[5].map(x, [1, 2].reduce(sum, x, x, sum + x))", [8]),
+        ("[1, 2, 3].accumulate(sum, x, 0, sum + x)", [1, 3, 6]),
+        ("[1, decimal('2.50'), 'a', true, null].join('-')", "1-2.50-a-true-"),
+    ],
+)
+def test_a_function_gives_the_exact_value(text: str, result: Any) -> None:
+    found = value(text)
+    assert (found, type(found)) == (result, type(result))
+
+
+@pytest.mark.parametrize(
+    ("text", "code"),
+    [
+        ("[].avg()", "M258"),
+        ("body.Order.Country.keys()", "M254"),
+        ("body.Order.count.first()", "M254"),
+        ("[1, 1].transformMapEntry(i, x, {x: i})", "M258"),
+        ("[1].transformMapEntry(i, x, x)", "M254"),
+    ],
+)
+def test_a_value_that_does_not_fit_is_an_error(text: str, code: str) -> None:
+    assert error(text).code == code
+
+
+def test_the_first_item_of_an_empty_list_is_a_missing_field() -> None:
+    assert isinstance(error("[].first()"), MissingField)
+
+
+def test_an_entry_that_is_no_map_is_found_by_the_check() -> None:
+    assert finding("[1].transformMapEntry(i, x, 'a')").code == "E224"
+
+
+def test_an_average_reads_texts_with_the_decimal_mark_of_the_file() -> None:
+    assert ENVIRONMENT.compile("body.avg()").evaluate(CommaScope(body=["1,5", "2,5"])) == 2
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "body.Order.Line.first().Sku",
+        "body.Order.Line.last().Tag.first()",
+        "body.Order.Qty.avg()",
+        "zip(body.Order.Qty, body.Order.Line, body.Order.Qty).size()",
+        "body.Order.Line.reduce(all, l, '', all + l.Sku)",
+        "body.Order.Line.transformMapEntry(i, l, {l.Sku: i})",
+    ],
+)
+def test_one_element_is_a_list_of_one(text: str) -> None:
+    once = {"Line": {"Sku": "A", "Tag": "red"}, "Qty": "12"}
+    listed = {"Line": [{"Sku": "A", "Tag": ["red"]}], "Qty": ["12"]}
+    results = [ENVIRONMENT.compile(text).evaluate(XmlScope(SCOPE, body={"Order": order})) for order in (once, listed)]
+    assert results[0] == results[1]
