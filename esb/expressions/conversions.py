@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from datetime import datetime, timedelta
+from datetime import date, datetime, timedelta
 from decimal import ROUND_HALF_EVEN, ROUND_HALF_UP, Decimal, DecimalException
 from typing import Any, Final
 
@@ -13,11 +13,10 @@ from esb.expressions.operators import (
     EXACT_CONTEXT,
     TypeMismatch,
     UnreadableValue,
-    checked_duration,
     checked_int,
-    checked_timestamp,
     checked_uint,
 )
+from esb.expressions.time_arithmetic import checked_duration, checked_timestamp
 from esb.expressions.time_functions import NS_PER_SECOND, read_duration, read_timestamp, write_duration, write_timestamp
 from esb.expressions.values import INT_MAX, INT_MIN, DoubleLiteral, Uint, timestamp_ns
 
@@ -152,6 +151,8 @@ def to_string(value: Any) -> str:
         return write_double(value)
     if isinstance(value, datetime):
         return write_timestamp(value)
+    if kind is date:
+        return str(value)
     if isinstance(value, timedelta):
         return write_duration(value)
     if kind is bytes:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import html
-from datetime import datetime, timedelta
+from datetime import date, timedelta
 from decimal import Decimal
 from typing import Any, Literal
 from urllib.parse import quote as percent
@@ -35,7 +35,7 @@ def require_value(value: Any, text: str, offset: int = 0) -> Any:
 def placeholder_text(value: Any, quote: str | None, text: str, offset: int = 0) -> str:
     """Returns the escaped text of a value. Raises ExpressionError for null, lists, maps and forbidden characters."""
     value = require_value(value, text, offset)
-    if not isinstance(value, (str, bool, int, float, Decimal, bytes, datetime, timedelta)):
+    if not isinstance(value, (str, bool, int, float, Decimal, bytes, date, timedelta)):
         raise ExpressionError(
             f"{{{text:.60}}} is {describe_value(value)}: it cannot stand in a text",
             code="M261", text=text, offset=offset, place=text[:80],

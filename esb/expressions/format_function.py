@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Iterator, Mapping
-from datetime import datetime, timedelta
+from datetime import date, timedelta
 from decimal import Decimal
 from typing import Any, Final
 
@@ -99,7 +99,7 @@ def to_display_text(value: Any) -> str:
         return "{" + ", ".join(f"{key}: {item}" for key, item in pairs) + "}"
     if isinstance(value, TypeName):
         return value.name
-    if isinstance(value, (str, bool, int, float, Decimal, datetime, timedelta)):
+    if isinstance(value, (str, bool, int, float, Decimal, date, timedelta)):
         return to_string(value)
     raise ExpressionError(
         f"format(): %s takes no {describe_value(value).removeprefix('an ').removeprefix('a ')}", code="M254"

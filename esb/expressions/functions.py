@@ -192,7 +192,7 @@ def _method(
     return Function(name, call, tuple(argument_types.split()), result_type, min_arguments, "method", **more)
 
 
-_SCALARS: Final = "string|bytes|bool|int|uint|double|decimal|timestamp|duration"
+_SCALARS: Final = "string|bytes|bool|int|uint|double|decimal|timestamp|day|duration"
 _NUMBERS: Final = "int|uint|double|decimal"
 _SIZED: Final = "string|bytes|list|map"
 _CONVERSIONS: Final = {

@@ -10,7 +10,7 @@ from esb.expressions.syntax_tree import Constant
 from esb.expressions.values import TYPE_DESCRIPTIONS
 
 NUMERIC: Final = frozenset(("int", "uint", "double", "decimal"))
-_ORDERED: Final = frozenset(("string", "bytes", "bool", "timestamp", "duration"))
+_ORDERED: Final = frozenset(("string", "bytes", "bool", "timestamp", "day", "duration"))
 _TIME_RESULTS: Final[Mapping[tuple[str, str, str], str]] = {
     ("+", "timestamp", "duration"): "timestamp",
     ("+", "duration", "timestamp"): "timestamp",
@@ -18,6 +18,12 @@ _TIME_RESULTS: Final[Mapping[tuple[str, str, str], str]] = {
     ("-", "timestamp", "timestamp"): "duration",
     ("-", "timestamp", "duration"): "timestamp",
     ("-", "duration", "duration"): "duration",
+    ("+", "day", "duration"): "dyn",  # a day for whole days, else a timestamp
+    ("+", "duration", "day"): "dyn",
+    ("-", "day", "duration"): "dyn",
+    ("-", "day", "day"): "duration",
+    ("-", "day", "timestamp"): "duration",
+    ("-", "timestamp", "day"): "duration",
 }
 CONVERSION_FUNCTIONS: Final = {
     "int": "int",
@@ -87,7 +93,7 @@ def _type_with_dyn(operator: str, known: str) -> str | None:
         return "decimal" if known == "decimal" else "dyn"
     if operator == "+" and known in ("string", "bytes", "list"):
         return known
-    return "dyn" if operator in "+-" and known in ("timestamp", "duration") else None
+    return "dyn" if operator in "+-" and known in ("timestamp", "day", "duration") else None
 
 
 def conversion_hint(operator: str, left: Any, right: Any, text: str) -> str:

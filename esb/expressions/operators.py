@@ -12,6 +12,7 @@ from operator import ge, gt, le, lt
 from typing import Any, Final
 
 from esb.errors import BudgetExceeded, ExpressionError
+from esb.expressions.time_arithmetic import calculate_times, negate_duration
 from esb.expressions.values import (
     INT_MAX,
     INT_MIN,
@@ -21,12 +22,6 @@ from esb.expressions.values import (
     Optional,
     Uint,
     describe_value,
-    duration_from_ns,
-    duration_ns,
-    in_zone,
-    timestamp_from_ns,
-    timestamp_ns,
-    zone_of,
 )
 from esb.message.element_text import element_text, operand_text
 from esb.redaction import one_line
@@ -37,7 +32,6 @@ EXACT_CONTEXT: Final = Context(prec=1000, rounding=ROUND_HALF_EVEN, Emin=-9999, 
 DIVISION_CONTEXT: Final = Context(prec=34, rounding=ROUND_HALF_EVEN, Emin=-9999, Emax=9999, traps=_TRAPS)
 """Quotients have 34 digits, like decimal128."""
 PARSING_CONTEXT: Final = Context(prec=1000, Emin=MIN_EMIN, Emax=MAX_EMAX)
-_MAX_DURATION_NS: Final = 315_576_000_000 * 10**9
 MAX_LENGTH: Final = 50_000_000
 """Length limit of a text or a list that an expression creates."""
 
@@ -113,21 +107,6 @@ def checked_uint(value: int) -> Uint:
     raise ExpressionError("the unsigned whole number is below 0 or over 64 bit", code="M255")
 
 
-def checked_duration(nanoseconds: int) -> timedelta:
-    """Returns a duration within the range of cel-spec. Raises ExpressionError."""
-    if -_MAX_DURATION_NS <= nanoseconds <= _MAX_DURATION_NS:
-        return duration_from_ns(nanoseconds)
-    raise ExpressionError("the duration is out of range: over 10000 years", code="M255")
-
-
-def checked_timestamp(nanoseconds: int) -> datetime:
-    """Returns a timestamp within the years 1 to 9999. Raises ExpressionError."""
-    try:
-        return timestamp_from_ns(nanoseconds)
-    except OverflowError:
-        raise ExpressionError("the timestamp is out of range: years are 1 to 9999", code="M255") from None
-
-
 def exact_decimals(left: Any, right: Any, operator: str) -> tuple[Decimal, Decimal]:
     """Converts two numbers, of which one is a decimal, to decimals. Raises TypeMismatch."""
     if type(left) is DoubleLiteral:
@@ -174,8 +153,8 @@ def add(left: Any, right: Any) -> Any:
         return _calculate_decimal(left, right, "+")
     if isinstance(left, float) and isinstance(right, float):
         return float(left) + float(right)
-    if isinstance(left, (datetime, timedelta)) and isinstance(right, (datetime, timedelta)):
-        return _add_times(left, right)
+    if (time := calculate_times("+", left, right)) is not None:
+        return time
     if isinstance(left, list) and isinstance(right, list):
         return concatenate(left, right)
     raise TypeMismatch("+", left, right)
@@ -186,21 +165,6 @@ def concatenate(left: Any, right: Any) -> Any:
     if len(left) + len(right) > MAX_LENGTH:
         raise BudgetExceeded(f"{describe_value(left)} would become longer than {MAX_LENGTH}")
     return left + right
-
-
-def _move(moment: datetime, nanoseconds: int) -> datetime:
-    """Returns a later or an earlier timestamp in the same time zone."""
-    return in_zone(checked_timestamp(timestamp_ns(moment) + nanoseconds), zone_of(moment))
-
-
-def _add_times(left: datetime | timedelta, right: datetime | timedelta) -> datetime | timedelta:
-    if isinstance(left, datetime):
-        if isinstance(right, datetime):
-            raise TypeMismatch("+", left, right)
-        return _move(left, duration_ns(right))
-    if isinstance(right, datetime):
-        return _move(right, duration_ns(left))
-    return checked_duration(duration_ns(left) + duration_ns(right))
 
 
 def subtract(left: Any, right: Any) -> Any:
@@ -215,12 +179,8 @@ def subtract(left: Any, right: Any) -> Any:
         return _calculate_decimal(left, right, "-")
     if isinstance(left, float) and isinstance(right, float):
         return float(left) - float(right)
-    if isinstance(left, datetime) and isinstance(right, datetime):
-        return checked_duration(timestamp_ns(left) - timestamp_ns(right))
-    if isinstance(left, datetime) and isinstance(right, timedelta):
-        return _move(left, -duration_ns(right))
-    if isinstance(left, timedelta) and isinstance(right, timedelta):
-        return checked_duration(duration_ns(left) - duration_ns(right))
+    if (time := calculate_times("-", left, right)) is not None:
+        return time
     raise TypeMismatch("-", left, right)
 
 
@@ -285,7 +245,7 @@ def negate(value: Any) -> Any:
     if kind is Decimal:
         return value.copy_negate()
     if isinstance(value, timedelta):
-        return checked_duration(-duration_ns(value))
+        return negate_duration(value)
     raise TypeMismatch("-", value)
 
 

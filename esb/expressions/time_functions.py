@@ -10,9 +10,10 @@ from functools import lru_cache
 from typing import Any, Final
 from zoneinfo import ZoneInfo
 
-from esb.expressions.operators import TypeMismatch, UnreadableValue, checked_duration, checked_timestamp
-from esb.expressions.values import duration_ns, in_zone, timestamp_ns
-from esb.message.scalar_format import read_moment
+from esb.expressions.operators import TypeMismatch, UnreadableValue
+from esb.expressions.time_arithmetic import checked_duration, checked_timestamp
+from esb.expressions.values import duration_ns, in_zone, is_written_in_zone, timestamp_ns
+from esb.message.scalar_format import read_moment, spell_moment
 
 _TIMESTAMP: Final = re.compile(
     r"(\d{4,5}-\d\d-\d\d)[Tt ](\d\d:\d\d:\d\d)(?:\.(\d{1,9}))?([Zz]|[+-]\d\d:\d\d)", re.ASCII
@@ -56,7 +57,9 @@ def read_timestamp(text: str) -> datetime:
 
 
 def write_timestamp(value: datetime) -> str:
-    """Formats as RFC 3339 in UTC, with as many digits of a second as needed."""
+    """Formats as RFC 3339 with as many digits of a second as needed: in UTC, or in format 2 in the zone of the bus."""
+    if is_written_in_zone(value):
+        return spell_moment(value)
     nanoseconds = timestamp_ns(value)
     stamp = value.astimezone(UTC)
     rest = nanoseconds % NS_PER_SECOND

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from datetime import UTC, date, datetime, timedelta, tzinfo
 from decimal import Decimal
 from functools import lru_cache
-from typing import Any, Final
+from typing import Any, Final, TypeGuard
 
 INT_MIN: Final = -(2**63)
 INT_MAX: Final = 2**63 - 1
@@ -148,6 +148,25 @@ class NanoDuration(timedelta):
         return hash(duration_ns(self))
 
 
+class CalendarDuration(NanoDuration):
+    """A duration with days of the calendar, such as `P14D`. Each counts as 24 hours, but keeps the time of day of a
+    timestamp when the clocks change."""
+
+    calendar_days: int = 0
+
+    @classmethod
+    def of(cls, nanoseconds: int, calendar_days: int) -> CalendarDuration:
+        """The duration of nanoseconds, which include the days."""
+        made = cls(microseconds=nanoseconds // 1000)
+        made.nanosecond, made.calendar_days = nanoseconds % 1000, calendar_days
+        return made
+
+
+def calendar_days_of(span: timedelta) -> int:
+    """Returns the days of the calendar in a duration."""
+    return span.calendar_days if isinstance(span, CalendarDuration) else 0
+
+
 def timestamp_ns(moment: date) -> int:
     """Returns nanoseconds since 1970. Raises TypeError for a date without a time."""
     if not isinstance(moment, datetime):
@@ -176,10 +195,12 @@ def timestamp_from_ns(nanoseconds: int) -> datetime:
 
 class ZoneOffset(tzinfo):
     """The offset of a time zone at one moment, in whole minutes. Timestamps with it are compared by their moments.
-    `datetime` compares two times with the same ZoneInfo by their clock times."""
+    `datetime` compares two times with the same ZoneInfo by their clock times. `is_written`: `string()` and templates
+    show the time with this offset, as in format 2, and not in UTC."""
 
-    def __init__(self, zone: tzinfo, offset: timedelta) -> None:
+    def __init__(self, zone: tzinfo, offset: timedelta, is_written: bool = False) -> None:
         self.zone = zone
+        self.is_written = is_written
         self._offset = offset
 
     def utcoffset(self, _: datetime | None) -> timedelta:
@@ -191,16 +212,16 @@ class ZoneOffset(tzinfo):
     def tzname(self, moment: datetime | None) -> str | None:
         return None if moment is None else moment.astimezone(self.zone).tzname()
 
-    def __getinitargs__(self) -> tuple[tzinfo, timedelta]:
-        return self.zone, self._offset
+    def __getinitargs__(self) -> tuple[tzinfo, timedelta, bool]:
+        return self.zone, self._offset, self.is_written
 
 
 _zone_offset: Final = lru_cache(maxsize=1000)(ZoneOffset)
 
 
-def in_zone(moment: datetime, zone: tzinfo) -> datetime:
-    """Returns the same moment with the day and the time of a zone. Near the years 1 and 9999 it stays in UTC."""
-    if zone is UTC:
+def in_zone(moment: datetime, zone: tzinfo, *, is_written: bool = False) -> datetime:
+    """Returns a moment of UTC with the day and the time of a zone. Near the years 1 and 9999 it stays in UTC."""
+    if zone is UTC and not is_written:
         return moment
     try:
         offset = moment.astimezone(zone).utcoffset() or timedelta(0)
@@ -208,7 +229,7 @@ def in_zone(moment: datetime, zone: tzinfo) -> datetime:
         base = moment.replace(tzinfo=None) + timedelta(minutes=minutes)
     except OverflowError:
         return moment
-    where = _zone_offset(zone, timedelta(minutes=minutes))
+    where = _zone_offset(zone, timedelta(minutes=minutes), is_written)
     if not isinstance(moment, NanoTimestamp):
         return base.replace(tzinfo=where)
     made = NanoTimestamp(
@@ -221,6 +242,11 @@ def in_zone(moment: datetime, zone: tzinfo) -> datetime:
 def zone_of(moment: datetime) -> tzinfo:
     """Returns the zone that `in_zone` gave to a timestamp, or else UTC."""
     return moment.tzinfo.zone if isinstance(moment.tzinfo, ZoneOffset) else UTC
+
+
+def is_written_in_zone(value: date) -> TypeGuard[datetime]:
+    """Whether a value is a timestamp whose text has the offset of its zone."""
+    return isinstance(value, datetime) and isinstance(value.tzinfo, ZoneOffset) and value.tzinfo.is_written
 
 
 def duration_from_ns(nanoseconds: int) -> timedelta:
@@ -248,6 +274,7 @@ _TYPE_NAMES: Final[dict[type, str]] = {
     Decimal: "decimal",
     datetime: "timestamp",
     NanoTimestamp: "timestamp",
+    date: "day",
     timedelta: "duration",
     NanoDuration: "duration",
     TypeName: "type",
@@ -265,6 +292,7 @@ TYPE_DESCRIPTIONS: Final = {
     "null_type": "null",
     "decimal": "a decimal",
     "timestamp": "a timestamp",
+    "day": "a day",
     "duration": "a duration",
     "type": "a type",
     "optional_type": "an optional",
@@ -273,7 +301,7 @@ TYPE_DESCRIPTIONS: Final = {
 _PROTOBUF: Final = {"timestamp": "google.protobuf.Timestamp", "duration": "google.protobuf.Duration"}
 TYPE_VALUES: Final = {
     name: TypeName(name)
-    for name in (*(kind for kind in TYPE_DESCRIPTIONS if kind not in _PROTOBUF and kind != "dyn"), *_PROTOBUF.values())
+    for name in (*(kind for kind in TYPE_DESCRIPTIONS if kind not in (*_PROTOBUF, "dyn", "day")), *_PROTOBUF.values())
 }
 """The value of a type name in an expression."""
 

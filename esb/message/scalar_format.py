@@ -41,7 +41,10 @@ def spell_moment(value: date | timedelta) -> str:
     if not isinstance(value, datetime):
         return value.isoformat()
     moment = value if value.tzinfo is not None else value.replace(tzinfo=UTC)
-    return moment.isoformat().replace("+00:00", "Z")
+    text = moment.isoformat()
+    if "." in text and getattr(moment.tzinfo, "is_written", False):  # a time of format 2 is written as by string()
+        text = text[:-6].rstrip("0") + text[-6:]
+    return text.replace("+00:00", "Z")
 
 
 def read_moment(text: str) -> datetime:

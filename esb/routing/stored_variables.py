@@ -14,6 +14,7 @@ import msgspec
 
 from esb.errors import MessageError
 from esb.expressions.values import (
+    CalendarDuration,
     DoubleLiteral,
     Optional,
     TypeName,
@@ -21,6 +22,7 @@ from esb.expressions.values import (
     duration_from_ns,
     duration_ns,
     in_zone,
+    is_written_in_zone,
     timestamp_from_ns,
     timestamp_ns,
     zone_of,
@@ -80,7 +82,10 @@ def _tagged(value: Any) -> Any:
         case datetime() if value.tzinfo is not None:
             zone, offset = zone_of(value), value.utcoffset() or timedelta(0)
             named = zone.key if isinstance(zone, ZoneInfo) else ""
-            return ["timestamp", str(timestamp_ns(value)), named, offset.total_seconds(), zone is not UTC]
+            stored = ["timestamp", str(timestamp_ns(value)), named, offset.total_seconds(), zone is not UTC]
+            return [*stored, True] if is_written_in_zone(value) else stored
+        case CalendarDuration():
+            return ["days", str(duration_ns(value)), value.calendar_days]
         case timedelta():
             return ["duration", str(duration_ns(value))]
         case date() | time() if type(value) in (datetime, date, time):
@@ -98,10 +103,10 @@ def _tagged(value: Any) -> Any:
     raise MessageError(f"a variable holds a {type(value).__name__}, which cannot be stored", code="M820")
 
 
-def _timestamp(nanoseconds: str, zone: str, offset_s: float, has_zone: bool) -> datetime:
+def _timestamp(nanoseconds: str, zone: str, offset_s: float, has_zone: bool, is_written: bool = False) -> datetime:
     moment, offset = timestamp_from_ns(int(nanoseconds)), timezone(timedelta(seconds=offset_s))
-    if has_zone:
-        return in_zone(moment, ZoneInfo(zone) if zone else offset)
+    if has_zone or is_written:
+        return in_zone(moment, ZoneInfo(zone) if zone else offset, is_written=is_written)
     return moment.astimezone(offset) if offset_s else moment
 
 
@@ -111,6 +116,7 @@ _READERS: Final[Mapping[str, Callable[..., Any]]] = {
     "optional": lambda has_value, value: Optional(has_value, _untagged(value)),
     "timestamp": _timestamp,
     "duration": lambda nanoseconds: duration_from_ns(int(nanoseconds)),
+    "days": lambda nanoseconds, days: CalendarDuration.of(int(nanoseconds), days),
     "datetime": datetime.fromisoformat,
     "date": date.fromisoformat,
     "time": time.fromisoformat,
