@@ -146,7 +146,8 @@ class TypeChecker:
             self._check_message_field(node)
         optional = node.optional or operand.type == "optional_type"
         of_header = isinstance(operand, Name) and not operand.local and self._types.get(operand.name) == "map"
-        return replace(node, operand=operand, type="optional_type" if optional else "string" if of_header else "dyn")
+        kind = "optional_type" if optional else "string" if of_header else "dyn"
+        return replace(node, operand=operand, field=node.field.lower() if of_header else node.field, type=kind)
 
     def _check_message_field(self, node: Select) -> None:
         if node.field not in _MESSAGE_FIELDS:

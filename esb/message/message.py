@@ -20,13 +20,39 @@ from esb.message.tree_path import TreePath
 from esb.message.tree_rules import TREE_RULES, TreeRules
 
 
-class Headers(dict[str, str]):
-    """Headers by lower-case name. A missing header reads as `""`; use `in` to test for it."""
+class HeaderTable(dict[str, str]):
+    """Headers by lower-case name, which are found in any case of letters."""
 
     __slots__ = ()
 
     def __missing__(self, name: str) -> str:
-        return ""
+        if type(name) is str and (lowered := name.lower()) != name:
+            return self[lowered]
+        raise KeyError(name)
+
+    def __contains__(self, name: object) -> bool:
+        return _has_key(self, name) or (type(name) is str and _has_key(self, name.lower()))
+
+    def get(self, name: str, default: Any = None, /) -> Any:
+        return super().get(name if _has_key(self, name) else name.lower(), default)
+
+
+_has_key = dict[str, str].__contains__
+
+
+class Headers(HeaderTable):
+    """Headers by lower-case name, which are found in any case of letters. A missing header reads as `""`; use `in` to
+    test for it."""
+
+    __slots__ = ()
+
+    def __missing__(self, name: str) -> str:
+        return "" if (lowered := name.lower()) == name else self[lowered]
+
+
+def with_header_table(source: Mapping[str, Any]) -> Mapping[str, Any]:
+    """A `source` whose `headers` are found in any case of letters."""
+    return {**source, "headers": HeaderTable(source["headers"])} if type(source.get("headers")) is dict else source
 
 
 class Decoded(Struct, frozen=True):
@@ -285,7 +311,7 @@ class MessageScope(dict[str, Any]):
         message = self._message
         value: Any
         if name == "source":
-            value = without_variables(message.source)
+            value = with_header_table(without_variables(message.source))
         elif name == "local":
             value = message.local
         elif name == "now":

@@ -16,7 +16,7 @@ from esb.errors import Invalid, MessageError, NotReady, Problem, StepTimeout, de
 from esb.expressions import TemplateProgram
 from esb.message.element_text import element_text, key_text
 from esb.message.masking import Mask
-from esb.message.message import Message, MessageScope, ReplyMark
+from esb.message.message import Headers, Message, MessageScope, ReplyMark, with_header_table
 from esb.message.tree import copy_tree
 from esb.plugin.interfaces import Dropped, Parked, Version
 from esb.plugin.numbering import Numbering
@@ -312,7 +312,7 @@ class StepRunner:
         checked = self._check_result(step, message, result)
         if step.foreign and any(after.body is given.body and not after.changed for after in result):
             self._check_body_unchanged(step, message, given)
-        return checked
+        return [_with_lower_case_headers(after, message) for after in checked] if step.foreign else checked
 
     def _run_inner(self, step: CompiledStep, context: PlanContext, number: int, message: Message) -> Sequence[Message]:
         """Runs one inner list of a step."""
@@ -438,7 +438,15 @@ def _add_notes(step: CompiledStep, notes: Sequence[str], decisions: DecisionLog)
 
 def _copy_for_plugin(message: Message) -> Message:
     """The message with copies of its trees, which a step may change in place."""
-    return message.with_(body=copy_tree(message.body), local=copy_tree(message.local) if message.local else {})
+    local = copy_tree(message.local) if message.local else {}
+    return message.with_(body=copy_tree(message.body), local=local, source=with_header_table(message.source))
+
+
+def _with_lower_case_headers(after: Message, before: Message) -> Message:
+    """The result of a plugin's step, which may have made its headers itself."""
+    if after.headers is before.headers:
+        return after
+    return after.with_(headers=Headers({name.lower(): value for name, value in after.headers.items()}))
 
 
 def _is_untyped_bytes(message: Message) -> bool:

@@ -34,6 +34,7 @@ from esb import (
     Context,
     DeliveryError,
     ExpressionError,
+    HeaderTable,
     Incoming,
     MessageError,
     MissingField,
@@ -230,7 +231,8 @@ class HttpPoller:
 
     def _read_page(self, url: str, response: Response, scope: dict[str, Any]) -> Page:
         """Reads a page, and sets its variables in `scope`. A page that the API has given before has no items."""
-        scope |= {"status": response.status, "header": response.headers, "body": parse_response(response, self._codecs)}
+        headers = HeaderTable(response.headers)
+        scope |= {"status": response.status, "header": headers, "body": parse_response(response, self._codecs)}
         scope["Link"] = next_link(response.headers.get("link", ""))
         items = self._extract_items(scope, response)
         json = self._codecs["json"]
