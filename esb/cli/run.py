@@ -278,7 +278,7 @@ def _check_opens(config: Config, registry: Registry) -> None:
     """Opens contracts, maps and stylesheets, so that their errors count as an invalid configuration too."""
     from esb.routing.trial_components import open_components
 
-    problems = asyncio.run(open_components(config, registry))
+    problems = [item for item in asyncio.run(open_components(config, registry)) if item.severity == "error"]
     if problems:
         raise CommandError("\n".join(str(problem) for problem in problems), 2)
 

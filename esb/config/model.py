@@ -17,7 +17,7 @@ from esb.config.policies.opening_hours import OpeningHours
 from esb.config.policies.retry import RetryPolicy
 from esb.config.tables.decision import Decision
 from esb.config.tables.lookup import Lookup
-from esb.errors import Problem
+from esb.errors import OptionError, Problem
 from esb.message.topic_names import TOPIC_PREFIX
 from esb.plugin.component import BusOption, Trait
 from esb.plugin.effects import UNKNOWN_EFFECT, StepEffect
@@ -70,6 +70,15 @@ class ComponentSpec(Struct, frozen=True, kw_only=True):
     def main_value(self) -> Any:
         """The value beside the component's key."""
         return getattr(self.options, self.component.main)
+
+    @property
+    def source_fields(self) -> frozenset[str] | None:
+        """The fields of `source` that it declares; None when it declares nothing, or its options are invalid."""
+        try:
+            declared = self.component.source_fields
+            return None if declared is None else frozenset(declared(self.options))
+        except OptionError:
+            return None
 
     @property
     def traits(self) -> frozenset[Trait]:
@@ -136,6 +145,7 @@ class StepSpec(ComponentSpec, frozen=True, kw_only=True):
     callees: tuple[str, ...] = ()
     inner: tuple[tuple[StepSpec, ...], ...] = ()
     codec_traits: frozenset[Trait] = frozenset()
+    added_fields: frozenset[str] = frozenset()  # of `source`, by the step or by the format that it reads
 
     @property
     def effect(self) -> StepEffect:

@@ -22,6 +22,9 @@ from esb.plugin.steps import Inner
 
 Kind = Literal["source", "target", "codec", "step"]
 
+ANY_FIELD: Final = "*"
+"""Stands for every name in `Component.source_fields`."""
+
 RESERVED_KEYS: Final[Mapping[str, frozenset[str]]] = {
     "source": frozenset(
         {"reply", "once", "every", "auth", "placement", "window", "except", "name", "node", "sender", "digest"}
@@ -159,6 +162,10 @@ class Component(Struct, Generic[O], frozen=True, kw_only=True):
     calls: Callable[[O, Context], Iterable[Remote]] | None = None
     """The systems that it connects to with these options. `esb check` compares them with `[bus] egress`, and warns when
     a classified field goes to one without TLS. It may read files, but connects to nothing."""
+    source_fields: Callable[[O], Iterable[str]] | None = None
+    """The fields of `source` that a source gives with these options (`Incoming.about`), or that a step or the read of a
+    codec adds. `path.plant` names a field within a field, `*` any field. `esb check` warns of other names; without
+    this it accepts all. The bus adds those of `Caller.about`."""
 
     # Sources and targets
     probe: Callable[[O, Context], Awaitable[str]] | None = None

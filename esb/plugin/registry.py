@@ -79,6 +79,10 @@ class Registry(Struct, frozen=True, kw_only=True):
         """The names of one kind, sorted."""
         return sorted(name for found, name in self.components if found == kind)
 
+    def shipped_components(self) -> frozenset[str]:
+        """The components of esb itself, as `target file`."""
+        return frozenset(name for item in self.plugins if is_shipped_file(item.file) for name in item.components)
+
     def numberings(self) -> dict[str, Numbering]:
         """The numbering of each format that has one, by media type. No plugin is imported for it."""
         found = self.components.loaded() if isinstance(self.components, Components) else self.components.values()

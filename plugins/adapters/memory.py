@@ -67,6 +67,7 @@ SOURCE = Component(
     about="Receives messages from the test in the same process",
     options=MemoryOptions,
     main="name",
+    source_fields=lambda options: ["*"],
     open=_open_source,
     trusted=True,
     example='from = { memory = "in" }',

@@ -137,6 +137,7 @@ TIMER = Component(
     about="Makes a message at an interval, or at the times of a cron expression",
     options=TimerOptions,
     main="name",
+    source_fields=lambda options: ["name", "scheduled"],
     open=_open,
     warnings=_warnings,
     trusted=True,

@@ -80,6 +80,7 @@ TOPIC = Component(
     about="Receives the events of a topic, each once and in order",
     options=TopicOptions,
     main="topic",
+    source_fields=lambda options: ["topic", "event", "published", "route", "key"],
     open=_open,
     traits=lambda options: ["subscription"],
     trusted=True,

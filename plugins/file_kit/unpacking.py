@@ -27,6 +27,11 @@ def limits_of(option: bool | Unpack) -> Unpack | None:
     return Unpack() if option is True else option or None
 
 
+def file_fields(unpack: bool | Unpack) -> list[str]:
+    """The fields of `source` that describe a file, and with `unpack` its archive."""
+    return ["name", "size", "sha256", *(() if unpack is False else ("member", "archive", "archive_sha256"))]
+
+
 def check_unpack(option: bool | Unpack) -> None:
     """Raises OptionError for a limit that no archive can keep."""
     if isinstance(option, Unpack) and min(option.files, option.size, option.ratio) < 1:

@@ -129,6 +129,7 @@ def esb_codecs() -> list[Component[Any]]:
             about="JSON behind the id of its JSON Schema in a schema registry",
             options=Options,
             main="format",
+            source_fields=lambda options: ["schema_id"],
             reach=Options.reach,
             calls=Options.calls,
             traits=lambda options: ["lists", "record"],

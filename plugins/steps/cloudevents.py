@@ -174,6 +174,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             about="Reads a CloudEvent in either mode: its data becomes the body, its attributes source.event",
             options=ReadOptions,
             main="read",
+            source_fields=lambda options: [SOURCE_KEY],
             open=lambda options, context: nullcontext(ReadEvent()),
             trusted=True,
             check=_check_read,

@@ -188,6 +188,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             about="Combines several messages, or the parts of a split message, into one.",
             options=GatherOptions,
             main="key",
+            source_fields=lambda options: ["gathered"],
             open=_open,
             trusted=True,
             warnings=_warnings,

@@ -52,6 +52,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             about="Calls a Python function from the folder of `[bus] plugins`.",
             options=PythonOptions,
             main="function",
+            source_fields=lambda options: ["*"],
             reach=lambda options: Reach(python=[options.function]),
             open=_open,
             trusted=True,

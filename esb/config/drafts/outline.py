@@ -20,7 +20,7 @@ from esb.config.sections.steps import read_steps
 from esb.config.sections.targets import read_target
 from esb.config.sections.templates import RouteTemplates
 from esb.config.toml.diagnostics import Diagnostics, SourceMap
-from esb.plugin.registry import Registry, is_shipped_file
+from esb.plugin.registry import Registry
 
 
 class Outline(Struct, frozen=True):
@@ -58,7 +58,7 @@ def read_outline(file: Path, registry: Registry, texts: Mapping[str, str], *, en
         read_route(context, name, _without_rows(context, name, section_of(names.routes, name)))
     for name in names.steps:
         read_steps(context, section_of(names.steps, name).get("do", []), ("steps", name, "do"))
-    shipped = frozenset(name for item in registry.plugins if is_shipped_file(item.file) for name in item.components)
+    shipped = registry.shipped_components()
     return Outline(
         values, reader.parsed, context.expressions, list(diagnostics.unavailable), diagnostics.source_map, shipped
     )

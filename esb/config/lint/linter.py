@@ -14,6 +14,7 @@ from esb.config.lint.conflict_status import check_conflict_status
 from esb.config.lint.dead_cases import CaseReachability
 from esb.config.lint.duplicate_targets import check_duplicate_targets
 from esb.config.lint.exclusive_names import ExclusiveNames
+from esb.config.lint.given_fields import check_given_fields
 from esb.config.lint.loops import RouteLoops
 from esb.config.lint.packed_bodies import check_packed_bodies
 from esb.config.lint.plain_secrets import check_plain_secrets
@@ -110,6 +111,7 @@ class Linter:
         self._exclusive.check_calls_to_self()
         check_calls(self._config, self._diagnostics)
         check_variables(self._config, self._diagnostics, self._expressions)
+        check_given_fields(self._config, self._diagnostics, self._expressions)
         check_responses(self._config, self._diagnostics)
         self._exclusive.check_ports()
         check_plain_secrets(self._config, self._diagnostics, self._expressions)

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import AsyncExitStack
 from typing import Any, Protocol
 
+from esb.config.lint.given_fields import GivenFields
 from esb.config.lint.linter import locate_option_error
 from esb.config.lint.variables import unset_in_step
 from esb.config.model import ComponentSpec, Config, StepSpec
@@ -27,6 +28,7 @@ async def try_open_steps(config: Config, opener: ComponentOpener) -> list[Proble
     target or source is opened. Returns the problems, ordered by place."""
     found: list[Problem] = []
     results: dict[str, ConfigError | Sequence[Program]] = {}
+    given = GivenFields(config)
     for place, spec in distinct_steps(config):
         key = f"{spec.component.name} {spec.folder} {spec.options}"
         if key not in results:
@@ -34,6 +36,7 @@ async def try_open_steps(config: Config, opener: ComponentOpener) -> list[Proble
         result = results[key]
         for error in [result] if isinstance(result, ConfigError) else unset_in_step(config, spec, result):
             found += locate_option_error(spec, error, config) if isinstance(error, OptionError) else error.problems
+        found += () if isinstance(result, ConfigError) else given.warnings_of_step(spec, result)
     ordered = sorted(found, key=lambda problem: (problem.file or "", problem.line or 0, problem.column or 0))
     return list(dict.fromkeys(ordered))
 

@@ -38,7 +38,7 @@ def check_variables(config: Config, diagnostics: Diagnostics, expressions: Expre
     """Reports each unset variable in the expressions of the configuration."""
     if not any(f"{_ROOT}." in text for text in config.file_texts.values()):
         return
-    for route, (text, place, known, is_template) in _readings(config):
+    for route, (text, place, known, is_template) in route_readings(config):
         if isinstance(text, str) and _ROOT in text:
             found = expressions.parse_template(text) if is_template else expressions.parse_expression(text, "item")
             parts = found.segments if isinstance(found, TemplateProgram) else (found,)
@@ -50,7 +50,7 @@ def check_variables(config: Config, diagnostics: Diagnostics, expressions: Expre
 
 def unset_in_step(config: Config, step: StepSpec, programs: Sequence[Program]) -> Iterator[OptionError]:
     """The errors for unset variables in expressions that are known only when their step is opened."""
-    for _, reading in _readings(config) if any(_ROOT in program.text for program in programs) else ():
+    for _, reading in route_readings(config) if any(_ROOT in program.text for program in programs) else ():
         if isinstance(reading.subject, StepSpec) and reading.place == step.place:
             for problem in (error.problems[0] for error in _unset(programs, reading.known)):
                 yield OptionError("", problem.message, problem.hint, code=problem.code)
@@ -67,7 +67,7 @@ def _unset(programs: Sequence[Program], known: Names) -> Iterator[OptionError]:
         yield OptionError(name, f"no step sets local.{name} before it is read", hint, code="E821")
 
 
-def _readings(config: Config) -> Iterator[tuple[RouteSpec, Reading]]:
+def route_readings(config: Config) -> Iterator[tuple[RouteSpec, Reading]]:
     """The readings of all routes. A route that gets responses begins with the variables of their requests."""
     flows = {name: _Flow(config, route, frozenset()) for name, route in config.routes.items()}
     pending = list(flows.values())
@@ -91,6 +91,9 @@ class _Flow:
         self.readings: list[Reading] = []
         self.handed_on: list[tuple[str, Names]] = []
         self._read(route.once, (*route.place, "once"), initial, is_template=True)
+        for source in route.sources:
+            if source.once is not route.once:
+                self._read(source.once, (*source.place, "once"), initial, is_template=True)
         for name, text in route.keys.items():
             self._read(text, (*route.place, "keys", name), initial, is_template=True)
         known = self._follow(route.do, initial)
@@ -149,8 +152,7 @@ class _Flow:
         self._read(target.order_by, (*target.place, "order_by"), known, is_template=True)
         for part in filter(None, (target, *map(self._config.targets.get, target.members))):
             for text, place in expressions_in(part):
-                if isinstance(text, Template):
-                    self._read(text, place, known, is_template=True)
+                self._read(text, place, known, is_template=isinstance(text, Template))
         return known
 
 

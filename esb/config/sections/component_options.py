@@ -13,7 +13,7 @@ from esb.config.toml import keys
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, closest_name, message_prefix, suggest_name, suggest_word
 from esb.config.toml.usual_words import explain_usual_word
-from esb.plugin.component import YIELDING_KEYS, Trait
+from esb.plugin.component import ANY_FIELD, YIELDING_KEYS, Trait
 from esb.plugin.extras import install_hint
 from esb.plugin.interfaces import RESERVED_KEYS, Component, Kind
 from esb.plugin.registry import PluginFile, Registry
@@ -32,6 +32,7 @@ class ParsedComponent(ComponentSpec, frozen=True, kw_only=True):
 
     common_keys: Mapping[str, Any] = {}
     codec_traits: frozenset[Trait] = frozenset()
+    codec_fields: frozenset[str] = frozenset()
 
 
 class ComponentReader:
@@ -44,6 +45,7 @@ class ComponentReader:
         self._known: dict[Kind, list[str]] = {kind: [] for kind in RESERVED_KEYS}  # type: ignore[misc]
         for kind, name in registry.components:
             self._known[kind].append(name)
+        self._shipped = registry.shipped_components()
         self.parsed: list[ParsedComponent] = []
         self.codecs: list[tuple[Place, ParsedComponent]] = []
 
@@ -218,7 +220,14 @@ class ComponentReader:
                 message = f"{message_prefix(place)}{key} is for {other} and has no effect on this {component.name}"
                 hint = f"put it at the {'write' if other == 'writing' else 'read'}, or leave it out"
                 self._diagnostics.warn((*place, key), "W309", message, hint, key=True)
-        return replace(step, codec_traits=format.traits)
+        fields = self.added_fields(format) if other == "writing" else frozenset()
+        return replace(step, codec_traits=format.traits, codec_fields=fields)
+
+    def added_fields(self, spec: ComponentSpec) -> frozenset[str]:
+        """The fields of `source` that a step or a format adds. One of another author that declares none may add any."""
+        if (declared := spec.source_fields) is not None:
+            return declared
+        return frozenset(() if f"{spec.component.kind} {spec.component.name}" in self._shipped else (ANY_FIELD,))
 
 
 def _bus_keys(kind: Kind, component: Component[Any]) -> frozenset[str]:

@@ -99,6 +99,13 @@ class ExpressionChecker:
         filled = self.parse_template(text)
         return [] if filled is None else [part for part in filled.segments if not isinstance(part, str)]
 
+    def parse_in_any_scope(self, text: str, template: bool) -> list[Program]:
+        """Like `parse_all`, also for an expression over an item or over a response."""
+        if template:
+            return self.parse_all(text, True)
+        found = self.parse_expression(text, "item") or self.parse_expression(text, "batch")
+        return [] if found is None else [found]
+
     def check(self, text: str, place: Place, *, template: bool, scope: Scope = "message") -> None:
         """Reports the problems of a text at its place."""
         if template and "{" not in text and "}" not in text:
@@ -135,7 +142,9 @@ class ExpressionChecker:
         for program in (part for part in parts if isinstance(part, Program)):
             for found in program.warnings:
                 offset = max(compiled.text.find(program.text), 0) + found.offset
-                self._diagnostics.warn(place, found.code, message_prefix(place) + found.message, found.hint, offset=offset)
+                self._diagnostics.warn(
+                    place, found.code, message_prefix(place) + found.message, found.hint, offset=offset
+                )
 
     def _check_lookup_columns(self, text: str, place: Place, template: bool, scope: Scope) -> None:
         for program in self.parse_all(text, True) if template else filter(None, [self.parse_expression(text, scope)]):

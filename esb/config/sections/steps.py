@@ -133,6 +133,7 @@ def _read_step(context: ParseContext, value: Mapping[str, Any], place: Place, ou
         note=common.note,
         callees=tuple(name for name in asks if _is_recipient(context, name)),
         codec_traits=found.codec_traits,
+        added_fields=context.components.added_fields(found) | found.codec_fields,
         inner=tuple(read_steps(context, list(item.steps), (*place, *item.path), within) for item in lists),
     )
     return [spec]

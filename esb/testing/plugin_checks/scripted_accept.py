@@ -36,6 +36,7 @@ class ScriptedAccept:
         self.refused: list[Offer] = []
         self.stored: list[Offer] = []
         self.texts: list[object] = []
+        self.source_fields: set[str] = set()
         self._checkpoint: bytes | None = None
         self._positions: dict[str, int] = {}
 
@@ -73,6 +74,7 @@ class ScriptedAccept:
         offer = Offer(await _read_body(message), claim, message.once)
         self.offers.append(offer)
         self.texts += [message.about, message.source_id, message.once, message.caller]
+        self.source_fields.update(message.about)
         await self.gate.wait()
         await asyncio.sleep(0.001)  # a source that repeats at once must not keep the check from running
         error = earlier or self.error or self.invalid.get(offer)

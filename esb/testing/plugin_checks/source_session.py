@@ -8,7 +8,10 @@ from contextlib import asynccontextmanager, nullcontext
 from functools import partial
 from typing import Any, Final, NoReturn
 
+from esb.config.lint.given_fields import fields_of_source
+from esb.config.model import Config
 from esb.errors import EsbError, describe
+from esb.plugin.component import ANY_FIELD, Component
 from esb.plugin.samples import SourcePeer, Verdict
 from esb.routing.component_services import BusServices, Health
 from esb.testing.no_connections import refuse_connections
@@ -124,6 +127,14 @@ class Session:
         return problem if self.failure is None else f"{problem}; the source failed: {describe(self.failure)}"
 
 
+def _check_source_fields(config: Config, component: Component[Any], given: set[str]) -> None:
+    """Raises Violation for a field of `Incoming.about` that the source does not declare."""
+    sources = (spec for route in config.routes.values() for spec in route.sources if spec.component is component)
+    declared = {name.partition(".")[0] for spec in sources for name in fields_of_source(spec)}
+    if ANY_FIELD not in declared and (others := sorted(given - declared)):
+        raise Violation(f"it gives source.{others[0]}, which its source_fields does not name")
+
+
 def _refuse_subscription(name: str) -> NoReturn:
     raise EsbError("the events of topics need a running bus")
 
@@ -146,6 +157,7 @@ async def open_session(trial: Trial, *, wrong_login: bool = False) -> AsyncItera
                 try:
                     await session.expect(lambda: session.openings or session.failure, "it does not open")
                     yield session
+                    _check_source_fields(services.config, trial.component, session.accept.source_fields)
                 finally:
                     session.is_stopping = True
                     session.accept.gate.set()

@@ -127,12 +127,17 @@ async def _open(options: AmqpSource, context: Context) -> AsyncIterator[Consumer
     yield make_consumer(options, context)
 
 
+_SOURCE_FIELDS = (
+    "queue", "exchange", "routing_key", "redelivered", "message_id", "correlation_id", "reply_to", "type",
+    "content_type", "content_encoding", "timestamp",
+)  # fmt: skip
 SOURCE = Component(
     kind="source",
     name="amqp",
     about="Reads messages from a RabbitMQ queue (AMQP 0-9-1) and acknowledges them when they are stored",
     options=AmqpSource,
     main="url",
+    source_fields=lambda options: _SOURCE_FIELDS,
     calls=lambda options, context: [Remote.of_url(options.url)],
     reach=lambda options: Reach(reads=[options.ca, options.cert, options.key]),
     open=_open,

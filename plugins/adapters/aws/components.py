@@ -18,6 +18,7 @@ from esb_plugins.adapters.aws import (
 from esb_plugins.adapters.aws.options import place_of, remotes_of
 from esb_plugins.adapters.aws.s3_objects import check_bucket, probe_bucket
 from esb_plugins.adapters.aws.sqs_queue import check_queue, is_fifo, probe_queue, queue_lag, queue_place
+from esb_plugins.file_kit.unpacking import file_fields
 from msgspec.structs import replace
 
 from esb import Component, Reach, Sample
@@ -31,6 +32,9 @@ _HEAD: Final = (
 _SAMPLE: Final = Sample(
     body=b'{"id":"A-1"}', other=b'{"id":"A-2"}', media_type="application/json", secret=peers.SECRET, login="access"
 )
+_OBJECT_FIELDS: Final = ["path", "folder", "mtime", "bucket", "key", "content_type"]
+_MESSAGE_FIELDS: Final = ["queue", "message_id", "group", "deduplication_id", "redelivered", "timestamp", "attributes"]
+_EVENT_FIELDS: Final = ["queue", "id", "source", "detail_type", "time", "account", "region", "resources", "replay_name"]
 _BATCH_CONCURRENCY: Final = 40
 """Four requests of ten entries."""
 
@@ -50,6 +54,7 @@ SQS_SOURCE: Final = Component(
     about="Reads a queue of Amazon SQS, and deletes each message when it is stored",
     options=sqs_source.QueueOptions,
     main="queue",
+    source_fields=lambda options: _MESSAGE_FIELDS,
     calls=lambda options, context: remotes_of(queue_place(options.queue, options), options),
     open=sqs_source.open_source,
     trusted=True,
@@ -87,6 +92,7 @@ SQS_TARGET: Final = Component(
 EVENTBRIDGE_SOURCE: Final = replace(
     SQS_SOURCE,
     name="eventbridge",
+    source_fields=lambda options: _EVENT_FIELDS,
     about="Reads the events that a rule of Amazon EventBridge puts into a queue of SQS",
     open=partial(sqs_source.open_source, convert=eventbridge_source.to_incoming),
     sample=replace(_SAMPLE, source_peer=partial(peers.sqs_source_peer, wrap=peers.as_event)),
@@ -119,6 +125,7 @@ S3_SOURCE: Final = Component(
     about="Fetches objects from a folder in a bucket of Amazon S3 or a compatible store",
     options=s3_source.S3SourceOptions,
     main="url",
+    source_fields=lambda options: [*file_fields(options.unpack), *_OBJECT_FIELDS],
     calls=s3_source.calls,
     open=s3_source.open_source,
     trusted=True,

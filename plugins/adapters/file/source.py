@@ -25,7 +25,7 @@ from esb_plugins.file_kit.archives import Unpack
 from esb_plugins.file_kit.file_names import check_match, display_name
 from esb_plugins.file_kit.markers import Trigger, check_trigger
 from esb_plugins.file_kit.source_rules import RECHECK_FACTOR, TODAY_PLACEHOLDER
-from esb_plugins.file_kit.unpacking import check_unpack, limits_of
+from esb_plugins.file_kit.unpacking import check_unpack, file_fields, limits_of
 from msgspec import Struct
 
 from esb import Accept, Component, Context, Duration, OptionError, Reach, Sample
@@ -376,6 +376,7 @@ SOURCE = Component(
     about="Reads files from a folder",
     options=FileOptions,
     main="folder",
+    source_fields=lambda options: [*file_fields(options.unpack), "path", "mtime"],
     reach=_reach,
     open=open_source,
     traits=lambda options: ["files", "waits"],

@@ -21,6 +21,13 @@ def check_options(options: HttpSource) -> None:
         raise OptionError("verify", "a GET has no body to sign", "remove GET and HEAD")
 
 
+def source_fields(options: HttpSource) -> list[str]:
+    """The fields of `source`, with each parameter of the path. Raises OptionError."""
+    parameters = [f"path.{part[0]}" for part in parse_pattern(options.http).segments if isinstance(part, tuple)]
+    upload = [] if options.form is None else ["name"]
+    return [*(parameters or ["path"]), *upload, "query", "peer", "key", "method", "url"]
+
+
 def exclusive_names(options: HttpSource) -> list[str]:
     """Returns each method of the path on its listener, for the check that no other source claims the same. The names of
     parameters are ignored."""
@@ -77,6 +84,7 @@ SOURCE: Final = Component(
     about="Receives messages over HTTP and responds when they are stored",
     options=HttpSource,
     main="http",
+    source_fields=source_fields,
     open=open_source,
     trusted=True,
     traits=lambda options: ["callers"] if options.verify is None else ["callers", "guarded"],

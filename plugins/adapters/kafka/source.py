@@ -47,6 +47,7 @@ SOURCE = Component(
     about="Reads a Kafka topic in a consumer group, and commits each offset when its record is stored",
     options=KafkaSource,
     main="brokers",
+    source_fields=lambda options: ["topic", "partition", "offset", "key", "tombstone", "timestamp"],
     calls=Connection.calls,
     open=_open,
     trusted=True,

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from esb_plugins.adapters.mail import imap_source, peers
 from esb_plugins.adapters.mail.options import ImapSource, SmtpSource, SmtpTarget
+from esb_plugins.file_kit.unpacking import file_fields
 
 from esb import Component, Context, Sample, Source, Target, hook
 
@@ -60,12 +61,19 @@ SMTP_TARGET: Final = Component(
     'to = "sales@example.org"\nsubject = "A new order"',
 )
 
+
+def _mail_fields(options: SmtpSource | ImapSource) -> list[str]:
+    parts = () if options.take == "mail" else ("attachments", "left_out")
+    return [*file_fields(options.unpack), *parts, "from", "to", "cc", "subject", "date", "message_id"]
+
+
 SMTP_SOURCE: Final = Component(
     kind="source",
     name="smtp",
     about="Receives e-mail on a port, and confirms a mail when it is stored",
     options=SmtpSource,
     main="smtp",
+    source_fields=lambda options: [*_mail_fields(options), "mail_from", "recipients", "peer"],
     open=open_smtp_source,
     trusted=True,
     traits=lambda options: [] if options.user is None else ["guarded"],
@@ -83,6 +91,7 @@ IMAP_SOURCE: Final = Component(
     about="Fetches e-mail from a mailbox, and puts a mail away when it is stored",
     options=ImapSource,
     main="imap",
+    source_fields=lambda options: [*_mail_fields(options), "folder", "uid"],
     calls=lambda options, context: [options.server().remote],
     open=imap_source.open_source,
     trusted=True,

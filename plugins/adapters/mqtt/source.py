@@ -313,12 +313,16 @@ async def _probe(options: MqttSource, context: Context) -> str:
         return f"{options.url} takes connections with MQTT {options.version}"
 
 
+_SOURCE_FIELDS = (
+    "topic", "levels", "retained", "redelivered", "qos", "content_type", "response_topic", "correlation_data",
+)  # fmt: skip
 SOURCE = Component(
     kind="source",
     name="mqtt",
     about="Subscribes to topics of an MQTT broker, and acknowledges messages when they are stored",
     options=MqttSource,
     main="url",
+    source_fields=lambda options: _SOURCE_FIELDS,
     calls=BrokerOptions.calls,
     open=_open,
     trusted=True,

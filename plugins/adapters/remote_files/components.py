@@ -27,6 +27,7 @@ from esb_plugins.adapters.remote_files.options import (
     exclusive_names,
 )
 from esb_plugins.adapters.remote_files.session import Refused, Session, Sessions
+from esb_plugins.file_kit.unpacking import file_fields
 
 from esb import Component, Context, OptionError, Remote, Sample, Source, Target, Unavailable, check_egress, describe
 
@@ -120,6 +121,7 @@ def _source(name: str, about: str, options: type[Any], library: str, server: str
         about=f"Fetches files from a folder on an {about} server",
         options=options,
         main="url",
+        source_fields=lambda options: [*file_fields(options.unpack), "path", "folder", "mtime"],
         calls=_calls,
         open=open_source,
         traits=lambda options: ["waits"],  # some servers let a file be read only once

@@ -58,6 +58,7 @@ SOURCE: Final = Component(
     about="Serves the operations of a WSDL, and checks each request by its schema",
     options=SoapSource,
     main="soap",
+    source_fields=lambda options: ["operation", "version", "key", "header", "unsigned_header", "peer"],
     reach=_reach,
     open=open_source,
     trusted=True,

@@ -98,12 +98,17 @@ def _reach(options: SqlSource | SqlTarget) -> Reach:
     return Reach(programs=["of an ODBC driver"] if kind == "odbc" else [])
 
 
+def _source_fields(options: SqlSource) -> list[str]:
+    return ["table", *(["row"] if options.payload else []), *(["channel"] if options.listen else [])]
+
+
 SOURCE: Final = Component(
     kind="source",
     name="sql",
     about="Reads the rows of a database: by a growing column, by marking or deleting them, or on a notification",
     options=SqlSource,
     main="sql",
+    source_fields=_source_fields,
     reach=_reach,
     calls=_calls,
     open=open_source,

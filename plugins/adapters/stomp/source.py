@@ -246,12 +246,17 @@ async def _lag(options: StompSource, context: Context) -> Lag:
     return await count_messages(options, context, options.queue or f"{options.own_id}.{options.subscription}")
 
 
+_SOURCE_FIELDS = (
+    "destination", "message_id", "delivery_id", "correlation_id", "reply_to", "type", "content_type", "redelivered",
+    "priority", "timestamp",
+)  # fmt: skip
 SOURCE = Component(
     kind="source",
     name="stomp",
     about="Reads a queue or a durable topic of ActiveMQ or Artemis (STOMP), and acknowledges what is stored",
     options=StompSource,
     main="url",
+    source_fields=lambda options: _SOURCE_FIELDS,
     calls=BrokerOptions.calls,
     reach=Reach.nothing,
     open=_open,

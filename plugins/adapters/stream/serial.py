@@ -125,6 +125,7 @@ SERIAL_SOURCE: Final = Component(
     about="Receives messages on a serial line",
     options=SerialSourceOptions,
     main="device",
+    source_fields=lambda options: ["peer"],
     reach=lambda options: Reach(writes=[options.device]),
     open=_open_source,
     trusted=True,

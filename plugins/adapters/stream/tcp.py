@@ -140,6 +140,7 @@ TCP_SOURCE: Final = Component(
     about="Receives messages on a TCP port, or from a device that it connects to",
     options=TcpSourceOptions,
     main="address",
+    source_fields=lambda options: ["peer"],
     open=_open_source,
     trusted=True,
     check=TcpSourceOptions.check,

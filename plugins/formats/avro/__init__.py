@@ -52,6 +52,7 @@ def esb_codecs() -> list[Component[Any]]:
             about="Avro files and single records",
             options=Options,
             main="format",
+            source_fields=lambda options: ["schema_id"],
             reach=Options.reach,
             calls=Options.calls,
             traits=lambda options: ["rows"] if options.framing == "file" else ["record"],

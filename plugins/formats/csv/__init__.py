@@ -301,6 +301,7 @@ def esb_codecs() -> list[Component[Any]]:
             about="CSV with fields by column name. Values are texts unless `types` names their type",
             options=Options,
             main="format",
+            source_fields=lambda options: ["head", "foot"],
             reach=Reach.nothing,
             traits=_traits,
             reading=frozenset(

@@ -37,6 +37,7 @@ def esb_codecs() -> list[Component[Any]]:
             about="Protocol Buffers, by a `.proto` file or by the schemas of a registry",
             options=Options,
             main="format",
+            source_fields=lambda options: ["schema_id", "schema_type"],
             reach=Options.reach,
             calls=Options.calls,
             traits=lambda options: ["record"],

@@ -79,6 +79,7 @@ def esb_codecs() -> list[Component[Any]]:
             about="The table of one sheet of an Excel workbook, with fields by column name",
             options=Options,
             main="format",
+            source_fields=lambda options: ["foot"] if options.foot else [],
             reach=Reach.nothing,
             traits=_traits,
             needs={"openpyxl": "xlsx", "xlsxwriter": "xlsx"},

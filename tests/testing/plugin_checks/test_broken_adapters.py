@@ -72,6 +72,11 @@ BROKEN = {
     ),
     "source logs its password": (f"{SECRET}: in the log", ("self.accept = accept", "self.accept = accept\n        logging.info(self.password)")),
     "source gives two messages one claim": ("have the claim", ("Incoming(body=message)", 'Incoming(body=message, claim="1")')),
+    "source gives a field that it does not declare": (
+        "it gives source.line, which",
+        ("Incoming(body=message)", 'Incoming(body=message, about={"line": 1})'),
+        ('kind="source",', 'kind="source", source_fields=lambda options: ["peer"],'),
+    ),
     "target ends the process": ("the process of the check has ended", (SEND, "__import__('os')._exit(3)\n")),
 }  # fmt: skip
 """For each fault: a part of the finding, as `RULE: DETAIL`, and the changes that cause it."""
