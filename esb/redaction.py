@@ -112,6 +112,10 @@ class Secrets:
         self._values: dict[str, str] = {}
         self._known: frozenset[str] = frozenset()
 
+    def is_declared(self, name: str) -> bool:
+        """Whether `[secrets]` has this name."""
+        return name in self._references
+
     def read(self, reference: str) -> str:
         """The current value of `secret:NAME` without blank lines at its ends; a changed file is read again. Raises
         SecretMissing, also for an empty value."""

@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from datetime import timedelta
 from decimal import Decimal
 from typing import Any, Final
 
 from esb.errors import ExpressionError
 from esb.expressions import list_functions as lists
+from esb.expressions.argument_values import count_argument, text_argument
 from esb.expressions.conversions import to_decimal, to_string
 from esb.expressions.functions import Function
 from esb.expressions.operators import DIVISION_CONTEXT, Meter, TypeMismatch
-from esb.expressions.tree_access import KeyAbsent
-from esb.message.element_text import element_text
-from esb.message.value_rules import has_no_value
+from esb.expressions.text_functions import index_of
+from esb.expressions.tree_access import KeyAbsent, wrap_optional
+from esb.message.element_text import element_text, operand_text
+from esb.message.value_rules import has_no_value, key_of
 
 
 def _list(value: Any, function: str, argument: int = 0) -> Sequence[Any]:
@@ -31,6 +33,13 @@ def _entries(meter: Meter, value: Any, function: str, argument: int = 0) -> Mapp
     if has_no_value(value):
         return {}
     raise TypeMismatch(f"{function}()", value, argument=argument)
+
+
+def _keys_of(scope: Any, meter: Meter, items: Sequence[Any]) -> Iterator[str]:
+    """The key of each item. Items with one key are equal, however they are spelled."""
+    meter.charge(len(items))
+    mark = getattr(scope, "decimal_mark", "")
+    return (meter.charge_size(key_of(item, mark)) for item in items)
 
 
 # -- lists
@@ -50,6 +59,60 @@ def last(value: Any) -> Any:
     return value[-1]
 
 
+def take(meter: Meter, value: Any, count: Any) -> list[Any]:
+    """`list.take(3)`: the first items, or all of a shorter list."""
+    items = list(_list(value, "take")[: count_argument(count, "take")])
+    meter.charge(len(items))
+    return items
+
+
+def chunk(meter: Meter, value: Any, count: Any) -> list[list[Any]]:
+    """`list.chunk(100)`: lists of so many items. The last one has the rest."""
+    items, size = _list(value, "chunk"), count_argument(count, "chunk", 1)
+    meter.charge(len(items))
+    return [list(items[start : start + size]) for start in range(0, len(items), size)]
+
+
+def index_in(scope: Any, meter: Meter, value: Any, wanted: Any, start: Any = 0) -> int:
+    """`list.indexOf(x)`: the first position of an item, from `start` on; -1 when there is none. Searches a text too."""
+    begin = count_argument(start, "indexOf")
+    if not isinstance(value, (list, tuple)):
+        if not isinstance(text := operand_text(value), Mapping):
+            return index_of(text_argument(text, "indexOf"), text_argument(operand_text(wanted), "indexOf", 1), begin)
+        value = [value]  # an element that can repeat and came once
+    found = _keys_of(scope, meter, [wanted, *value[begin:]])
+    key = next(found)
+    return next((place for place, other in enumerate(found, begin) if other == key), -1)
+
+
+def distinct_by(scope: Any, meter: Meter, pairs: Sequence[Any], _as_texts: Any) -> list[Any]:
+    """`list.distinctBy(x, x.field)`: the first item of each key, in the order of the list."""
+    firsts: dict[str, Any] = {}
+    for key, (_, item) in zip(_keys_of(scope, meter, [key for key, _ in pairs]), pairs, strict=True):
+        firsts.setdefault(key, item)
+    return list(firsts.values())
+
+
+def min_by(scope: Any, meter: Meter, pairs: Sequence[Any], as_texts: Any) -> Any:
+    """`list.minBy(x, x.field)`: the first item with the least key, in the order of `sortBy`."""
+    if not pairs:
+        raise KeyAbsent(pairs, 0)
+    return lists.sort_by(scope, meter, pairs, as_texts)[0]
+
+
+def max_by(scope: Any, meter: Meter, pairs: Sequence[Any], as_texts: Any) -> Any:
+    """`list.maxBy(x, x.field)`: the first item with the greatest key, in the order of `sortBy`."""
+    if not pairs:
+        raise KeyAbsent(pairs, 0)
+    return lists.sort_by(scope, meter, pairs[::-1], as_texts)[-1]
+
+
+def unwrap(meter: Meter, value: Any) -> list[Any]:
+    """`optional.unwrap(list)`: the values of the optionals that have one."""
+    meter.charge(len(_list(value, "optional.unwrap")))
+    return [item.value for item in map(wrap_optional, value) if item.has_value]
+
+
 def average(scope: Any, meter: Meter, value: Any) -> Decimal | timedelta:
     """`list.avg()`: the sum divided by the number of items, with 34 digits at most."""
     if not _list(value, "avg"):
@@ -65,6 +128,31 @@ def zip_lists(meter: Meter, *values: Any) -> list[list[Any]]:
     columns = [_list(value, "zip", place) for place, value in enumerate(values)]
     meter.charge(len(columns) * min(map(len, columns)))
     return [list(row) for row in zip(*columns, strict=False)]
+
+
+# -- sets
+
+
+def _sets(scope: Any, meter: Meter, function: str, *values: Any) -> list[set[str]]:
+    return [set(_keys_of(scope, meter, _list(value, function, place))) for place, value in enumerate(values)]
+
+
+def contains_all(scope: Any, meter: Meter, value: Any, other: Any) -> bool:
+    """`sets.contains(list, other)`: whether the list has every item of the other."""
+    whole, part = _sets(scope, meter, "sets.contains", value, other)
+    return whole >= part
+
+
+def intersects(scope: Any, meter: Meter, value: Any, other: Any) -> bool:
+    """`sets.intersects(list, other)`: whether the lists have an item in common."""
+    one, two = _sets(scope, meter, "sets.intersects", value, other)
+    return not one.isdisjoint(two)
+
+
+def is_equivalent(scope: Any, meter: Meter, value: Any, other: Any) -> bool:
+    """`sets.equivalent(list, other)`: whether the lists have the same items, in any order and number."""
+    one, two = _sets(scope, meter, "sets.equivalent", value, other)
+    return one == two
 
 
 # -- maps
@@ -88,10 +176,32 @@ def without(meter: Meter, value: Any, *names: Any) -> dict[Any, Any]:
     return {key: item for key, item in _entries(meter, value, "without").items() if to_string(key) not in unwanted}
 
 
+def deep_merge(meter: Meter, value: Any, other: Any) -> dict[Any, Any]:
+    """`map.deepMerge(other)`: like `merge`, and two maps under one key are merged too."""
+    old, new = _entries(meter, value, "deepMerge"), _entries(meter, other, "deepMerge", 1)
+    merged = lists.merge(meter, old, new)
+    for key, item in new.items():
+        if isinstance(item, Mapping) and isinstance(old.get(key), Mapping):
+            merged[key] = deep_merge(meter, old[key], item)
+    return merged
+
+
+_IN_SCOPE: Final[Mapping[str, Any]] = {"wants_scope": True, "wants_meter": True}
 FUNCTIONS: Final = (
     Function("first", first, ("list",)),
     Function("last", last, ("list",)),
-    Function("avg", average, ("list",), wants_scope=True, wants_meter=True),
+    Function("take", take, ("list", "int"), "list", wants_meter=True),
+    Function("chunk", chunk, ("list", "int"), "list", wants_meter=True),
+    Function("lists.indexOf", index_in, ("string|list", "dyn", "int"), "int", 2, **_IN_SCOPE),
+    Function("distinctBy", distinct_by, ("list", "bool"), "list", has_key=True, **_IN_SCOPE),
+    Function("minBy", min_by, ("list", "bool"), has_key=True, **_IN_SCOPE),
+    Function("maxBy", max_by, ("list", "bool"), has_key=True, **_IN_SCOPE),
+    Function("optional.unwrap", unwrap, ("list",), "list", wants_meter=True),
+    Function("avg", average, ("list",), **_IN_SCOPE),
+    Function("sets.contains", contains_all, ("list", "list"), "bool", **_IN_SCOPE),
+    Function("sets.intersects", intersects, ("list", "list"), "bool", **_IN_SCOPE),
+    Function("sets.equivalent", is_equivalent, ("list", "list"), "bool", **_IN_SCOPE),
+    Function("deepMerge", deep_merge, ("map", "map"), "map", wants_meter=True),
     Function("zip", zip_lists, ("list", "list"), "list", wants_meter=True, variadic=True),
     Function("keys", keys, ("map",), "list", wants_meter=True),
     Function("values", values, ("map",), "list", wants_meter=True),

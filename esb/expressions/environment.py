@@ -10,7 +10,7 @@ from typing import Any, Final, Protocol
 
 from msgspec.structs import replace
 
-from esb.expressions import collection_functions
+from esb.expressions import collection_functions, encoding_functions, number_functions, text_parts
 from esb.expressions.case_list import Cases
 from esb.expressions.functions import STANDARD, Function, date_functions, plugin_functions
 from esb.expressions.lexer import syntax_error
@@ -20,12 +20,17 @@ from esb.expressions.syntax_tree import Call, Constant, ExpressionProblems, Find
 from esb.expressions.templates import TemplateProgram
 from esb.expressions.type_checker import TypeChecker
 from esb.message.config_format import ConfigFormat
+from esb.redaction import Secrets
 
 VARIABLES: Final = frozenset(
     ("body", "raw", "header", "source", "part", "parent", "message", "now", "today", "var", "item", "local")
 ) | {"status", "reply", "i", "state", "Link"}
 _VARIABLE_TYPES: Final = {"header": "map", "now": "timestamp", "today": "string"}
-_EVERYDAY_FUNCTIONS: Final = {function.name: function for function in collection_functions.FUNCTIONS}
+_EVERYDAY_FUNCTIONS: Final = {
+    function.name: function
+    for module in (collection_functions, encoding_functions, number_functions, text_parts)
+    for function in module.FUNCTIONS
+}
 MAX_CHARACTERS: Final = 20_000
 """Length limit of an expression."""
 _TABLE_ROW: Final = re.compile(r'(\(.+\) == )"([\w ./:@+-]*)"')
@@ -53,6 +58,7 @@ class Environment:
         container: str = "",
         checked: bool = True,
         format: ConfigFormat | None = None,
+        secrets: Secrets | None = None,
     ) -> None:
         self.format: Final = format or ConfigFormat()
         self.budget: Final = budget
@@ -61,6 +67,7 @@ class Environment:
         self.functions: Final[Mapping[str, Function]] = {
             **STANDARD,
             **_EVERYDAY_FUNCTIONS,
+            "hmac": encoding_functions.Signer(secrets).declaration(),
             **date_functions(zone),
             **plugin_functions(functions),
         }

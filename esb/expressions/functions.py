@@ -17,7 +17,7 @@ from esb.expressions import list_functions as lists
 from esb.expressions import pattern_functions as patterns
 from esb.expressions import text_functions as texts
 from esb.expressions import time_functions as times
-from esb.expressions.operators import TypeMismatch, checked_int, exact_decimals
+from esb.expressions.operators import MAX_LENGTH, Meter, TypeMismatch, checked_int, exact_decimals
 from esb.expressions.values import NONE, TYPE_DESCRIPTIONS, DoubleLiteral, Optional, duration_ns, type_of
 from esb.message.element_text import element_text, operand_text
 from esb.message.ids import derived_uid
@@ -49,6 +49,8 @@ class Function(Struct, frozen=True):
     """Whether the step meter is passed before the arguments, after the scope."""
     has_key: bool = False
     """Whether it is written `list.f(x, key)`. It gets pairs of key and item, and whether the key is `string(...)`."""
+    literal_checks: Mapping[int, Callable[[Any], object]] = {}
+    """By the index of an argument, what raises ExpressionError for a literal that can never be right."""
 
     def accepts_count(self, count: int) -> bool:
         """Whether the function can be called with `count` arguments."""
@@ -238,7 +240,6 @@ _STANDARD_FUNCTIONS: Final = [
     Function("optional.ofNonZeroValue", optional_of_non_zero, ("dyn",), "optional_type"),
     Function("optional.none", lambda: NONE, (), "optional_type"),
     Function("strings.quote", texts.quote, ("string",), "string", counts_size=True),
-    Function("base64.encode", texts.encode_base64, ("bytes",), "string", counts_size=True),
     Function("base64.decode", texts.decode_base64, ("string",), "bytes", counts_size=True),
     _method("hasValue", has_value, "optional_type", "bool"),
     _method("value", value_of, "optional_type", "dyn"),
@@ -305,19 +306,27 @@ def date_functions(zone: tzinfo) -> dict[str, Function]:
 
 
 def plugin_functions(functions: Mapping[str, Callable[..., Any]]) -> dict[str, Function]:
-    """Functions of plugins. They accept any arguments, as `f(x)` or `x.f()`."""
+    """Functions of plugins. They accept any arguments, unless they have the attribute `argument_types`."""
     return {
-        name: Function(
-            name,
-            call,
-            (),
-            min_arguments=0,
-            style="both",
-            variadic=True,
-            wants_scope=bool(getattr(call, "wants_scope", False)),
-        )
+        name: _declared_function(name, call)
+        if hasattr(call, "argument_types")
+        else Function(name, call, (), "dyn", 0, variadic=True, wants_scope=bool(getattr(call, "wants_scope", False)))
         for name, call in functions.items()
     }
+
+
+def _declared_function(name: str, call: Any) -> Function:
+    """A function of a plugin that is checked and limited as a standard one is."""
+
+    def metered(meter: Meter, *arguments: Any) -> Any:
+        result = call(*map(meter.charge_size, arguments))
+        if type(result) is str and len(result) > MAX_LENGTH:
+            raise texts.text_too_long(f"{name}()")
+        return result
+
+    metered.__doc__ = call.__doc__
+    result_type, least = getattr(call, "result_type", "dyn"), getattr(call, "min_arguments", -1)
+    return Function(name, metered, call.argument_types, result_type, least, counts_size=True, wants_meter=True)
 
 
 def find_function(name: str, known: Mapping[str, Function]) -> Function | None:

@@ -83,6 +83,8 @@ def origin(node: Any, known: Mapping[str, Names]) -> Names:
             return origin(operand, known)
         case Call(name=name, arguments=(first, *_)) if name in _SAME_VALUE:
             return origin(first, known)
+        case Call(name="parseJson" | "parseXml"):
+            return ("",)
         case Call(name="first" | "last", arguments=(items,)):
             return item_origin(items, known)
         case Call(name="maxBy" | "minBy", arguments=(Macro(operand=items), _)):

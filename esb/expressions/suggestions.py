@@ -25,6 +25,10 @@ _FOREIGN_FUNCTIONS: Final = {
     "datetime": "timestamp", "strftime": "formatDate", "strptime": "date", "concat": "+", "if": "? :",
     "unique": "distinct", "sorted": "sort", "total": "sum", "flat": "flatten",
     "replaceAll": "regex.replace", "group": "groupBy", "orderBy": "sortBy",
+    "padStart": "padLeft", "leftPad": "padLeft", "lpad": "padLeft", "zfill": "padLeft", "padEnd": "padRight",
+    "rightPad": "padRight", "rpad": "padRight", "substringBefore": "before", "substringAfter": "after",
+    "isEmpty": "isBlank", "average": "avg", "mean": "avg", "fold": "reduce", "scan": "accumulate", "omit": "without",
+    "mergeDeep": "deepMerge", "fromJson": "parseJson", "fromXml": "parseXml", "unwrapOpt": "optional.unwrap",
 }  # fmt: skip
 _WORD: Final = re.compile(r"[A-Z]?[a-z]+|[A-Z]+")
 _MONEY_WORDS: Final = frozenset((

@@ -197,13 +197,6 @@ def matches(value: Any, pattern: Any) -> bool:
     return compile_pattern(pattern).search(value) is not None
 
 
-def encode_base64(value: Any) -> str:
-    """`base64.encode(bytes)`."""
-    if type(value) is not bytes:
-        raise TypeMismatch("base64.encode()", value)
-    return base64.b64encode(value).decode()
-
-
 def decode_base64(value: Any) -> bytes:
     """`base64.decode(text)`, with or without padding. It may be broken into lines, which may be indented."""
     require_texts("base64.decode", value)

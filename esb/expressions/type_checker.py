@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from esb.errors import ExpressionError
 from esb.expressions import functions
 from esb.expressions import operator_types as signatures
+from esb.expressions.call_rules import as_optional, call_findings, with_meaning
 from esb.expressions.cleansing import dialling_rules
 from esb.expressions.functions import Function
 from esb.expressions.macros import FOLDS, expand_unknown_call
@@ -194,14 +195,13 @@ class TypeChecker:
         arguments = tuple(self.check(argument) for argument in given)
         if function is None:
             return replace(node, operand=None, arguments=arguments)
-        if arguments and function.argument_types[:1] == ("optional_type",):
-            arguments = (_as_optional(arguments[0]), *arguments[1:])
         if function.call is functions.uuid and not arguments and self._loop_depth:
             self.add_finding(node, "E223", "uuid() is the same for each item", "write uuid(x.id), or uuid(i)")
         result_type = arguments[0].type if function is functions.STANDARD["reverse"] else function.result_type
-        return self._fold_conversion(
-            replace(node, name=function.name, operand=None, arguments=arguments, type=result_type)
-        )
+        made = replace(node, name=function.name, operand=None, arguments=arguments, type=result_type)
+        for finding in call_findings(made, function):
+            self.add_finding(*finding)
+        return self._fold_conversion(with_meaning(made, self._functions))
 
     def _call_with_key(self, node: Call, function: Function) -> Any:
         """Expands `list.sortBy(x, key)` into a call with `list.map(x, [key, x])`. The parser cannot do this, because a
@@ -262,6 +262,12 @@ class TypeChecker:
         return node
 
     def _check_constant_arguments(self, node: Call) -> None:
+        for place, argument in enumerate(node.arguments):
+            if isinstance(argument, Constant) and (check := self._functions[node.name].literal_checks.get(place)):
+                try:
+                    check(argument.value)
+                except ExpressionError as error:
+                    self.add_finding(argument, "E227", str(error))
         if node.name.startswith("regex."):
             _check_pattern(node)
         last = node.arguments[-1] if node.arguments else None
@@ -340,7 +346,7 @@ class TypeChecker:
 
     def _macro(self, node: Macro) -> Any:
         operand = self.check(node.operand)
-        made = replace(node, operand=_as_optional(operand) if node.name in ("optMap", "optFlatMap") else operand)
+        made = replace(node, operand=as_optional(operand) if node.name in ("optMap", "optFlatMap") else operand)
         match node.name:
             case "has":
                 if not isinstance(operand, Select):
@@ -377,13 +383,6 @@ class TypeChecker:
             found = signatures.source_text(arguments[-1], self.text)
             self.add_finding(arguments[-1], "E224", f"{node.name} asks for a map, and {found} is not", "write {k: v}")
         return replace(node, arguments=(*start, *arguments), type=_LOOP_RESULTS[node.name])
-
-
-def _as_optional(node: Any) -> Any:
-    """Makes an optional of `first()` and `last()`, which they are in cel-go: `list.first().orValue("")`."""
-    if isinstance(node, Call) and node.name in ("first", "last"):
-        return Macro(name="optional", operand=node, start=node.start, end=node.end, type="optional_type")
-    return node
 
 
 def _check_pattern(node: Call) -> None:

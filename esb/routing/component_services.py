@@ -190,8 +190,10 @@ class BusServices(Services):
         self._functions = functions = expression_functions(
             msgspec.structs.replace(config, lookups=self._lookups), registry
         )
-        self.environment = Environment(functions, config.bus.budget, self.zone, format=self.format)
         self.secrets = Secrets(config.secrets, config.folder)
+        self.environment = Environment(
+            functions, config.bus.budget, self.zone, format=self.format, secrets=self.secrets
+        )
         rules = Environment(registry.functions, config.bus.budget, self.zone, RULE_VARIABLES, format=self.format)
         self.contracts = ContractFolder((config.snapshot_folder or config.folder) / "contracts", rules)
         self.healths: dict[str, Health] = {}

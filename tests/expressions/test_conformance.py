@@ -21,6 +21,9 @@ SENTINELS = (
     " years, and then no expression could subtract from a date such as 9999-12-31, which means forever in many systems"
 )
 REASONS = {
+    "math_ext/dyn_error": (
+        "a message may write a number as 1 or as 1.0, so ceil, floor, round and trunc take a whole number too"
+    ),
     "timestamps/sub_time_duration_over": SENTINELS,
     "timestamps/sub_time_duration_under": SENTINELS,
     "string_ext/map support (all key types)": (
@@ -66,7 +69,7 @@ def section(corpora: Path) -> str:
         "",
         "Not as stated, and why:",
         "",
-        *(f"- `{outcome.suite}/{outcome.name}`: {_reason(outcome)}." for outcome in failed),
+        *dict.fromkeys(f"- `{outcome.suite}/{outcome.name}`: {_reason(outcome)}." for outcome in failed),
         "",
         f"Not offered: {', '.join(f'{suite} ({count})' for suite, count in sorted(others.items()))}.",
     ]

@@ -23,8 +23,7 @@ OFFERED = (
     "namespace", "optionals", "parse", "plumbing", "string", "string_ext", "timestamps", "math_ext", "bindings_ext",
     "encoders_ext",
 )  # fmt: skip
-"""The suites that the engine offers; of math_ext only greatest and least."""
-_MATH = ("math.greatest", "math.least")
+"""The suites that the engine offers; of math_ext all but the functions of bits."""
 _TIMES = ("google.protobuf.Timestamp", "google.protobuf.Duration")
 _PROTOBUF = ("TestAllTypes", "google.protobuf.", "GlobalEnum", "TestRequired", "objectValue", "enumValue", "@type")
 
@@ -51,10 +50,10 @@ def cases(corpora: Path) -> Iterator[dict[str, Any]]:
 
 
 def offered(case: Mapping[str, Any]) -> bool:
-    """Of math_ext there is greatest and least."""
+    """Of math_ext the functions of bits are not offered."""
     suite = case["suite"]
     if suite == "math_ext":
-        return any(name in case["expr"] for name in _MATH)
+        return "math.bit" not in case["expr"]
     return suite in OFFERED
 
 

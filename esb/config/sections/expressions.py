@@ -14,7 +14,7 @@ from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_nam
 from esb.expressions import Environment, ExpressionProblems, Finding, Program, TemplateProgram
 from esb.message.config_format import ConfigFormat
 from esb.plugin.registry import Registry
-from esb.redaction import is_secret
+from esb.redaction import Secrets, is_secret
 
 Scope = Literal["message", "item", "answer", "batch", "source"]
 MESSAGE_VARIABLES: Final = frozenset(
@@ -45,8 +45,10 @@ _MAP_FIELD_HINT: Final = 'write { text = "EUR" } or { each = CEL, map = "NAME" }
 def build_environment(config: Config, registry: Registry) -> Environment:
     """The environment in which a bus with this configuration compiles expressions. It is used to open steps without
     running them."""
-    functions = expression_functions(config, registry)
-    return Environment(functions, config.bus.budget, bus_time_zone(config), format=ConfigFormat(config.format))
+    functions, secrets = expression_functions(config, registry), Secrets(config.secrets, config.folder)
+    return Environment(
+        functions, config.bus.budget, bus_time_zone(config), format=ConfigFormat(config.format), secrets=secrets
+    )
 
 
 def bus_time_zone(config: Config) -> ZoneInfo:
@@ -76,8 +78,11 @@ class ExpressionChecker:
         self._body_maps: set[str] = set()
         self._problems: dict[tuple[str, bool, Scope], ExpressionProblems] = {}
         zone, functions = bus_time_zone(config), expression_functions(config, registry)
+        secrets = Secrets(config.secrets, config.folder)
         self._environments = {
-            scope: Environment(functions, config.bus.budget, zone, variables, format=ConfigFormat(config.format))
+            scope: Environment(
+                functions, config.bus.budget, zone, variables, format=ConfigFormat(config.format), secrets=secrets
+            )
             for scope, variables in _VARIABLES.items()
         }
 

@@ -1,0 +1,81 @@
+"""The rules of single functions that depend on how a call is written: what it means, and when it gets a warning."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from esb.expressions import encoding_functions, text_functions, text_parts
+from esb.expressions.functions import Function
+from esb.expressions.syntax_tree import Call, Constant, Macro
+
+_ENCODERS: Final = (encoding_functions.encode_hex, encoding_functions.encode_base64)
+_DIGESTS: Final = ("sha256", "hmac")
+_TRUNCATIONS: Final = frozenset(("int", "uint", "floor", "ceil", "math.trunc", "math.floor", "math.ceil"))
+_ARITHMETIC: Final = frozenset(("+", "-", "*", "/", "-_"))
+
+
+def with_meaning(node: Call, known: Mapping[str, Function]) -> Call:
+    """A checked call, rewritten where its arguments show another meaning than the plain one."""
+    if not node.arguments:
+        return node
+    function, (first, *rest) = known[node.name], node.arguments
+    span: dict[str, Any] = {"start": first.start, "end": first.end}
+    if function.argument_types[:1] == ("optional_type",):
+        first = as_optional(first)
+    elif function.call is text_parts.is_blank:
+        first = Macro(
+            name="default", operand=first, arguments=(Constant(value=None, type="null_type", **span),), **span
+        )
+    elif function.call in _ENCODERS and _is_digest(first, known):
+        first = Call(name="unhex", arguments=(first,), type="bytes", **span)
+    elif function.call is text_functions.contains and rest[0].type == "list":
+        return replace(node, name="sets.contains")
+    elif function.call is text_functions.index_of and first.type in ("list", "dyn"):
+        return replace(node, name="lists.indexOf")
+    return replace(node, arguments=(first, *rest))
+
+
+def as_optional(node: Any) -> Any:
+    """Makes an optional of `first()` and `last()`, which they are in cel-go: `list.first().orValue("")`."""
+    if isinstance(node, Call) and node.name in ("first", "last", "minBy", "maxBy"):
+        return Macro(name="optional", operand=node, start=node.start, end=node.end, type="optional_type")
+    return node
+
+
+def _is_digest(node: Any, known: Mapping[str, Function]) -> bool:
+    """Whether a node is a digest in hexadecimal digits. An encoding is meant for its bytes."""
+    return isinstance(node, Call) and node.name in _DIGESTS and node.type == known[node.name].result_type == "string"
+
+
+def call_findings(node: Call, function: Function) -> Iterator[tuple[Any, str, str, str]]:
+    """The node, code, message and hint of each doubt about a checked call."""
+    if not function.argument_types or not node.arguments:
+        return
+    first = node.arguments[0]
+    if node.name in _TRUNCATIONS and _is_arithmetic(first) and _has_read_double(first):
+        message = f"{node.name}() of a calculation with double() can be off by one: 19.99 * 100.0 is 1998.9999999999998"
+        yield node, "W440", message, "write decimal(...) in place of double(...)"
+    elif node.name == "hex" and first.type in ("int", "uint"):
+        yield first, "E224", "hex() encodes a text or bytes", 'for the digits of a number write "%x".format([n])'
+    elif node.name == "hmac" and _is_plain_key(key := node.arguments[1]):
+        message = "everybody who can read the configuration sees the key of hmac()"
+        yield key, "W326", message, 'declare hmac_NAME under [secrets], and write "secret:hmac_NAME"'
+
+
+def _is_plain_key(node: Any) -> bool:
+    return isinstance(node, Constant) and not encoding_functions.is_secret_reference(node.value)
+
+
+def _is_arithmetic(node: Any) -> bool:
+    return isinstance(node, Call) and node.name in _ARITHMETIC
+
+
+def _has_read_double(node: Any) -> bool:
+    """Whether a calculation has `double(x)` as an operand, where x may have a fraction."""
+    if _is_arithmetic(node):
+        return any(map(_has_read_double, node.arguments))
+    is_double = isinstance(node, Call) and node.name == "double" and len(node.arguments) == 1
+    return is_double and node.arguments[0].type not in ("int", "uint")
