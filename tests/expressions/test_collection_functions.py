@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 from support.expression_scope import ENVIRONMENT, SCOPE, error, finding, value
 
-from esb.errors import MissingField
+from esb.errors import BudgetExceeded, MissingField
+from esb.expressions import Environment
 
 
 class XmlScope(dict[str, Any]):
@@ -39,6 +40,20 @@ class CommaScope(dict[str, Any]):
         ("[].reduce(sum, x, 10, sum + x)", 10),
         ("[5].map(x, [1, 2].reduce(sum, x, x, sum + x))", [8]),
         ("[1, 2, 3].accumulate(sum, x, 0, sum + x)", [1, 3, 6]),
+        ("[[1, 2].take(5), [1, 2].take(0), [].chunk(2)]", [[1, 2], [], []]),
+        ("[['007', '7.0', 7].indexOf(7), [1, 2, 1].indexOf(1, 1), [1].indexOf(2)]", [1, 2, -1]),
+        ("body.Order.Total.indexOf('.')", 5),
+        ("[1, '1.0', '01', 2].distinctBy(x, x)", [1, "01", 2]),
+        ("[[1, 'a'], [1, 'b'], [1, 'a']].distinctBy(x, x).size()", 2),
+        ("cel.bind(l, [[1, 'a'], [2, 'b'], [2, 'c'], [1, 'd']], l.minBy(x, x[0])[1] + l.maxBy(x, x[0])[1])", "ab"),
+        ("[].maxBy(x, x).orValue(0)", 0),
+        ("[sets.contains([1], []), ['1', 2].contains([1.0]), [1].contains([1, 2])]", [True, True, False]),
+        ("[[1].intersects([]), [1].equivalent([1, 2])]", [False, False]),
+        ("[body.Order.?Country, body.Order.?Absent].unwrap()", ["DE"]),
+        (
+            "{'a': {'b': {'x': 1}, 'l': [1]}}.deepMerge({'a': {'b': {'y': 2}, 'l': [2]}}).a",
+            {"b": {"x": 1, "y": 2}, "l": [2]},
+        ),
         ("[1, decimal('2.50'), 'a', true, null].join('-')", "1-2.50-a-true-"),
     ],
 )
@@ -51,6 +66,7 @@ def test_a_function_gives_the_exact_value(text: str, result: Any) -> None:
     ("text", "code"),
     [
         ("[].avg()", "M258"),
+        ("[1].chunk(0)", "M258"),
         ("body.Order.Country.keys()", "M254"),
         ("body.Order.count.first()", "M254"),
         ("[1, 1].transformMapEntry(i, x, {x: i})", "M258"),
@@ -59,6 +75,18 @@ def test_a_function_gives_the_exact_value(text: str, result: Any) -> None:
 )
 def test_a_value_that_does_not_fit_is_an_error(text: str, code: str) -> None:
     assert error(text).code == code
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        "take(100)", "chunk(2)", "avg()", "zip(body.l)", "indexOf(1)", "intersects([1])", "unwrap()", "minBy(x, x)",
+        "distinctBy(x, x)", "reduce(sum, x, 0, sum)", "transformMapEntry(i, x, {})",
+    ],
+)  # fmt: skip
+def test_each_item_counts_against_the_budget(call: str) -> None:
+    with pytest.raises(BudgetExceeded):
+        Environment(budget=50).compile(f"body.l.{call}").evaluate({"body": {"l": [0] * 100}})
 
 
 def test_the_first_item_of_an_empty_list_is_a_missing_field() -> None:
@@ -79,6 +107,11 @@ def test_an_average_reads_texts_with_the_decimal_mark_of_the_file() -> None:
         "body.Order.Line.first().Sku",
         "body.Order.Line.last().Tag.first()",
         "body.Order.Qty.avg()",
+        "[body.Order.Qty.take(1), body.Order.Line.chunk(2).size()]",
+        "body.Order.Line.maxBy(l, l.Sku).Tag.join()",
+        "body.Order.Line.distinctBy(l, l.Sku).map(l, l.Tag.last())",
+        "sets.intersects([12], body.Order.Qty)",
+        "body.Order.Line.indexOf(body.Order.Line.first())",
         "zip(body.Order.Qty, body.Order.Line, body.Order.Qty).size()",
         "body.Order.Line.reduce(all, l, '', all + l.Sku)",
         "body.Order.Line.transformMapEntry(i, l, {l.Sku: i})",
